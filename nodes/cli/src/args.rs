@@ -130,7 +130,7 @@ pub(crate) enum CliCommand {
     Config(config::ConfigSubcommand),
     /// Log in to a remote cluster
     Login(login::LoginArgs),
-    /// End your sign-in, and forget the cluster
+    /// Sign out, and remove the saved cluster
     Logout,
     /// Switch between the clusters that you are logged in to
     #[command(subcommand)]
@@ -159,7 +159,7 @@ pub(crate) enum CliCommand {
     Sim(sim::SimCommand),
     /// Report progress from inside a run
     Progress(progress::ProgressArgs),
-    /// Declare a checkpoint complete from inside a run
+    /// Mark a checkpoint complete from inside a run
     Checkpoint,
     /// Log metrics, parameters and tags from inside a run
     Metric(MetricArgs),
@@ -174,25 +174,25 @@ pub(crate) enum CliCommand {
     /// Run the process that owns the runs of a node; started by the node's agent
     #[command(hide = true)]
     Keeper(keeper::KeeperArgs),
-    /// Answer a question of the portal's planner; started by servers
+    /// Compute a plan for the portal's planner; started by servers
     #[command(hide = true)]
     PlanForServer,
     /// Connect ssh to a run; started by ssh
     #[command(hide = true)]
     SshProxy(ssh::SshProxyArgs),
-    /// What a node starts inside runs for the people who enter them
+    /// Serve shells, file copies and services inside a run; started by nodes
     #[command(hide = true, subcommand)]
     Inside(inside::InsideCommand),
     /// Run the processes of a distributed run; started by nodes and by mpirun
     #[command(hide = true, subcommand)]
     Ranks(ranks::RanksCommand),
-    /// Answer as one of Slurm's commands; started by a link with its name
+    /// Emulate a Slurm command; started through a link with that command's name
     #[command(hide = true)]
     AsSlurm(slurm_tools::SlurmToolArgs),
     /// Enter a container image and execute a run's command there; started by nodes
     #[command(hide = true)]
     Contained(contained::ContainedArgs),
-    /// Try whether CUDA starts; started by nodes
+    /// Check whether CUDA initialises; started by nodes
     #[command(hide = true)]
     CheckCuda,
     /// Move and mount the data of a run; started by nodes

@@ -13,7 +13,7 @@ use clap::{Arg, Args, Command};
 use std::io::{self, IsTerminal};
 use tidegate_os::env_vars;
 
-/// What a researcher needs first. `tidegate --help` describes these commands, and only names the others.
+/// The commands that a new user needs first. `tidegate --help` describes these commands, and only names the others.
 const FIRST: &str = "up submit list show logs download cancel sweep deploy ui";
 const ASSETS: &str = "Assets";
 const GROUPS: [(&str, &str); 8] = [

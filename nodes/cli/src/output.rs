@@ -9,7 +9,7 @@ use tidegate_client::Client;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputFormat {
-    /// Tables for people
+    /// Tables for reading in a terminal
     #[default]
     Table,
     /// JSON, as described by /openapi.json of the server

@@ -26,7 +26,7 @@ pub(crate) struct CommandCloud(pub(crate) AccountSettings);
 struct CommandVm {
     id: String,
     owner: String,
-    /// A number, or its digits as a cloud's tag has them.
+    /// The node's ID, as a number or as a string of digits, which is how cloud tags store it.
     node: Value,
     state: CommandVmState,
     #[serde(default)]

@@ -11,22 +11,22 @@ use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};
 
-/// The time that is left if a notice file names none.
+/// The time until eviction that is assumed if a notice file does not specify one.
 const DEFAULT_NOTICE: Duration = Duration::from_secs(30);
-/// How much of a notice file is read.
+/// The maximum number of bytes that are read from a notice file.
 const NOTICE_BYTES: u64 = 64;
 
-/// Where a VM learns of its eviction.
+/// The source from which a VM receives eviction notices.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum NoticeSource {
-    /// `spot/instance-action` of the instance metadata.
+    /// The `spot/instance-action` item of EC2's instance metadata.
     Ec2 { url: String },
-    /// Scheduled Events, version 2020-07-01.
+    /// Azure's Scheduled Events, version 2020-07-01.
     Azure { url: String },
-    /// A Pod's first process writes its end into this file when it gets SIGTERM, in seconds since 1970.
+    /// A file to which a Pod's first process, on SIGTERM, writes the time at which the Pod will end, in Unix seconds.
     Pod { file: String },
-    /// A program on the VM creates this file, with the seconds that are left or empty.
+    /// A file that a program on the VM creates. The file is empty or contains the seconds until eviction.
     File { file: PathBuf },
 }
 

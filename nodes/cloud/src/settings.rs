@@ -8,7 +8,7 @@ use tidegate_scheduler::command::{AccountTerms, SpendingLimits};
 use tidegate_scheduler::rental::Pacing;
 use tidegate_scheduler::time::Millis;
 
-/// What all kinds of accounts have, and the keys of each kind.
+/// The settings of a provider account: the keys common to all providers, and those specific to each.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccountSettings {
@@ -16,38 +16,39 @@ pub struct AccountSettings {
     pub(crate) kind: CloudKind,
     /// The cloud's region. It cannot change while the account has VMs.
     pub(crate) region: Option<String>,
-    /// Where they come from, for [clouds](./clouds.md#accounts) and for [Kubernetes](./kubernetes.md#provider-settings).
+    /// The source of the account's credentials; see [clouds](./clouds.md#accounts) and
+    /// [Kubernetes](./kubernetes.md#provider-settings).
     pub(crate) credentials: Option<Credentials>,
     /// Zones in order of preference; on Kubernetes, values of `topology.kubernetes.io/zone`. Default: any.
     #[serde(default)]
     pub(crate) zones: Vec<String>,
-    /// A [limit](./clouds.md#spending-limits) in US dollars an hour.
+    /// The [spending limit](./clouds.md#spending-limits) in US dollars per hour.
     max_hourly_cost: Option<f64>,
-    /// A limit in US dollars a month.
+    /// The spending limit in US dollars per month.
     max_monthly_cost: Option<f64>,
     /// Whether active runs are stopped and held at `max_monthly_cost`. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     stop_at_limit: bool,
-    /// The most VMs at once. Default: 20.
+    /// The maximum number of VMs at any time. Default: 20.
     #[serde(default = "default_max_vms")]
     max_vms: u32,
-    /// The workspaces that may create pools here, or run without one. Default: all.
+    /// The workspaces that may use this account, for pools or for runs without a pool. Default: all.
     workspaces: Option<Vec<String>>,
-    /// Whether `compute: serverless` rents here. Default: `true`.
+    /// Whether `compute: serverless` may rent VMs from this account. Default: `true`.
     #[serde(default = "yes")]
     pub serverless: bool,
     /// A CSV file with the columns `size,dedicated,low_priority`. Default: the cloud's price list.
     pub(crate) prices: Option<PathBuf>,
-    /// US dollars for a GB a month. Default: 0.08; 0 for `command`.
+    /// The price of disks in US dollars per GB and month. Default: 0.08; 0 for `command`.
     pub(crate) disk_price: Option<f64>,
-    /// US dollars for a public address an hour. Default: 0.005; 0 for `command`.
+    /// The price of a public IP address in US dollars per hour. Default: 0.005; 0 for `command`.
     pub(crate) address_price: Option<f64>,
     /// URLs at which VMs reach the controllers. Default: those that the cluster lists.
     #[serde(default)]
     pub servers: Vec<String>,
     /// The instance profile, or the resource id of a managed identity. Every run can use it.
     pub(crate) vm_identity: Option<String>,
-    /// A [tag](./clouds.md#tags) of every VM, and of its disks and network interfaces.
+    /// A [tag](./clouds.md#tags) to set on every VM, and on its disks and network interfaces.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) tags: BTreeMap<String, String>,
     /// Fields that are [merged into the cloud's request](./clouds.md#reservations-disks-and-networks) for each VM.
@@ -68,45 +69,46 @@ pub struct AccountSettings {
     pub(crate) resource_group: Option<String>,
     /// Azure: `VNET/SUBNET` in the resource group, or a resource id.
     pub(crate) subnet: Option<String>,
-    /// `command`: the program and its first arguments.
+    /// `command`: the provider program and its leading arguments.
     #[serde(default)]
     pub(crate) program: Vec<String>,
-    /// Kubernetes: where the Pods are.
+    /// Kubernetes: the namespace of the Pods.
     pub(crate) namespace: Option<String>,
-    /// Kubernetes: a context of the kubeconfig. Name it if you switch contexts: Pods of the former cluster would stay
-    /// behind. Default: its current one.
+    /// Kubernetes: the kubeconfig context to use. Set it if you switch contexts, or else the Pods in the previous
+    /// cluster are left behind. Default: the current context.
     pub(crate) context: Option<String>,
-    /// Kubernetes: a file with the manifest of a Pod. It is read for each Pod.
+    /// Kubernetes: a Pod manifest to use as a template. The file is read again for each Pod.
     pub(crate) template: Option<PathBuf>,
-    /// Kubernetes: the sizes of Pods. A pool keeps the amounts that it was created with, so give other amounts another
-    /// name.
+    /// Kubernetes: the available Pod sizes. A pool keeps the resources that it was created with, so define a size with
+    /// a new name to change them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sizes: BTreeMap<String, PodSize>,
-    /// Kubernetes: seconds for which a Pod may wait for a machine. With a cluster autoscaler give it 600. Default: 30.
+    /// Kubernetes: how many seconds a Pod may wait to be scheduled. Use 600 with a cluster autoscaler. Default: 30.
     pub(crate) schedule_timeout: Option<u64>,
-    /// Kubernetes: the most seconds that a Pod has after SIGTERM, such as 15 on GKE's spot machines. Default: the template's
-    /// grace period.
+    /// Kubernetes: the maximum number of seconds that a Pod has after SIGTERM, such as 15 on GKE's spot machines.
+    /// Default: the template's grace period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) eviction_notice: Option<u64>,
     /// Kubernetes: the `PriorityClass` for `tier: low_priority`. Default: as in the template.
     pub(crate) low_priority_class: Option<String>,
 
-    /// The address of the cloud's API. If it is on loopback, it stands in for the other services too. Default: the cloud's.
+    /// The URL of the cloud's API. A loopback URL is also used for the cloud's other services. Default: the cloud's.
     pub(crate) endpoint: Option<String>,
-    /// Where the controller signs in. Default: the cloud's.
+    /// The URL at which the controller authenticates. Default: the cloud's.
     pub(crate) login_endpoint: Option<String>,
-    /// Where it reads the price list. Default: the cloud's.
+    /// The URL of the price list. Default: the cloud's.
     pub(crate) prices_endpoint: Option<String>,
-    /// EC2 and Azure: where a VM asks for eviction notices; `{node}` is the number of its node.
-    /// Default: the cloud's.
+    /// EC2 and Azure: the URL that a VM polls for eviction notices; `{node}` is replaced by its node ID. Default: the
+    /// cloud's.
     pub(crate) notices: Option<String>,
     /// The command that powers a VM off. Default: `["poweroff"]`.
     pub(crate) power_off: Option<Vec<String>>,
-    /// The directory of a VM below which Tidegate is installed. Default: `/`.
+    /// The directory on a VM under which Tidegate is installed. Default: `/`.
     pub(crate) root: Option<String>,
-    /// Seconds until a VM without a run powers off if it hears no leader. Default: 1800.
+    /// Seconds without contact with a leader after which a VM that has no run powers off. Default: 1800.
     pub(crate) idle_power_off_after: Option<u64>,
-    /// Seconds between listings while VMs come or go. The other pauses of an account scale with it. Default: 5.
+    /// Seconds between polls of the VM list while VMs start or stop. The account's other intervals scale with this
+    /// value. Default: 5.
     poll: Option<f64>,
 }
 
@@ -127,24 +129,24 @@ pub(crate) enum CloudKind {
     Command,
 }
 
-/// Where the credentials of an account come from. The controller's file itself holds no secret.
+/// The source of an account's credentials. The controller's configuration file itself contains no secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Credentials {
-    /// A file of JSON, as the cloud's command line has printed it.
+    /// A JSON file with keys, as printed by the cloud's command-line tool.
     Keys(PathBuf),
     /// A profile of the AWS command line.
     Profile(String),
-    /// A program that prints such JSON.
+    /// A program that prints the keys in the same JSON format as for `Keys`.
     Command(Vec<String>),
     /// The identity of the controller's own VM.
     Machine,
     Kubeconfig(PathBuf),
-    /// That of the controller's own Pod.
+    /// The service account of the controller's own Pod.
     ServiceAccount,
 }
 
-/// An account in the controller's file cannot be used.
+/// The error for an invalid account in the controller's configuration file.
 #[derive(Debug, thiserror::Error)]
 #[error("[providers.{name}]: {what}")]
 pub struct InvalidAccount {

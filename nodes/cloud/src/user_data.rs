@@ -15,25 +15,26 @@ const SCRIPT: &str = include_str!("user_data.sh");
 const INSTALL_TOOL: &str = include_str!("install_tool.sh");
 const GKE_DRIVER: &str = "/usr/local/nvidia";
 
-/// What a rented VM does that a machine does not. Only user data writes it, as `vm.json` in the machine's folder.
+/// The settings that a rented VM has in addition to those of a joined machine. Only user data writes them, to `vm.json`
+/// in the machine's data directory.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VmSettings {
     /// The command that powers the VM off.
     pub power_off: Vec<String>,
-    /// Seconds without a leader until that, if the VM has no run.
+    /// Seconds without contact with a leader after which a VM that has no run powers off.
     pub idle_after_s: u64,
-    /// The same if it has.
+    /// Seconds without contact with a leader after which a VM that has a run powers off.
     pub busy_after_s: u64,
     pub notices: Option<NoticeSource>,
 }
 
-/// What a VM needs from the controller.
+/// The information from the controller that a VM needs to boot and join the cluster.
 pub struct BootOrder<'a> {
     pub node: NodeId,
     pub token: &'a str,
     /// URLs of the controllers.
     pub servers: &'a [String],
-    /// SHA-256 of the program that they serve.
+    /// The SHA-256 digest of the Tidegate program that the controllers serve.
     pub program: &'a str,
     pub pool: &'a RentedSettings,
 }

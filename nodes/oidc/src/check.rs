@@ -7,7 +7,8 @@ use IssuerVerdict::{Failed, Passed, Warning};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The errors with which an issuer answers a valid request that may not show a page (OpenID Connect Core, 3.1.2.6).
+/// The errors that an issuer returns for a valid request that needs user interaction but forbids it (OpenID Connect
+/// Core, 3.1.2.6).
 const NEEDS_PERSON: [&str; 4] =
     ["login_required", "interaction_required", "consent_required", "account_selection_required"];
 
@@ -23,7 +24,7 @@ pub enum IssuerVerdict {
 pub struct IssuerFinding {
     pub subject: &'static str,
     pub verdict: IssuerVerdict,
-    /// What was found, and what to do.
+    /// The message that describes the finding and what to do about it.
     pub text: String,
 }
 

@@ -16,7 +16,7 @@ const MAX_BYTES: u64 = 1 << 20;
 
 pub(crate) struct IssuerHttp(Agent);
 
-/// An error response of OAuth.
+/// An OAuth error response.
 #[derive(Deserialize)]
 struct OauthRefusal {
     error: String,

@@ -14,10 +14,10 @@ use serde_json::Value;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A key that the issuer has withdrawn is accepted for at most this long.
+/// How long the issuer's keys are cached, and so the longest time for which a withdrawn key is still accepted.
 const CACHE_TIME: Duration = Duration::from_mins(5);
 
-/// A client of the issuer in the controller's configuration.
+/// A client for the OpenID Connect issuer that the controller's configuration names.
 pub struct OidcIssuer {
     pub settings: SignInSettings,
     pub(crate) http: IssuerHttp,
@@ -50,7 +50,7 @@ pub struct CodeFlow {
     redirect_uri: String,
 }
 
-/// The issuer's answer to a device authorization request (RFC 8628).
+/// The issuer's response to a device authorization request (RFC 8628).
 #[derive(Deserialize)]
 pub struct DeviceFlow {
     pub device_code: String,
@@ -61,14 +61,15 @@ pub struct DeviceFlow {
     pub interval: Option<u64>,
 }
 
-/// An answer of the token endpoint.
+/// A response from the token endpoint.
 #[derive(Deserialize)]
 pub struct IssuedTokens {
     access_token: String,
     id_token: Option<String>,
-    /// What [`OidcIssuer::refresh`] takes: the issuer's refresh token, together with the client that it belongs to.
+    /// The argument for [`OidcIssuer::refresh`]: the issuer's refresh token, together with the client that it belongs
+    /// to.
     pub refresh_token: Option<String>,
-    /// The public client that has received them. `None` for the application itself.
+    /// The public client that received the tokens, or `None` if the application itself did.
     #[serde(skip)]
     public_client: Option<String>,
 }

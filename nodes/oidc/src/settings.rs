@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use tidegate_scheduler::access::{AccessRole, GroupRights};
 use tidegate_scheduler::time::Millis;
 
-/// The parameters of an authorization request on which its safety depends.
+/// The parameters of an authorization request on which its security depends.
 const OWN_PARAMETERS: [&str; 9] = [
     "response_type",
     "response_mode",
@@ -26,40 +26,42 @@ const OWN_PARAMETERS: [&str; 9] = [
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SignInSettings {
-    /// The issuer's URL, exactly as its tokens name it; required.
+    /// The issuer's URL, exactly as it appears in the issuer's tokens; required.
     pub issuer: String,
-    /// The ID of the application that is registered there; required.
+    /// The client ID of the application that is registered with the issuer; required.
     pub client_id: String,
     /// A file with the application's secret. Default: none, for a public client.
     pub client_secret_file: Option<PathBuf>,
-    /// How the secret is sent: `basic`, or `post` for the form. Default: `basic`, unless the issuer doesn't list it.
+    /// How the client secret is sent: `basic` in a header, or `post` in the form body. Default: `basic`, unless the
+    /// issuer doesn't list it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_auth: Option<ClientAuthentication>,
-    /// A public client for device codes, which gets no secret. It may equal `client_id`. Default: the application itself,
-    /// with its secret.
+    /// The ID of a public client for the device code flow, which uses no secret. It may equal `client_id`. Default: the
+    /// application itself, with its secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub device_client_id: Option<String>,
-    /// What follows "Sign in with" on the portal's button. Default: `your company's account`.
+    /// The text after "Sign in with" on the portal's button. Default: `your company's account`.
     pub label: Option<String>,
     /// The URLs at which people open the portal. The issuer may redirect only to these, and to loopback.
     #[serde(default)]
     pub portal_urls: Vec<String>,
-    /// The local port at which `tidegate login` waits for the browser; 0 is any free one. Default: 8769.
+    /// The local port on which `tidegate login` listens for the browser's redirect; 0 selects a free port.
+    /// Default: 8769.
     pub login_port: Option<u16>,
-    /// The scopes to ask for besides `openid`. Default: `profile`, `email` and `offline_access`.
+    /// The scopes to request in addition to `openid`. Default: `profile`, `email` and `offline_access`.
     pub scopes: Option<Vec<String>>,
-    /// More parameters for the issuer's sign-in page, such as `prompt` or `access_type`.
+    /// Extra parameters for the authorization request, such as `prompt` or `access_type`.
     #[serde(default)]
     pub parameters: BTreeMap<String, String>,
-    /// The claim with a person's groups. Dots lead into nested claims. Default: `groups`.
+    /// The claim that lists a person's groups. Use dots for nested claims. Default: `groups`.
     pub groups_claim: Option<String>,
-    /// The claim from which a new user's name is made. Default: `preferred_username`, or else `email`.
+    /// The claim from which a new user's name is derived. Default: `preferred_username`, or else `email`.
     pub name_claim: Option<String>,
     /// Seconds for which a sign-in stays valid after the issuer last confirmed it. Default: 43200.
     pub lifetime: Option<u64>,
     /// Seconds after which the leader renews a sign-in, and reads the person's groups again. Default: 900.
     pub renew_after: Option<u64>,
-    /// The roles that groups give.
+    /// The roles that are granted to the members of groups.
     #[serde(default)]
     pub roles: Vec<GroupRole>,
 }
@@ -80,9 +82,9 @@ pub struct GroupRole {
     pub group: String,
     /// `reader`, `contributor`, `operator` or `owner`; required.
     pub role: AccessRole,
-    /// Where the role applies. Default: in the whole cluster.
+    /// The workspace in which the role applies. Default: the whole cluster.
     pub workspace: Option<String>,
-    /// The [team](./sign-in.md#teams) for which the group's contributors work in that workspace.
+    /// The [team](./sign-in.md#teams) that the group's contributors belong to in that workspace.
     pub team: Option<String>,
 }
 

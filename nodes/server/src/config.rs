@@ -35,41 +35,42 @@ pub struct ServerConfig {
     pub logs: LogSettings,
     pub http: HttpSettings,
     pub workers: WorkerSettings,
-    /// Whether runs may use addresses outside of the cluster for which `mirrors` has no local one. Default: `true`.
+    /// Whether runs may use external addresses that have no entry in `mirrors`. Default: `true`.
     pub outside: Option<bool>,
-    /// [Local addresses](./environments.md#mirrors) of images, conda channels and inputs, by the addresses that
-    /// jobs name.
+    /// [Local mirrors](./environments.md#mirrors) of images, conda channels and inputs, keyed by the address that jobs
+    /// use.
     pub mirrors: BTreeMap<String, String>,
     pub preparation: PreparationTable,
     /// The accounts from which pools [rent VMs](./clouds.md#accounts).
     pub providers: BTreeMap<String, AccountSettings>,
     pub webhooks: WebhookSettings,
-    /// The [hosts and directories](./data.md#allowed-hosts-and-directories) that workspaces may use as data, and the commands
-    /// that mount.
+    /// The [hosts and directories](./data.md#allowed-hosts-and-directories) from which workspaces may use data, and the
+    /// allowed mount commands.
     pub datastores: tidegate_gateway::DataRules,
     /// The OpenID Connect issuer at which people [sign in](./sign-in.md).
     pub sign_in: Option<SignInSettings>,
 }
 
-/// The table `preparation`. Without it, a run that names an image or conda packages uses the host's own programs.
+/// The `preparation` table. Without this table, a run that specifies an image or conda packages uses the host's own
+/// programs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PreparationTable {
-    /// Nodes make conda environments and install Python packages. While it is not set, local nodes install Python packages if
-    /// `uv` is found. Default: `false`.
+    /// Whether nodes create conda environments and install Python packages. If unset, local nodes install Python
+    /// packages when `uv` is found. Default: `false`.
     pub conda: Option<bool>,
-    /// Nodes run commands in container images. Default: `false`.
+    /// Whether nodes run commands in container images. Default: `false`.
     pub containers: Option<bool>,
-    /// The program that makes conda environments. Default: `micromamba`, `mamba` or `conda` in `PATH`.
+    /// The program that creates conda environments. Default: `micromamba`, `mamba` or `conda` in `PATH`.
     pub conda_program: Option<PathBuf>,
     /// The program that fetches and builds images. Default: `podman` or `docker` in `PATH`.
     pub container_program: Option<PathBuf>,
-    /// Disk space of a machine for environments, images and cached data together. What was unused for longest is
-    /// deleted first, and nothing that a run uses. Default: no limit.
+    /// The total disk space per machine for environments, images and cached data. The least recently used are deleted
+    /// first, but never while a run uses them. Default: no limit.
     pub limit_mib: Option<u64>,
-    /// A directory that all machines have at this path, such as one on NFS. Packages and images that one machine has
-    /// downloaded are taken from there by the others. Agents need the same user id on all machines, and on NFS root
-    /// must stay root. Tidegate deletes nothing in it.
+    /// A shared directory with the same path on all machines, such as one on NFS. Packages and images that one machine
+    /// downloads are cached there for the others. Agents need the same user ID on all machines, and NFS must not squash
+    /// root. Tidegate never deletes files there.
     pub shared_folder: Option<PathBuf>,
 }
 
@@ -77,18 +78,18 @@ pub struct PreparationTable {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExtraSize {
-    /// The `size` that pools name.
+    /// The name that pools specify as their `size`.
     pub name: String,
-    /// The family whose quota it counts against.
+    /// The VM family whose quota this size counts against.
     pub family: String,
-    /// The processors of one VM.
+    /// The number of vCPUs per VM.
     pub vcpu: u32,
-    /// The memory of one VM.
+    /// The memory per VM, in MiB.
     pub memory_mib: u64,
-    /// The GPUs of one VM. Default: 0.
+    /// The number of GPUs per VM. Default: 0.
     #[serde(default)]
     pub gpus: u32,
-    /// US dollars an hour. Default: 0.
+    /// The price in US dollars per hour. Default: 0.
     #[serde(default)]
     pub hourly_price: f64,
 }
@@ -97,21 +98,22 @@ pub struct ExtraSize {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RetentionSettings {
-    /// How long ended runs are kept. Default: 30.
+    /// The number of days for which ended runs are kept. Default: 30.
     pub days: Option<u64>,
-    /// How long their outputs are kept, at most `days`; records and logs stay. Default: as `days`.
+    /// The number of days for which the outputs of ended runs are kept, at most `days`. Records and logs remain.
+    /// Default: as `days`.
     pub outputs_days: Option<u64>,
-    /// How many ended runs are kept. Default: 1000000.
+    /// The maximum number of ended runs to keep. Default: 1000000.
     pub runs: Option<u64>,
-    /// How long entries of the audit log are kept; 0 keeps them for ever. Default: 0.
+    /// The number of days for which audit log entries are kept; 0 keeps them for ever. Default: 0.
     pub audit_days: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogSettings {
-    /// MiB kept of a run's standard output, and of its standard error. Of a longer one the start and the end are kept;
-    /// 0 is no limit. Default: 256.
+    /// The maximum MiB to keep of each of a run's standard output and standard error. A longer log keeps its start and
+    /// its end; 0 means no limit. Default: 256.
     pub limit_mib: Option<u64>,
 }
 
@@ -119,22 +121,24 @@ pub struct LogSettings {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerSettings {
-    /// Whether new pools and serverless jobs may have local nodes, whose runs execute on a controller's machine. It is on under
-    /// `tidegate up`, and for a controller whose file has `nodes`. Default: `false`.
+    /// Whether new pools and serverless jobs may use local nodes, whose runs execute on a controller's machine. Enabled
+    /// under `tidegate up`, and for a controller whose file sets `nodes`. Default: `false`.
     pub local: Option<bool>,
-    /// A node without runs ends when it has reached no controller for so many seconds. Default: 600.
+    /// Seconds without contact with a controller after which a node that has no runs exits. Default: 600.
     pub leave_after: Option<u64>,
-    /// Seconds of silence after which the runs of a node are queued again; at least 3. Default: 60.
+    /// Seconds without contact with a node after which its runs are requeued; at least 3. Default: 60.
     pub lost_after: Option<u64>,
-    /// Seconds that a command must have run before it is [told that it reserved too
-    /// much](./usage.md#notes-about-unused-resources). Default: 60.
+    /// Seconds for which a command must have run before it gets [notes about unused
+    /// resources](./usage.md#notes-about-unused-resources). Default: 60.
     pub usage_notes_after: Option<u64>,
-    /// The least number of seconds without progress after which a run is [marked as stalled](./stalls.md). With 0, only runs
-    /// that have an `on_stall` rule are. Default: 1800.
+    /// The minimum number of seconds without progress before a run is [marked as stalled](./stalls.md). With 0, only
+    /// runs that have an `on_stall` rule are marked. Default: 1800.
     pub stall_after: Option<u64>,
-    /// Variables of the server that commands and `uv` see beside `PATH`, `HOME` and similar ones, such as proxies.
+    /// The server's environment variables, such as proxy settings, to pass to commands and `uv` in addition to `PATH`,
+    /// `HOME` and similar ones.
     pub pass_environment: Vec<String>,
-    /// The program that makes virtual environments and installs projects. Default: `uv` in `PATH`, or beside `tidegate`.
+    /// The program that creates virtual environments and installs projects. Default: `uv` in `PATH`, or beside
+    /// `tidegate`.
     pub uv: Option<PathBuf>,
     /// Command line that starts an agent, such as `["ip", "netns", "exec", "w{node}"]`; `{node}` is the number of the
     /// node. The launcher must replace itself with the agent (exec) or pass on its environment.

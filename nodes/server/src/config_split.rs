@@ -10,7 +10,7 @@ use tidegate_oidc::SignInSettings;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_transport::host_list::HostList;
 
-/// The table `webhooks` of the file.
+/// The `webhooks` table of the configuration file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WebhookSettings {

@@ -24,9 +24,9 @@ pub const DEFAULT_HTTP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALH
 pub struct ControllerFile {
     /// The data directory; required.
     pub data: PathBuf,
-    /// Address for other controllers and agents, by UDP with mutual TLS; required.
+    /// The UDP address on which to listen for other controllers and agents, with mutual TLS; required.
     pub listen: SocketAddr,
-    /// The address that others use. Default: `listen`.
+    /// The address at which other controllers and agents reach this controller. Default: `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise: Option<SocketAddr>,
     /// Address for clients: HTTPS, or HTTP on loopback. Default: `127.0.0.1:8770`.
@@ -35,10 +35,10 @@ pub struct ControllerFile {
     /// The URL that `tidegate controller list` shows. Default: from `http`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_url: Option<String>,
-    /// More host names under which clients reach this controller.
+    /// Additional host names by which clients reach this controller.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub http_names: Vec<String>,
-    /// Whether loopback uses HTTPS too.
+    /// Whether to use HTTPS on loopback addresses too.
     #[serde(default, skip_serializing_if = "is_false")]
     pub http_tls: bool,
     /// A PEM file with a certificate and its chain, for clients that do not know the cluster's CA.

@@ -11,11 +11,11 @@ use tidegate_gateway::HttpsConfig;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpSettings {
-    /// Address for clients if there is no `--http`. Default: `127.0.0.1:8770`.
+    /// The address for clients, unless `--http` is given. Default: `127.0.0.1:8770`.
     pub listen: Option<SocketAddr>,
-    /// Host names that clients may use, as through a tunnel, in addition to those of the machine.
+    /// Host names that clients may use in addition to the machine's own, for example through a tunnel.
     pub names: Vec<String>,
-    /// HTTPS on loopback too; elsewhere there is only HTTPS. Default: `false`.
+    /// Whether to use HTTPS on loopback addresses too. Other addresses always use HTTPS. Default: `false`.
     pub tls: bool,
     /// A PEM file with a [certificate](./server.md#remote-access) and its chain, for clients that do
     /// not know the cluster's CA. Default: the cluster's own.

@@ -15,11 +15,12 @@ pub struct NodeSettings {
     /// Python environments, by the name or image that jobs use.
     pub environments: BTreeMap<String, MappedEnvironment>,
     pub log_limit_mib: Option<u64>,
-    /// Absent in answers of older releases, which make no environments.
+    /// The settings for building environments. `None` in responses from older releases, which build no environments.
     pub preparation: Option<MachinePreparation>,
 }
 
-/// What machines that join learn about environments. The programs for it are their own.
+/// The settings for building environments that controllers send to joined machines. Each machine uses its own programs
+/// for the builds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MachinePreparation {

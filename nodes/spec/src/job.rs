@@ -69,14 +69,14 @@ use crate::values::literal::Literal;
 
 /// The key of the script that prepares each node.
 pub(crate) const PREPARE: &str = "tidegate.prepare";
-/// The time that it may take, unless the job says otherwise or its command may take longer.
+/// The default timeout of the `prepare` script in seconds, unless the command's own time limit is longer.
 const PREPARE_SECONDS: u64 = 2 * 3600;
 
 job_keys! {
     /// A command job of Azure ML's v2 schema, with Tidegate's additions.
     ///
-    /// Serialised it has the keys of the YAML file in a fixed order, without empty ones. Clients post this form and nodes
-    /// receive it. Deserialising applies the same checks as reading YAML.
+    /// The serialised form has the keys of the YAML file in a fixed order, and omits empty ones. Clients post this form
+    /// and nodes receive it. Deserialising applies the same checks as reading YAML.
     #[derive(Debug, Clone, PartialEq, Serialize)]
     #[keys(
         schema = "Job",
@@ -168,7 +168,7 @@ job_keys! {
         #[key(identity::IDENTITY, changes = Nothing, unlisted)]
         pub identity: Option<JobIdentity>,
 
-        /// The open run that this one is a [child](pipelines.md#child-runs) of.
+        /// The unfinished run of which this run is a [child](pipelines.md#child-runs).
         #[key(TEXT, changes = Run)]
         pub parent_job_name: Option<String>,
 

@@ -19,19 +19,22 @@ use crate::reader::fields::join_key_path;
 /// The keys of a command job.
 pub const JOB_KEYS: &KeyMap = CommandJob::KEYS;
 
-/// What a different value of a key changes.
+/// The effect of changing a key's value on the identity of a run and on the reuse of results.
 ///
-/// Stored runs were hashed with these answers. If that of a released key is changed, steps that set it are no longer reused, or
-/// its job is no longer recognised when it is submitted again.
+/// Stored runs were hashed according to these effects. If the effect of a released key is changed, steps that set the
+/// key are no longer reused, or a job that sets it is no longer recognised when it is submitted again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyEffect {
-    /// The command may give another result, so no earlier step or trial is reused. It is also another run.
+    /// The command may give a different result, so no earlier step or trial is reused. The job also counts as a
+    /// different run.
     Result,
-    /// An earlier result is reused. But it is another run, so a submission under a name that is taken is refused.
+    /// An earlier result is reused, but the job counts as a different run, so submitting it under an existing name is
+    /// refused.
     Run,
-    /// It is the same run. The key is not stored with the job, so nodes never see it. See [`CommandJob::clear_unstored_keys`].
+    /// The job counts as the same run. The key is not stored with the job, so nodes never see it. See
+    /// [`CommandJob::clear_unstored_keys`].
     Nothing,
-    /// As `Nothing`, but the run keeps other files, so no earlier step or trial is reused.
+    /// Like `Nothing`, but the run keeps different files, so no earlier step or trial is reused.
     KeptFiles,
 }
 
@@ -47,21 +50,22 @@ impl KeyEffect {
 pub struct JobKey {
     pub name: &'static str,
     pub shape: KeyShape,
-    /// Markdown, whose links start at `docs/reference`.
+    /// The key's description in Markdown, with links relative to `docs/reference`.
     pub description: &'static str,
     pub effect: KeyEffect,
-    /// What applies without the key, in words.
+    /// A description of the behaviour when the key is absent.
     pub default: Option<&'static str>,
     pub is_required: bool,
-    /// The OpenAPI schema and the manual's tables have it. Those of Azure ML's keys that are refused or ignored are unlisted.
+    /// Whether the key appears in the OpenAPI schema and the manual's tables. Azure ML keys that are refused or ignored
+    /// do not.
     pub is_listed: bool,
-    /// Only the server writes it, so no error suggests it.
+    /// Whether only the server sets the key, in which case error messages never suggest it.
     pub is_internal: bool,
-    /// Clients add it unasked, and so drop it for a server that does not know it.
+    /// Whether clients add the key automatically, and therefore drop it for a server that does not know it.
     pub is_added_by_clients: bool,
-    /// `tidegate run compare` shows it as a setting.
+    /// Whether `tidegate run compare` shows the key as a setting.
     pub is_compared: bool,
-    /// A pipeline or a sweep has it itself, and its children follow.
+    /// Whether the key is set on a pipeline or sweep itself, and applies to its children from there.
     pub is_of_parent: bool,
 }
 
@@ -119,12 +123,12 @@ impl JobKey {
 /// The keys that one map of a job may have.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyMap {
-    /// In groups, so that maps can share keys.
+    /// The keys, in groups so that several maps can share them.
     groups: &'static [&'static [JobKey]],
-    /// Its name in the OpenAPI document. A map without one is a free-form object there.
+    /// The map's schema name in the OpenAPI document. With `None`, the map is a free-form object there.
     pub schema: Option<&'static str>,
     pub description: &'static str,
-    /// The same map in pipelines and sweeps. One schema describes all kinds of jobs.
+    /// The corresponding maps of pipelines and sweeps, because one schema describes all kinds of jobs.
     pub other_kinds: &'static [&'static KeyMap],
     /// Keys that the Azure ML service fills in. A downloaded file may have them; they are ignored.
     pub(crate) read_only: &'static [&'static str],

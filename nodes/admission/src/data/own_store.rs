@@ -23,9 +23,9 @@ const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[serde(default, tag = "type", rename = "workspace")]
 pub struct OwnDatastore {
     tree: Option<Digest>,
-    /// The last run whose outputs were published: the log index at which it ended, and its id.
+    /// The log index at which the most recently published run ended, and that run's ID.
     pub published: (u64, u64),
-    /// Why the outputs of a run could not be published.
+    /// The most recent error from publishing a run's outputs, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_problem: Option<String>,
 }

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use tidegate_spec::{AllowedPlaces, RemoteStore};
 use tidegate_transport::host_list::{HostList, HostRefusal};
 
-/// Without an entry, a workspace has only its own datastore.
+/// The hosts, directories and mount commands that workspaces may use. Without a rule, a workspace has only its own
+/// datastore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct DataRules {
@@ -18,11 +19,12 @@ pub struct DataRules {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct AllowRule {
-    /// The workspaces for which this rule holds. Default: all.
+    /// The workspaces to which this rule applies. Default: all.
     workspaces: Option<Vec<String>>,
-    /// Names, addresses and networks. A name allows only public addresses.
+    /// The allowed host names, IP addresses and networks. A host name is allowed only if it resolves to public
+    /// addresses.
     hosts: HostList,
-    /// Absolute paths on the machines.
+    /// The allowed directories, as absolute paths on the machines.
     folders: Vec<AllowedFolder>,
 }
 
@@ -49,11 +51,11 @@ impl TryFrom<PathBuf> for AllowedFolder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct MountCommand {
-    /// The program and its arguments; it gets the mount point as one more.
+    /// The mount program and its arguments. The mount point is appended as the last argument.
     mount: Vec<String>,
-    /// The same for unmounting. Default: as `["umount"]`.
+    /// The unmount program and its arguments, to which the mount point is also appended. Default: as `["umount"]`.
     unmount: Option<Vec<String>>,
-    /// The workspaces that may name it. Default: all.
+    /// The workspaces that may use this mount command. Default: all.
     workspaces: Option<Vec<String>>,
 }
 

@@ -11,7 +11,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command, CommandFactory, FromArgMatches};
 use std::ffi::OsString;
 
-/// Hidden aliases of a verb, for each noun that has no other use for them.
+/// Hidden aliases of subcommands such as `list`. An alias is added only where no subcommand already has its name.
 const SYNONYMS: [(&str, &[&str]); 4] = [
     ("list", &["ls"]),
     ("show", &["describe"]),
@@ -54,11 +54,11 @@ pub(crate) fn short_forms(program: &Command) -> impl Iterator<Item = (&str, &Com
     })
 }
 
-/// A command line, split at the last word that names a command.
+/// A command line, split at the last argument that names a subcommand.
 pub(crate) struct TypedLine<'a> {
     pub(crate) program: &'a Command,
     pub(crate) command: &'a Command,
-    /// The global options before that word, with their values.
+    /// The global options that precede the last subcommand, with their values.
     pub(crate) globals: Vec<&'a str>,
     pub(crate) path: Vec<&'a str>,
     pub(crate) rest: Vec<&'a str>,

@@ -18,7 +18,7 @@ use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 
 const NOTHING_CHANGED: &str = "nothing was changed";
-/// The server cannot check a file of Batch AI without its secrets and datastores.
+/// The reason why a dry run cannot check a Batch AI file: the server first needs the file's secrets and datastores.
 const NEEDS_STORED: &str = "only the secrets and datastores above were stored";
 
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ pub(crate) struct ApplyArgs {
     dry_run: bool,
 }
 
-/// The output for programs.
+/// The machine-readable output of `tidegate apply`.
 #[derive(Serialize)]
 struct Applied {
     dry_run: bool,

@@ -60,7 +60,7 @@ pub(crate) struct PlanArgs {
     /// Also simulate the jobs by a reference policy, such as easy or conservative; can be repeated
     #[arg(long, value_name = "POLICY")]
     compare_with: Vec<Policy>,
-    /// Also show the commands that apply an answer, its alternatives, and what was read and assumed
+    /// Also show the commands that apply a result, its alternatives, and the inputs and assumptions
     #[arg(long)]
     details: bool,
     #[command(flatten)]

@@ -68,7 +68,7 @@ pub(crate) enum RunCommand {
     Stacks(RunStacksArgs),
     /// Start a command or a shell inside a running run
     Exec(RunExecArgs),
-    /// Copy files into a running run, or out of it
+    /// Copy files to or from an active run
     Cp(RunCopyArgs),
     /// Open Jupyter, TensorBoard, VS Code or a port of a running run
     Open(RunOpenArgs),

@@ -15,9 +15,9 @@ use shrink::SimShrinkArgs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SimCommand {
-    /// Simulate many clusters and report broken guarantees
+    /// Simulate many clusters and report violated guarantees
     Fuzz(SimFuzzArgs),
-    /// Simulate one seed, or replay the record of a real controller
+    /// Simulate one seed, or replay a real controller's recording
     Replay(SimReplayArgs),
     /// Reduce a failing simulation to fewer faults and requests
     Shrink(SimShrinkArgs),

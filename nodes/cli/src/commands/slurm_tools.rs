@@ -26,9 +26,9 @@ use std::path::Path;
 use tidegate_launch::ranks::run_slurm_part;
 use tidegate_os::env_vars::TIDEGATE_RUN;
 
-/// The property of a job that has the path of its script, as it was given to `sbatch`.
+/// The job property that holds the script's path, as it was given to `sbatch`.
 pub(crate) const SCRIPT_PROPERTY: &str = "slurm.script";
-/// Each name, and our command that can do more.
+/// The name of each emulated Slurm command, and the more capable Tidegate command that corresponds to it.
 const TOOLS: [(&str, &str); 7] = [
     ("squeue", "list"),
     ("sacct", "list"),
@@ -49,15 +49,15 @@ pub(crate) struct SlurmToolArgs {
 #[derive(Debug, Parser)]
 #[command(multicall = true, infer_long_args = true, args_override_self = true)]
 enum SlurmTool {
-    /// List the runs of Tidegate that have not ended
+    /// List the Tidegate runs that have not ended
     Squeue(squeue::SqueueArgs),
-    /// List the runs of Tidegate
+    /// List Tidegate runs
     Sacct(sacct::SacctArgs),
-    /// Cancel or signal runs of Tidegate
+    /// Cancel or signal Tidegate runs
     Scancel(scancel::ScancelArgs),
-    /// List the pools and machines of Tidegate
+    /// List Tidegate pools and machines
     Sinfo(sinfo::SinfoArgs),
-    /// Show and change runs of Tidegate
+    /// Show and change Tidegate runs
     Scontrol(scontrol::ScontrolArgs),
 }
 

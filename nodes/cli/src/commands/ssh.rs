@@ -20,7 +20,7 @@ use tidegate_client::user_folder;
 use tidegate_os::env_vars;
 use tidegate_scheduler::forecast::quoted;
 
-/// Host names with this may be runs.
+/// The prefix of the SSH host names that may refer to runs.
 const PREFIX: &str = "tidegate-";
 
 #[derive(Debug, Args)]
@@ -34,16 +34,16 @@ pub(crate) struct SshConfigArgs {
 pub(crate) struct SshProxyArgs {
     /// Host as typed: tidegate-NAME, or tidegate-NAME+N for an element
     host: String,
-    /// Connect nothing; exit with 0 if the host is a run
+    /// Do not connect; exit with 0 if the host is a run
     #[arg(long)]
     check: bool,
 }
 
-/// Where the configuration is.
+/// The location of the SSH configuration that was written.
 #[derive(Serialize)]
 struct WrittenConfig {
     path: PathBuf,
-    /// The line for `~/.ssh/config`.
+    /// The `Include` line to add to `~/.ssh/config`.
     include: String,
 }
 

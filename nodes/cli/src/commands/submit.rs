@@ -118,7 +118,7 @@ pub(crate) struct SubmitArgs {
     /// Requirements file, image, registered environment, virtual environment, or `active`
     #[arg(long, value_name = "ENV")]
     environment: Option<String>,
-    /// Also upload this ignored file or directory; `.git` gives only the current commit; can be repeated
+    /// Also upload this ignored file or directory; `.git` adds only the current commit; can be repeated
     #[arg(long, value_name = "PATH")]
     include: Vec<String>,
     /// Experiment that the run belongs to
@@ -128,7 +128,7 @@ pub(crate) struct SubmitArgs {
     /// result, and `RUN:started` for its start; can be repeated
     #[arg(long, value_name = "RUN")]
     after: Vec<AfterArg>,
-    /// Team that the run counts for [default: your first team]
+    /// Team to charge for the run [default: your first team]
     #[arg(long)]
     team: Option<String>,
     /// Maximum number of array elements that run at the same time
@@ -152,19 +152,19 @@ pub(crate) struct SubmitArgs {
     /// Command to run, or the arguments of a Slurm script
     #[arg(last = true, value_name = "COMMAND", conflicts_with = "like")]
     words: Vec<String>,
-    /// What is printed before the name of the run.
+    /// The text to print before the run's name.
     #[arg(skip)]
     before_name: &'static str,
-    /// A failed run gives this process the exit code of its command.
+    /// Whether this process exits with the exit code of a failed run's command.
     #[arg(skip)]
     repeats_exit_code: bool,
-    /// Only warnings and errors are printed.
+    /// Whether only warnings and errors are printed.
     #[arg(skip)]
     is_quiet: bool,
-    /// The arrays for whose corresponding tasks those of a script wait.
+    /// The arrays that a script depends on task by task: each of the script's tasks waits for the corresponding task.
     #[arg(skip)]
     counterparts: Vec<sbatch::CorrespondingArray>,
-    /// The ranges of a sweep were printed as they were typed.
+    /// Whether a sweep's ranges have already been printed as the user typed them.
     #[arg(skip)]
     has_printed_ranges: bool,
 }
@@ -508,10 +508,11 @@ impl SubmitArgs {
     }
 }
 
-/// A job that some server can run.
+/// A job that has passed the checks that do not depend on the server.
 struct CheckedJob {
     job: CommandJob,
-    /// Warnings about keys that do not have the written effect. Some do if the server's nodes make environments.
+    /// Warnings about keys that will not have their stated effect. Some do not apply if the server's nodes build
+    /// environments.
     without_effect: Vec<SpecError>,
 }
 

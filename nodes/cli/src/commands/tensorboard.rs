@@ -33,7 +33,7 @@ pub(crate) struct TensorBoardArgs {
     /// Port of TensorBoard [default: the first free one from 6006]
     #[arg(long)]
     port: Option<u16>,
-    /// More options for TensorBoard
+    /// Extra options for TensorBoard
     #[arg(last = true, value_name = "OPTION")]
     options: Vec<String>,
 }

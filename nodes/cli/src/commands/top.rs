@@ -18,7 +18,7 @@ use tidegate_api::{GaugeView, NodeView, TopItem};
 use tidegate_client::{Client, ClientError, NodeSelection};
 use tidegate_spec::ArrayIndices;
 
-/// The largest page of the server.
+/// The maximum page size that the server allows.
 const PAGE: usize = 10_000;
 /// Moves the cursor to the top left corner and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
@@ -42,7 +42,7 @@ pub(crate) struct TopArgs {
 struct TopScreen {
     nodes: Vec<NodeView>,
     runs: Vec<TopItem>,
-    /// Of the arrays, by workspace and name.
+    /// The indices of each array run, keyed by workspace and run name.
     #[serde(skip)]
     indices: BTreeMap<(String, String), ArrayIndices>,
 }

@@ -6,26 +6,27 @@ use crate::output::note;
 use clap::ValueEnum;
 use std::time::Duration;
 
-/// Service managers kill a process that does not end soon after SIGTERM; systemd after 90 seconds.
+/// The default drain timeout after SIGTERM. Service managers kill a process that does not exit soon after the signal;
+/// systemd does so after 90 seconds.
 pub(crate) const SIGTERM_DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What SIGTERM does to the runs of a server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnSigterm {
-    /// Leave them running; the next start finds them again
+    /// Leave runs running; the next start reattaches to them
     Leave,
-    /// Start no more, and wait for active ones
+    /// Start no new runs, and wait for active ones
     #[default]
     Drain,
-    /// Stop them; they are queued again at the next start
+    /// Stop runs; they are requeued at the next start
     Stop,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct StopOptions {
     pub(crate) on_sigterm: OnSigterm,
-    /// Runs that are still active after this time are left running. `None` means no limit after Ctrl-C, and
-    /// `SIGTERM_DRAIN_TIMEOUT` after SIGTERM.
+    /// The time after which the server stops waiting and leaves the remaining runs running. `None` means no limit after
+    /// Ctrl-C, and `SIGTERM_DRAIN_TIMEOUT` after SIGTERM.
     pub(crate) drain_timeout: Option<Duration>,
 }
 

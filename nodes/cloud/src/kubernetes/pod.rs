@@ -21,14 +21,16 @@ use tidegate_spec::MemorySize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The volume with the program and the runs.
+/// The mount path of the volume that holds the Tidegate program and the runs.
 pub(crate) const ROOT: &str = "/tidegate";
 const BOOT: &str = "/tidegate-boot";
-/// A webhook may put other containers before that of the agent, so an annotation names it.
+/// The annotation that names the agent's container, which is needed because a webhook may insert other containers
+/// before it.
 const AGENT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 const NVIDIA_GPU: &str = "nvidia.com/gpu";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// A kubelet would try for ever to start a container that waits for one of these reasons.
+/// The reasons for waiting that mean that a container will never start. A kubelet would retry such a container for
+/// ever.
 const CANNOT_START: [&str; 4] =
     ["ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull", "CreateContainerConfigError"];
 
@@ -36,17 +38,17 @@ const CANNOT_START: [&str; 4] =
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PodSize {
-    /// A whole number of processors.
+    /// The number of CPUs, as a whole number.
     cpus: u32,
-    /// An amount with its unit.
+    /// The amount of memory, with its unit.
     memory: String,
     /// The local storage that a Pod requests and may use, such as `100Gi`. Default: none is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     ephemeral_storage: Option<String>,
-    /// The number of devices. Default: 0.
+    /// The number of GPUs or other accelerators. Default: 0.
     #[serde(default)]
     gpus: u16,
-    /// The model of these GPUs, by which `--gpus MODEL:N` chooses a size.
+    /// The GPU model, which `--gpus MODEL:N` matches to choose a size.
     #[serde(skip_serializing_if = "Option::is_none")]
     gpu_model: Option<String>,
     /// The device plugin's name for `gpus`, such as `amd.com/gpu`; see [accelerators](./accelerators.md). Default:
@@ -55,7 +57,7 @@ pub(crate) struct PodSize {
     /// Labels that the Pod's machine must have.
     #[serde(default)]
     node_selector: BTreeMap<String, String>,
-    /// US dollars an hour. Default: 0.
+    /// The price in US dollars per hour. Default: 0.
     #[serde(default)]
     price: f64,
 }

@@ -35,7 +35,7 @@ pub enum EnvironmentRef {
 }
 
 job_keys! {
-    /// An environment by its content. It has an image, a build, a conda file or a project.
+    /// An environment that is defined inline, by an image, a build, a conda file or a project.
     #[derive(Debug, Clone, Default, PartialEq, Serialize)]
     #[keys(
         schema = "JobEnvironmentDefinition",
@@ -43,7 +43,7 @@ job_keys! {
     )]
     #[without_field(KIND_OF_FILE)]
     pub struct InlineEnvironment {
-        /// The name is used only to look the environment up, and to show it.
+        /// The environment's name, which is used only for lookup and display.
         #[key(TEXT, changes = Run)]
         pub name: Option<String>,
 
@@ -67,16 +67,16 @@ job_keys! {
         #[key(map::<Build>(), changes = Result)]
         pub build: Option<Build>,
 
-        /// A conda environment. With an image or a build it is added to that.
+        /// A conda environment, which is added on top of the image or build, if there is one.
         #[key(object(read::parse_conda_file), changes = Result)]
         pub conda_file: Option<CondaFile>,
 
-        /// Python packages as `uv` has locked them. Azure ML does not have this key.
+        /// A Python project with the packages that `uv` has locked. Azure ML does not have this key.
         #[key(read::PROJECT, changes = Result)]
         pub project: Option<PythonProject>,
 
-        /// Further files for pip or `uv` by name, such as constraints and `.python-version`: each as its text, or as the
-        /// address of a long one. Azure ML does not have this key.
+        /// Additional files for pip or `uv` by name, such as constraints and `.python-version`. Each value is the
+        /// file's text, or the address of a large file. Azure ML does not have this key.
         #[key(read::FILES, changes = Result)]
         pub files: BTreeMap<String, String>,
 
@@ -142,15 +142,15 @@ pub(super) const ENVIRONMENT: KeyType<EnvironmentRef> = KeyType {
     read: |field| EnvironmentRef::read(field, field.folder),
 };
 
-/// The reference in a job without `environment`. It is sent with the job, because agents of earlier
+/// The environment reference of a job without `environment`. It is sent with the job, because agents of earlier
 /// releases require one.
 const HOST: &str = "azureml:tidegate-host";
 
-/// Precedes the absolute path of a virtual or conda environment that nodes already have.
+/// The prefix before the absolute path of a virtual or conda environment that already exists on the nodes.
 const EXISTING: &str = "venv:";
 
 impl EnvironmentRef {
-    /// A job that has this key under `properties` gets its packages installed anew, and later runs get those too.
+    /// The key in a job's `properties` that forces its packages to be reinstalled. Later runs use the new packages too.
     pub const BUILD_AGAIN: &str = "tidegate_build_again";
 
     pub(crate) fn host() -> EnvironmentRef {

@@ -74,7 +74,8 @@ job_keys! {
         #[key(text(parse_begin), changes = Nothing, of_parent, default = "now")]
         pub begin: Option<String>,
 
-        /// Whether the run may start where it would [cross a booking](bookings.md#before-a-booking), and be requeued then.
+        /// Whether the run may start where it would [overlap a booking](bookings.md#before-a-booking), and be requeued
+        /// when the booking begins.
         #[key(BOOLEAN, changes = Nothing, default = "once it has stored a checkpoint")]
         pub cross_bookings: Option<bool>,
 
@@ -96,7 +97,7 @@ job_keys! {
         #[key(at_least(1), changes = Result, default = "no limit")]
         pub max_concurrent: Option<u32>,
 
-        /// An estimate for backfill scheduling. The run is not stopped if it takes longer.
+        /// The expected duration, for backfill scheduling. The run is not stopped if it takes longer.
         #[key(DURATION, changes = Run, default = "`limits.timeout`")]
         pub expected_time: Option<u64>,
 
@@ -104,11 +105,12 @@ job_keys! {
         #[key(TOPOLOGY, changes = Run, default = "`any`")]
         pub topology: Option<Topology>,
 
-        /// The difference between the sizes that an [elastic run](distributed.md#elastic-runs) may have.
+        /// The step between the instance counts that an [elastic run](distributed.md#elastic-runs) may have.
         #[key(at_least(1), changes = Result, default = "1")]
         pub instance_step: Option<u32>,
 
-        /// How long an elastic run needs to stop, start again and load its checkpoint. It grows only if it gains more than that.
+        /// How long an elastic run needs to stop, restart and load its checkpoint. The run grows only if it would save
+        /// more time than this.
         #[key(DURATION_OR_ZERO, changes = Run, default = "2 minutes")]
         pub restart_time: Option<u64>,
 
@@ -134,7 +136,7 @@ job_keys! {
         #[key(REQUIRED_LABELS, changes = Result)]
         pub require: Labels,
 
-        /// The names of the only [machines](machines.md#choosing-machines) that the run may use.
+        /// Restricts the run to the [machines](machines.md#choosing-machines) with these names.
         #[key(TEXTS, changes = Nothing, default = "any")]
         pub machines: Vec<String>,
 
@@ -155,7 +157,7 @@ job_keys! {
         #[key(BOOLEAN, changes = Result, default = "`false`")]
         pub same_gpu_model: Option<bool>,
 
-        /// The [only variable](gpu-health.md#variables) that names the run's AMD GPUs: `CUDA_VISIBLE_DEVICES`,
+        /// The [only variable](gpu-health.md#variables) in which to list the run's AMD GPUs: `CUDA_VISIBLE_DEVICES`,
         /// `HIP_VISIBLE_DEVICES` or `ROCR_VISIBLE_DEVICES`.
         #[key(text(parse_gpu_variable), changes = Run, default = "the pool's, or all three")]
         pub gpu_variable: Option<String>,
@@ -173,7 +175,7 @@ job_keys! {
         pub keep_files: Option<MemorySize>,
 
         /// Set by [`submit --from-checkpoint`](checkpoints.md#after-a-run-ends): the checkpoint from which each element
-        /// begins, as `tree:sha256-...`, or an empty string for none. A single one applies to all.
+        /// resumes, as `tree:sha256-...`, or an empty string for none. A single entry applies to all elements.
         #[key(CHECKPOINTS, changes = Result)]
         pub checkpoints: Vec<String>,
 
@@ -196,8 +198,8 @@ job_keys! {
         #[key(BOOLEAN, changes = Result, default = "`false`")]
         pub checkpoint_shared: Option<bool>,
 
-        /// Also stores the top-level names of the [checkpoint directory](checkpoints.md#the-checkpoint-directory) that start
-        /// with a dot.
+        /// Also stores the top-level entries of the [checkpoint directory](checkpoints.md#the-checkpoint-directory)
+        /// whose names start with a dot.
         #[key(BOOLEAN, changes = Result, default = "`false`")]
         pub checkpoint_hidden: Option<bool>,
 
@@ -209,8 +211,8 @@ job_keys! {
         #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
         pub on_stall: Option<StallRuleSpec>,
 
-        /// A run that used to log metrics or save checkpoints, and [now only prints](stalls.md#a-run-that-only-prints), counts
-        /// as stalled.
+        /// Treats a run as stalled if it used to log metrics or save checkpoints, and [now only
+        /// prints](stalls.md#a-run-that-only-prints).
         #[key(BOOLEAN, changes = Run, default = "`false`")]
         pub stall_ignores_output: Option<bool>,
 
@@ -218,7 +220,7 @@ job_keys! {
         #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
         pub on_idle_gpus: Option<StallRuleSpec>,
 
-        /// Where the inputs, outputs and mounts in datastores are. Admission fills it in.
+        /// The resolved locations of the inputs, outputs and mounts that are in datastores. Set during admission.
         #[key(object(RemoteData::read), changes = Result, internal)]
         pub data: Option<Box<RemoteData>>,
     }
@@ -238,7 +240,7 @@ impl KeySlot for TidegateSettings {
 #[serde(rename_all = "snake_case")]
 pub enum OnDisconnect {
     Continue,
-    /// After a few seconds.
+    /// The command is stopped after a few seconds.
     Stop,
 }
 

@@ -12,7 +12,7 @@ job_keys! {
     /// The identity that a run uses towards other services.
     #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
     pub struct JobIdentity {
-        /// Whose identity it is.
+        /// The type of the identity.
         #[key(text(|field| field.parse_choice(&KINDS, snake_case)), changes = Nothing)]
         #[serde(rename = "type")]
         pub kind: JobIdentityKind,

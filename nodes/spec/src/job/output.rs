@@ -22,8 +22,8 @@ job_keys! {
         #[serde(rename = "type")]
         pub kind: Option<DataKind>,
 
-        /// [How files reach a datastore](mounts.md#outputs). The mode `direct` needs a `path`. An
-        /// output without one is stored after the command exits.
+        /// [How files are written to a datastore](mounts.md#outputs). The mode `direct` needs a `path`. An output
+        /// without a `path` is stored after the command exits.
         #[key(MODE, changes = Result, default = "`rw_mount`")]
         pub mode: Option<OutputMode>,
 

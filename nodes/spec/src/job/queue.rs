@@ -18,7 +18,7 @@ job_keys! {
         #[key(TIER, changes = Run, default = "`null`")]
         pub job_tier: Option<JobTier>,
 
-        /// Sets the priority to 25, 50 or 75. `tidegate.priority` is finer.
+        /// Sets the priority to 25, 50 or 75. Use `tidegate.priority` for other values.
         #[key(PRIORITY, changes = Run, of_parent, default = "`medium`")]
         pub priority: Option<Priority>,
     }

@@ -11,17 +11,18 @@ use crate::keys::types::{KeyType, TEXT, text};
 use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
 use crate::reader::fields::Field;
 
-/// The key `tidegate.data`. Admission writes it and discards what a client has sent, so nodes look no name up.
+/// The value of `tidegate.data`: the resolved locations of a job's data. Admission sets it, discarding any value from a
+/// client, so that nodes never resolve a name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RemoteData {
-    /// By the names of the job's inputs, which also have the type and the mode.
+    /// The location of each input, by name. The job's input of the same name has the type and the mode.
     #[serde(skip_serializing_if = "IndexMap::is_empty")]
     pub inputs: IndexMap<String, RemotePath>,
-    /// By the names of the job's outputs. The node replaces `${{name}}` in their paths by the run's name.
+    /// The location of each output, by name. The node replaces `${{name}}` in these paths with the run's name.
     #[serde(skip_serializing_if = "IndexMap::is_empty")]
     pub outputs: IndexMap<String, RemotePath>,
-    /// Those of the pool, and those of the job.
+    /// The mounts of the pool and of the job, by name.
     #[serde(skip_serializing_if = "IndexMap::is_empty")]
     pub mounts: IndexMap<String, RemoteMount>,
     /// Where the files of checkpoints are kept, in a directory for each run.
@@ -30,13 +31,13 @@ pub struct RemoteData {
     pub allowed: AllowedPlaces,
 }
 
-/// What the controller's file lets a workspace name. Empty lists allow nothing.
+/// The hosts and directories that the controller's configuration allows a workspace to use. Empty lists allow nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AllowedPlaces {
-    /// Names, addresses and networks, as in the list for webhooks.
+    /// The allowed host names, IP addresses and networks, in the same format as for webhooks.
     pub hosts: Vec<String>,
-    /// Absolute paths on the machines, each with all that is below it.
+    /// The allowed directories, as absolute paths on the machines. Each includes its subdirectories.
     pub folders: Vec<String>,
 }
 
@@ -44,13 +45,14 @@ pub struct AllowedPlaces {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RemotePath {
-    /// What messages call it, such as `azureml://datastores/lab/paths/images`.
+    /// The URI to show in messages, such as `azureml://datastores/lab/paths/images`.
     pub address: String,
     pub store: RemoteStore,
-    /// Below the store's root. Empty for the root itself.
+    /// The path relative to the store's root. Empty for the root itself.
     #[serde(default)]
     pub path: String,
-    /// The digest of its listing when a version of a data asset was made. A run says if it finds another.
+    /// The digest of the path's file listing when the data asset version was created. A run reports if the listing has
+    /// changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listing: Option<String>,
 }
@@ -63,11 +65,12 @@ pub struct RemoteMount {
     pub is_writable: bool,
 }
 
-/// Where a store is. A field that ends in `_secret` has the name of a secret of the workspace. Without any, access is anonymous.
+/// The location of a store. A field that ends in `_secret` holds the name of a workspace secret. If no secret is set,
+/// access is anonymous.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
 pub enum RemoteStore {
-    /// A folder that the machines have.
+    /// A directory on the machines.
     Folder {
         root: String,
     },
@@ -76,7 +79,7 @@ pub enum RemoteStore {
         port: Option<u16>,
         export: String,
     },
-    /// Without an endpoint it is Amazon's.
+    /// An S3 bucket, which is on AWS unless an endpoint is given.
     S3 {
         bucket: String,
         endpoint: Option<String>,
@@ -84,7 +87,7 @@ pub enum RemoteStore {
         access_key_id_secret: Option<String>,
         secret_access_key_secret: Option<String>,
         session_token_secret: Option<String>,
-        /// The KMS key that each upload names. Without it, the bucket's default encryption applies.
+        /// The KMS key to specify for each upload. With `None`, the bucket's default encryption applies.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         kms_key_id: Option<String>,
     },
@@ -99,9 +102,9 @@ pub enum RemoteStore {
         host: String,
         port: u16,
         user: String,
-        /// As in `known_hosts`, without the host: `ssh-ed25519 AAAA...`.
+        /// The server's public key as in `known_hosts`, without the host name: `ssh-ed25519 AAAA...`.
         host_key: String,
-        /// Absolute, or relative to the user's home.
+        /// The root directory, either absolute or relative to the user's home directory.
         root: String,
         password_secret: Option<String>,
         private_key_secret: Option<String>,
@@ -110,7 +113,8 @@ pub enum RemoteStore {
     Web {
         url: String,
     },
-    /// Programs of the controller's file, with their arguments. Both get the mount point as one more argument.
+    /// Mount and unmount programs from the controller's configuration, with their arguments. The mount point is
+    /// appended to both.
     Command {
         mount: Vec<String>,
         unmount: Option<Vec<String>>,
@@ -129,15 +133,15 @@ pub struct AzureStorage {
     /// The name of the secret that holds the account key.
     pub account_key_secret: Option<String>,
     pub sas_token_secret: Option<String>,
-    /// With the next two, a service principal.
+    /// The tenant ID of a service principal, which is used together with the next two fields.
     pub tenant_id: Option<String>,
     pub client_id: Option<String>,
     pub client_secret: Option<String>,
 }
 
 impl RemoteData {
-    /// Admission gives a job a property of this name for each output that can change versions of data assets. The output's name
-    /// follows, and the value names the versions.
+    /// The prefix of a job property that admission adds for each output that can change versions of data assets. The
+    /// output's name follows the prefix, and the value lists the versions.
     pub const OVERWRITES_PROPERTY: &str = "tidegate.overwrites.";
 
     /// Returns the warning for the submission and the run if `output` can change the files of versions of data assets.
@@ -229,11 +233,11 @@ job_keys! {
         #[key(TEXT, changes = Result)]
         pub path: Option<String>,
 
-        /// The name of a mount command of the controller's file.
+        /// The name of a mount command in the controller's configuration.
         #[key(TEXT, changes = Result)]
         pub command: Option<String>,
 
-        /// A mount command as a line for the shell. That of a job must be one of the controller's file.
+        /// A mount command as a shell line. In a job, it must match a command in the controller's configuration.
         #[key(text(|field| field.secret()), changes = Result, unlisted)]
         pub shell: Option<String>,
 

@@ -10,7 +10,7 @@ use crate::keys::{KeyShape, job_keys};
 const DEFAULT_RESTARTS: u16 = 3;
 
 job_keys! {
-    /// What happens to a run that stands still.
+    /// A rule for a run that stalls or leaves its GPUs idle.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
     #[keys(schema = "JobStallRule")]
     pub struct StallRuleSpec {
@@ -22,7 +22,7 @@ job_keys! {
         #[key(ACTION, changes = Run, default = "`restart` for a stall, `fail` for idle GPUs")]
         pub action: Option<StallAction>,
 
-        /// How many times `restart` restarts the run. The next time, it fails.
+        /// The maximum number of restarts for the action `restart`. After that, the run fails.
         #[key(between(0, 1000), changes = Run, default = "3")]
         pub max_restarts: Option<u16>,
     }

@@ -84,7 +84,7 @@ macro_rules! job_keys {
     };
 }
 
-/// A key has the name of its field, unless it is renamed.
+/// Expands to the name of a key: that of its field, unless the field is renamed.
 macro_rules! key_name {
     ($field:ident) => {
         stringify!($field)
@@ -96,7 +96,7 @@ macro_rules! key_name {
 
 pub(crate) use {job_keys, key_name};
 
-/// A struct of a `job_keys!` block.
+/// A struct that is declared in a `job_keys!` block.
 pub(crate) trait DeclaredKeys: Sized {
     const KEYS: &'static KeyMap;
 
@@ -112,11 +112,12 @@ pub(crate) trait DeclaredKeys: Sized {
     }
 }
 
-/// The type of a field. It decides what a missing key means; without overrides, the key is required.
+/// The type of a field in a `job_keys!` block, which determines what a missing key means. By default, the key is
+/// required.
 pub(crate) trait KeySlot: Sized {
-    /// What the key's reader returns.
+    /// The type that the key's reader returns.
     type Read: Into<Self>;
-    /// Makes the value for a missing key.
+    /// The function that creates the value for a missing key, or `None` if the key is required.
     const DEFAULT: Option<fn() -> Self> = None;
 
     /// Whether the serialised job leaves the key out.

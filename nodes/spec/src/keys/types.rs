@@ -5,7 +5,7 @@ use crate::diagnostics::error::SpecError;
 use crate::reader::fields::Field;
 use crate::values::size::MemorySize;
 
-/// The values that a key takes.
+/// The type of a key: the values that it accepts.
 pub(crate) struct KeyType<T> {
     pub(crate) shape: KeyShape,
     pub(crate) read: fn(&Field<'_>) -> Result<T, SpecError>,

@@ -13,7 +13,7 @@ pub(crate) struct AuditArgs {
     /// Only list this action, or those with this prefix, such as `run` or `pool`
     #[arg(long)]
     action: Option<String>,
-    /// Only changes by this user
+    /// Only list changes by this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Maximum number of entries to list

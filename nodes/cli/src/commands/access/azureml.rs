@@ -13,7 +13,7 @@ use tidegate_os::env_vars::{CURL_CA_BUNDLE, REQUESTS_CA_BUNDLE, XDG_CONFIG_HOME}
 use tidegate_scheduler::forecast::quoted;
 use tidegate_store::Digest;
 
-/// Where Debian, Red Hat, SUSE and macOS keep the CAs that they trust.
+/// The paths of the system CA bundle on Debian, Red Hat, SUSE and macOS.
 const SYSTEM_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",

@@ -16,7 +16,7 @@ pub(crate) enum ContextCommand {
     List,
     /// Switch to another cluster
     Use(ContextNameArgs),
-    /// Forget clusters and their tokens; nothing changes on the servers
+    /// Remove saved clusters and tokens; the servers are not affected
     Delete(ContextNamesArgs),
     /// Print the current servers, token and CA as JSON
     Export,
@@ -35,12 +35,12 @@ pub(crate) struct ContextNamesArgs {
     names: Vec<String>,
 }
 
-/// A saved context as it is shown: without its token.
+/// A saved context for display, without its token.
 #[derive(Serialize)]
 pub(crate) struct ContextView {
     name: String,
     servers: Vec<String>,
-    /// Whether commands use it.
+    /// Whether this is the context that commands use.
     current: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     fingerprint: Option<String>,
@@ -83,14 +83,16 @@ impl ContextCommand {
     }
 }
 
-/// What another program needs to use the cluster that commands use.
+/// The connection settings of the current cluster, as `tidegate context export` prints them for other programs.
 #[derive(Serialize)]
 struct ExportedCluster<'a> {
     servers: &'a [String],
     token: Option<&'a str>,
-    /// The certificate of the CA that proves the servers; absent if they have plain HTTP, or this machine trusts them.
+    /// The CA certificate with which to verify the servers. Absent if the servers use plain HTTP, or if this machine
+    /// already trusts them.
     authority: Option<String>,
-    /// The value of `--context` that selects the same; absent if options or variables have named servers or a token.
+    /// The value of `--context` that selects this cluster. Absent if the servers or the token came from options or
+    /// environment variables.
     context: Option<&'a String>,
 }
 

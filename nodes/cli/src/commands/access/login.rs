@@ -29,7 +29,7 @@ pub(crate) struct LoginArgs {
     /// Fingerprint of the cluster's CA, as 64 hex digits
     #[arg(long, value_name = "HEX", value_parser = parse_fingerprint)]
     fingerprint: Option<[u8; 32]>,
-    /// How to prove who you are [default: a given token, else the cluster's issuer]
+    /// Authentication method [default: a given token, else single sign-on]
     #[arg(long, value_name = "METHOD")]
     with: Option<LoginMethod>,
 }

@@ -12,7 +12,8 @@ use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::DatastoreSpec;
 
-/// A secret shorter than this gets a warning: it occurs in most logs by chance, and is masked there.
+/// The length in bytes below which a secret causes a warning: so short a value occurs in most logs by chance, and is
+/// masked there.
 const SHORT_BYTES: usize = 4;
 
 #[derive(Debug, Subcommand)]

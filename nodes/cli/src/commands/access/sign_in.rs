@@ -13,12 +13,12 @@ use tidegate_server::{IssuerFinding, IssuerVerdict, SignInSettings, check_issuer
 pub(crate) enum SignInCommand {
     /// Check the issuer, client, scopes and redirect URIs of a configuration file
     Check {
-        /// File of a controller, or of `tidegate up --config`
+        /// Configuration file of a controller or of `tidegate up`
         file: PathBuf,
     },
 }
 
-/// The one table that both kinds of file have in common here.
+/// The `sign_in` table, read from either a controller's or a server's configuration file.
 #[derive(Deserialize)]
 struct SignInTable {
     sign_in: Option<SignInSettings>,

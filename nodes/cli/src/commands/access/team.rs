@@ -21,10 +21,10 @@ pub(crate) enum TeamCommand {
 pub(crate) struct TeamSetArgs {
     /// Name of the team
     name: String,
-    /// Users who become members
+    /// Users to add to the team
     #[arg(long, value_name = "USER", num_args = 1.., value_delimiter = ',')]
     add: Vec<String>,
-    /// Users who cease to be members
+    /// Users to remove from the team
     #[arg(long, value_name = "USER", num_args = 1.., value_delimiter = ',')]
     remove: Vec<String>,
     /// Let only members and operators submit runs for the team

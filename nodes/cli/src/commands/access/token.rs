@@ -17,7 +17,7 @@ use tidegate_spec::MemorySize;
 pub(crate) enum TokenCommand {
     /// Create a token, and print the command that uses it
     Create(TokenCreateArgs),
-    /// List the tokens that can be used
+    /// List the valid tokens
     List,
     /// Delete tokens; machines that joined with them are not affected
     Delete(TokenDeleteArgs),
@@ -64,13 +64,13 @@ pub(crate) struct TokenCreateArgs {
     /// GPUs of each node, if the pool is new
     #[arg(long, value_name = "N", requires = "cpus")]
     gpus: Option<u32>,
-    /// Let a controller replicate the data without a vote
+    /// Join the controller as a non-voting replica
     #[arg(long, conflicts_with = "pool")]
     learner: bool,
     /// Print a command that also installs and starts the systemd unit
     #[arg(long)]
     install: bool,
-    /// Controller that the new one replaces; it is removed once the new one votes
+    /// Controller to replace; it is removed once the new one becomes a voter
     #[arg(long, value_name = "ID", value_parser = controller_number, conflicts_with_all = ["pool", "learner"])]
     replaces: Option<u64>,
     /// URL at which machines reach a controller, such as https://HOST:PORT; can be repeated [default: those of

@@ -15,19 +15,19 @@ pub(crate) struct UsageArgs {
     /// Only show this month
     #[arg(long = "period", alias = "month", value_name = "YYYY-MM")]
     month: Option<String>,
-    /// Only runs of this user
+    /// Only count this user's runs
     #[arg(long, value_name = "NAME", alias = "owner")]
     user: Option<String>,
-    /// Show what each workspace stores, and what takes the most room
+    /// Show each workspace's storage, and what uses the most space
     #[arg(long, conflicts_with_all = ["month", "user"])]
     storage: bool,
-    /// Show the share of time that was kept work, by pool and team
+    /// Show the share of time spent on useful work, by pool and team
     #[arg(long, conflicts_with = "storage")]
     goodput: bool,
     /// Add totals by team, user and GPU model
     #[arg(long, conflicts_with_all = ["storage", "goodput"])]
     totals: bool,
-    /// Show only what was booked, and how much of it was used
+    /// Only show bookings, and how much of each was used
     #[arg(long, conflicts_with_all = ["user", "storage", "goodput", "totals"])]
     bookings: bool,
 }

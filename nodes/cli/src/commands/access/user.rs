@@ -45,7 +45,7 @@ pub(crate) enum UserCommand {
     Delete(UserDeleteArgs),
 }
 
-/// A role, as the command line names it.
+/// A role, as it is spelled on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RoleArg {
     Reader,
@@ -78,7 +78,7 @@ pub(crate) struct UserCreateArgs {
     /// Rate limit for the user
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     requests_per_second: Option<u32>,
-    /// Unix user under which the user's runs execute [default: that of the node's agent]
+    /// Unix account for the user's runs [default: that of the node's agent]
     #[arg(long, value_name = "NAME")]
     unix_user: Option<String>,
     /// How long the token is valid, such as 12h or 90d [default: forever]

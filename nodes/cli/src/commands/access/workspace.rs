@@ -31,7 +31,7 @@ impl WorkspaceCommand {
 pub(crate) struct WorkspaceSetArgs {
     /// Name of the workspace; it is created if it does not exist
     name: String,
-    /// Maximum number of array elements and single runs on nodes; `none` for no limit
+    /// Maximum number of active runs, counting each array element; `none` for no limit
     #[arg(long, value_name = "N|none", required_unless_present_any = ["max_open", "max_storage"])]
     max_running: Option<RunLimitArg>,
     /// Maximum number of runs that have not ended, where an array counts once; `none` for no limit

@@ -21,7 +21,7 @@ use tidegate_scheduler::asset::{AssetKind, DataAssetKind, KindType};
 use tidegate_spec::{DataAddress, read_keys};
 use tidegate_store::{ContentAddress, DATA_PROPERTY, PUBLISHES_PROPERTY};
 
-/// `show` names so many runs.
+/// The maximum number of runs that `show` lists by name.
 const NAMED_RUNS: usize = 10;
 
 #[derive(Debug, Subcommand)]
@@ -30,9 +30,9 @@ enum DataSubcommand {
     Register {
         /// Name of the data asset
         name: String,
-        /// Local file or directory, or an address
+        /// Local file or directory, or a data URI
         path: String,
-        /// Type of the data [default: a file or a directory, as found]
+        /// Type of the data [default: detected as file or directory]
         #[arg(long = "type", value_name = "TYPE", value_parser = ["uri_file", "uri_folder", "mltable"])]
         kind: Option<String>,
         /// Description of the version
@@ -42,7 +42,7 @@ enum DataSubcommand {
     /// List the files in a datastore, a data asset or the output of a run
     #[command(alias = "ls")]
     Files {
-        /// An address, or DATASTORE[/PATH]
+        /// Data URI, or DATASTORE[/PATH]
         path: String,
         /// Include the contents of subdirectories
         #[arg(short, long, short_alias = 'R')]
@@ -53,14 +53,14 @@ enum DataSubcommand {
     },
     /// Copy a file, or the content of a directory, into a datastore or out of one
     Cp {
-        /// Local file or directory, or an address
+        /// Local file or directory, or a data URI
         from: String,
         /// Local path, `-` for standard output, or a path in a datastore. A file keeps its name if this ends with `/`
         to: String,
     },
     /// Delete a file or directory in the built-in datastore, `workspaceblobstore`
     Rm {
-        /// An address, or workspaceblobstore/PATH
+        /// Data URI, or workspaceblobstore/PATH
         path: String,
     },
 }

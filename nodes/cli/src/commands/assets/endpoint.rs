@@ -57,7 +57,7 @@ enum EndpointSubcommand {
         #[arg(long, value_name = "DEPLOYMENT=PERCENT", value_parser = share)]
         mirror: Vec<(String, u32)>,
     },
-    /// Go back to the last earlier version that worked
+    /// Roll back to the last version that worked
     Rollback(rollback::RollbackArgs),
     /// Create and print an API key; existing keys remain valid
     Key {
@@ -88,16 +88,16 @@ enum EndpointSubcommand {
 struct InvokeArgs {
     /// Name of the endpoint
     name: String,
-    /// The body of the request, or @FILE
+    /// Request body, or @FILE
     #[arg(long = "body", alias = "data", value_name = "TEXT", required_unless_present_any = ["request_file", "input", "file"])]
     data: Option<String>,
-    /// A file with the body; - for standard input
+    /// File with the request body; `-` reads standard input
     #[arg(short, long, value_name = "FILE", conflicts_with = "data")]
     request_file: Option<PathBuf>,
-    /// Path at a custom server, such as /v1/chat/completions [default: /score]
+    /// URL path on a custom server, such as /v1/chat/completions [default: /score]
     #[arg(long, value_name = "PATH", conflicts_with_all = ["input", "file"])]
     path: Option<String>,
-    /// The type of the body
+    /// Content type of the request
     #[arg(long, value_name = "TYPE", default_value = "application/json")]
     content_type: String,
     /// Send the request to this deployment, ignoring the traffic split
@@ -111,10 +111,10 @@ struct InvokeArgs {
 struct EndpointLogsArgs {
     /// Name of the endpoint
     name: String,
-    /// Only the instances of this deployment
+    /// Only show instances of this deployment
     #[arg(short, long)]
     deployment: Option<String>,
-    /// Keep printing, also for instances that start later
+    /// Keep printing new output, including that of new instances
     #[arg(short, long)]
     follow: bool,
     /// Only print the last lines of each output stream

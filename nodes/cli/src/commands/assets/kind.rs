@@ -14,8 +14,8 @@ use tidegate_client::Client;
 use tidegate_scheduler::asset::KindType;
 use tidegate_spec::{Converted, SpecError, read_keys};
 
-/// The defaults give a kind the standard subcommands `apply`, `list`, `show` and `delete`, and send the keys of its files
-/// to the server as they are.
+/// The subcommands of one kind of asset. The default methods provide `apply`, `list`, `show` and `delete`, and send the
+/// keys of an asset's file to the server unchanged.
 pub(crate) trait KindCommands: KindType {
     /// Returns the clap definition of `tidegate KIND` with its subcommands.
     fn command(&self) -> Command {

@@ -13,7 +13,7 @@ use tidegate_api::AssetView;
 use tidegate_client::Client;
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 
-/// An asset and perhaps its version.
+/// An asset's name with an optional version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NamedVersion {
     pub(super) name: String,

@@ -8,7 +8,7 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
 use std::fmt::Debug;
 
-/// A subcommand of some kind, with its arguments.
+/// A parsed subcommand for one kind of asset, with its arguments.
 pub(crate) trait AssetAction: Debug {
     fn run(self: Box<Self>, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError>;
 }

@@ -20,7 +20,7 @@ enum WebhookSubcommand {
         /// Name of the webhook
         name: String,
     },
-    /// Show waiting messages and the last failure
+    /// Show pending messages and the last failure
     Status {
         /// Name of the webhook
         name: Option<String>,

@@ -13,7 +13,7 @@ use tidegate_api::{
 use tidegate_client::Client;
 use tidegate_spec::{NamedZone, read_booking_file};
 
-/// How many windows `booking show` prints as text.
+/// The maximum number of time windows that `booking show` prints in text output.
 const WINDOWS_SHOWN: usize = 5;
 
 #[derive(Debug, Subcommand)]
@@ -54,7 +54,7 @@ impl BookingSubcommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct BookingApplyArgs {
-    /// Booking file, in place of the options
+    /// Booking file to use instead of the options
     #[arg(value_name = "FILE", required_unless_present_any = ["name", "file_option"], conflicts_with = "BookingOptions")]
     file: Option<PathBuf>,
     /// Same as FILE, as in the `az` command line
@@ -91,13 +91,13 @@ struct BookingOptions {
     /// Book every machine of the pool
     #[arg(long)]
     whole_pool: bool,
-    /// Team whose runs may use it
+    /// Team that may use the booking
     #[arg(long, value_name = "TEAM", alias = "team")]
     for_team: Option<String>,
-    /// Users whose runs may use it
+    /// Users who may use the booking
     #[arg(long, value_name = "A,B,...", value_delimiter = ',', aliases = ["for-user", "users"])]
     for_users: Vec<String>,
-    /// Let no run use it
+    /// Book for maintenance, allowing no runs
     #[arg(long)]
     maintenance: bool,
     /// Start, such as `friday 09:00` or `2027-03-31 18:00`
@@ -106,10 +106,10 @@ struct BookingOptions {
     /// Duration, such as `4h`
     #[arg(long = "for", value_name = "SPAN", alias = "duration", value_parser = parse_span)]
     duration: Option<String>,
-    /// End, in place of --for
+    /// End time, instead of --for
     #[arg(long, value_name = "TIME", alias = "end")]
     until: Option<String>,
-    /// Zone of these times, if it is not yours
+    /// Time zone of these times [default: yours]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
     /// Repeat every week at the same local time
@@ -118,7 +118,7 @@ struct BookingOptions {
     /// Last date of a weekly booking
     #[arg(long, value_name = "DATE", requires = "weekly")]
     repeat_until: Option<String>,
-    /// What the booking is for
+    /// Reason for the booking
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
@@ -210,7 +210,7 @@ pub(crate) fn send(
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("scheduled").args(["at", "duration"]).multiple(true).conflicts_with("deadline")))]
 pub(super) struct MaintenanceOptions {
-    /// Start of scheduled maintenance, such as `friday 09:00`; runs that end in time continue to start
+    /// Start of scheduled maintenance, such as `friday 09:00`; runs that would end before it can still start
     #[arg(long, value_name = "TIME", requires = "duration")]
     at: Option<String>,
     /// Duration of the maintenance, such as `4h`, after which the node returns to service

@@ -153,7 +153,7 @@ pub(crate) struct NodeDrainArgs {
     deadline: Option<Duration>,
     #[command(flatten)]
     maintenance: MaintenanceOptions,
-    /// Drain only this GPU, numbered as in `tidegate gpu list`; a run that has it goes on
+    /// Drain only this GPU, numbered as in `tidegate gpu list`; a run using it continues
     #[arg(long, value_name = "N", conflicts_with_all = ["deadline", "scheduled"])]
     gpu: Option<u8>,
 }

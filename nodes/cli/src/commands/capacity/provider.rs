@@ -17,9 +17,9 @@ pub(crate) enum ProviderCommand {
     List,
     /// Check the credentials, permissions, quota, image and network of an account
     Check(ProviderCheckArgs),
-    /// Print the console of a VM that did not join
+    /// Print the console log of a VM that did not join
     BootLog(BootLogArgs),
-    /// Delete the VMs that a former cluster left behind
+    /// Delete the VMs that a previous cluster left behind
     DeleteVms(DeleteVmsArgs),
 }
 
@@ -27,7 +27,7 @@ pub(crate) enum ProviderCommand {
 pub(crate) struct ProviderCheckArgs {
     /// Name of the account
     name: String,
-    /// Also rent one VM like those of this pool, or of this size, test it with a run, and delete it
+    /// Also rent one VM of this pool or size, test it with a run, and delete it
     #[arg(long, value_name = "POOL|SIZE")]
     vm: Option<String>,
     /// Rent two VMs of that pool, and measure the bandwidth of an all-reduce between them
@@ -37,7 +37,7 @@ pub(crate) struct ProviderCheckArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct BootLogArgs {
-    /// Node of the VM, as `tidegate pool show` names it
+    /// The VM's node, as `tidegate pool show` lists it
     node: String,
 }
 

@@ -103,7 +103,7 @@ impl FromStr for AmountLimit {
     }
 }
 
-/// Hours in a period; `None` for no limit.
+/// The value of `--budget`: a number of hours per period, or `None` for no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct BudgetArg(Option<QuotaBudget>);
 
@@ -230,7 +230,7 @@ fn family(name: &str) -> Option<String> {
     (name != "all").then(|| name.to_owned())
 }
 
-/// Both kinds of quota. Programs of earlier releases read `items`.
+/// The run quotas and the VM quotas. Programs written for earlier releases read `items`.
 #[derive(Serialize)]
 struct QuotaLists {
     #[serde(flatten)]

@@ -15,7 +15,7 @@ pub(crate) enum SizeCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct SizeListArgs {
-    /// Only list sizes of this family, by which quota is counted
+    /// Only list sizes of this quota family
     #[arg(long, value_name = "NAME")]
     family: Option<String>,
     /// List the sizes of this cloud account

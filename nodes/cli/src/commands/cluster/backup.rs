@@ -25,7 +25,7 @@ const NAMED_LOSSES: usize = 10;
 pub(crate) enum BackupCommand {
     /// Back up the running cluster to a directory on this machine
     Create(BackupFolderArgs),
-    /// Check every file of a backup, and show what it holds
+    /// Verify every file of a backup, and show its contents
     Inspect(BackupFolderArgs),
     /// Restore a cluster from a backup or from a controller's data directory
     Restore(BackupRestoreArgs),
@@ -54,13 +54,13 @@ pub(crate) struct BackupRestoreArgs {
     take_over: bool,
 }
 
-/// What the commands print about a backup.
+/// The summary of a backup that the `backup` commands print.
 #[derive(Serialize)]
 struct BackupReport {
     folder: PathBuf,
     cluster: String,
     authority: String,
-    /// The time of the last change that it holds.
+    /// The time of the last change that the backup contains.
     as_of: String,
     release: String,
     open_runs: u64,
@@ -70,9 +70,9 @@ struct BackupReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     copied_bytes: Option<u64>,
     missing_files: u64,
-    /// How many of the missing files are needed, and not acknowledged as lost.
+    /// The number of missing files that are still needed and have not been acknowledged as lost.
     lost_files: u64,
-    /// The first of those.
+    /// The first few of the files counted in `lost_files`.
     #[serde(skip)]
     losses: Vec<BackupLoss>,
 }

@@ -46,7 +46,7 @@ pub(crate) struct DrillEvictArgs {
     /// Duration of the drill
     #[arg(long = "max-time", alias = "for", value_name = "TIME", default_value = "1h", value_parser = parse_duration_arg)]
     lasts: Duration,
-    /// Time that runs have to save their work before they are killed; 0s leaves them none
+    /// Time that runs have to save their work before they are killed; 0s kills them at once
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration_arg)]
     notice: Duration,
     /// Stop after this number of evictions

@@ -37,7 +37,7 @@ pub(crate) struct UpArgs {
     /// after Ctrl-C]
     #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
     drain_timeout: Option<Duration>,
-    /// Save no context, so that commands keep their cluster; for `tidegate.up()` in Python
+    /// Do not save or switch the context; for `tidegate.up()` in Python
     #[arg(long, hide = true)]
     no_context: bool,
 }

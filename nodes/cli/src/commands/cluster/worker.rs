@@ -28,7 +28,7 @@ pub(crate) enum WorkerCommand {
     PrepareShutdown(MachineDataArgs),
     /// Print a systemd unit that runs the agents
     Unit,
-    /// Add the user of the systemd units, with subordinate ids for podman
+    /// Create the user of the systemd units, with subordinate IDs for podman
     AddUser,
 }
 

@@ -8,7 +8,7 @@ use tidegate_launch::container::run_contained;
 
 #[derive(Debug, Args)]
 pub(crate) struct ContainedArgs {
-    /// The file with what to run, and in which image
+    /// File that specifies the command and its image
     plan: PathBuf,
 }
 

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct FindCredentialsArgs {
-    /// The directory of the files that standard input lists, as JSON
+    /// Directory of the files that are listed, as JSON, on standard input
     directory: PathBuf,
-    /// List the files that the ignore rules leave out, instead of those with credentials
+    /// List the files that the ignore rules exclude, instead of those with credentials
     #[arg(long)]
     ignored: bool,
 }

@@ -13,7 +13,7 @@ use tidegate_launch::enter;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum InsideCommand {
-    /// Enter a run and start a command there, as the node's agent orders
+    /// Enter a run and start the command that the node's agent requests
     Enter,
     /// Serve SSH on standard input and output
     Ssh,
@@ -25,9 +25,9 @@ pub(crate) enum InsideCommand {
     Unpack { target: PathBuf, name: PathBuf },
     /// Write the images, histograms and graphs of TensorBoard's event files to standard output, as they appear
     Events,
-    /// Start the server of a model, and pass it the requests of its endpoint
+    /// Start a model server, and forward its endpoint's requests to it
     Serve {
-        /// The server; without it, the start program of the image
+        /// Server command [default: the image's entry point]
         #[arg(last = true)]
         command: Vec<String>,
     },

@@ -15,7 +15,7 @@ pub(crate) struct KeeperArgs {
     /// Name of the node
     #[arg(long)]
     node: String,
-    /// Milliseconds after which the keeper ends if it has neither runs nor an agent
+    /// Milliseconds after which the keeper exits if it has neither runs nor an agent
     #[arg(long)]
     linger_ms: Option<u64>,
     /// Do not use cgroups

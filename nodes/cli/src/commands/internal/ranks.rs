@@ -9,10 +9,10 @@ use tidegate_launch::ranks::{run_ranks, run_slurm_part, stand_in_for_rank, start
 pub(crate) enum RanksCommand {
     /// Run the ranks of one instance
     Run {
-        /// The file with what to run; it is deleted
+        /// File that specifies what to run; it is deleted
         plan: PathBuf,
     },
-    /// Be one of the processes of a batch script
+    /// Act as one of the processes of a batch script
     Slurm {
         /// `script`, `srun`, `task`, `requeue` or `ssh`
         part: String,

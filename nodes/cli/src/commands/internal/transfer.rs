@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
-    /// The folder with what to move
+    /// Directory that specifies what to transfer
     folder: PathBuf,
     /// Only detach the mounts, and delete the folder
     #[arg(long)]

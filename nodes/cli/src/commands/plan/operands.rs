@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use tidegate_planner::question::{Question, list_of_forms};
 
-/// What stands on the command line beside the options.
+/// The positional arguments of `tidegate plan`.
 pub(super) struct PlanOperands {
     pub(super) scenario: Option<PathBuf>,
     pub(super) questions: Vec<Question>,

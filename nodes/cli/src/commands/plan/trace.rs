@@ -10,7 +10,7 @@ pub(super) struct TraceArgs {
     /// may be gzipped
     #[arg(long, value_name = "FILE")]
     pub(super) trace: Option<PathBuf>,
-    /// Format of the trace: azureml, sacct, pbs, lsf, sge, kubernetes, swf, table or json [default: found from its first lines]
+    /// Format of the trace: azureml, sacct, pbs, lsf, sge, kubernetes, swf, table or json [default: detected]
     #[arg(long, value_name = "FORMAT", requires = "trace")]
     format: Option<TraceFormat>,
     /// Column mapping, such as `submit=when,duration=took:min,gpus=cards`; for a trace without a header, list all columns

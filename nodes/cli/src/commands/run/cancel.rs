@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{RunState, RunSummary, Touched};
 use tidegate_client::{Client, ClientError, RunSelection};
 
-/// The options that select runs in place of their names.
+/// The filter options, which select runs when no names are given.
 const FILTERS: [&str; 7] = ["state", "pool", "experiment", "tag", "mine", "user", "all"];
-/// How many runs are named in a question or in the output. More are only counted.
+/// The maximum number of runs listed by name in a prompt or in the output. The rest are only counted.
 const NAMED: usize = 10;
-/// Runs per request.
+/// The number of runs per request.
 const PAGE: usize = 1000;
 
 #[derive(Debug, Args)]
@@ -61,7 +61,7 @@ pub(crate) struct RunCancelArgs {
     yes: bool,
 }
 
-/// What was cancelled, for scripts.
+/// The machine-readable result of cancelling runs.
 #[derive(Debug, Default, Serialize)]
 struct Canceled {
     /// Number of elements that were cancelled.
@@ -69,7 +69,7 @@ struct Canceled {
     runs: Vec<String>,
 }
 
-/// What happened to many runs, for people.
+/// The outcome of cancelling many runs, as counts for the text output.
 #[derive(Debug, Default)]
 struct CancelCounts {
     accepted: usize,

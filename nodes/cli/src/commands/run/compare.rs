@@ -16,13 +16,13 @@ use tidegate_api::{CostView, MetricSummary, MetricValue, RunDetails};
 use tidegate_client::Client;
 use tidegate_spec::JOB_KEYS;
 
-/// More runs are better read as a list.
+/// The maximum number of runs to compare. A larger number is easier to read with `run list`.
 const MAX_RUNS: usize = 100;
-/// Keys of a job that are no setting of one run, or that have another row.
+/// The job keys that the comparison omits, because they are not settings of a single run or already have another row.
 static LEFT_OUT: LazyLock<Vec<String>> = LazyLock::new(|| JOB_KEYS.paths(|key| !key.is_compared));
 /// The digests that the server adds to the job of a pipeline.
 const DIGESTS: [&str; 3] = ["plan", "submitted", "document"];
-/// A table shows this many characters from the end of a prefix that all values share.
+/// The number of trailing characters that a table keeps of a prefix that all values share.
 const SHARED: usize = 16;
 
 #[derive(Debug, Args)]
@@ -30,10 +30,10 @@ pub(crate) struct RunCompareArgs {
     /// Names of jobs or sweeps, `NAME[INDEX]` for an element, or names or IDs of MLflow runs
     #[arg(required = true, value_name = "NAME")]
     pub(super) names: Vec<String>,
-    /// Also show the settings that are equal
+    /// Also show settings that do not differ
     #[arg(short, long)]
     all: bool,
-    /// Print CSV, with all digits
+    /// Print CSV, without rounding
     #[arg(long)]
     csv: bool,
 }
@@ -50,7 +50,7 @@ struct ComparedRun {
     #[serde(flatten)]
     tracked: LabelledRun,
     seconds: Option<f64>,
-    /// Of its whole job. A nested run has none.
+    /// The cost of the run's whole job. `None` for a nested run.
     cost: Option<CostView>,
 }
 

@@ -13,7 +13,7 @@ use tidegate_api::RunChange;
 use tidegate_client::Client;
 use tidegate_spec::clock_time;
 
-/// What `tidegate run set` can change.
+/// The settings that `tidegate run set` can change.
 const SETTINGS: &str = "priority, team, time, expected_time and max_concurrent";
 
 #[derive(Debug, Args)]

@@ -15,9 +15,9 @@ use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunCopyArgs {
-    /// File or directory to copy; in a run: NAME:PATH
+    /// File or directory to copy; use NAME:PATH for one in a run
     source: String,
-    /// Where to copy it; in a run: NAME:PATH
+    /// Destination; use NAME:PATH for one in a run
     target: String,
     /// Ignored, for users of `cp -r`: directories are always copied recursively
     #[arg(short, long, hide = true)]

@@ -31,7 +31,7 @@ pub(crate) struct RunDownloadArgs {
     /// Also download named outputs, and those of pipeline steps
     #[arg(long)]
     all: bool,
-    /// Download the checkpoint directory as it was last stored; with `--all`, beside its outputs
+    /// Download the last stored checkpoint; with `--all`, in addition to the outputs
     #[arg(long, conflicts_with = "output_name")]
     checkpoint: bool,
     /// Directory to write to [default: a new directory with the name of the run]

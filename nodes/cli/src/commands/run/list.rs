@@ -10,7 +10,7 @@ use clap::Args;
 use tidegate_api::{Page, RunSummary};
 use tidegate_client::{Client, ClientError, RunSelection};
 
-/// Runs that are listed without `--limit`.
+/// The number of runs to list if `--limit` is not given.
 const LIMIT: usize = 50;
 
 #[derive(Debug, Args)]

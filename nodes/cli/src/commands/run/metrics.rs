@@ -14,11 +14,11 @@ use tidegate_client::{Client, TrackedSelection};
 use tidegate_scheduler::sorting::CompactSort;
 
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// `run show` has this many metrics, and this many parameters.
+/// The maximum number of metrics, and of parameters, that `run show` prints.
 const SHOWN: usize = 20;
-/// A run's parameters are compared with those of this many of the newest runs of its experiment.
+/// The number of the experiment's newest runs with which a run's parameters are compared.
 const COMPARED_RUNS: usize = 50;
-/// The endings of the parameters that people look for first.
+/// The name suffixes of the parameters that users usually look for first.
 const COMMON_PARAMETERS: [&str; 10] = [
     "learning_rate",
     "lr",
@@ -37,7 +37,7 @@ pub(crate) struct RunMetricsArgs {
     /// Names of jobs, `NAME[INDEX]` for an element, or names or IDs of MLflow runs
     #[arg(required = true, value_name = "NAME")]
     pub(super) names: Vec<String>,
-    /// Only this metric; can be repeated
+    /// Only show this metric; can be repeated
     #[arg(long)]
     key: Vec<String>,
     /// Print every point as CSV

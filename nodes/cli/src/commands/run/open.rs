@@ -17,7 +17,7 @@ use tidegate_launch::enter::service::{ServiceAddress, WebService};
 use tidegate_os::search_path::find_program;
 use tidegate_spec::{CommandJob, Service, ServiceKind};
 
-/// The most bytes of the line in which the run gives the service's address.
+/// The maximum length in bytes of the line in which the run reports the service's address.
 const ADDRESS_BYTES: u64 = 4096;
 
 #[derive(Debug, Args)]
@@ -132,7 +132,7 @@ impl RunOpenArgs {
     }
 }
 
-/// Passes each connection of a local port to the service, by a command in the run.
+/// Forwards each connection on a local port to a service, through a command that executes inside the run.
 #[derive(Clone)]
 struct PortForward {
     client: Client,

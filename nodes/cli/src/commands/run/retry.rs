@@ -11,7 +11,7 @@ use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunRetryArgs {
-    /// Names of the runs, each after the runs that it depends on
+    /// Names of the runs, with dependencies listed first
     #[arg(required = true, value_name = "NAME")]
     pub(super) names: Vec<String>,
     /// Index of one element of an array [default: all elements]

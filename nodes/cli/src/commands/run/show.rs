@@ -191,7 +191,7 @@ fn services(details: &RunDetails) -> Option<String> {
     (!names.is_empty()).then(|| in_workspace(&line, &run.workspace))
 }
 
-/// A run with what it has logged; an array or distributed run also with the causes of its failures.
+/// A run with the data that it has logged and, for an array or distributed run, the causes of its failures.
 #[derive(Serialize)]
 struct ShownRun {
     #[serde(flatten)]

@@ -19,7 +19,7 @@ pub(crate) struct RunStacksArgs {
     /// Only show this array element or instance
     #[arg(long, value_name = "N", alias = "instance")]
     element: Option<u32>,
-    /// Show the stacks that were kept when this attempt stalled
+    /// Show the stacks that were saved when this attempt stalled
     #[arg(long, value_name = "N")]
     attempt: Option<u32>,
     /// Also show other threads, launchers and data loaders

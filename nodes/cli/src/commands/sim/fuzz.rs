@@ -15,9 +15,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 use tidegate_sim::{Mark, SimulationOptions, SimulationResult, Sweep, SweepTally};
 
-/// How often the progress is reported.
+/// The interval between progress reports.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-/// A sweep of this many seeds with default options must have seen every required situation.
+/// The number of seeds from which a sweep with default options must have covered every required case.
 const FULL_SWEEP: u64 = 250;
 
 #[derive(Debug, Args)]
@@ -46,7 +46,7 @@ pub(crate) struct SimFuzzArgs {
     simulation: SimulationArgs,
 }
 
-/// The result of a sweep for programs.
+/// The machine-readable result of a sweep over seeds.
 #[derive(Serialize)]
 struct SweepSummary {
     seeds: u64,

@@ -12,7 +12,7 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use tidegate_sim::{RecordError, replay, replay_record};
 
-/// The exit code if the core does not repeat what is in the record.
+/// The exit code if the replayed core diverges from the recording.
 const DIVERGED: i32 = 129;
 
 #[derive(Debug, Args)]
@@ -20,7 +20,7 @@ pub(crate) struct SimReplayArgs {
     /// Seed of the simulation
     #[arg(long, value_name = "SEED", required_unless_present = "record")]
     seed: Option<u64>,
-    /// Record of a real controller, written by `tidegate controller run --record`
+    /// Recording written by `tidegate controller run --record`
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "without", "skip_faults", "skip_requests", "mutant"])]
     record: Option<PathBuf>,
     /// Only print the result
@@ -30,7 +30,7 @@ pub(crate) struct SimReplayArgs {
     simulation_options: SimulationArgs,
 }
 
-/// The result of a simulation for programs.
+/// The machine-readable result of a simulation.
 #[derive(Serialize)]
 struct SimulationReport<'a> {
     seed: u64,
@@ -42,7 +42,7 @@ struct SimulationReport<'a> {
     log: &'a [String],
 }
 
-/// The result of replaying a record, for programs.
+/// The machine-readable result of replaying a recording.
 #[derive(Serialize)]
 struct RecordComparison {
     steps: u64,

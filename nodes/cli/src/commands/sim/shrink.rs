@@ -20,7 +20,7 @@ pub(crate) struct SimShrinkArgs {
     simulation_options: SimulationArgs,
 }
 
-/// The reduced simulation for programs.
+/// The machine-readable description of the reduced simulation.
 #[derive(Serialize)]
 struct SmallestSimulation {
     seed: u64,

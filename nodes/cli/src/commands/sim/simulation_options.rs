@@ -10,10 +10,10 @@ pub(super) struct SimulationArgs {
     /// Kinds of faults to leave out, separated by commas, such as `net.loss,process.crash`
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     without: Vec<FaultKind>,
-    /// Numbers of single faults to leave out, such as 3-7,12
+    /// Indices of faults to skip, such as 3-7,12
     #[arg(long, value_name = "NUMBERS")]
     skip_faults: Option<String>,
-    /// Numbers of single client requests to leave out, such as 3-7,12
+    /// Indices of client requests to skip, such as 3-7,12
     #[arg(long, value_name = "NUMBERS")]
     skip_requests: Option<String>,
     /// Known bug to enable; needs a build with the feature `mutants`

@@ -16,9 +16,9 @@ use tidegate_client::{Client, ClientError, RunSelection};
 use tidegate_os::env_vars::{SLURM_ARRAY_JOB_ID, SLURM_ARRAY_TASK_ID, SLURM_JOB_ID, USER};
 use tidegate_scheduler::limits::agreed;
 
-/// The IDs that `sbatch` gives are at least this.
+/// The lower bound of the job IDs that `sbatch` assigns.
 const LOWEST_ID: u64 = 100_000_000;
-/// Filters may name these states of Slurm, in which no run ever is.
+/// The Slurm states that filters accept, but that no run ever has.
 const UNUSED_STATES: &str = "BF BOOT_FAIL CF CONFIGURING DL DEADLINE NF NODE_FAIL PR PREEMPTED RD RESV_DEL_HOLD RF REQUEUE_FED RH \
     REQUEUE_HOLD RQ REQUEUED RS RESIZING RV REVOKED SI SIGNALING SE SPECIAL_EXIT SO STAGE_OUT ST STOPPED S SUSPENDED";
 
@@ -28,12 +28,12 @@ pub(super) struct SlurmClusters {
     _clusters: Option<String>,
 }
 
-/// Which jobs a command is about. An empty list stands for any.
+/// Selects the jobs that a command acts on. An empty list matches everything.
 #[derive(Default)]
 pub(super) struct JobFilter {
     pub(super) ids: Vec<String>,
     pub(super) users: Vec<String>,
-    /// Without IDs or users, only the caller's jobs are found.
+    /// Whether only the caller's jobs match when no IDs or users are given.
     pub(super) is_only_own: bool,
     pub(super) names: Vec<String>,
     pub(super) partitions: Vec<String>,
@@ -41,11 +41,11 @@ pub(super) struct JobFilter {
     pub(super) machines: Vec<String>,
     pub(super) accounts: Vec<String>,
     pub(super) qos: Vec<String>,
-    /// `None` leaves out the runs that have ended.
+    /// The ended runs to include. `None` excludes all ended runs.
     pub(super) history: Option<JobHistory>,
 }
 
-/// Which ended runs are listed. The server can only search by the time of submission.
+/// Selects the ended runs to list. The server can only search by submission time.
 #[derive(Clone, Copy)]
 pub(super) struct JobHistory {
     pub(super) submitted_since: u64,
@@ -159,14 +159,14 @@ fn check_states(names: &[String]) -> Result<(), CliError> {
     Err(CliError::Usage(format!("the state `{unknown}` has no counterpart in Tidegate, which has {known}")))
 }
 
-/// Where the job or one of the array tasks that an ID names is kept.
+/// The location, among Tidegate's runs, of the job or array task that a Slurm ID names.
 #[derive(Debug)]
 pub(crate) struct JobReference {
     pub(crate) run: String,
-    /// Its element, if the run has several tasks.
+    /// The index of the task's element, if the run has several tasks.
     pub(crate) element: Option<u32>,
     pub(crate) index: Option<u32>,
-    /// Whether it has ended in another way than by completing.
+    /// Whether the job or task has ended without completing.
     pub(crate) has_failed: bool,
 }
 
@@ -183,7 +183,7 @@ pub(crate) fn find_job_references(global: &GlobalOptions, id: &str) -> Result<Ve
     Ok(jobs.into_iter().map(to_reference).collect())
 }
 
-/// Finds jobs by ID. It fetches each run once, because tools name many tasks of one array.
+/// Finds jobs by ID. Each run is fetched only once, because tools often name many tasks of one array.
 pub(super) struct JobFinder<'a> {
     cluster: &'a Rc<SlurmCluster>,
     runs: BTreeMap<String, Option<Vec<SlurmJob>>>,

@@ -12,11 +12,13 @@ use std::rc::Rc;
 use tidegate_client::ClientError;
 use tidegate_os::env_vars::SACCT_FORMAT;
 
-/// Slurm also prints `Account` and `AllocCPUS`, but scripts rely on the positions of these released columns.
+/// The default columns of `sacct`. Slurm also prints `Account` and `AllocCPUS`, but scripts rely on the positions of
+/// these released columns.
 const DEFAULT_FORMAT: &str = "JobID,JobName,Partition,State,ExitCode";
 const BRIEF_FORMAT: &str = "JobID,State,ExitCode";
 const ABSENT: &str = "Unknown";
-/// A job that has ended in the period is found if it was submitted at most this long before the period.
+/// How far before the requested period the search begins. A job that ended in the period but was submitted earlier than
+/// this is not found.
 const LONGEST_JOB: u64 = 31 * DAY;
 
 const FIELDS: &[NamedField<SlurmJob>] = &[
@@ -107,7 +109,7 @@ pub(super) struct SacctArgs {
     parsable2: bool,
     #[arg(long, default_value = "|")]
     delimiter: String,
-    /// Steps are never listed
+    /// Ignored: steps are never listed
     #[arg(short = 'X', long = "allocations")]
     _allocations: bool,
     #[command(flatten)]

@@ -29,10 +29,10 @@ pub(super) struct ScontrolArgs {
     /// Print each record on one line
     #[arg(short, long)]
     oneliner: bool,
-    /// All details are shown anyway
+    /// Ignored: all details are always shown
     #[arg(short = 'd', long = "details", action = clap::ArgAction::Count)]
     _details: u8,
-    /// No pool is hidden anyway
+    /// Ignored: no pool is hidden
     #[arg(short = 'a', long = "all")]
     _all: bool,
     #[command(flatten)]

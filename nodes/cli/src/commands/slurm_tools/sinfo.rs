@@ -14,7 +14,7 @@ use tidegate_client::ClientError;
 use tidegate_os::env_vars::SINFO_FORMAT;
 use tidegate_spec::compress_host_list;
 
-/// Machines of a pool that share a line. A pool without machines has a line too.
+/// The machines of a pool that share one line of output. A pool without machines also has a line.
 struct MachineGroup {
     pool: Rc<PoolView>,
     machines: Vec<SlurmMachine>,
@@ -91,7 +91,7 @@ pub(super) struct SinfoArgs {
     /// Print the machines of all pools, and not only the pools' names
     #[arg(short, long)]
     all: bool,
-    /// Machines that differ get separate lines anyway
+    /// Ignored: machines that differ always get separate lines
     #[arg(short = 'e', long = "exact")]
     _exact: bool,
     #[command(flatten)]

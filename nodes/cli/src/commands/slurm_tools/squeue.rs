@@ -97,15 +97,15 @@ pub(super) struct SqueueArgs {
     /// List pending jobs with their earliest start
     #[arg(long)]
     start: bool,
-    /// Codes of fields, each with an optional `-` for descending order
+    /// Field codes to sort by, each with an optional `-` for descending order
     #[arg(short = 'S', long, value_delimiter = ',', allow_hyphen_values = true)]
     sort: Vec<String>,
     #[arg(short = 'h', long)]
     noheader: bool,
-    /// Each task of an array has its own line anyway
+    /// Ignored: each array task always has its own line
     #[arg(short = 'r', long = "array")]
     _array: bool,
-    /// No pool is hidden anyway
+    /// Ignored: no pool is hidden
     #[arg(short = 'a', long = "all")]
     _all: bool,
     #[command(flatten)]

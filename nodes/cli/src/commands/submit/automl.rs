@@ -35,7 +35,7 @@ pub(crate) struct AutoMlArgs {
     /// Columns that the model must not use
     #[arg(long, value_name = "A,B,...", value_delimiter = ',')]
     ignore: Vec<String>,
-    /// Order of day, month and year, for columns whose dates fit several, such as 01/02/2024
+    /// Order of day, month and year in ambiguous dates, such as 01/02/2024
     #[arg(long, value_name = "ORDER", value_parser = ["dmy", "mdy", "ymd"])]
     date_order: Option<String>,
     /// Validation data to rank models on [default: cross-validation]
@@ -50,7 +50,7 @@ pub(crate) struct AutoMlArgs {
     /// Columns that identify each time series
     #[arg(long, value_name = "A,B,...", value_delimiter = ',', requires = "time_column")]
     series: Vec<String>,
-    /// Number of steps that forecasts look ahead [default: 1]
+    /// Number of time steps to forecast [default: 1]
     #[arg(long, value_name = "N", requires = "time_column")]
     horizon: Option<u32>,
     #[command(flatten)]

@@ -16,13 +16,13 @@ const LITERAL_TYPES: [&str; 4] = ["string", "integer", "number", "boolean"];
 /// The options of an invocation of a batch endpoint.
 #[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct BatchInvokeOptions {
-    /// File, directory or address to score; for a pipeline also NAME=VALUE, which can be repeated
+    /// File, directory or URI to score; for a pipeline also NAME=VALUE, which can be repeated
     #[arg(long, value_name = "[NAME=]PATH")]
     input: Vec<String>,
     /// Type of the data, if it is not a local file or directory [default: uri_folder]
     #[arg(long, value_name = "TYPE", value_parser = ["uri_file", "uri_folder", "mltable"])]
     input_type: Option<String>,
-    /// YAML file with `inputs` and `outputs`, as a job has them
+    /// YAML file with `inputs` and `outputs`, as in a job file
     #[arg(short_alias = 'f', long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Name of the run [default: a random name]

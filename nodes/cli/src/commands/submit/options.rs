@@ -67,7 +67,7 @@ pub(super) struct JobKeyOptions {
     /// Earliest start, such as `22:00`, `friday 09:00` or `now+2h`
     #[arg(long, value_name = "TIME", value_parser = tidegate_spec::resolve_begin)]
     begin: Option<String>,
-    /// Start even where a booking will stop the run; `=false` never does
+    /// Allow starting where a booking will stop the run; `=false` forbids it
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(hide_possible_values = true)]
     cross_bookings: Option<bool>,
@@ -89,7 +89,7 @@ pub(super) struct JobKeyOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct NodeRange {
     min: u32,
-    /// `None` if the number is fixed.
+    /// The maximum number of nodes, or `None` if the number is fixed.
     max: Option<u32>,
     step: Option<u32>,
 }

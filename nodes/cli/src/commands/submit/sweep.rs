@@ -49,7 +49,7 @@ pub(super) struct TrialOptions {
     /// Requirements file, image, registered environment, virtual environment, or `active`
     #[arg(long, value_name = "ENV")]
     environment: Option<String>,
-    /// Also upload this ignored file or directory; `.git` gives only the current commit; can be repeated
+    /// Also upload this ignored file or directory; `.git` adds only the current commit; can be repeated
     #[arg(long, value_name = "PATH")]
     include: Vec<String>,
     /// Set an environment variable; without a value, it is copied from your shell; can be repeated
@@ -162,9 +162,9 @@ fn drop_nulls(value: &mut Value) {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SamplingOption {
-    /// Each point once
+    /// Every combination once
     Grid,
-    /// Points at random
+    /// Randomly chosen points
     Random,
     /// Points that cover the space evenly
     Sobol,
@@ -181,7 +181,7 @@ pub(crate) struct SweepArgs {
     /// Metric to maximize
     #[arg(long, value_name = "METRIC")]
     maximize: Option<String>,
-    /// Which of a trial's values ranks it [default: best]
+    /// Which of a trial's metric values to rank by [default: best]
     #[arg(long, value_name = "WHICH", value_parser = ["best", "last"])]
     score: Option<String>,
     /// Sampling method [default: grid if there are enough trials for it, otherwise bayesian]

@@ -8,11 +8,13 @@ use crate::keys::job_keys;
 use crate::keys::types::{BOOLEAN, TEXT, TEXTS, at_least, text};
 use crate::reader::fields::Field;
 
-/// The most tasks of an array that is submitted as one run for each task. This is also Slurm's default for all arrays.
+/// The maximum size of an array that is submitted as one run per task. This is also Slurm's default limit for all
+/// arrays.
 pub const SPLIT_ARRAY_LIMIT: u32 = 1001;
 
 job_keys! {
-    /// With these settings, the command runs once, on the first instance, and has Slurm's variables and `srun`.
+    /// The settings of a Slurm batch script. The command runs once, on the first instance, with Slurm's variables and
+    /// `srun` available.
     #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(default)]
     pub struct SlurmSettings {
@@ -32,15 +34,15 @@ job_keys! {
         #[key(at_least(1), changes = Result)]
         pub gpus_per_task: Option<u32>,
 
-        /// The name of a file that gets a copy of the log, with Slurm's `%j` and the like.
+        /// The name of a file that receives a copy of the log. Slurm's patterns such as `%j` are expanded.
         #[key(TEXT, changes = Result)]
         pub output: Option<String>,
 
-        /// The same for standard error, which otherwise goes to `output`.
+        /// The name of a file that receives a copy of standard error, which otherwise goes to `output`.
         #[key(TEXT, changes = Result)]
         pub error: Option<String>,
 
-        /// These files keep what they have.
+        /// Appends to the `output` and `error` files instead of truncating them.
         #[key(BOOLEAN, changes = Result)]
         pub append: bool,
 
@@ -48,15 +50,15 @@ job_keys! {
         #[key(TEXT, changes = Result)]
         pub chdir: Option<String>,
 
-        /// `$1` and so on.
+        /// The script's arguments, available as `$1`, `$2` and so on.
         #[key(TEXTS, changes = Result)]
         pub arguments: Vec<String>,
 
-        /// The run gets whole nodes that have at least what `resources` names.
+        /// Gives the run whole nodes, each with at least the amounts in `resources`.
         #[key(BOOLEAN, changes = Result)]
         pub exclusive: bool,
 
-        /// A signal before the time limit: `USR1@300` for the tasks of `srun`, or `B:USR1@300` for the script.
+        /// A signal to send before the time limit: `USR1@300` for the tasks of `srun`, or `B:USR1@300` for the script.
         #[key(text(read_signal), changes = Result)]
         pub signal: Option<String>,
 
@@ -64,7 +66,7 @@ job_keys! {
         #[key(TEXT, changes = Result)]
         pub constraint: Option<String>,
 
-        /// The script has no expressions, so `${{...}}` and `$[[...]]` are its own text.
+        /// Disables expressions in the script, so that `${{...}}` and `$[[...]]` are left unchanged.
         #[key(BOOLEAN, changes = Result)]
         pub verbatim: bool,
     }

@@ -22,7 +22,7 @@ pub(crate) enum UserTokensCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct TokenUserArg {
-    /// User who has the tokens [default: you]
+    /// Owner of the tokens [default: you]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
 }

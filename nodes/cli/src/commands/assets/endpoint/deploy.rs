@@ -27,13 +27,13 @@ pub(crate) struct DeployArgs {
     /// An HTTP server to run; it listens on $TIDEGATE_PORT, and finds the model in $TIDEGATE_MODEL_DIR
     #[arg(last = true, value_name = "COMMAND")]
     words: Vec<String>,
-    /// The server's command as one line for a shell, in place of the words after `--`
+    /// Server command as one shell line, instead of the arguments after `--`
     #[arg(long, value_name = "LINE")]
     command: Option<String>,
     /// Directory to upload for the command [default: the current one, if the command names a file or module in it]
     #[arg(long, value_name = "DIR", conflicts_with = "script")]
     code: Option<PathBuf>,
-    /// Path at which the server says that it is ready [default: /health, or else /]
+    /// URL path of the server's readiness check [default: /health, or else /]
     #[arg(long, value_name = "PATH")]
     health_path: Option<String>,
     /// Name of the endpoint [default: that of the model]
@@ -54,7 +54,7 @@ pub(crate) struct DeployArgs {
     /// Number of requests that each instance handles at once [default: 64 for a command, otherwise 1]
     #[arg(long, value_name = "N")]
     concurrency: Option<u32>,
-    /// Time limit for a response to begin, and for a pause in it [default: 10m for a command, otherwise 5s]
+    /// Timeout for a response's first byte, and between its chunks [default: 10m for a command, otherwise 5s]
     #[arg(long, value_name = "TIME", value_parser = crate::duration::parse_duration_arg)]
     timeout: Option<Duration>,
     /// Stop an instance after it has been idle for this long [default: 5m]
@@ -78,7 +78,7 @@ pub(crate) struct DeployArgs {
     /// Set any key of a deployment file; the value `null` restores its default. Can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Let web pages of this origin call the endpoint; can be repeated, and replaces the earlier list. `none` empties it
+    /// Allow CORS requests from this origin; can be repeated, and replaces the previous list. `none` clears it
     #[arg(long, value_name = "ORIGIN")]
     allow_origin: Vec<String>,
     /// Stop each old instance before starting its replacement, for example to free the only GPU; requests wait meanwhile
@@ -87,7 +87,7 @@ pub(crate) struct DeployArgs {
     /// Do not create and print a new API key
     #[arg(long)]
     no_key: bool,
-    /// Wait until the deployment serves; this is the default
+    /// Wait until the deployment is ready; this is the default
     #[arg(long)]
     wait: bool,
 }

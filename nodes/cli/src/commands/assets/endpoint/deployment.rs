@@ -23,7 +23,7 @@ use tidegate_spec::{Converted, DeploymentSpec, SpecError};
 
 #[derive(Debug, Subcommand)]
 enum DeploymentSubcommand {
-    /// Create or update a deployment from a file, and wait until it serves
+    /// Create or update a deployment from a file, and wait until it is ready
     Apply {
         #[command(flatten)]
         file: FileArgument,
@@ -42,7 +42,7 @@ enum DeploymentSubcommand {
         /// Do not wait for its instances
         #[arg(long, alias = "detach")]
         no_wait: bool,
-        /// Wait until it serves; this is the default
+        /// Wait until it is ready; this is the default
         #[arg(long, conflicts_with = "no_wait")]
         wait: bool,
     },

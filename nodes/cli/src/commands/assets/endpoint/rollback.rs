@@ -12,7 +12,7 @@ use tidegate_client::Client;
 pub(super) struct RollbackArgs {
     /// Name of the endpoint
     name: String,
-    /// The deployment, if the endpoint has several
+    /// Deployment to roll back, if the endpoint has several
     #[arg(short, long)]
     deployment: Option<String>,
 }

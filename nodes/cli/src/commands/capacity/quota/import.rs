@@ -30,7 +30,7 @@ pub(crate) struct QuotaImportArgs {
     dry_run: bool,
 }
 
-/// One entry of the file.
+/// One entry in the output of `az vm list-usage`.
 #[derive(Debug, Deserialize)]
 struct CloudUsage {
     name: CloudUsageName,
@@ -42,7 +42,7 @@ struct CloudUsageName {
     value: String,
 }
 
-/// Some versions of `az` write numbers as text.
+/// An amount in the output of `az`, which some versions write as a string instead of a number.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum CloudAmount {

@@ -14,7 +14,7 @@ use tidegate_controller::create_cluster;
 use tidegate_server::{default_pool, token};
 
 const TOKEN_SECONDS: u64 = 3600;
-/// How many machines and controllers can join with the printed lines.
+/// The number of machines that can join with the printed command.
 const WORKERS: u32 = 100;
 const CONTROLLERS: u32 = 2;
 
@@ -40,7 +40,7 @@ struct PastedLines {
     login: String,
     worker: String,
     controller: String,
-    /// Installs the program on a machine that lacks it.
+    /// The command that installs Tidegate on a machine that does not have it yet.
     download: String,
 }
 

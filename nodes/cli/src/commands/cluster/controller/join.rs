@@ -21,7 +21,7 @@ use tidegate_worker::own_address;
 
 #[derive(Debug, Args)]
 pub(crate) struct ControllerJoinArgs {
-    /// Token that `tidegate token create` has printed; `-` reads it from standard input
+    /// Token from `tidegate token create`; `-` reads it from standard input
     #[arg(value_name = "TOKEN")]
     join_token: String,
     /// Data directory of the new controller; it must be empty or not exist

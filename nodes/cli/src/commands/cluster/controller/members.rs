@@ -90,7 +90,7 @@ impl ControllerAddArgs {
 struct RemovedController {
     id: u64,
     removing: bool,
-    /// As each command that deletes prints it.
+    /// The ID of the removed controller, in the list format that all delete commands print.
     deleted: [String; 1],
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tidegate_api::{AuthorityView, MemberView, RenewalView};
 use tidegate_client::Client;
 
-/// How long members that are connected may take to get new certificates.
+/// The timeout for connected members to receive their new certificates.
 const CONNECTED_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(250);
 

@@ -16,13 +16,13 @@ pub(crate) struct ControllerRunArgs {
     /// Configuration file of the controller
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Join bundle for the first start with an empty data directory, or the directory that has it
+    /// Join bundle, or its directory, for the first start with an empty data directory
     #[arg(long, value_name = "BUNDLE")]
     join: Option<PathBuf>,
     /// Record all scheduler inputs in this file, for `tidegate sim replay --record`
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Stop when standard input ends
+    /// Stop when standard input is closed
     #[arg(long, hide = true)]
     supervised: bool,
 }

@@ -17,7 +17,7 @@ use tidegate_scheduler::machine::DOMAIN_LABEL;
 
 #[derive(Debug, Args)]
 pub(crate) struct WorkerJoinArgs {
-    /// Token that `tidegate token create` has printed; `-` reads it from standard input
+    /// Token from `tidegate token create`; `-` reads it from standard input
     #[arg(value_name = "TOKEN")]
     join_token: String,
     /// Name of this machine [default: its host name]
@@ -38,7 +38,7 @@ pub(crate) struct WorkerJoinArgs {
     /// Also set up and start the systemd unit `tidegate-worker`; needs root
     #[arg(long)]
     install: bool,
-    /// The parent process starts the unit afterwards
+    /// Omit the hint on starting the agents; the parent process starts the unit
     #[arg(long, hide = true)]
     installing: bool,
     #[command(flatten)]

@@ -17,7 +17,7 @@ use tidegate_store::tracking::{
     ATTEMPT_TAG, FilterError, KeyKind, RUN_SCHEMA, RUN_STATES, SearchFilter, SearchKey, SearchOrder,
 };
 
-/// A table gets this many parameters and metrics that were not asked for.
+/// The number of parameters, and of metrics, that a table shows in addition to the requested ones.
 const DEFAULT_COLUMNS: usize = 3;
 
 #[derive(Debug, Default, PartialEq, Args)]
