@@ -35,7 +35,7 @@ names! {
     TIDEGATE_DATA;
     /// The data directory of `tidegate worker`; same as `--data`.
     TIDEGATE_WORKER_DATA;
-    /// Hugging Face and Weights & Biases settings. `submit` warns if one is set in the shell but not passed to a typed command.
+    /// Hugging Face and Weights & Biases settings. `submit` warns if your shell sets one that a typed command does not get.
     HF_TOKEN, HF_HOME, HF_HUB_CACHE, HF_ENDPOINT, WANDB_API_KEY, WANDB_BASE_URL, WANDB_ENTITY, WANDB_PROJECT, WANDB_MODE;
     /// Read by an agent: the Unix account for runs whose owner is not mapped to one.
     TIDEGATE_UNIX_USER;
