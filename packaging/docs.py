@@ -28,7 +28,33 @@ use-default-preprocessors = false
 no-section-label = true
 smart-punctuation = false
 playground.runnable = false
+
+[output.html.redirect]
 """
+
+# The site redirects these former pages of docs/. If a message of a released program names one, the repository also keeps
+# a file with the title "Moved" at its path.
+MOVED = {
+    "capacity-planner.md": "reference/planner.md",
+    "clouds.md": "reference/clouds.md",
+    "controllers.md": "reference/failures.md#controllers",
+    "kubernetes.md": "reference/kubernetes.md",
+    "portal-api.md": "reference/portal.md#remote-access",
+    "reference/azure-sdk.md": "reference/azure-ml.md#python-sdk",
+    "reference/benchmarks.md": "design/benchmarks.md",
+    "reference/endpoint-requests.md": "reference/endpoints.md#calling-an-endpoint",
+    "reference/experiments.md": "reference/comparing.md#the-table-in-the-portal",
+    "reference/goodput.md": "reference/stalls.md#goodput",
+    "reference/large-files.md": "reference/outputs.md#damaged-files",
+    "reference/logging.md": "reference/mlflow.md",
+    "reference/mounts.md": "reference/data.md#reading-inputs",
+    "reference/planner-inputs.md": "reference/planner.md#traces",
+    "reference/run-variables.md": "reference/variables.md#variables-in-a-run",
+    "reference/scoring-scripts.md": "reference/endpoints.md#scoring-scripts",
+    "reference/simulator.md": "design/simulator.md",
+    "reference/stall-rules.md": "reference/stalls.md#restarting-or-failing-a-stalled-run",
+    "scoring-scripts.md": "reference/endpoints.md#scoring-scripts",
+}
 
 
 def find_linked_files(page: Path, text: str) -> list[Path]:
@@ -61,6 +87,14 @@ def format_summary(contents: dict[str, list[Path]]) -> str:
     return "\n".join(lines)
 
 
+def format_redirects() -> str:
+    lines = []
+    for old, new in MOVED.items():
+        target = os.path.relpath(new, Path(old).parent)
+        lines.append(f'"/docs/{old}" = "{target}"\n'.replace(".md", ".html"))
+    return "".join(lines)
+
+
 def build(site: Path) -> None:
     contents = read_sections()
     pages = [page for section in contents.values() for page in section]
@@ -71,7 +105,7 @@ def build(site: Path) -> None:
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(file, copy)
         (source / "SUMMARY.md").write_text(format_summary(contents))
-        Path(book, "book.toml").write_text(SETTINGS)
+        Path(book, "book.toml").write_text(SETTINGS + format_redirects())
         subprocess.run(["mdbook", "build", "--dest-dir", site, book], check=True)
 
 

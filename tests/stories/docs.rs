@@ -226,6 +226,7 @@ macro_rules! pages {
 }
 
 pages! {
+    design_simulator: "docs/design/simulator.md",
     guides_batch_scoring: "docs/guides/batch-scoring.md",
     guides_checkpoints: "docs/guides/checkpoints.md",
     guides_data: "docs/guides/data.md",
@@ -274,17 +275,15 @@ pages! {
     reference_job_files: "docs/reference/job-files.md",
     reference_kubernetes: "docs/reference/kubernetes.md",
     reference_local_server: "docs/reference/local-server.md",
-    reference_logging: "docs/reference/logging.md",
     reference_machines: "docs/reference/machines.md",
+    reference_mlflow: "docs/reference/mlflow.md",
     reference_models: "docs/reference/models.md",
-    reference_mounts: "docs/reference/mounts.md",
     reference_outputs: "docs/reference/outputs.md",
     reference_pipelines: "docs/reference/pipelines.md",
-    reference_planner_inputs: "docs/reference/planner-inputs.md",
+    reference_planner: "docs/reference/planner.md",
     reference_quota: "docs/reference/quota.md",
     reference_rest: "docs/reference/rest.md",
     reference_server: "docs/reference/server.md",
-    reference_simulator: "docs/reference/simulator.md",
     reference_spark: "docs/reference/spark.md",
     reference_submit: "docs/reference/submit.md",
     reference_sweeps: "docs/reference/sweeps.md",

@@ -66,7 +66,9 @@ fn the_index_lists_every_page() {
     let mut offenders = Vec::new();
     for file in tree::files(".md") {
         let Some(page) = file.path.strip_prefix("docs/") else { continue };
-        if page != "README.md" && !page.starts_with("design/") && !listed.contains(&page) {
+        // A moved page only remains because a message of a released program names it.
+        let is_moved = file.text.starts_with("# Moved\n");
+        if page != "README.md" && !page.starts_with("design/") && !is_moved && !listed.contains(&page) {
             offenders.push(file.path);
         }
     }

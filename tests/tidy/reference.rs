@@ -6,18 +6,25 @@ mod settings;
 
 use crate::tree;
 
+const VARIABLES_MARKER: &str =
+    "<!-- `make reference` generates the rest of this page from nodes/os/src/env_vars.rs -->";
+
 #[test]
 fn the_reference_has_every_variable() {
     let source = &tree::files("nodes/os/src/env_vars.rs")[0].text;
     let list = source.split("\nnames! {").nth(1).and_then(|rest| rest.split("\n}").next()).unwrap();
-    let mut page = "# Environment variables\n\nWhat Tidegate reads, and what it sets. `make reference` generates this page.\n\n\
-                    | variable | meaning |\n|---|---|\n"
-        .to_owned();
+    let current = &tree::files("docs/reference/variables.md")[0].text;
+    let (written, _) = current.split_once(VARIABLES_MARKER).expect("the page marks its generated part");
+    let mut page = format!("{written}{VARIABLES_MARKER}\n| Variable | Meaning |\n|---|---|\n");
     for entry in list.split("/// ").skip(1).filter(|entry| !entry.starts_with("Internal")) {
         let (meaning, names) = entry.split_once('\n').unwrap();
         let names: Vec<&str> =
             names.split_whitespace().map(|name| name.trim_end_matches([',', ';'])).collect();
-        page += &format!("| `{}` | {meaning} |\n", names.join("`, `"));
+        // Leave out the variables of a run that the written part of the page describes.
+        let is_written = |name: &&str| written.contains(&format!("`{name}`"));
+        if !(meaning.starts_with("Set for a") && names.iter().all(is_written)) {
+            page += &format!("| `{}` | {meaning} |\n", names.join("`, `"));
+        }
     }
     compare("variables.md", &page);
 }

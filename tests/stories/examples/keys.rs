@@ -41,7 +41,7 @@ const FILLED_IN: [(&str, &str); 4] = [
     ("tidegate", "code_times"),
 ];
 
-/// Keys of `tidegate` that need a datastore, which the cluster of the examples has not. docs/reference/mounts.md shows them.
+/// Keys of `tidegate` that need a datastore, which the cluster of the examples has not. docs/reference/data.md shows them.
 const OF_DATASTORES: [&str; 4] = ["mounts", "data_timeout", "checkpoint_store", "checkpoint_shared"];
 
 /// The translations of Batch AI's and Spark's files write these keys, and have their own examples.

@@ -184,7 +184,7 @@ job_keys! {
         #[key(text(parse_code_times), changes = Nothing, added_by_clients, not_compared)]
         pub code_times: Option<String>,
 
-        /// Datastore directories to [mount](mounts.md#pool-and-job-mounts) while the command runs, by name. The command
+        /// Datastore directories to [mount](data.md#pool-and-job-mounts) while the command runs, by name. The command
         /// finds them in `$TIDEGATE_MOUNTS`.
         #[key(MOUNTS, changes = Result)]
         pub mounts: IndexMap<String, MountRequest>,
@@ -203,11 +203,11 @@ job_keys! {
         #[key(BOOLEAN, changes = Result, default = "`false`")]
         pub checkpoint_hidden: Option<bool>,
 
-        /// How long to wait for an [unresponsive datastore](mounts.md#failures).
+        /// How long to wait for an [unresponsive datastore](data.md#transfer-and-mount-failures).
         #[key(DURATION, changes = Run, default = "2 minutes")]
         pub data_timeout: Option<u64>,
 
-        /// A [rule](stall-rules.md) that restarts or fails the run after a time without progress, such as `{after: 1h}`.
+        /// A [rule](stalls.md#restarting-or-failing-a-stalled-run) that restarts or fails the run after a time without progress, such as `{after: 1h}`.
         #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
         pub on_stall: Option<StallRuleSpec>,
 
@@ -216,7 +216,7 @@ job_keys! {
         #[key(BOOLEAN, changes = Run, default = "`false`")]
         pub stall_ignores_output: Option<bool>,
 
-        /// A [rule](stall-rules.md) that ends the run once all its GPUs have been idle for some time.
+        /// A [rule](stalls.md#restarting-or-failing-a-stalled-run) that ends the run once all its GPUs have been idle for some time.
         #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
         pub on_idle_gpus: Option<StallRuleSpec>,
 

@@ -8,7 +8,7 @@ use tidegate_api::{DamageView, DamagedFileView, DamagedFiles, RepairState, Vital
 const NAMED_DIGESTS: usize = 10;
 const NAMED_USERS: usize = 20;
 const STORE_AGAIN: &str = "check that disk, find the originals with `sha256sum`, and store them again, as with `tidegate \
-                           data register NAME PATH`: see docs/reference/large-files.md";
+                           data register NAME PATH`: see docs/reference/outputs.md";
 
 pub(super) fn findings(vitals: &VitalsView) -> Vec<DoctorFinding> {
     let name = format!("c{}", vitals.controller);

@@ -150,7 +150,7 @@ mod tests {
         [sum.kept, sum.queue, sum.start, sum.lost, sum.stalled, sum.storing].map(|part| part / MINUTE)
     }
 
-    /// The example of `docs/reference/goodput.md`.
+    /// The example of goodput in `docs/reference/stalls.md`.
     #[test]
     fn an_eviction_and_a_stall_are_divided_as_on_paper() {
         let evicted = attempt(1, [0, 10, 12, 92, 92], AttemptFate::Interrupted, Some(72));
