@@ -5,10 +5,10 @@ use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A measured value of an attempt.
+/// The latest, mean and peak readings of one measurement of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct GaugeView {
-    /// The latest reading. Only while the command runs.
+    /// The latest reading. Present only while the command is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub now: Option<f64>,
     /// The mean over time.
@@ -17,38 +17,39 @@ pub struct GaugeView {
     pub peak: f64,
 }
 
-/// What all processes of an attempt use, or have used.
+/// The resource usage of all processes of an attempt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct AttemptUseView {
-    /// For how long the attempt was measured.
+    /// The time for which the attempt was measured, in seconds.
     pub measured_seconds: f64,
     /// Number of busy vCPU.
     pub vcpu: GaugeView,
     /// Resident memory in MiB, without the page cache.
     pub memory_mib: GaugeView,
-    /// The GPUs that it holds, and others on which its processes were seen.
+    /// The usage of the GPUs that the attempt holds, and of other GPUs on which its processes were seen.
     pub gpus: Vec<GpuUseView>,
 }
 
-/// What an attempt uses of one GPU. A value that the GPU does not report is absent.
+/// An attempt's usage of one GPU. A value that the GPU does not report is absent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct GpuUseView {
     /// The GPU's index in `nvidia-smi`.
     pub index: u32,
-    /// `true` if other runs may use the GPU too. The load is then that of all of them.
+    /// `true` if other runs may use the GPU too. The load then includes theirs.
     pub shared: bool,
-    /// Share of the time in which the GPU was busy, from 0 to 100.
+    /// The percentage of time in which the GPU was busy, from 0 to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_percent: Option<GaugeView>,
     /// GPU memory of the attempt in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_mib: Option<GaugeView>,
-    /// All memory of the GPU in MiB.
+    /// The GPU's total memory, in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total_memory_mib: Option<u64>,
 }
 
-/// What is in use on a node's machine now, by runs and by any other process. Nodes on one machine have the same CPU and memory.
+/// The current resource usage on a node's machine, by runs and by all other processes. Nodes on the same machine report
+/// the same CPU and memory.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeUseView {
     /// Number of busy vCPU.
@@ -61,28 +62,28 @@ pub struct NodeUseView {
     pub total_memory_mib: u64,
     /// The GPUs that the node offers.
     pub gpus: Vec<NodeGpuView>,
-    /// Why GPUs are not measured.
+    /// The reason why GPUs are not measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_problem: Option<String>,
 }
 
-/// What is in use of one GPU now. A value that the GPU does not report is absent.
+/// The current usage of one GPU. A value that the GPU does not report is absent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeGpuView {
     /// The GPU's index in `nvidia-smi`.
     pub index: u32,
-    /// Share of the time in which the GPU was busy, from 0 to 100.
+    /// The percentage of time in which the GPU was busy, from 0 to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_percent: Option<u64>,
     /// GPU memory in use, in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_mib: Option<u64>,
-    /// All memory of the GPU in MiB.
+    /// The GPU's total memory, in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total_memory_mib: Option<u64>,
 }
 
-/// An element of a run that is on a node, with what it uses.
+/// An element of a run that is on a node, with its resource usage.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TopItem {
     /// The run's name.
@@ -94,19 +95,19 @@ pub struct TopItem {
     pub workspace: String,
     /// The user who submitted the run.
     pub owner: String,
-    /// The pool of its node.
+    /// The pool of the element's node.
     pub pool: String,
-    /// The node that it is on.
+    /// The node that the element is on.
     pub node: String,
-    /// When its command started. Only while that runs.
+    /// The time at which the element's command started. Present only while the command is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
-    /// When it last advanced. Only while it is stalled.
+    /// The time at which the element last made progress. Present only while it is stalled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_since: Option<Timestamp>,
-    /// What is reserved for it, in amounts also if that is a whole node.
+    /// The resources reserved for the element. The amounts are filled in even if it has a whole node.
     pub reserved: NeedView,
-    /// Absent in the first seconds of its command, and while its node is not connected.
+    /// The element's resource usage. Absent in the first seconds of its command, and while its node is disconnected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<AttemptUseView>,
 }

@@ -19,9 +19,9 @@ use utoipa::ToSchema;
 /// State of a run, with the names that Azure ML uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 pub enum RunState {
-    /// Waits in the queue.
+    /// The run is waiting in the queue.
     Queued,
-    /// Placed on a node, which prepares its directory, inputs and environment.
+    /// The run is placed on a node, which is preparing its directory, inputs and environment.
     Preparing,
     /// The command is about to start.
     Starting,
@@ -104,7 +104,7 @@ pub struct ElementCounts {
     pub canceled: u32,
 }
 
-/// A run as lists show it.
+/// The summary of a run that lists return.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RunSummary {
     /// The run's name.
@@ -118,13 +118,13 @@ pub struct RunSummary {
     pub experiment: String,
     /// The pool that the run is queued or placed in. Empty for a pipeline, and for a step that was reused or refused.
     pub pool: String,
-    /// The run that this one is a child or a step of.
+    /// The name of the run of which this run is a child or a step. Absent for a top-level run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
-    /// Number of its children by state. Only for a pipeline, and for a run that has children.
+    /// The number of child runs by state. Present only for a pipeline, and for a run that has children.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub children: Option<ElementCounts>,
-    /// Number of a pipeline's steps, with those that have not begun. Lists have it only with `details`.
+    /// The number of a pipeline's steps, including those not yet started. Lists include it only with `details`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<u32>,
     /// The user who submitted the run.
@@ -135,10 +135,10 @@ pub struct RunSummary {
     /// `true` while a client holds the run: none of its queued elements starts until the run is released.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
-    /// The run's earliest start, while it waits for that.
+    /// The run's earliest start time. Present only while the run waits for that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferred_until: Option<Timestamp>,
-    /// `true` for a trial that its sweep has stopped, by its policy or at a limit.
+    /// `true` for a trial that its sweep stopped early, because of its policy or a limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopped_early: bool,
     /// Number of elements: 1 for a run that is neither an array nor distributed.
@@ -148,15 +148,15 @@ pub struct RunSummary {
     /// Progress that the running command reports. For a distributed run, that of its first instance. Absent for arrays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<ProgressView>,
-    /// The longest current stall of the run, or of a run below it. A stalled run is still `Running`.
+    /// The longest current stall of the run or of a descendant. A stalled run is still `Running`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall: Option<stalls::StallView>,
     /// When the run was submitted.
     pub submitted_at: Option<Timestamp>,
-    /// When its first command started.
+    /// The time at which the run's first command started. Absent until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
-    /// When its last element ended.
+    /// The time at which the run's last element ended. Absent until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
     /// Exit code of the command. Only for a run with one element that has ended.
@@ -165,7 +165,7 @@ pub struct RunSummary {
     /// How the run ended, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
-    /// Number of GPUs of each element, also if it has a whole node. Absent if it has none.
+    /// The number of GPUs per element, even if an element has a whole node. Absent if the run has no GPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpus: Option<f64>,
     /// The first 200 characters of the job's command. Only in lists with `details`.
@@ -174,21 +174,22 @@ pub struct RunSummary {
     /// The literal inputs that `command` refers to, each cut to 200 characters. Only in lists with `details`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub command_inputs: BTreeMap<String, String>,
-    /// The last line of standard error, if the run has one element and that has exited with an error. Only in lists with
+    /// The last line of standard error, for a run whose only element exited with an error. Present only in lists with
     /// `last_errors`, for the first 100 such runs of a page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
-    /// Why elements wait, by the kinds of reasons that the run's explanation has, such as `dependency` or `quota`. Only in
-    /// lists with `details`, for the first 100 waiting runs of a page.
+    /// The kinds of reasons why elements wait, as in the run's explanation, such as `dependency` or `quota`. Present
+    /// only in lists with `details`, for the first 100 waiting runs of a page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
-    /// The most telling of these reasons as a sentence.
+    /// The most informative of the reasons in `waits_for`, as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<String>,
-    /// What it and the runs below it have cost on rented VMs, in US dollars. Only in lists with `details`.
+    /// The cost of the run and its descendants on rented VMs, in US dollars. Only in lists with `details`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total_cost: Option<f64>,
-    /// Why the server has not been able to act on it for a minute or more. Only in lists with `details`.
+    /// The reasons why the server has been unable to process the run for a minute or more. Only in lists with
+    /// `details`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -210,7 +211,7 @@ pub struct NeedView {
     pub whole_node: bool,
     /// Number of vCPU on a shared node.
     pub vcpu: u32,
-    /// Memory in MiB on a shared node. 0: none is reserved, and there is no limit.
+    /// The memory in MiB on a shared node. 0 means that none is reserved and that there is no limit.
     pub memory_mib: u64,
     /// Number of GPUs on a shared node.
     pub gpus: f64,
@@ -240,11 +241,11 @@ pub struct RunDetails {
     /// Runs that must end before this one starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<AfterView>,
-    /// The most elements of this run that may run at once.
+    /// The maximum number of the run's elements that may run at once. Absent if there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_concurrent: Option<u32>,
-    /// Only for a distributed run, whose instances start together, each on its own node: how close the nodes must be
-    /// (`any`, `preferred` or `required`).
+    /// The required proximity of a distributed run's nodes: `any`, `preferred` or `required`. Present only for a
+    /// distributed run, whose instances start together, each on its own node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gang: Option<String>,
     /// The sizes that an elastic run may have. `count` is its present size, and its minimum while it waits.
@@ -265,13 +266,13 @@ pub struct RunDetails {
     /// Retention, required labels and further settings.
     #[serde(flatten)]
     pub settings: RunSettings,
-    /// The settings that the job does not state and has from its pool, by key: `time`, `priority`, `preemptible`, `cpus`,
+    /// The settings that the job omits and inherits from its pool, by key: `time`, `priority`, `preemptible`, `cpus`,
     /// `memory` or `on_idle_gpus`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub defaults: BTreeMap<String, String>,
     /// Resources that each element needs.
     pub need: NeedView,
-    /// How often a failed command is retried.
+    /// The maximum number of times that a failed command is retried.
     pub retries: u16,
     /// Seconds between SIGTERM and SIGKILL when the run is stopped.
     pub grace_seconds: f64,
@@ -279,20 +280,20 @@ pub struct RunDetails {
     pub job: serde_json::Value,
     /// The element that the following fields describe: its index in the array, or its rank in a distributed run.
     pub element: u32,
-    /// How often the provider evicted the element's node. 0 after the element has ended.
+    /// The number of times that the provider evicted the element's node. 0 after the element has ended.
     #[serde(default)]
     pub evictions: u16,
-    /// How often the element was preempted for another run. 0 after the element has ended.
+    /// The number of times that the element was preempted for another run. 0 after the element has ended.
     #[serde(default)]
     pub preemptions: u16,
-    /// How often the element has yielded or moved since the steps of its metrics last showed that it keeps its progress. These
-    /// count as preemptions towards the limit of ten. 0 after the element has ended.
+    /// The number of times that the element has yielded or moved since its metrics' steps last showed that it keeps its
+    /// progress. These count towards the limit of ten preemptions. 0 after the element has ended.
     #[serde(default)]
     pub unconfirmed_yields: u16,
     /// When the element last saved a checkpoint. Only while it is on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpointed_at: Option<Timestamp>,
-    /// What all elements, and all runs below this one, have cost so far. Only if one was on a rented VM.
+    /// The cost so far of all elements and all descendant runs. Present only if any of them used a rented VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<crate::provider::CostView>,
     /// Attempts to execute the element, latest last.
@@ -302,7 +303,7 @@ pub struct RunDetails {
     /// Names of the outputs of a pipeline that its steps write to datastores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_outputs: Vec<String>,
-    /// The datastores that the steps or trials name, until the run has ended.
+    /// The datastores that the steps or trials refer to. Absent once the run has ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub datastores: Vec<String>,
     /// Messages for the user, such as why the run was cancelled in the queue, or which results were not kept.
@@ -319,11 +320,11 @@ impl RunDetails {
 /// The numbers of instances that an elastic run may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstanceRange {
-    /// The smallest number.
+    /// The minimum number of instances.
     pub min: u32,
-    /// The largest number.
+    /// The maximum number of instances.
     pub max: u32,
-    /// The difference between two neighbouring numbers.
+    /// The increment between two allowed numbers of instances.
     pub step: u32,
 }
 
@@ -361,19 +362,19 @@ pub struct RunSettings {
     /// The class of the pool whose defaults, limits and quota apply to the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
-    /// The job's `tidegate.begin`, its earliest start.
+    /// The earliest start time, from the job's `tidegate.begin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begin: Option<Timestamp>,
     /// The job's `tidegate.cross_bookings`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cross_bookings: Option<bool>,
-    /// The time limit in seconds that the pool gave or that was set later, in place of the job's; 0 is no limit.
+    /// The time limit in seconds that replaces the job's, set by the pool or by a later change. 0 means no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
     /// The job's `tidegate.keep_files` in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_files: Option<u64>,
-    /// The job's `tidegate.code_times`, an address.
+    /// The address in the job's `tidegate.code_times`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code_times: Option<String>,
 }
@@ -428,11 +429,11 @@ pub struct AfterView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DependsOnName {
-    /// It must end successfully.
+    /// The awaited run must end successfully.
     Completed,
-    /// It must fail or be cancelled.
+    /// The awaited run must fail or be cancelled.
     Failed,
-    /// It must end, no matter how.
+    /// The awaited run must end, with any result.
     Ended,
 }
 
@@ -445,7 +446,7 @@ pub struct AttemptView {
     pub fence: String,
     /// The node that executed the attempt.
     pub node: String,
-    /// How many instances the run had in this attempt. Only for an elastic run.
+    /// The number of instances that the run had in this attempt. Present only for an elastic run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instances: Option<u32>,
     /// State of the attempt.
@@ -468,7 +469,7 @@ pub struct AttemptView {
     /// Peak resident memory of the command in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_rss_mib: Option<f64>,
-    /// CPU, memory and GPUs: now, mean and peak. Absent for a command that ran for less than about two seconds.
+    /// The current, mean and peak usage of CPU, memory and GPUs. Absent if the command ran for under about 2 seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<AttemptUseView>,
     /// The environment in which the command ran.
@@ -477,7 +478,7 @@ pub struct AttemptView {
     /// The resource limits that were enforced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confinement: Option<String>,
-    /// Its node is silent or was lost, so its log is what had reached the controllers until then.
+    /// `true` if the node is silent or was lost, so that the log has only what had reached the controllers by then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_may_lack_end: bool,
     /// `true` if the attempt has ended, and the stacks of its last stall were kept.
@@ -498,13 +499,13 @@ pub struct ElementView {
     /// How the element ended, as text. Only for an element that has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
-    /// Exit code of its command, once it has ended.
+    /// The exit code of the element's command. Absent until the command has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
-    /// When its command started.
+    /// The time at which the element's command started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
-    /// When it ended.
+    /// The time at which the element ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
 }
@@ -520,7 +521,7 @@ pub struct RunStatus {
     pub count: u32,
     /// Number of elements by state.
     pub elements: ElementCounts,
-    /// `true` if the run has steps in place of a command.
+    /// `true` if the run has steps instead of a command.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_pipeline: bool,
     /// Exit code of the command. Only for a run with one element that has ended.
@@ -529,8 +530,8 @@ pub struct RunStatus {
     /// How the run ended, as text. Only for a run with one element.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
-    /// After the end: logs and outputs that could not be kept; for an array run, those of some elements. Before the
-    /// end: why results are not stored yet.
+    /// After the run has ended, messages about logs and outputs that could not be kept (for an array run, those of some
+    /// elements). Before that, the reasons why results are not stored yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -540,10 +541,10 @@ pub struct RunStatus {
 pub struct Reason {
     /// The reason as a sentence, with a remedy if there is one.
     pub text: String,
-    /// What to do, if there is advice. `text` ends with a semicolon and this text.
+    /// Advice on what to do. If present, `text` ends with a semicolon and this text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// The step that the hint asks for, as an object. The key `kind` names it; later releases add kinds.
+    /// The action that `hint` recommends, as an object whose key `kind` identifies it. Later releases may add kinds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub action: Option<serde_json::Value>,
@@ -551,12 +552,13 @@ pub struct Reason {
     pub details: serde_json::Value,
 }
 
-/// What came of an attempt's offer to lend its place to the children of its run.
+/// The result of an attempt's offer to lend its resources to the children of its run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LoanAnswer {
-    /// Number of elements that have started in its place.
+    /// The number of elements that have started on the lent resources.
     pub started: u64,
-    /// Children that can never start while it waits, because they need nodes or quota that waiting runs hold. Cancel them.
+    /// The children that can never start while the attempt waits, because they need nodes or quota that waiting runs
+    /// hold. The caller should cancel them.
     pub deadlocked: Vec<String>,
 }
 
@@ -572,8 +574,8 @@ pub struct JobNumbers {
 pub struct Touched {
     /// Number of elements that were changed. 0 if an earlier request had already done so.
     pub elements: u64,
-    /// After a retry: the first 1,000 runs that were cancelled because they waited for this one. They stay cancelled until
-    /// they are retried too, in this order.
+    /// After a retry, the first 1,000 runs that were cancelled because they depended on this run. They stay cancelled
+    /// until they are retried too, in this order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub canceled_behind: Vec<String>,
 }

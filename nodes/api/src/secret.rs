@@ -10,12 +10,13 @@ use utoipa::ToSchema;
 pub struct SecretView {
     /// The secret's name.
     pub name: String,
-    /// The workspace whose runs can use it.
+    /// The workspace whose runs can use the secret.
     pub workspace: String,
-    /// When its value was stored.
+    /// The time at which the secret's value was stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set_at: Option<Timestamp>,
-    /// The user who may replace or delete it, beside operators. Absent if an earlier release has stored it.
+    /// The user who, in addition to operators, may replace or delete the secret. Absent if an earlier release stored
+    /// the secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }
@@ -24,7 +25,7 @@ pub struct SecretView {
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SecretPut {
-    /// Text without a zero byte.
+    /// The secret text, which must not contain a zero byte.
     pub value: String,
 }
 
@@ -32,7 +33,7 @@ pub struct SecretPut {
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ShellCreate {
-    /// Its variables and exported functions, by name.
+    /// The shell's variables and exported functions, by name.
     pub variables: BTreeMap<String, String>,
 }
 

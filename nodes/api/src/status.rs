@@ -20,9 +20,9 @@ pub struct StatusView {
     pub machine_version: u32,
     /// The leader's data directory.
     pub data: String,
-    /// Number of the controller that answers. The leader answers, whichever controller is asked.
+    /// The number of the responding controller. This is the leader, whichever controller receives the request.
     pub controller: u64,
-    /// Whether the answering controller is the leader.
+    /// Whether the responding controller is the leader.
     pub leader: bool,
     /// The current Raft term. It rises with every election.
     pub term: u64,
@@ -33,28 +33,29 @@ pub struct StatusView {
     /// Whether the drain outlasts a restart.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drain_persists: bool,
-    /// `true` while a restored cluster has not taken over: it touches no worker and no VM.
+    /// `true` while a restored cluster has not taken over, and therefore touches no worker and no VM.
     #[serde(default)]
     pub standby: bool,
-    /// Index of the last log entry that this answer includes.
+    /// The index of the last log entry that this response reflects.
     pub applied: u64,
     /// Seconds since the leader began to serve requests.
     pub uptime_seconds: f64,
     /// Why new runs are refused. Absent if they are accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusing: Option<String>,
-    /// Names of the environments that the server's configuration sets up. Runs with another one use the
+    /// The names of the environments that the server's configuration defines. Runs with any other environment use the
     /// host's own programs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environments: Option<Vec<String>>,
-    /// What nodes make for runs. Absent in answers of older releases, whose nodes make nothing.
+    /// The kinds of environments that nodes prepare for runs. Absent in responses of older releases, whose nodes
+    /// prepare none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preparation: Option<PreparationView>,
     /// Number of pools.
     pub pools: u64,
     /// Number of nodes in all pools by state.
     pub nodes: NodeCounts,
-    /// How many of these nodes are machines that joined and have no run. They stay when the cluster is drained.
+    /// The number of nodes that belong to joined machines and have no run. They remain when the cluster is drained.
     #[serde(default)]
     pub idle_machines: u64,
     /// Number of nodes that providers have ever evicted.
@@ -68,35 +69,38 @@ pub struct StatusView {
     pub queued_elements: u64,
     /// Number of elements on nodes.
     pub running_elements: u64,
-    /// What `tidegate up` offers of its machine to runs that name `cpus`, `memory` or `gpus`. Absent without that pool.
+    /// The resources of its own machine that `tidegate up` offers to runs that request `cpus`, `memory` or `gpus`.
+    /// Absent if there is no pool `this-machine`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub this_machine: Option<MachineView>,
-    /// Absent in answers of older releases.
+    /// The cluster's CA. Absent in responses of older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<AuthorityView>,
 }
 
-/// What nodes make for runs that name an environment, according to the server's configuration. A pool can differ.
+/// The kinds of environments that nodes prepare for runs, according to the server's configuration. A pool's settings
+/// can differ.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PreparationView {
-    /// Whether they make conda environments and install Python packages.
+    /// Whether nodes create conda environments and install Python packages.
     pub conda: bool,
-    /// Whether they run commands in container images.
+    /// Whether nodes run commands in container images.
     pub containers: bool,
-    /// Addresses for which the server has local content. One that ends with `/` stands for all that begin with it.
+    /// The addresses for which the server has local content. An address that ends with `/` matches all addresses with
+    /// that prefix.
     #[serde(default)]
     pub addresses: Vec<String>,
-    /// What holds for local nodes, which are on the server's machine.
+    /// The capabilities of local nodes, which are on the server's machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local: Option<LocalPreparationView>,
 }
 
-/// What the nodes on the server's own machine can build.
+/// The environments that the nodes on the server's own machine can build.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LocalPreparationView {
-    /// Whether they may install Python packages with `uv`, also without `conda`.
+    /// Whether local nodes may install Python packages with `uv`, even without `conda`.
     pub packages: bool,
-    /// Whether serverless jobs get such nodes, because no provider rents VMs for them.
+    /// Whether serverless jobs run on local nodes, because no provider rents VMs for them.
     pub serverless: bool,
     /// The kinds of tools that the machine has.
     pub tools: Vec<BuildTool>,
@@ -117,49 +121,50 @@ pub enum BuildTool {
 /// The CA that issues the cluster's certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuthorityView {
-    /// SHA-256 of its certificate in hex, by which a client recognises the cluster: see `tidegate login`.
+    /// The SHA-256 digest of the CA's certificate in hex, by which a client recognises the cluster. See
+    /// `tidegate login`.
     pub fingerprint: String,
     /// The certificate in PEM, for HTTPS clients that are not part of Tidegate.
     pub certificate: String,
-    /// Present while the CA's key is replaced.
+    /// The progress of the CA's renewal. Present only while the CA's key is being replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewal: Option<RenewalView>,
 }
 
-/// A renewal of the cluster's CA. Until it ends, the former CA is trusted too.
+/// A renewal of the cluster's CA. Until it ends, the previous CA is trusted too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RenewalView {
-    /// Fingerprint of the former CA.
+    /// The fingerprint of the previous CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<String>,
     /// Seconds until the renewal ends by itself; 0 if it only waits for missing members.
     pub ends_in_s: u64,
     /// Members that have no certificate of the new CA yet; at most 20.
     pub missing: Vec<MemberView>,
-    /// The number of all such members.
+    /// The total number of members that have no certificate of the new CA yet.
     pub missing_count: u64,
 }
 
 /// A controller or node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberView {
-    /// Such as `c3` or `n5`.
+    /// The member's name, such as `c3` or `n5`.
     pub name: String,
-    /// The machine of the node, if it has joined.
+    /// The name of the node's machine. Absent unless the machine joined with a token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<String>,
-    /// Whether the leader hears it now.
+    /// Whether the member is currently connected to the leader.
     pub connected: bool,
 }
 
-/// What a machine offers to runs.
+/// The resources that a machine offers to runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MachineView {
     pub vcpu: u32,
     pub memory_mib: u64,
     pub gpus: f64,
-    /// The vCPU that runs in the pools `default` and `this-machine` have, or will get as soon as their nodes are up. Above
-    /// `vcpu` the machine is overbooked.
+    /// The number of vCPU that runs in the pools `default` and `this-machine` hold, or will get as soon as their nodes
+    /// are up. If it exceeds `vcpu`, the machine is overbooked.
     #[serde(default)]
     pub booked_vcpu: u64,
 }

@@ -37,12 +37,12 @@ pub struct JobCopy {
     /// The number of elements, if the run is an array.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
-    /// What the copy lacks, in words for people.
+    /// Human-readable warnings about what is missing from the copy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// How a new run differs from the run whose job it gets.
+/// A request to submit the job of an existing run again, with optional changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResubmitRequest {
@@ -65,7 +65,7 @@ pub struct SubmitAnswer {
     pub known: bool,
     /// Path of the run in the REST API.
     pub url: String,
-    /// What the submitter should know about the run, in words for people.
+    /// Human-readable warnings about the run, for the submitter.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -106,14 +106,15 @@ pub struct MissingBlobs {
     pub digests: Vec<String>,
 }
 
-/// The header of a resumable upload: the position in the blob at which its body begins.
+/// The header of a resumable upload that gives the byte offset in the blob at which the request's body starts.
 pub const UPLOAD_OFFSET_HEADER: &str = "upload-offset";
-/// The header that says when the server checks a blob that it sends: `never` or `first`. By default it checks while sending.
+/// The header that specifies when the server verifies a blob that it sends: `never` or `first`. By default, the server
+/// verifies the blob while sending it.
 pub const VERIFY_HEADER: &str = "tidegate-verify";
 
-/// How far the upload of a blob has come.
+/// The progress of a blob's upload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlobUpload {
-    /// The number of bytes that have arrived. The next request continues there.
+    /// The number of bytes that the server has received. The next request continues at this offset.
     pub offset: u64,
 }

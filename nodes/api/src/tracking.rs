@@ -33,24 +33,24 @@ impl<'de> Deserialize<'de> for MetricValue {
     }
 }
 
-/// A run with what was logged to it.
+/// A tracked run, with the parameters, tags and metrics that were logged to it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TrackedRun {
-    /// Its `run_id` in MLflow's API.
+    /// The run's `run_id` in MLflow's API.
     pub id: String,
     pub name: String,
-    /// The name of its experiment.
+    /// The name of the run's experiment.
     pub experiment: String,
-    /// The name of the job that it belongs to. Absent if it was logged from elsewhere.
+    /// The name of the job that the run belongs to. Absent if the run was logged from outside a job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
-    /// `true` for the run of that job or element itself, as opposed to one that its program has started.
+    /// `true` if the run represents the job or element itself, and `false` if a program started it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
-    /// The element of the job, if that is an array.
+    /// The index of the job's element. Present only if the job is an array.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub element: Option<u32>,
-    /// The id of the run in which it is nested.
+    /// The ID of the run in which this run is nested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
     /// The name of the sweep, if this is the run of one of its trials.
@@ -58,25 +58,27 @@ pub struct TrackedRun {
     pub sweep: Option<String>,
     /// The user who submitted the job, or whose token created the run.
     pub user: String,
-    /// `SCHEDULED`, `RUNNING`, `FINISHED`, `FAILED` or `KILLED`.
+    /// The run's status in MLflow's API: `SCHEDULED`, `RUNNING`, `FINISHED`, `FAILED` or `KILLED`.
     pub status: String,
     /// The job's state, which is more detailed than `status`. Present only if `is_job` is set and `element` is absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<RunState>,
-    /// `true` while that job is held.
+    /// `true` while the run's job is held.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
-    /// `true` for a trial that its sweep has stopped, by its policy or at a limit.
+    /// `true` for a trial that its sweep stopped early, because of its policy or a limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopped_early: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Timestamp>,
-    /// `true` for a job that waits for its first start, or that ended without one. `started` is then its submission.
+    /// `true` for a job that is waiting for its first start, or that ended without starting. `started` is then the time
+    /// of its submission.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_started: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Timestamp>,
-    /// The logged parameters, and the literal inputs of its job, which include the values of a trial. A logged parameter wins.
+    /// The logged parameters, and the literal inputs of the run's job, which include the values of a trial. A logged
+    /// parameter overrides an input with the same name.
     pub params: BTreeMap<String, String>,
     /// The names of those `params` that are inputs of the job, and were not logged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -88,7 +90,7 @@ pub struct TrackedRun {
     pub metrics: BTreeMap<String, MetricSummary>,
 }
 
-/// A metric of a run, without its points.
+/// A summary of one metric of a run, without its points.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MetricSummary {
     /// The value at the highest step.
@@ -105,24 +107,24 @@ pub struct MetricSummary {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MetricPoint {
     pub step: i64,
-    /// Milliseconds since 1970, by the clock of the program that logged it.
+    /// The time of the point in milliseconds since the Unix epoch, by the clock of the program that logged it.
     pub time_ms: i64,
     pub value: MetricValue,
-    /// The job's attempt that logged it, counted from 1; 0 if a user did.
+    /// The number of the job's attempt that logged the point, from 1. It is 0 if a user logged the point.
     pub attempt: u32,
 }
 
 /// The points of a run's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MetricHistories {
-    /// For each metric its points, by step.
+    /// The points of each metric, ordered by step.
     pub metrics: BTreeMap<String, Vec<MetricPoint>>,
 }
 
-/// Where a tracked run is to go.
+/// A request to move a tracked run to another experiment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveTrackedRun {
-    /// The name of an experiment. It is made if it does not exist.
+    /// The name of the target experiment, which is created if it does not exist.
     pub experiment: String,
 }

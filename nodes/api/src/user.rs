@@ -11,17 +11,17 @@ use std::collections::BTreeMap;
 use tidegate_scheduler::access::{AccessRole, Roles, User};
 use utoipa::ToSchema;
 
-/// What a user may do; each role includes those before it.
+/// A role, which determines what a user may do. Each role includes the ones listed before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RoleName {
-    /// Reads everything but secrets.
+    /// A reader can read everything except secrets.
     Reader,
-    /// Submits runs, changes its own runs, and stores secrets.
+    /// A contributor can submit runs, change their own runs, and store secrets.
     Contributor,
-    /// Changes all runs, pools and nodes; for the whole cluster also quotas.
+    /// An operator can change all runs, pools and nodes. An operator of the whole cluster can also change quotas.
     Operator,
-    /// Gives and takes roles; for the whole cluster also adds and removes controllers.
+    /// An owner can grant and revoke roles. An owner of the whole cluster can also add and remove controllers.
     Owner,
 }
 
@@ -52,24 +52,25 @@ impl From<RoleName> for AccessRole {
 pub struct UserView {
     /// The user's name.
     pub name: String,
-    /// The role in every workspace, and for what belongs to none.
+    /// The user's cluster-wide role, which applies in every workspace and to everything outside workspaces. Absent if
+    /// the user has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<RoleName>,
-    /// Further roles, by workspace.
+    /// The user's roles in individual workspaces, by workspace.
     pub workspaces: BTreeMap<String, RoleName>,
     /// When the user was created; absent for the user of the server's token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_at: Option<Timestamp>,
-    /// More requests are refused for a moment; unlimited when absent.
+    /// The user's rate limit, above which requests are temporarily refused. Absent if there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests_per_second: Option<u32>,
-    /// The Unix user under which the user's runs execute; that of the node's agent when absent.
+    /// The Unix user under which the user's runs execute. If absent, they execute as the user of the node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unix_user: Option<String>,
-    /// The user's token is refused from then on; never when absent.
+    /// The time at which the user's token expires. Absent if it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
-    /// Present if the user signs in at the issuer.
+    /// The user's identity at the OpenID Connect issuer. Present only if the user signs in there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<PersonView>,
     /// The user's teams by workspace, from sign-in and from operators. Runs belong to the first by default.
@@ -114,17 +115,17 @@ pub struct UserCreate {
     pub name: String,
     /// The role in each of the workspaces.
     pub role: RoleName,
-    /// Where the role holds. If the list is empty: in the workspace of the query, or without one in all workspaces and for the
-    /// whole cluster.
+    /// The workspaces in which the role applies. If empty, it applies in the workspace of the query, or, if the query
+    /// has none, in all workspaces and for the whole cluster.
     #[serde(default)]
     pub workspaces: Vec<String>,
-    /// More requests are refused for a moment; unlimited when absent.
+    /// The user's rate limit, above which requests are temporarily refused. If absent, there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests_per_second: Option<u32>,
-    /// The Unix user under which the user's runs execute; that of the node's agent when absent.
+    /// The Unix user under which the user's runs execute. If absent, they execute as the user of the node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unix_user: Option<String>,
-    /// Seconds until the token expires; never when absent.
+    /// The number of seconds until the token expires. If absent, it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_s: Option<u64>,
 }
@@ -133,10 +134,10 @@ pub struct UserCreate {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserTokenCreate {
-    /// Seconds until the token expires. When absent, it expires when the one before would have.
+    /// The number of seconds until the token expires. If absent, it expires when the previous token would have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_s: Option<u64>,
-    /// The token never expires. Not together with `ttl_s`.
+    /// If `true`, the token never expires. Cannot be combined with `ttl_s`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_expires: bool,
 }
@@ -148,31 +149,32 @@ pub struct UserToken {
     pub name: String,
     /// The text for `Authorization: Bearer TOKEN` and `tidegate login`.
     pub token: String,
-    /// The token is refused from then on; never when absent.
+    /// The time at which the token expires. Absent if it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
-    /// The role of a new user in every workspace, and for what belongs to none.
+    /// The cluster-wide role of a new user, which applies in every workspace and to everything outside workspaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<RoleName>,
     /// The roles of a new user, by workspace.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub workspaces: BTreeMap<String, RoleName>,
-    /// How many roles the user has lost with the former token, because they were in workspaces that the caller does not own.
+    /// The number of roles that the user lost with the previous token, because they were in workspaces that the caller
+    /// does not own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked_roles: Option<u64>,
-    /// When users replace their own default token: their named tokens, which stay valid.
+    /// The user's named tokens, which stay valid. Present only if users replace their own default token.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_tokens: Vec<String>,
-    /// When another user has replaced it: the named tokens that were revoked with it.
+    /// The named tokens that were revoked with the default token. Present only if another user replaced it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoked_tokens: Vec<String>,
 }
 
-/// A further token for a user.
+/// A request to create an additional, named token for a user.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NamedTokenCreate {
-    /// What the token is for, such as `laptop` or `ci`.
+    /// The name of the token, which describes its purpose, such as `laptop` or `ci`.
     pub name: String,
     /// The highest role that the token has in any workspace; all roles of the user when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -180,7 +182,7 @@ pub struct NamedTokenCreate {
     /// Seconds until the token expires; 90 days when absent. It never outlasts the user's default token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_s: Option<u64>,
-    /// The token has no expiry of its own. Not together with `ttl_s`.
+    /// If `true`, the token has no expiry of its own. Cannot be combined with `ttl_s`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_expires: bool,
 }
@@ -196,34 +198,34 @@ pub struct UserTokenView {
     /// When the token was created; absent for the default token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_at: Option<Timestamp>,
-    /// The token is refused from then on; never when absent.
+    /// The time at which the token expires. Absent if it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
-    /// Whether that time has passed.
+    /// Whether the token has expired.
     pub expired: bool,
     /// When the token or one of its sessions was last used, to within ten minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_used_at: Option<Timestamp>,
 }
 
-/// A role that a user gets or loses.
+/// A request to grant or revoke a user's role.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RolePut {
-    /// Replaces the role that the user has there; `null` takes it away. The key must be given.
+    /// The role that replaces the user's current role in the same scope, or `null` to revoke it. The key is required.
     #[serde(deserialize_with = "Option::deserialize")]
     pub role: Option<RoleName>,
-    /// Where the role holds. When absent: in the workspace of the query, or without one in all workspaces and for the whole
-    /// cluster.
+    /// The workspace in which the role applies. If absent, it applies in the workspace of the query, or, if the query
+    /// has none, in all workspaces and for the whole cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workspace: Option<String>,
 }
 
-/// How many requests a user may send.
+/// A request to set a user's rate limit.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RequestLimit {
-    /// More requests are refused for a moment; `null` removes the limit. The key must be given.
+    /// The rate above which requests are temporarily refused, or `null` to remove the limit. The key is required.
     #[serde(deserialize_with = "Option::deserialize")]
     pub requests_per_second: Option<u32>,
 }
@@ -232,7 +234,8 @@ pub struct RequestLimit {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UnixUserPut {
-    /// A user of the machines, such as `ann`; with `null`, runs execute as the node's agent. The key must be given.
+    /// A Unix user of the machines, such as `ann`, or `null` to execute runs as the user of the node's agent. The key
+    /// is required.
     #[serde(deserialize_with = "Option::deserialize")]
     pub unix_user: Option<String>,
 }
@@ -243,7 +246,7 @@ pub struct AuditEntry {
     /// When the change was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Timestamp>,
-    /// The user who requested it; empty for a request without a valid token.
+    /// The user who sent the request. Empty for a request without a valid token.
     pub user: String,
     /// The address that the request came from.
     pub from: String,
@@ -256,7 +259,7 @@ pub struct AuditEntry {
     pub target: String,
 }
 
-/// What the runs of one user and team have used in a month.
+/// The resources that the runs of one user and team used in a month.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct UsageView {
     /// The month in UTC, such as `2027-03`.
@@ -268,15 +271,16 @@ pub struct UsageView {
     pub team: Option<String>,
     /// The user who submitted the runs.
     pub user: String,
-    /// Attempts that ended in this month, or still run.
+    /// The number of attempts that ended in this month, or are still running.
     pub attempts: u64,
     /// The time of all attempts together, in seconds.
     pub seconds: f64,
-    /// vCPU times hours.
+    /// The number of vCPU-hours used.
     pub vcpu_hours: f64,
-    /// GPUs times hours.
+    /// The number of GPU-hours used.
     pub gpu_hours: f64,
-    /// The same hours by GPU model, if the query asks for them. Those of earlier releases have the model `unknown`.
+    /// The GPU-hours by GPU model. Present only if the query requests them. Hours recorded by earlier releases have the
+    /// model `unknown`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub gpu_models: BTreeMap<String, f64>,
 }

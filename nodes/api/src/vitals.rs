@@ -9,47 +9,50 @@ use tidegate_scheduler::duration::span;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use utoipa::ToSchema;
 
-/// What one controller observes. Without a leader, all that it tells of the cluster is as it last knew it.
+/// The health of the cluster as one controller observes it. Without a leader, the values about the cluster are the last
+/// ones that the controller knew.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct VitalsView {
-    /// Number of the controller that answers.
+    /// The number of the responding controller.
     pub controller: u64,
-    /// Its release, with the commit if that is known.
+    /// The controller's release, with the commit if it is known.
     pub version: String,
-    /// Its clock, when it answered.
+    /// The time on the controller's clock when it responded, in seconds since the Unix epoch.
     pub clock: i64,
-    /// Its data directory.
+    /// The controller's data directory.
     pub data: String,
-    /// The disk of that directory. Absent if it cannot be read.
+    /// The space on the disk of the data directory. Null if it cannot be read.
     pub disk: Option<DiskView>,
-    /// How many stored files it has found damaged, and not replaced. Absent if they cannot be counted.
+    /// The number of stored files that the controller has found damaged and not yet replaced. Null if they cannot be
+    /// counted.
     pub damaged_files: Option<usize>,
-    /// The SHA-256 digests of up to ten of them, as `sha256sum` prints them.
+    /// The SHA-256 digests of up to ten damaged files, as `sha256sum` prints them.
     #[serde(default)]
     pub damaged_digests: Vec<String>,
-    /// For how many seconds a call to that disk has not returned, if that is overdue. Readings that need the disk are absent then.
+    /// The number of seconds for which an overdue call to the data disk has been blocked. Null if no call is overdue.
+    /// While one is, readings that need the disk are null.
     #[serde(default)]
     pub disk_overdue_seconds: Option<u64>,
-    /// What it has found damaged or missing. Absent if that cannot be read.
+    /// The data that the controller has found damaged or missing. Null if this cannot be read.
     #[serde(default)]
     pub damage: Option<crate::DamageView>,
-    /// When its certificate expires. Absent if its file cannot be read.
+    /// The expiry of the controller's certificate, in seconds since the Unix epoch. Null if its file cannot be read.
     pub certificate_expires: Option<i64>,
-    /// When the certificate of `http.certificate` expires, if there is one.
+    /// The expiry of the certificate in `http.certificate`, in seconds since the Unix epoch. Null if there is none.
     pub https_certificate_expires: Option<i64>,
-    /// Why the files of `http.certificate` cannot be used now.
+    /// The reason why the files of `http.certificate` cannot currently be used. Null if there is no problem.
     pub https_problem: Option<String>,
-    /// The other controllers to which it has a link.
+    /// The numbers of the other controllers to which this controller is connected.
     pub peers: Vec<u64>,
-    /// The leader, if a majority has just confirmed one.
+    /// The number of the leader. Null unless a majority has just confirmed one.
     pub leader: Option<u64>,
     /// The Raft term, which rises with every election.
     pub term: u64,
-    /// Index of the last log entry that it has applied.
+    /// The index of the last log entry that the controller has applied.
     pub applied: u64,
-    /// How many events of each kind it has applied as the leader, since it started.
+    /// The number of events of each kind that the controller has applied as the leader since it started.
     pub events: BTreeMap<String, u64>,
-    /// Why new runs are refused. Absent if they are accepted.
+    /// The reason why new runs are refused. Null if they are accepted.
     pub refusing: Option<String>,
     /// Whether the whole cluster is drained.
     pub draining: bool,
@@ -66,16 +69,16 @@ pub struct VitalsView {
     pub providers: Vec<ProviderView>,
     /// The quotas that have a limit.
     pub quotas: Vec<QuotaView>,
-    /// Where the files of controllers disagree with the cluster's configuration, or with each other.
+    /// The keys in which controllers' files disagree with the cluster's configuration, or with each other.
     #[serde(default)]
     pub config_differences: Vec<ConfigDifference>,
     /// The webhooks whose last delivery has failed.
     #[serde(default)]
     pub failing_webhooks: Vec<WebhookStatus>,
-    /// The state of each of its background loops.
+    /// The state of each of the controller's background loops.
     #[serde(default)]
     pub reconcilers: Vec<ReconcilerView>,
-    /// What they have not been able to move for a minute or more, the oldest first.
+    /// The work on which the background loops have made no progress for a minute or more, the oldest first.
     #[serde(default)]
     pub blockages: Vec<BlockageView>,
     /// The stalled runs of each pool.
@@ -86,15 +89,15 @@ pub struct VitalsView {
 /// One of a controller's background loops, such as the one that submits the runs of schedules.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReconcilerView {
-    /// Its name, such as `schedules`.
+    /// The name of the loop, such as `schedules`.
     pub name: String,
-    /// False while it waits to be restarted.
+    /// Whether the loop is running. `false` while it waits to be restarted.
     pub up: bool,
-    /// How often it has failed since the controller started, as a whole or for one run or asset.
+    /// The number of times that the loop has failed since the controller started, as a whole or for one run or asset.
     pub failures: u64,
-    /// What happened at the last failure.
+    /// A description of the last failure. Null if there was none.
     pub last_failure: Option<String>,
-    /// How long ago that was.
+    /// The number of seconds since the last failure. Null if there was none.
     pub seconds_since_failure: Option<u64>,
 }
 
@@ -104,22 +107,22 @@ pub struct ReconcilerView {
 pub struct BlockageView {
     /// The reconciler's name.
     pub reconciler: String,
-    /// What is held up. Absent if it is all the work of the reconciler.
+    /// The run or asset that is blocked. Null if all work of the reconciler is blocked.
     pub subject: Option<BlockageSubject>,
-    /// For how long it has made no progress.
+    /// The number of seconds for which the work has made no progress.
     pub seconds: u64,
-    /// Why the last try has failed.
+    /// The reason why the last attempt failed.
     pub reason: String,
 }
 
 /// A run or an asset that a reconciler works on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct BlockageSubject {
-    /// The workspace that has it.
+    /// The workspace of the run or asset.
     pub workspace: String,
-    /// `run`, `booking`, or a kind of asset such as `deployment`.
+    /// The kind of subject: `run`, `booking`, or a kind of asset such as `deployment`.
     pub kind: String,
-    /// Its name. That of a deployment is `ENDPOINT.DEPLOYMENT`.
+    /// The name of the subject. The name of a deployment is `ENDPOINT.DEPLOYMENT`.
     pub name: String,
 }
 
@@ -159,41 +162,42 @@ impl fmt::Display for BlockageView {
     }
 }
 
-/// The space of a file system.
+/// The free and total space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DiskView {
-    /// What Tidegate can still write.
+    /// The number of bytes that Tidegate can still write.
     pub free_bytes: u64,
-    /// The size of the file system.
+    /// The size of the file system, in bytes.
     pub total_bytes: u64,
 }
 
-/// A node. What its agent reports is absent while it has no link to this controller.
+/// The health of a node. The values that its agent reports are null while the agent is not connected to this
+/// controller.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeVitalsView {
     /// The node's name.
     pub name: String,
-    /// Name of the machine, if it joined by itself.
+    /// The name of the node's machine. Null unless the machine joined with a token.
     pub machine: Option<String>,
-    /// The workspace that owns its pool.
+    /// The workspace that owns the node's pool.
     pub workspace: String,
-    /// The pool that it belongs to.
+    /// The pool that the node belongs to.
     pub pool: String,
     /// The node's current state.
     pub state: NodeState,
-    /// Why it is unusable, draining or drained.
+    /// The reason why the node is unusable, draining or drained.
     pub reason: Option<String>,
-    /// The release of its agent.
+    /// The release of the node's agent.
     pub version: Option<String>,
-    /// By how many seconds its clock is ahead of the controller's.
+    /// The number of seconds by which the node's clock is ahead of the controller's.
     pub clock_offset: Option<i64>,
-    /// The disk of its directory.
+    /// The space on the disk of the node's directory.
     pub disk: Option<DiskView>,
-    /// When its certificate expires.
+    /// The expiry of the node's certificate, in seconds since the Unix epoch.
     pub certificate_expires: Option<i64>,
-    /// Why the memory of its runs is not limited. Absent if it is.
+    /// The reason why memory limits are not enforced for the node's runs. Null if they are enforced.
     pub unlimited: Option<String>,
-    /// Its GPUs that are unhealthy, drained or foreign.
+    /// The node's GPUs that are unhealthy, drained or foreign.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpu_issues: Vec<crate::GpuIssueView>,
 }

@@ -8,15 +8,16 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookDefinition {
-    /// Where messages are posted. All of it or a part may be `${{secrets.NAME}}`; for Slack and Teams a part must be.
+    /// The URL to which messages are posted. All or part of it may be `${{secrets.NAME}}`, which is required for Slack
+    /// and Teams.
     pub url: String,
-    /// `${{secrets.NAME}}` with the key that signs messages. The format `json` needs one.
+    /// The key that signs messages, as `${{secrets.NAME}}`. Required for the format `json`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signing_key: Option<String>,
-    /// The form of messages.
+    /// The format of the messages.
     #[serde(default)]
     pub format: WebhookFormat,
-    /// Events such as `run.failed`, or groups such as `run`. All if absent.
+    /// The events to send, such as `run.failed`, or groups of events, such as `run`. If absent, all events are sent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<String>,
 }
@@ -33,11 +34,11 @@ impl WebhookDefinition {
     }
 }
 
-/// The form of a webhook's messages.
+/// The format of a webhook's messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum WebhookFormat {
-    /// `type`, `timestamp` and `data`, as Standard Webhooks has them.
+    /// An object with `type`, `timestamp` and `data`, as Standard Webhooks specifies.
     #[default]
     Json,
     /// A message for an incoming webhook of Slack.
@@ -46,37 +47,37 @@ pub enum WebhookFormat {
     Teams,
 }
 
-/// How the deliveries to a webhook go.
+/// The delivery status of a webhook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WebhookStatus {
     /// The webhook's name.
     pub name: String,
-    /// The workspace whose events it is told.
+    /// The workspace whose events the webhook receives.
     pub workspace: String,
-    /// Messages that are not delivered yet.
+    /// The number of messages that have not been delivered yet.
     pub waiting: u64,
-    /// Messages that its receiver has accepted, with tests.
+    /// The number of messages that the receiver has accepted, including tests.
     pub delivered: u64,
-    /// Messages that were given up, because they were too old or too many.
+    /// The number of messages that were dropped because they were too old or too many.
     pub dropped: u64,
-    /// Failures since the last success.
+    /// The number of failures since the last success.
     pub failures: u32,
-    /// When a message was accepted last.
+    /// The time at which a message was last accepted. Null if none was.
     pub last_success_at: Option<Timestamp>,
-    /// When a delivery or a test has failed last.
+    /// The time at which a delivery or a test last failed. Null if none has.
     pub last_failure_at: Option<Timestamp>,
-    /// Why it has failed.
+    /// The reason for the last failure. Null if there was none.
     pub last_failure: Option<String>,
-    /// Why the controller that answers cannot send to it, such as a missing secret.
+    /// The reason why the responding controller cannot send to the webhook, such as a missing secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unusable: Option<String>,
 }
 
-/// The result of a test.
+/// The result of sending a test message to a webhook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WebhookTest {
     /// Whether the receiver has accepted the message.
     pub delivered: bool,
-    /// Why it was not delivered.
+    /// The reason why the message was not delivered. Null if it was delivered.
     pub failure: Option<String>,
 }

@@ -22,7 +22,7 @@ pub struct WorkspaceView {
     /// Limit on the bytes that the workspace stores. Absent: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_storage_bytes: Option<u64>,
-    /// The bytes that it stored when it was last measured. Absent without a limit.
+    /// The number of bytes that the workspace stored when it was last measured. Absent if it has no storage limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_bytes: Option<u64>,
 }
@@ -43,35 +43,38 @@ pub struct WorkspaceLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StorageLimitPut {
-    /// From this many bytes on, new runs and uploads are refused; `null` removes the limit. The key must be given.
+    /// The number of stored bytes at which new runs and uploads are refused, or `null` to remove the limit. The key is
+    /// required.
     #[serde(deserialize_with = "Option::deserialize")]
     pub max_bytes: Option<u64>,
 }
 
-/// What a workspace stores on each controller.
+/// The storage that a workspace uses on each controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StorageView {
     /// The workspace's name.
     pub workspace: String,
-    /// The total, in which equal files count once.
+    /// The total size in bytes. Identical files count once.
     pub bytes: u64,
-    /// The limit on that total. Absent: no limit.
+    /// The limit on `bytes`. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
-    /// The total for each kind of item.
+    /// The total size of each kind of item, in bytes.
     pub kinds: BTreeMap<String, u64>,
-    /// The 20 items that take the most room, the largest first.
+    /// The 20 largest items, the largest first.
     pub largest: Vec<StorageItemView>,
 }
 
-/// A part of a run, or a version of an asset.
+/// A stored item: a part of a run, or a version of an asset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StorageItemView {
-    /// `inputs`, `logs`, `outputs`, `checkpoints`, `artifacts` or `metrics` of a run, or the kind of an asset.
+    /// The kind of item: `inputs`, `logs`, `outputs`, `checkpoints`, `artifacts` or `metrics` of a run, or the kind of
+    /// an asset.
     pub kind: String,
     /// The name of the run, the id of a tracked run or logged model, or `NAME:VERSION` of the asset.
     pub name: String,
-    /// Its size. A file that several items share counts for an asset, or else for the oldest run.
+    /// The item's size in bytes. A file that several items share counts towards an asset, or else towards the oldest
+    /// run.
     pub bytes: u64,
 }
 

@@ -30,26 +30,27 @@ pub fn format_quota_unit(unit: &QuotaUnit) -> String {
     }
 }
 
-/// A quota on what runs hold, with its present use. Without `team`, `user` and `each_user`, it counts all runs together.
+/// A quota on the resources that runs hold, with its current usage. Without `team`, `user` and `each_user`, it counts
+/// all runs together.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RunQuotaView {
-    /// `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions`.
+    /// The unit that the quota counts: `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions`.
     pub unit: String,
     /// The workspace of the runs.
     pub workspace: String,
-    /// The team whose runs it counts.
+    /// The team whose runs the quota counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
-    /// The user whose runs it counts.
+    /// The user whose runs the quota counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// `true` if it applies to each user separately. `used` is then 0.
+    /// `true` if the quota applies to each user separately. `used` is then 0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub each_user: bool,
-    /// The pool in which it counts. Absent if it counts all pools together.
+    /// The pool to which the quota applies. Absent if it counts all pools together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// The class whose runs it counts. Absent if it counts all runs.
+    /// The class whose runs the quota counts. Absent if it counts all runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
     /// The allowance that was set. Absent for a user who only has that of each user.
@@ -58,33 +59,33 @@ pub struct RunQuotaView {
     /// The limit in force. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
-    /// What the runs hold now.
+    /// The amount that the runs currently hold, in `unit`.
     pub used: f64,
     /// The budget in force. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget: Option<RunBudget>,
-    /// The hours of the budget that are used in its current period.
+    /// The hours of the budget that have been used in its current period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spent_hours: Option<f64>,
     /// Seconds until the budget's next period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget_resets_in: Option<f64>,
-    /// Why a quota that was just set may not have the intended effect. Absent in lists.
+    /// Warnings about why a newly set quota may not have the intended effect. Absent in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// What a workspace, a team or a user may hold, in the unit of the quota.
+/// The amount that a workspace, a team or a user may hold, in the unit of the quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunAllowance {
-    /// The amount that is guaranteed to a team. Others borrow it while it is idle.
+    /// The amount that is guaranteed to a team. Others may borrow it while it is idle.
     #[serde(default)]
     pub nominal: u64,
-    /// What may be held beyond `nominal`. Absent: no limit.
+    /// The maximum amount that may be held beyond `nominal`. Absent if there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub borrowing_limit: Option<u64>,
-    /// How much of `nominal` others may borrow. Absent: all.
+    /// The maximum amount of `nominal` that others may borrow. If absent, they may borrow all of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lending_limit: Option<u64>,
     /// The weight of a team or a user in fair share; 1 if absent.
@@ -95,7 +96,7 @@ pub struct RunAllowance {
     pub budget: Option<RunBudget>,
 }
 
-/// Hours of one unit, such as GPU-hours, per calendar period in UTC.
+/// A budget in hours of one unit, such as GPU-hours, per calendar period in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunBudget {
@@ -121,31 +122,32 @@ impl From<RunAllowance> for QuotaAllowance {
     }
 }
 
-/// A quota to set on what runs hold. With neither `limit` nor `allowance`, the quota is removed.
+/// A request to set a quota on the resources that runs hold. With neither `limit` nor `allowance`, the quota is
+/// removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunQuotaPut {
-    /// `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions`.
+    /// The unit that the quota counts: `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions`.
     pub unit: String,
-    /// The team whose runs it counts. At most one of `team`, `user` and `each_user` may be given.
+    /// The team whose runs the quota counts. At most one of `team`, `user` and `each_user` may be given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
-    /// The user whose runs it counts.
+    /// The user whose runs the quota counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Whether it applies to each user separately.
+    /// Whether the quota applies to each user separately.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub each_user: bool,
-    /// The pool in which it counts. Absent: all pools of the workspace together.
+    /// The pool to which the quota applies. If absent, it counts all pools of the workspace together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// The class whose runs it counts. Absent: all runs.
+    /// The class whose runs the quota counts. If absent, it counts all runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
-    /// An upper limit without a guarantee. Not together with `allowance`.
+    /// An upper limit without a guarantee. Cannot be combined with `allowance`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
-    /// The full allowance. Not together with `limit`.
+    /// The full allowance. Cannot be combined with `limit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowance: Option<RunAllowance>,
 }

@@ -5,18 +5,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// Who holds what in one pool, and what is free.
+/// The division of one pool among teams and users, and its free GPUs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PoolShareView {
     /// The name of the pool.
     pub pool: String,
     /// The workspace of the pool.
     pub workspace: String,
-    /// The order of its queue: `people`, `fair` or `strict`.
+    /// The order of the pool's queue: `people`, `fair` or `strict`.
     pub order: String,
-    /// The GPUs of its nodes, by model.
+    /// The GPUs of the pool's nodes, by model.
     pub gpu_models: Vec<GpuModelView>,
-    /// The teams that run, wait, have lately run or have a quota there.
+    /// The teams that have running, waiting or recent runs in the pool, or a quota in it.
     pub teams: Vec<TeamShareView>,
 }
 
@@ -27,9 +27,9 @@ pub struct GpuModelView {
     pub model: String,
     /// The number of GPUs on all nodes.
     pub total: f64,
-    /// The GPUs that runs hold.
+    /// The number of GPUs that runs hold.
     pub used: f64,
-    /// The GPUs that no run holds, on nodes that take new runs.
+    /// The number of GPUs that no run holds, on nodes that accept new runs.
     pub free: f64,
 }
 
@@ -39,9 +39,9 @@ pub struct TeamShareView {
     /// The name of the team. Absent for runs without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
-    /// What all runs of the team hold and may hold.
+    /// The resources that the team's runs hold, and the team's limits.
     pub share: ShareView,
-    /// The users who run, wait or have lately run for the team.
+    /// The users who have running, waiting or recent runs for the team.
     pub people: Vec<PersonShareView>,
 }
 
@@ -50,39 +50,40 @@ pub struct TeamShareView {
 pub struct PersonShareView {
     /// The name of the user.
     pub user: String,
-    /// What the user's runs for this team hold, and what the user may hold.
+    /// The resources that the user's runs for this team hold, and the user's limits.
     pub share: ShareView,
 }
 
-/// What a team or a user holds in a pool, and may hold.
+/// The resources that a team or a user holds in a pool, and the limits that apply.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ShareView {
-    /// The GPUs that its runs hold.
+    /// The number of GPUs that the runs of the team or user hold.
     pub gpus: f64,
-    /// The same GPUs by model.
+    /// The number of held GPUs, by model.
     pub gpu_models: BTreeMap<String, f64>,
-    /// The vCPUs that its runs hold.
+    /// The number of vCPU that the runs of the team or user hold.
     pub vcpu: u64,
-    /// The number of its elements on nodes.
+    /// The number of elements on nodes.
     pub running: u64,
-    /// The number of its elements that wait.
+    /// The number of queued elements.
     pub queued: u64,
-    /// Its standing in fair share. Absent for a team that has not used the pool, and for users unless the order is `people`.
+    /// The fair-share figures of the team or user. Absent for a team that has not used the pool, and for users unless
+    /// the pool's order is `people`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fair_share: Option<FairShareView>,
-    /// Its guarantees, limits and budgets that apply in this pool.
+    /// The guarantees, limits and budgets that apply to the team or user in this pool.
     pub quotas: Vec<RunQuotaView>,
 }
 
-/// Fractions of a pool from 0 to 1, measured by the dominant resource.
+/// The fair-share figures of a team or a user, as fractions of a pool from 0 to 1, measured by the dominant resource.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct FairShareView {
     /// The weight among the other teams, or among the other users of the team.
     pub weight: u32,
-    /// What the weight gives among those who run or wait now.
+    /// The fraction to which the weight entitles the team or user, among those that have running or waiting runs.
     pub entitled: f64,
-    /// The fraction of what all runs hold now.
+    /// The fraction of all currently held resources that the team or user holds.
     pub present: f64,
-    /// The fraction of all past use, in which that of a week ago counts half.
+    /// The team's or user's fraction of all past usage, in which usage of a week ago counts half.
     pub recent: f64,
 }

@@ -3,38 +3,38 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// How time was spent. The six parts add up to `total_seconds`.
+/// A breakdown of how the time of runs was spent, in seconds. The six parts add up to `total_seconds`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct GoodputView {
     /// `kept_seconds` as a share of `total_seconds`, from 0 to 1.
     pub goodput: f64,
     /// The sum of the six parts.
     pub total_seconds: f64,
-    /// Work that was kept.
+    /// The time spent on work that was kept.
     pub kept_seconds: f64,
-    /// Waiting for a node, also between attempts.
+    /// The time spent waiting for a node, including between attempts.
     pub queue_seconds: f64,
-    /// From the placement on a node until the command started.
+    /// The time from the placement on a node until the command started.
     pub start_seconds: f64,
-    /// Work after the last checkpoint of attempts that failed or were interrupted.
+    /// The time spent on work after the last checkpoint of attempts that failed or were interrupted.
     pub lost_seconds: f64,
     /// Time spent stalled, counted from the last progress before each stall.
     pub stalled_seconds: f64,
-    /// From the end of the command until its results were stored.
+    /// The time from the end of the command until its results were stored.
     pub storing_seconds: f64,
 }
 
 /// The goodput of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RunGoodput {
-    /// The mean of the instances of a distributed run, or the sum over an array's elements or a pipeline's steps. Absent
-    /// until something was placed on a node.
+    /// The breakdown of the run's time: the mean over the instances of a distributed run, or the sum over an array's
+    /// elements or a pipeline's steps. Absent until an element has been placed on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<GoodputView>,
-    /// Present only if interruptions have cost at least 5% of the run's work.
+    /// Advice on how often to save checkpoints. Present only if interruptions have cost at least 5% of the run's work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<SaveAdvice>,
-    /// For an array, the element of the last attempt that has stalled and ended.
+    /// For an array, the index of the element whose attempt was the last to stall and end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_element: Option<u32>,
     /// The attempts of an elastic run, the oldest first. Their times add up to `time`.
@@ -47,23 +47,23 @@ pub struct RunGoodput {
 pub struct AttemptGoodput {
     /// Number of the attempt, from 1.
     pub attempt: u32,
-    /// How many instances it had. For an attempt that still waits, the run's minimum.
+    /// The number of instances in the attempt. For an attempt that is still waiting, this is the run's minimum.
     pub instances: u32,
-    /// The mean of those instances.
+    /// The breakdown of the attempt's time, as the mean over its instances.
     pub time: GoodputView,
 }
 
-/// How often a run should save a checkpoint.
+/// Advice on how often a run should save a checkpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SaveAdvice {
     /// The advice as a sentence.
     pub text: String,
     /// The mean time between interruptions of a run of this size in its pool.
     pub interrupted_every_seconds: f64,
-    /// How long a save takes the program, at least a second. Absent if no save was measured.
+    /// The time that the program takes to save a checkpoint, in seconds; at least 1. Absent if no save was measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub save_seconds: Option<f64>,
-    /// The interval that wastes the least time. Absent if no save was measured.
+    /// The checkpoint interval that wastes the least time, in seconds. Absent if no save was measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub save_every_seconds: Option<f64>,
 }
@@ -84,6 +84,6 @@ pub struct GroupGoodput {
     pub workspace: String,
     /// The pool or team; empty for runs without a team, and for those of deleted pools.
     pub name: String,
-    /// The sum over all elements and instances.
+    /// The breakdown of time, summed over all elements and instances.
     pub time: GoodputView,
 }

@@ -5,23 +5,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// How many runs fit a filter.
+/// The number of runs that match a filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RunCounts {
-    /// The number of runs that the list with the same filter has.
+    /// The number of runs that a list request with the same filter returns.
     pub total: u64,
-    /// The number of runs by state, whatever `state` says. States without runs are absent.
+    /// The number of runs by state, ignoring the `state` filter. States without runs are absent.
     pub states: BTreeMap<String, u64>,
 }
 
-/// The runs to change: by name, or all that fit the filter in the query.
+/// The runs to change: either those in `names`, or all that match the filter in the query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChosenRuns {
-    /// Their names; at most 10,000. Not together with a filter.
+    /// The names of the runs, at most 10,000. Cannot be combined with a filter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub names: Option<Vec<String>>,
-    /// How many runs the filter should find. If it finds another number, nothing is changed.
+    /// The number of runs that the filter is expected to match. If the actual number differs, nothing is changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<u64>,
 }
@@ -30,14 +30,14 @@ pub struct ChosenRuns {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChosenElements {
-    /// Their indices, from 0; at most 10,000.
+    /// The indices of the elements, from 0; at most 10,000.
     pub elements: Vec<u32>,
 }
 
-/// Result of a change of many runs or elements. Each is changed or refused by itself.
+/// The result of changing many runs or elements. Each one is changed or refused independently.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TouchedRuns {
-    /// Number of runs that took the change.
+    /// The number of runs that accepted the change.
     pub runs: u64,
     /// Number of elements that were changed.
     pub elements: u64,
@@ -47,28 +47,30 @@ pub struct TouchedRuns {
 /// A run or element that was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusedRun {
-    /// `NAME`, or `NAME[ELEMENT]`.
+    /// The run or element, as `NAME` or `NAME[ELEMENT]`.
     pub name: String,
-    /// Why it was refused.
+    /// The reason why the change was refused.
     pub detail: String,
 }
 
-/// All elements of a run in few words.
+/// A compact summary of the states and failures of all elements of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ElementSummary {
-    /// Neighbours in the same state: `Queued`, `Running`, `Completed`, `Failed` or `Canceled`. At most 2,000 ranges.
+    /// Up to 2,000 ranges of consecutive elements in the same state: `Queued`, `Running`, `Completed`, `Failed` or
+    /// `Canceled`.
     pub ranges: Vec<ElementRange>,
-    /// If above 1, each this many elements count as one, in the worst state that any of them has.
+    /// The resolution of `ranges`, in elements. If it is above 1, each group of this many elements counts as one, with
+    /// the worst state in the group.
     pub step: u32,
     /// Failed elements with the same result, the most frequent first; at most 100 groups.
     pub failures: Vec<FailureGroup>,
     /// Number of failed elements.
     pub failed: u32,
-    /// How many of them are in `failures`: at most the first 10,000.
+    /// The number of failed elements that `failures` covers: at most the first 10,000.
     pub examined: u32,
 }
 
-/// The elements from `from` up to, and without, `to`.
+/// A range of elements in the same state, from `from` (inclusive) to `to` (exclusive).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ElementRange {
     pub from: u32,
@@ -79,18 +81,18 @@ pub struct ElementRange {
 /// Elements that failed in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailureGroup {
-    /// How they ended, as text.
+    /// How the elements ended, as text.
     pub result: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
     pub count: u32,
-    /// The ten nodes on which most of them failed.
+    /// Up to ten nodes on which the most elements of the group failed.
     pub nodes: Vec<FailuresOnNode>,
-    /// The indices of these elements.
+    /// The indices of the elements in the group.
     pub elements: Vec<u32>,
 }
 
-/// How many elements of a group failed on one node.
+/// The number of a group's elements that failed on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailuresOnNode {
     pub node: String,

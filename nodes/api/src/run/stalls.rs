@@ -4,14 +4,14 @@ use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A command that used to advance, and no longer does.
+/// A stall: a command that made progress before, and no longer does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct StallView {
-    /// When it last advanced.
+    /// The time at which the command last made progress.
     pub since: Timestamp,
-    /// The run that the command belongs to: this one, or a step, trial or child of it.
+    /// The name of the run that the command belongs to: the requested run, or one of its steps, trials or children.
     pub run: String,
-    /// Its element, if that run is an array.
+    /// The index of the stalled element. Present only if `run` is an array.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub element: Option<u32>,
 }
@@ -23,9 +23,9 @@ pub struct PoolStalls {
     pub workspace: String,
     /// The pool's name.
     pub pool: String,
-    /// Runs that have a stalled element.
+    /// The number of runs that have a stalled element.
     pub runs: u64,
-    /// The GPUs that the stalled elements hold.
+    /// The number of GPUs that the stalled elements hold.
     pub gpus: f64,
 }
 
@@ -39,16 +39,16 @@ pub struct RunStacks {
     /// When the stacks were read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_at: Option<Timestamp>,
-    /// The processes by their stacks. The rarest stack comes first, and helpers come last.
+    /// The processes, grouped by stack. The rarest stack comes first, and helper processes come last.
     pub groups: Vec<StackGroup>,
-    /// What could not be read, and why.
+    /// Messages that say which stacks could not be read, and why.
     pub problems: Vec<String>,
 }
 
 /// Processes whose main threads have the same stack.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct StackGroup {
-    /// Names the processes, such as `ranks 0-2, 4-7`.
+    /// A label for the processes, such as `ranks 0-2, 4-7`.
     pub title: String,
     /// `true` for launchers, data loaders and other processes that only serve the ranks.
     pub helper: bool,
@@ -61,14 +61,14 @@ pub struct StackGroup {
 /// A Python process of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct StackProcess {
-    /// Its rank, if its environment variables tell.
+    /// The rank of the process. Absent unless its environment variables specify one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rank: Option<u32>,
-    /// Its instance in a distributed run, or its element in an array.
+    /// The instance of a distributed run, or the element of an array, that the process belongs to.
     pub element: u32,
-    /// The node that it is on.
+    /// The node that the process is on.
     pub node: String,
-    /// Its process ID there.
+    /// The ID of the process on its node.
     pub pid: i32,
 }
 
@@ -77,7 +77,7 @@ pub struct StackProcess {
 pub struct StackThread {
     /// The thread's name; empty if it has none.
     pub name: String,
-    /// The innermost call comes first.
+    /// The frames of the stack, starting with the innermost call.
     pub frames: Vec<StackFrame>,
 }
 
@@ -86,8 +86,8 @@ pub struct StackThread {
 pub struct StackFrame {
     /// The function's name.
     pub function: String,
-    /// The path of its file, starting at the top-level package.
+    /// The path of the function's source file, starting at the top-level package.
     pub file: String,
-    /// The line that it executes.
+    /// The number of the line that is being executed.
     pub line: u32,
 }

@@ -6,56 +6,57 @@ use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A run below another one, or a step that has not begun.
+/// A descendant of a run, or a step of a pipeline that has not started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ChildView {
-    /// The run's name. Absent for a step that has not begun.
+    /// The run's name. Absent for a step that has not started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Its name in its pipeline. Absent for a run that was submitted with `parent_job_name`.
+    /// The name of the step in its pipeline. Absent for a run that was submitted with `parent_job_name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<String>,
-    /// `true` for a trial of a sweep. Its `step` is its number.
+    /// `true` for a trial of a sweep. `step` is then the trial's number.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_trial: bool,
-    /// The name of its parent.
+    /// The name of the parent run.
     pub parent: String,
-    /// 1 for a child, 2 for a child's child, and so on.
+    /// The depth in the tree: 1 for a child, 2 for a grandchild, and so on.
     pub depth: u32,
-    /// The steps whose outputs it reads.
+    /// The steps whose outputs this step reads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
-    /// The run's state. Absent for a step that has not begun.
+    /// The run's state. Absent for a step that has not started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<RunState>,
     /// `true` while the run is held.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
-    /// `true` for a trial that its sweep has stopped, by its policy or at a limit.
+    /// `true` for a trial that its sweep stopped early, because of its policy or a limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopped_early: bool,
     /// The pool that the run is queued or placed in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// When its last attempt started. For a run with several elements or with steps, as `run_started_at`.
+    /// The time at which the run's last attempt started. For a run with several elements or with steps, this equals
+    /// `run_started_at`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
-    /// When that attempt or run ended.
+    /// The end of the attempt or run that `started_at` refers to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
-    /// When its first command started: `started_at` in the list of runs.
+    /// The time at which the run's first command started, which is `started_at` in the list of runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_started_at: Option<Timestamp>,
-    /// When the run ended: `ended_at` in the list of runs.
+    /// The time at which the run ended, which is `ended_at` in the list of runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_ended_at: Option<Timestamp>,
     /// How the run ended, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
-    /// The number of the attempt at which the run has completed, unless that was its first.
+    /// The number of the attempt in which the run completed. Absent if that was the first attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at_attempt: Option<u32>,
-    /// What it and the runs below it have cost so far. Only if one was on a rented VM.
+    /// The cost so far of the run and its descendants. Present only if any of them used a rented VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<CostView>,
     /// The run that computed the result of a reused step.
@@ -66,24 +67,25 @@ pub struct ChildView {
     pub not_reused: Option<String>,
 }
 
-/// What would happen to a step of a pipeline.
+/// The predicted outcome of one step in the dry run of a pipeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StepPreview {
-    /// Its name in the pipeline.
+    /// The name of the step in the pipeline.
     pub step: String,
-    /// The run whose result would stand for it. Absent if it would run.
+    /// The run whose result the step would reuse. Absent if the step would run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reused_from: Option<String>,
-    /// Why it would run.
+    /// The reason why the step would not be reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_reused: Option<String>,
-    /// The pool that it would be queued in.
+    /// The pool that the step would be queued in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// Milliseconds from now until it would start, if that is known.
+    /// The time until the step would start, in milliseconds. Absent if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starts_in_ms: Option<u64>,
-    /// Its expected time; else that of its last run, or its time limit. Absent if none is known.
+    /// The step's duration in milliseconds: its expected time, or else the duration of its last run, or its time limit.
+    /// Absent if none of them is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_ms: Option<u64>,
 }

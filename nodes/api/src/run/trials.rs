@@ -8,11 +8,11 @@ use serde_json::{Map, Value};
 use std::fmt;
 use utoipa::{IntoParams, ToSchema};
 
-/// Which trials of a sweep are listed.
+/// The query parameters for listing the trials of a sweep.
 #[derive(Clone, Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct TrialsQuery {
-    /// `best` if absent.
+    /// The order of the trials; `best` if absent.
     #[param(inline)]
     pub order: Option<TrialOrder>,
     /// Only trials in this state.
@@ -28,29 +28,29 @@ pub struct TrialsQuery {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TrialOrder {
-    /// By value, the best first. Then come failed trials, and last those without a value.
+    /// By score, the best first, followed by failed trials and then by trials without a score.
     #[default]
     Best,
-    /// From the first trial on.
+    /// By trial number, in ascending order.
     Number,
-    /// From the last trial on.
+    /// By trial number, in descending order.
     Newest,
 }
 
 /// State of a trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum TrialState {
-    /// Waits for a node, or for room within the sweep's limit on concurrency.
+    /// The trial is waiting for a node, or for a slot within the sweep's concurrency limit.
     Queued,
-    /// Is on a node.
+    /// The trial is on a node.
     Running,
-    /// Its command has succeeded.
+    /// The trial's command succeeded.
     Completed,
-    /// The sweep has stopped it, by its policy or at a limit. Its run is Canceled.
+    /// The sweep stopped the trial, because of its policy or a limit. The state of the trial's run is `Canceled`.
     Stopped,
-    /// Its command has failed.
+    /// The trial's command failed.
     Failed,
-    /// A user has cancelled it or its sweep.
+    /// A user cancelled the trial or its sweep.
     Canceled,
 }
 
@@ -65,29 +65,30 @@ impl fmt::Display for TrialState {
 pub struct SweepView {
     /// The name of the sweep's run.
     pub name: String,
-    /// The state of that run.
+    /// The state of the sweep's run.
     pub state: RunState,
     /// The metric by which trials are judged. Absent without an objective.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<String>,
-    /// `minimize` or `maximize`. Absent without an objective.
+    /// The goal for the metric: `minimize` or `maximize`. Absent without an objective.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub goal: Option<String>,
-    /// `grid`, `random`, `sobol` or `bayesian`.
+    /// The sampling algorithm: `grid`, `random`, `sobol` or `bayesian`.
     pub sampling: String,
-    /// The names in the search space, in the order of the file.
+    /// The names of the parameters in the search space, in the order of the sweep's file.
     pub parameters: Vec<String>,
-    /// The most trials that it will have.
+    /// The maximum number of trials that the sweep will have.
     pub planned: u32,
-    /// All trials that have begun, by state.
+    /// The number of trials that have been started, by state.
     pub counts: TrialCounts,
-    /// The best completed trial; without one, the best that runs or was stopped; else the best cancelled one. Never a failed one.
+    /// The best completed trial. If there is none, this is the best running or stopped trial, or else the best
+    /// cancelled one. It is never a failed trial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub best: Option<TrialView>,
-    /// What a user should know, such as the metrics that were logged in place of the objective's.
+    /// Messages for the user, such as which metrics were logged instead of the objective's metric.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// What the trials have cost so far. Only if one was on a rented VM.
+    /// The cost of the trials so far. Present only if any of them used a rented VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<CostView>,
     /// The trials of this page.
@@ -100,58 +101,60 @@ pub struct SweepView {
 /// Numbers of trials by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TrialCounts {
-    /// Those that wait for a node.
+    /// The number of trials that are waiting for a node.
     pub queued: u32,
-    /// Those that are on nodes.
+    /// The number of trials that are on nodes.
     pub running: u32,
-    /// Those whose commands have succeeded.
+    /// The number of trials whose commands succeeded.
     pub completed: u32,
-    /// Stopped by the sweep.
+    /// The number of trials that the sweep stopped.
     pub stopped: u32,
-    /// Those whose commands have failed.
+    /// The number of trials whose commands failed.
     pub failed: u32,
-    /// Cancelled by a user.
+    /// The number of trials that a user cancelled.
     pub canceled: u32,
-    /// Those of the completed and stopped ones that an earlier sweep has run.
+    /// The number of completed and stopped trials that were reused from an earlier sweep.
     pub reused: u32,
 }
 
 /// One trial of a sweep.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TrialView {
-    /// Its number in the sweep, from 1.
+    /// The number of the trial in its sweep, from 1.
     pub number: u32,
-    /// The name of its run.
+    /// The name of the trial's run.
     pub name: String,
-    /// Where it stands now.
+    /// The trial's current state.
     pub state: TrialState,
     /// The value of each parameter.
     #[schema(value_type = Object)]
     pub values: Map<String, Value>,
-    /// Its score: the best finite value that it has logged of the objective's metric, or with `score: last` the last one.
+    /// The trial's score: the best finite value that it has logged for the objective's metric, or the last one with
+    /// `score: last`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<f64>,
-    /// The step of that value; the first, if it has logged its best value several times.
+    /// The step at which `value` was logged. If the best value was logged several times, this is the first such step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<i64>,
-    /// The last value that it has logged of that metric. Absent if that is NaN or infinite.
+    /// The last value that the trial logged for the objective's metric. Absent if that value is NaN or infinite.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_value: Option<f64>,
-    /// The step of its last value. A trial that has this and no `last_value` has diverged.
+    /// The step of the last logged value. A trial that has `last_step` but no `last_value` has diverged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_step: Option<i64>,
-    /// How many values it has logged of that metric. Steps that a later attempt has repeated count once.
+    /// The number of values that the trial has logged for the objective's metric. Steps that a later attempt repeated
+    /// count once.
     pub reports: u64,
-    /// Why it was stopped, with the numbers that decided, or how it has failed.
+    /// Why the trial was stopped, with the values that led to the decision, or how it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
-    /// The trial of an earlier sweep that stands for it.
+    /// The trial of an earlier sweep whose result this trial reuses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reused_from: Option<String>,
-    /// When its first command started.
+    /// The time at which the trial's first command started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
-    /// When it ended.
+    /// The time at which the trial ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// What has changed since the previous event.
+/// A summary of the changes since the previous server-sent event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChangeDigest {
     /// Names of runs that have changed, and of their parents; at most 200.
@@ -22,13 +22,13 @@ pub struct ChangeDigest {
     pub metrics: bool,
 }
 
-/// Something that happened to a run or a node.
+/// An event in the history of a run or a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventView {
     pub at: Option<Timestamp>,
-    /// Such as `preempted` or `evicted`. Later releases add kinds.
+    /// The kind of event, such as `preempted` or `evicted`. Later releases may add kinds.
     pub kind: String,
-    /// What happened, for people.
+    /// A human-readable description of the event.
     pub text: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
@@ -38,12 +38,12 @@ pub struct EventView {
     pub pool: Option<String>,
 }
 
-/// A part of the time from a run's submission to its end.
+/// One phase of the time between a run's submission and its end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TimelineSpan {
     pub kind: SpanKind,
     pub from: Timestamp,
-    /// Absent while it lasts. The next span begins at this time.
+    /// The end of the span, which is also the start of the next one. Absent while the span is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Timestamp>,
     /// Number of the attempt, from 1.
@@ -56,8 +56,9 @@ pub struct TimelineSpan {
     pub reason: Option<String>,
 }
 
-/// What an element did: it waited (`queued`, `held`, or for the `boot` of the node that it got), was on a node (`preparing`,
-/// `running`, `storing`; `lost` for an attempt that gave no result), or had `ended` and was retried later.
+/// The phase of an element during a span. The element was waiting (`queued`, `held`, or `boot` while its node booted),
+/// was on a node (`preparing`, `running`, `storing`, or `lost` for an attempt that gave no result), or had `ended` and
+/// was retried later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SpanKind {
@@ -74,32 +75,32 @@ pub enum SpanKind {
 /// Readings over time, as columns of equal length.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SeriesView {
-    /// Seconds since 1970.
+    /// The time of each reading, in seconds since the Unix epoch.
     pub times: Vec<u64>,
-    /// The readings by name; `null` where there is none.
+    /// The readings by name, with one value for each entry of `times`. A missing reading is `null`.
     pub values: BTreeMap<String, Vec<Option<f64>>>,
 }
 
-/// How nodes or their room are taken away.
+/// The way in which a node or its capacity was taken away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum InterruptionKind {
-    /// The provider took a node.
+    /// The provider evicted a node.
     Evicted,
     /// An attempt was stopped for another run.
     Preempted,
-    /// The owner of a node's quota needed it back.
+    /// The owner of a node's quota reclaimed it.
     Reclaimed,
-    /// A node fell silent, or broke under its runs.
+    /// A node stopped responding, or broke while it had runs.
     Lost,
     /// A node was kept idle for a distributed run that did not get its other nodes.
     Incomplete,
 }
 
-/// What was taken away in a span of time.
+/// A report of the interruptions in a period.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct InterruptionReport {
-    /// The beginning of the span. Later than asked for if there are more than 50,000 interruptions.
+    /// The start of the period. It is later than requested if there are more than 50,000 interruptions.
     pub since: Option<Timestamp>,
     /// Sums by kind; `name` is empty.
     pub kinds: Vec<InterruptionSum>,
@@ -107,43 +108,44 @@ pub struct InterruptionReport {
     pub pools: Vec<InterruptionSum>,
     /// Sums by hour and kind; `name` is the start of the hour.
     pub hours: Vec<InterruptionSum>,
-    /// The latest 200.
+    /// The 200 most recent interruptions.
     pub items: Vec<InterruptionView>,
-    /// Number of earlier ones.
+    /// The number of earlier interruptions that `items` omits.
     pub omitted: u64,
 }
 
-/// Interruptions of one kind.
+/// The totals for interruptions of one kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct InterruptionSum {
     pub name: String,
     pub kind: InterruptionKind,
     pub count: u64,
-    /// Number of attempts that they ended.
+    /// The number of attempts that the interruptions ended.
     pub attempts: u64,
-    /// The sum of their `lost_seconds`.
+    /// The sum of the interruptions' `lost_seconds`.
     pub lost_seconds: f64,
 }
 
-/// One time that something was taken away.
+/// One interruption, in which a node or its capacity was taken away.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct InterruptionView {
     pub at: Timestamp,
     pub kind: InterruptionKind,
-    /// Absent if its node is gone, had no run, and its pool's name does not tell.
+    /// The workspace of the pool. Absent if the node is gone and had no run, and the pool's name does not identify a
+    /// workspace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workspace: Option<String>,
     pub pool: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The run or the pool that got the room.
+    /// The run or the pool that received the freed capacity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// Up to ten of the runs that were hit.
+    /// The names of up to ten affected runs.
     pub runs: Vec<String>,
-    /// Number of attempts that it ended.
+    /// The number of attempts that the interruption ended.
     pub attempts: u64,
-    /// The most work that was lost: the time of each attempt, or the time since its checkpoint if that is still the latest.
-    /// For `incomplete`, the idle time of the node.
+    /// An upper bound on the lost work, in seconds. Each attempt counts with its duration, or with the time since its
+    /// checkpoint if that is still the latest. For `incomplete`, this is the idle time of the node.
     pub lost_seconds: f64,
 }

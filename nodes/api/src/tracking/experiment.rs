@@ -8,12 +8,12 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ExperimentView {
     pub name: String,
-    /// Its `experiment_id` in MLflow's API. An experiment of jobs has none until one of them logs.
+    /// The `experiment_id` in MLflow's API. Absent for an experiment of jobs until one of them logs something.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// The number of its runs.
+    /// The number of runs in the experiment.
     pub runs: u64,
-    /// When its newest run began.
+    /// The time at which the experiment's newest run started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run_at: Option<Timestamp>,
 }
@@ -34,24 +34,25 @@ pub struct TrackedRunKeys {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct LoggedKey {
     pub key: String,
-    /// The number of inspected runs that have it.
+    /// The number of inspected runs that have the key.
     pub runs: u64,
-    /// Whether those runs have different values.
+    /// Whether the inspected runs have different values for the key.
     pub differs: bool,
 }
 
-/// One metric of one run, reduced for a chart.
+/// One metric of one run, downsampled for a chart.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MetricCurve {
     /// The run, as the request names it.
     pub run: String,
-    /// In the order of x, with the nearest point on each side of the range. Empty if the run lacks the metric.
+    /// The buckets, ordered by `x`, including the nearest point on each side of the requested range. Empty if the run
+    /// does not have the metric.
     pub buckets: Vec<CurveBucket>,
-    /// Where each attempt after the first began.
+    /// The first point of each attempt after the first.
     pub attempts: Vec<AttemptMark>,
     /// The number of values in the buckets that are NaN or infinite.
     pub non_finite: u64,
-    /// `true` if x numbers the points from 0, because they were logged without steps.
+    /// `true` if `x` numbers the points from 0, because they were logged without steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub numbered: bool,
 }
@@ -59,14 +60,14 @@ pub struct MetricCurve {
 /// One point of a curve, or several neighbouring ones.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CurveBucket {
-    /// Midway between its first and last point, rounded towards zero.
+    /// The position midway between the bucket's first and last point, rounded towards zero.
     pub x: i64,
-    /// The mean of its finite values; `NaN` if it has none.
+    /// The mean of the bucket's finite values, or `NaN` if it has none.
     pub mean: MetricValue,
-    /// The lowest finite value. Absent if all are equal.
+    /// The lowest finite value. Absent if all values are equal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min: Option<f64>,
-    /// The highest finite value. Absent if all are equal.
+    /// The highest finite value. Absent if all values are equal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max: Option<f64>,
 }

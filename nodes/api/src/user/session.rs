@@ -4,11 +4,11 @@ use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What a new session may do.
+/// A request to create a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SessionCreate {
-    /// `true`: only what a reader may do, whatever roles the user has.
+    /// If `true`, the session is limited to what a reader may do, regardless of the user's roles.
     #[serde(default)]
     pub read_only: bool,
 }
@@ -16,16 +16,16 @@ pub struct SessionCreate {
 /// A session. It ends when it expires, or when its user's token is replaced.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SessionView {
-    /// Send it like a token: `Authorization: Bearer KEY`.
+    /// The session's key, which is sent like a token: `Authorization: Bearer KEY`.
     pub key: String,
     /// The user whose roles the key has.
     pub user: String,
     pub expires_at: Timestamp,
-    /// Whether it is limited to what a reader may do.
+    /// Whether the session is limited to what a reader may do.
     pub read_only: bool,
 }
 
-/// A code that gives a session, once, at the controller that made it.
+/// A single-use code that can be exchanged for a session at the controller that created it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignInCode {
     pub code: String,
@@ -39,22 +39,22 @@ pub struct SignInRequest {
     pub code: String,
 }
 
-/// What is to be downloaded.
+/// A request for a download URL that needs no `Authorization` header.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TicketCreate {
-    /// Path and query of a GET route, escaped as in a URL: `/api/v1/runs/a/logs?stream=stdout`.
+    /// The path and query of a GET route, escaped as in a URL, such as `/api/v1/runs/a/logs?stream=stdout`.
     pub path: String,
-    /// The name under which a browser saves it. If absent, the end of the path.
+    /// The file name under which a browser saves the download. If absent, the end of the path is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
 
-/// An address that needs no header.
+/// A temporary download URL that needs no `Authorization` header.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TicketView {
-    /// A path on this server.
+    /// The URL of the download, as a path on this server.
     pub url: String,
-    /// The download must begin before this time.
+    /// The time before which the download must start.
     pub expires_at: Timestamp,
 }

@@ -9,50 +9,50 @@ use utoipa::ToSchema;
 /// The path to which the issuer redirects a browser, both in the portal and at the port of `tidegate login`.
 pub const SIGN_IN_PATH: &str = "/signed-in";
 
-/// How people can sign in besides with a token.
+/// The ways in which people can sign in, other than with a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignInMethods {
-    /// Absent if the server has no issuer.
+    /// The OpenID Connect issuer. Absent if the server has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<IssuerView>,
 }
 
-/// What a client needs to know about the issuer.
+/// The settings of the OpenID Connect issuer that a client needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IssuerView {
     /// The text after "Sign in with" on the portal's button.
     pub label: String,
-    /// The port of `localhost` at which a program waits for the browser; 0 is any.
+    /// The port on `localhost` at which a program waits for the browser's redirect. 0 means any port.
     pub login_port: u16,
 }
 
-/// How a person wants to sign in.
+/// A request to start a sign-in at the OpenID Connect issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SignInBegin {
-    /// The issuer sends the browser to `/signed-in` at this origin: loopback, or one of `sign_in.portal_urls`. If it is absent,
-    /// the person enters a code on another device.
+    /// The origin to whose `/signed-in` the issuer redirects the browser: a loopback address, or one of
+    /// `sign_in.portal_urls`. If absent, the person enters a code on another device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
-    /// Whether the result is the key of a session in place of a token.
+    /// Whether the sign-in returns a session key instead of a token.
     #[serde(default)]
     pub session: bool,
 }
 
-/// A sign-in that has begun. Any controller can finish it within 15 minutes.
+/// A sign-in that is in progress. Any controller can finish it within 15 minutes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignInFlow {
     /// The secret that finishes the sign-in.
     pub flow: String,
     /// The issuer's page, which the person opens.
     pub url: String,
-    /// With an origin: the value of `state` with which the browser must return.
+    /// The value of `state` with which the browser must return. Present only if the request had an `origin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
-    /// Without an origin: the code that the person enters.
+    /// The code that the person enters. Present only if the request had no `origin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_code: Option<String>,
-    /// Without an origin: the seconds to wait before each try to finish.
+    /// The number of seconds to wait before each attempt to finish. Present only if the request had no `origin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval_s: Option<u64>,
 }
@@ -62,18 +62,18 @@ pub struct SignInFlow {
 #[serde(deny_unknown_fields)]
 pub struct SignInFinish {
     pub flow: String,
-    /// The query with which the browser has returned, without the `?`.
+    /// The query string with which the browser returned, without the `?`.
     #[serde(default)]
     pub query: String,
 }
 
-/// Whether a sign-in is finished.
+/// The result of an attempt to finish a sign-in.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignInProgress {
-    /// Absent until the person has entered the code.
+    /// The finished sign-in. Absent until the person has entered the code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed_in: Option<SignInView>,
-    /// Whether the issuer asks for five more seconds between tries.
+    /// Whether the issuer requires five more seconds between attempts.
     pub slow_down: bool,
 }
 
@@ -89,7 +89,7 @@ pub struct SignInView {
     pub ends_at: Timestamp,
 }
 
-/// Who a user is at the issuer.
+/// A user's identity at the OpenID Connect issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PersonView {
     pub issuer: String,

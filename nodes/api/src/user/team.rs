@@ -14,19 +14,19 @@ pub struct TeamView {
     pub members: Vec<String>,
     /// Whether only members and operators may submit runs for the team.
     pub closed: bool,
-    /// What the operator should know about a change that was just made. Absent in lists.
+    /// Warnings about the change that was just made. Absent in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// Changes to a team. What is absent stays as it is.
+/// A request to create or change a team. Absent fields are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TeamPut {
-    /// The users who become members, at most 1,000.
+    /// The users to add as members, at most 1,000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub add: Vec<String>,
-    /// The users who cease to be members, at most 1,000.
+    /// The users to remove as members, at most 1,000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remove: Vec<String>,
     /// Whether only members and operators may submit runs for the team. A new team is open.

@@ -19,7 +19,7 @@ pub(crate) struct AuditQuery {
     workspace: Option<String>,
     /// Only changes by this user.
     user: Option<String>,
-    /// Only this action, such as `run.cancel`, or all actions that begin so: `run`.
+    /// Only this action, such as `run.cancel`, or all actions with this prefix, such as `run`.
     action: Option<String>,
     /// Largest number of entries per page: 1 to 1000, 100 if absent.
     limit: Option<usize>,

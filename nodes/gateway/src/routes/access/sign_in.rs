@@ -41,7 +41,7 @@ static REQUESTS_BY_ADDRESS: LazyLock<DefaultKeyedRateLimiter<String>> = LazyLock
     RateLimiter::keyed(Quota::per_second(EACH_SECOND).allow_burst(BURST))
 });
 
-/// Tells whether people can sign in at an issuer.
+/// Returns whether people can sign in at an OpenID Connect issuer.
 #[utoipa::path(operation_id = "show_sign_in_methods", tag = "sessions", security(()), responses(
     (status = 200, description = "The issuer, if there is one", body = SignInMethods),
 ))]
@@ -104,7 +104,7 @@ pub(crate) async fn begin(
     Ok(HttpResponse::Ok().insert_header((header::CACHE_CONTROL, "no-store")).json(started))
 }
 
-/// Finishes a sign-in, once. A person's first sign-in creates the user.
+/// Finishes a sign-in, which can be done only once. A person's first sign-in creates the user.
 #[utoipa::path(operation_id = "finish_sign_in", tag = "sessions", security(()), request_body = SignInFinish, responses(
     (status = 200, description = "The token, unless the person has yet to enter the code", body = SignInProgress),
 ))]
@@ -142,7 +142,8 @@ pub(crate) async fn finish(
 
 /// Ends the sign-in with which this request is made.
 ///
-/// Any other token stays valid. So does the sign-in of a command line, if the request comes from a session that it has opened.
+/// Any other token stays valid. If the request comes from a session that a command line opened, the command line's
+/// sign-in stays valid too.
 #[utoipa::path(operation_id = "end_sign_in", tag = "sessions", responses(
     (status = 204, description = "The sign-in has ended, or the request was made without one"),
 ))]

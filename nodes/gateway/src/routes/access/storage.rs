@@ -17,7 +17,7 @@ use tidegate_store::MeasuredItem;
 
 const LISTED_ITEMS: usize = 20;
 
-/// Measures what each workspace stores, and lists what takes the most room.
+/// Measures the storage that each workspace uses, and lists its largest items.
 #[utoipa::path(operation_id = "list_storage", tag = "workspaces", params(WorkspaceQuery), responses(
     (status = 200, description = "One item for each workspace", body = Page<StorageView>),
 ))]

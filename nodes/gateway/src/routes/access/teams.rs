@@ -59,7 +59,7 @@ pub(crate) async fn put(
     Ok(HttpResponse::Ok().json(TeamView { warnings: list_warnings(&before, &after, &change), ..team }))
 }
 
-/// Deletes a team. Its quota stays, and so does the team of its runs.
+/// Deletes a team. Its quota is kept, and its runs keep their team.
 #[utoipa::path(operation_id = "delete_team", tag = "users", params(("name" = String, Path, description = "The team"), WorkspaceQuery), responses(
     (status = 204, description = "The team is deleted"),
 ))]

@@ -21,7 +21,7 @@ const HOUR: f64 = 3_600_000.0;
 pub(crate) struct UsageQuery {
     /// Only runs of this workspace.
     pub(crate) workspace: Option<String>,
-    /// Only this month in UTC, such as `2027-03`. If absent, all that are remembered: two years.
+    /// Only this month in UTC, such as `2027-03`. If absent, all recorded months are listed, which cover two years.
     pub(crate) month: Option<String>,
     /// Only runs of this user.
     pub(crate) user: Option<String>,

@@ -37,7 +37,8 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller, name: web::Path<St
 
 /// Creates a named token. The user's other tokens stay valid.
 ///
-/// Users create their own, but not with a named token. An owner of the cluster can create one for another user.
+/// Users can create tokens for themselves, unless they authenticate with a named token. An owner of the cluster can
+/// create one for another user.
 #[utoipa::path(operation_id = "create_named_token", tag = "users", params(("name" = String, Path, description = "The user")), request_body = NamedTokenCreate, responses(
     (status = 201, description = "The new token", body = UserToken),
 ))]
@@ -74,7 +75,7 @@ pub(crate) async fn create(
     Ok(secret(new_token(&app, &caller, key, &name, add).await?))
 }
 
-/// Revokes a named token, and the sessions that it has made. Its runs, schedules and deployments go on.
+/// Revokes a named token and the sessions that it created. Its runs, schedules and deployments continue.
 #[utoipa::path(operation_id = "revoke_named_token", tag = "users", params(
     ("name" = String, Path, description = "The user"), ("token" = String, Path, description = "The name of the token"),
 ), responses(

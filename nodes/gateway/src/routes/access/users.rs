@@ -25,24 +25,25 @@ use tidegate_scheduler::{Refusal, version};
 use tidegate_store::Digest;
 use utoipa::IntoParams;
 
-/// Scanners for leaked secrets find tokens by this beginning.
+/// The prefix of every user token, by which scanners for leaked secrets recognise tokens.
 pub(super) const PREFIX: &str = "tgu_";
-/// The hexadecimal digits that follow: 172 bits.
+/// The number of hexadecimal digits that follow `PREFIX`, which amount to 172 bits.
 const DIGITS: usize = 43;
-/// Ten years. A token that is to last longer needs no expiry.
+/// The maximum lifetime of a token in seconds, which is ten years. A token that must last longer needs no expiry.
 const MAX_TTL_S: u64 = 3650 * 24 * 3600;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct RoleScope {
-    /// Where the role holds, if the body names no workspace. Without either, it holds for the whole cluster.
+    /// The workspace in which the role applies, if the body names none. If neither names one, the role applies to the
+    /// whole cluster.
     workspace: Option<String>,
 }
 
 /// Lists the users with their roles.
 ///
-/// A user with a role for the cluster sees all. An owner of workspaces sees their members, and only the roles that hold there.
-/// Other users are refused.
+/// A user with a role for the cluster sees all users. An owner of workspaces sees their members, and only the roles
+/// that apply there. Other users are refused.
 #[utoipa::path(operation_id = "list_users", tag = "users", params(WorkspaceQuery), responses(
     (status = 200, description = "The users, without their tokens", body = Page<UserView>),
 ))]
@@ -102,7 +103,7 @@ pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpReq
 
 /// Creates a user: a person or a program.
 ///
-/// The answer has the user's token and says where the role holds. The token cannot be read later.
+/// The response contains the user's token and the scope of the role. The token cannot be retrieved later.
 #[utoipa::path(operation_id = "create_user", tag = "users", params(RoleScope), request_body = UserCreate, responses(
     (status = 201, description = "The user's token", body = UserToken),
 ))]
@@ -140,7 +141,7 @@ pub(crate) async fn create(
     Ok(secret(UserToken { cluster, workspaces, ..made }))
 }
 
-/// Gives a user a role, in place of the one that the user has there, or takes it away.
+/// Grants a role to a user, replacing the user's current role in the same scope, or revokes it.
 #[utoipa::path(operation_id = "set_user_role", tag = "users", params(("name" = String, Path, description = "The user"), RoleScope), request_body = RolePut, responses(
     (status = 200, description = "The user after the change", body = UserView),
 ))]
@@ -201,7 +202,7 @@ fn check_not_last_owner(users: &Users, name: &str, workspace: &str) -> ApiResult
     Err(ApiError::new(409, "last-owner", "The workspace needs an owner", detail))
 }
 
-/// Limits how many requests a user sends.
+/// Sets or removes a user's limit on requests per second.
 #[utoipa::path(operation_id = "set_user_limit", tag = "users", params(("name" = String, Path, description = "The user")), request_body = RequestLimit, responses(
     (status = 200, description = "The user after the change", body = UserView),
 ))]
@@ -219,9 +220,9 @@ pub(crate) async fn set_limit(
     respond_with_user(&app, caller, &name).await
 }
 
-/// Names the Unix user under which a user's runs execute.
+/// Sets the Unix user under which a user's runs execute.
 ///
-/// It holds for attempts that start from now on, on machines whose agent runs as root.
+/// The setting applies to attempts that start from now on, on machines whose agent runs as root.
 #[utoipa::path(tag = "users", params(("name" = String, Path, description = "The user")), request_body = UnixUserPut, responses(
     (status = 200, description = "The user after the change", body = UserView),
 ))]
@@ -238,10 +239,10 @@ pub(crate) async fn set_unix_user(
     respond_with_user(&app, caller, &name).await
 }
 
-/// Replaces a user's default token, which is refused from then on.
+/// Replaces a user's default token. The previous token is refused from then on.
 ///
-/// Users can do this for themselves, but only an owner makes a token that outlasts the one before. If another user makes the
-/// token, the user loses all named tokens, and the roles in workspaces which that one does not own.
+/// Users can do this for themselves, but only an owner can create a token that outlasts the previous one. If another
+/// user replaces the token, the user loses all named tokens, and the roles in workspaces that the caller does not own.
 #[utoipa::path(operation_id = "renew_user_token", tag = "users", params(("name" = String, Path, description = "The user")), request_body = Option<UserTokenCreate>, responses(
     (status = 201, description = "The user's new token", body = UserToken),
 ))]
@@ -302,9 +303,10 @@ pub(crate) async fn make_token(
     }
 }
 
-/// Deletes a user, whose token is refused from then on. The user's runs go on.
+/// Deletes a user, whose token is refused from then on. The user's runs continue.
 ///
-/// The user `admin` stands for the token in the server's data folder. It can be deleted once the cluster has another owner.
+/// The user `admin` stands for the token in the server's data folder. It can be deleted once the cluster has another
+/// owner.
 #[utoipa::path(operation_id = "delete_user", tag = "users", params(("name" = String, Path, description = "The user")), responses(
     (status = 204, description = "The user is deleted"),
 ))]

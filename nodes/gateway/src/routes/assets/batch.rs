@@ -80,7 +80,7 @@ impl BatchEndpoint {
     }
 }
 
-/// Submits the job of a deployment with these inputs, as a run of the caller.
+/// Submits the job of a batch deployment with the given inputs, as a run of the caller.
 #[utoipa::path(operation_id = "invoke_batch_endpoint", tag = "batch-endpoints", request_body = BatchInvocation,
     params(("name" = String, Path, description = "The batch endpoint"), WorkspaceQuery), responses(
     (status = 200, description = "The run is queued", body = SubmitAnswer),

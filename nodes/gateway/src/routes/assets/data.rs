@@ -67,7 +67,7 @@ fn may_come_later(fault: &ReconcileFault) -> bool {
     )
 }
 
-/// Lists the runs that have made and used a version of a data asset.
+/// Lists the runs that produced and used a version of a data asset.
 #[utoipa::path(operation_id = "get_data_lineage", tag = "data", params(
     ("name" = String, Path, description = "The data asset"),
     ("version" = String, Path, description = "The version, or `latest`"), WorkspaceQuery), responses(

@@ -27,18 +27,18 @@ const BINARY: &str = "application/octet-stream";
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct DataPathQuery {
-    /// An address, as in the `path` of an input.
+    /// The address of the data, as in the `path` of an input.
     pub(crate) path: String,
-    /// A path below that address.
+    /// A path relative to the address in `path`.
     pub(crate) below: Option<String>,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct DataListQuery {
-    /// Also list what is in its folders.
+    /// Whether to list the content of subdirectories too.
     recursive: Option<bool>,
-    /// The most items; 1000 if absent.
+    /// The maximum number of items; 1000 if absent.
     limit: Option<usize>,
 }
 
@@ -123,7 +123,7 @@ impl Write for ChunkSender {
     }
 }
 
-/// Returns the file at an address. The answer breaks off if the datastore does.
+/// Returns the file at an address. If reading from the datastore fails midway, the response is aborted.
 #[utoipa::path(operation_id = "get_data_file", tag = "data", params(DataPathQuery, WorkspaceQuery), responses(
     (status = 200, description = "The file's content", content((crate::routes::parameters::Bytes = "application/octet-stream"))),
 ))]
@@ -160,7 +160,7 @@ pub(crate) async fn get_content(
     Ok(HttpResponse::Ok().content_type(BINARY).streaming(body))
 }
 
-/// Writes stored files into a datastore. Sent again, it writes the same files again.
+/// Writes stored files into a datastore. Repeating the request writes the same files again.
 #[utoipa::path(operation_id = "copy_data_files", tag = "data", request_body = DataCopy, params(WorkspaceQuery), responses(
     (status = 200, description = "The datastore has all files", body = DataCopied),
 ))]
