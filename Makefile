@@ -120,6 +120,8 @@ lint-python: $(PYTHON_TOOLS)
 	$(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-demo demo/src
 	cd tests/releases && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
 	cd tests/releases && $(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-releases .
+	cd tests/bench/peers && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
+	cd tests/bench/peers && $(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-peers .
 
 test-python:
 	if [ -e $(PYTHON_TOOLS) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
@@ -278,7 +280,14 @@ deb: $(DEB_PROGRAM) ## Make a Debian package, in target/
 	.ci/needs deb
 	packaging/deb.sh '$(DEB_PROGRAM)' '$(TARGET)'
 
-bench: $(STORES) $(SERVERS) $(TOOLS)/bin/nginx ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
+# The benchmark `peers` compares Tidegate with Nomad, with Slurm, and with the `hq` that BENCH_HQ names.
+NOMAD := $(TOOLS)/nomad/bin/nomad
+
+$(NOMAD):
+	micromamba create --quiet --yes --prefix $(TOOLS)/nomad --override-channels --channel conda-forge nomad=1.11.3 || \
+		echo "Nomad cannot be installed by micromamba; the comparison with it is skipped" >&2
+
+bench: $(STORES) $(SERVERS) $(TOOLS)/bin/nginx $(NOMAD) $(TOOLS)/slurm/installed ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
 	.ci/needs test clients venv node browser
 	$(MAKE) --no-print-directory $(PORTAL_TOOLS) && $(PORTAL) npm run --silent compile-tests
 	cargo build --release --locked -p tidegate -p tidegate-bench

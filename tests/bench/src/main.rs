@@ -16,7 +16,6 @@ mod embedded;
 mod endpoints;
 mod environments;
 mod failover;
-mod hyperqueue;
 mod job;
 mod kueue;
 mod large_files;
@@ -26,6 +25,7 @@ mod lost_machines;
 mod machine;
 mod many_agents;
 mod memory;
+mod peers;
 mod pipelines;
 mod placements;
 mod python;
@@ -55,8 +55,7 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
-    ("hyperqueue", hyperqueue::measure),
-    ("array_beside_hyperqueue", hyperqueue::beside_array),
+    ("peers", peers::measure),
     ("submit_to_start", latency::measure),
     ("durable", durable::measure),
     ("embedded", embedded::measure),

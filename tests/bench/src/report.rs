@@ -132,13 +132,10 @@ pub(crate) fn target_folder() -> Result<PathBuf> {
 
 /// Compares Tidegate with the other measurements of this run.
 pub(crate) fn ratios(report: &mut BenchReport) -> Result<()> {
-    const PAIRS: [(&str, &str, &str, Option<FigureBound>); 7] = [
+    const PAIRS: [(&str, &str, &str, Option<FigureBound>); 4] = [
         ("array_vs_bare_loop", "array_10000", "bare_loop", Some(FigureBound::AtLeast(0.6))),
         ("array_vs_bare_loop_reusing", "array_10000", "bare_loop_reusing", Some(FigureBound::AtLeast(0.85))),
         ("array_vs_bare_spawn_2_threads", "array_10000", "bare_spawn_2_threads", None),
-        ("array_vs_hyperqueue", "array_10000", "hyperqueue", None),
-        ("singles_vs_hyperqueue", "singles_10000_batched", "hyperqueue", None),
-        ("array_cpu_vs_hyperqueue", "array_10000_cpu", "hyperqueue_cpu", None),
         ("array_cpu_vs_bare_loop_reusing", "array_10000_cpu", "bare_loop_reusing_cpu", None),
     ];
     report.title("Compared with the other measurements of this run");
