@@ -21,7 +21,7 @@ pub struct PoolView {
     /// The team whose quota the pool's nodes use. Absent if they use the quota of the whole workspace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
-    /// Order in which runs start: `fair` (by fair share) or `strict` (by priority and submission).
+    /// The order in which runs start: `people` or `fair` (by fair share), or `strict` (by priority and submission).
     pub order: String,
     /// Which later runs may start before a run that does not fit yet: `easy`, `conservative`, `predicted` or `none`.
     #[serde(default)]

@@ -53,7 +53,7 @@ pub struct RunQuotaView {
     /// The class whose runs the quota counts. Absent if it counts all runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
-    /// The allowance that was set. Absent for a user who only has that of each user.
+    /// The allowance that was set. Absent for a user who is covered only by the `each_user` quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowance: Option<RunAllowance>,
     /// The limit in force. Absent if there is none.

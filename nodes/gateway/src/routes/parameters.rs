@@ -12,7 +12,8 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct WorkspaceQuery {
-    /// Name of the workspace; `default` if absent. Only `GET /api/v1/pools` and `GET /api/v1/tokens` then cover all workspaces.
+    /// The name of the workspace; `default` if absent. As exceptions, `GET /api/v1/pools` and `GET /api/v1/tokens`
+    /// cover all workspaces if it is absent.
     pub(crate) workspace: Option<String>,
 }
 
@@ -31,14 +32,15 @@ impl WorkspaceQuery {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct WorkspacesQuery {
-    /// Only this workspace. If absent, all of them for a user with a role in the whole cluster.
+    /// Only this workspace. If absent, a user with a role in the whole cluster gets all workspaces.
     pub(crate) workspace: Option<String>,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct UploadQuery {
-    /// The workspace that gets the content. If absent, it belongs to the user until a run or an environment names it.
+    /// The workspace that owns the uploaded content. If absent, the content belongs to the user until a run or an
+    /// environment refers to it.
     pub(crate) workspace: Option<String>,
 }
 

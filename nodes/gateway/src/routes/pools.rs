@@ -72,15 +72,16 @@ pub(crate) async fn show(
 
 /// Creates a pool, or changes an existing one. Its VM size, tier and location cannot be changed.
 ///
-/// The body has the keys of Azure ML's `amlcompute` files. The key `tidegate` can contain: the `team` whose quota the
-/// nodes use; the `order` in which runs start (`people`, `fair` or `strict`); how runs share the nodes (`backfill`, `preemption`,
-/// `min_run_time`, `headroom`, `fallbacks`, `fallback_after`, `yield_after`, `defragment`); how GPUs are handed out
-/// (`foreign_gpus`, `isolate_gpus`, `gpu_variable`); the rules `on_stall` and `on_idle_gpus`;
-/// the `defaults`, `limits` and `classes` for runs;
-/// and settings for the provider, such as `boot_delay_s` for the local one.
-/// With `provider: static` the nodes are machines that join: `cpus`, `memory` and `gpus` say what each offers;
-/// without them each machine is one node with what it has.
-/// With the name of an account as `provider` they are rented VMs: see `docs/reference/clouds.md`. The pool's `name` may be omitted.
+/// The body has the keys of Azure ML's `amlcompute` files. The pool's `name` may be omitted. The key `tidegate` can
+/// contain: the `team` whose quota the nodes use; the `order` in which runs start (`people`, `fair` or `strict`); how
+/// runs share the nodes (`backfill`, `preemption`, `min_run_time`, `headroom`, `fallbacks`, `fallback_after`,
+/// `yield_after`, `defragment`); how GPUs are allocated (`foreign_gpus`, `isolate_gpus`, `gpu_variable`); the rules
+/// `on_stall` and `on_idle_gpus`; the `defaults`, `limits` and `classes` for runs; and settings for the provider, such
+/// as `boot_delay_s` for the local one.
+///
+/// With `provider: static`, the nodes are machines that join. `cpus`, `memory` and `gpus` specify what each node
+/// offers; without them, each machine is one node with all its resources. With the name of an account as `provider`,
+/// the nodes are rented VMs: see `docs/reference/clouds.md`.
 #[utoipa::path(operation_id = "put_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
     request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
     (status = 200, description = "The created or changed pool", body = PoolView),
@@ -114,9 +115,9 @@ pub(crate) async fn put(
     Ok(HttpResponse::Ok().json(applied))
 }
 
-/// Tells whether the same body in a `PUT` would create the pool, change it or leave it as it is, and changes nothing.
+/// Reports whether a `PUT` with the same body would create the pool, change it or leave it as it is. Changes nothing.
 ///
-/// Unless it would leave the pool as it is, it needs the role `operator`, as the `PUT` does.
+/// Like the `PUT`, this request needs the role `operator`, unless the pool would be left as it is.
 #[utoipa::path(operation_id = "dry_run_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
     request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
     (status = 200, description = "The pool would be accepted", body = PutPreview),

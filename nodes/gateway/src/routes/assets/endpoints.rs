@@ -28,7 +28,7 @@ use tidegate_store::Digest;
 
 const MAX_KEYS: usize = 100;
 
-/// Sets which deployments get the requests of an endpoint, and which get copies.
+/// Sets how an endpoint's requests are split among its deployments, and which deployments receive copies.
 #[utoipa::path(operation_id = "set_endpoint_traffic", tag = "endpoints", request_body = TrafficChange,
     params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
     (status = 200, description = "The endpoint", body = EndpointStatus),
@@ -51,7 +51,7 @@ pub(crate) async fn set_traffic(
     status::respond_with_status(&app, &scope, &name).await
 }
 
-/// Makes a key for an endpoint. It is shown only now; earlier keys remain valid.
+/// Creates a key for an endpoint. The key is returned only once, and earlier keys remain valid.
 #[utoipa::path(operation_id = "create_endpoint_key", tag = "endpoints",
     params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
     (status = 201, description = "The key", body = EndpointKey),
@@ -111,7 +111,7 @@ pub(crate) async fn revoke_key(
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Deletes an endpoint with its keys and deployments. Open requests are answered.
+/// Deletes an endpoint with its keys and deployments. Requests in progress are completed.
 #[utoipa::path(operation_id = "delete_whole_endpoint", tag = "endpoints",
     params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
     (status = 204, description = "It is deleted, and its instances stop"),
@@ -141,7 +141,7 @@ pub(crate) async fn remove(
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Deletes a deployment that has no traffic. It is listed until its instances have answered their open requests.
+/// Deletes a deployment that has no traffic. It stays listed until its instances have completed their requests.
 #[utoipa::path(operation_id = "delete_whole_deployment", tag = "deployments",
     params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`"), WorkspaceQuery), responses(
     (status = 204, description = "Its instances stop"),

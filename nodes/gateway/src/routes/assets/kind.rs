@@ -18,12 +18,12 @@ use tidegate_scheduler::state::assets::AssetVersion;
 use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema};
 
-/// The handler of each kind in the core's table.
+/// The handlers of all kinds of assets in the core's table.
 pub(super) const KINDS: &[&dyn KindHandler] = &every_asset_kind!();
 
 pub(super) type HookFuture<'a, T> = LocalBoxFuture<'a, ApiResult<T>>;
 
-/// How the server treats one kind of asset. A kind that only stores definitions needs the first two methods.
+/// The server's behaviour for one kind of asset. A kind that only stores definitions needs only `schema` and `check`.
 pub(super) trait KindHandler: KindType + Sync {
     /// Returns the OpenAPI schema of this kind's definitions.
     fn schema(&self) -> DefinitionSchema;
@@ -83,11 +83,11 @@ pub(super) struct AssetCall<'a> {
     pub(super) asset: &'a AssetKey,
 }
 
-/// What a `PUT` does besides adding its version.
+/// The effects of a `PUT` other than adding its version.
 #[derive(Default)]
 pub(super) struct PreparedPut {
     pub(super) labels: NewLabels,
-    /// The version updates something that is running, so the response is 200 instead of 201.
+    /// Whether the version updates something that is running, so that the response is 200 instead of 201.
     pub(super) is_update: bool,
 }
 
@@ -97,7 +97,7 @@ pub(super) enum NewLabels {
     #[default]
     None,
     OfVersion(LabelChanges),
-    /// This may be another asset, such as the endpoint of a deployment.
+    /// Labels for the given asset, which may be another one, such as the endpoint of a deployment.
     OfAsset(AssetKey, LabelChanges),
 }
 

@@ -92,7 +92,7 @@ pub(crate) async fn set(
         .json(app.read(move |core| find(&ModelKind, core.state(), &asset, &version)).await??))
 }
 
-/// Returns a file of a version of a model. Without a file's path, lists its content, as for outputs.
+/// Returns a file of a version of a model. If the path is empty, lists the version's files, as for outputs.
 #[utoipa::path(operation_id = "get_file_of_model", tag = "models", params(
     ("name" = String, Path, description = "The model"),
     ("version" = String, Path, description = "The version, an alias, or `latest`"),

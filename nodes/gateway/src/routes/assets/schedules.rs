@@ -64,7 +64,7 @@ impl KindHandler for ScheduleKind {
     }
 }
 
-/// Lists the schedules of a workspace with their coming and their last times.
+/// Lists the schedules of a workspace with their upcoming and most recent trigger times.
 #[utoipa::path(operation_id = "list_schedule_statuses", tag = "schedules", params(WorkspaceQuery), responses(
     (status = 200, description = "All schedules of the workspace", body = Page<ScheduleStatus>),
 ))]
@@ -80,7 +80,7 @@ pub(crate) async fn list_statuses(app: web::Data<App>, scope: web::Query<Workspa
     Ok(HttpResponse::Ok().json(Page::whole(all)))
 }
 
-/// Shows the coming and the last times of a schedule.
+/// Returns the upcoming and most recent trigger times of a schedule.
 #[utoipa::path(operation_id = "get_schedule_status", tag = "schedules",
     params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
     (status = 200, description = "Its times", body = ScheduleStatus),
@@ -94,7 +94,7 @@ pub(crate) async fn get_status(
     respond_with_status(&app, &key_of(&scope, &name)).await
 }
 
-/// Pauses a schedule. Its runs go on.
+/// Pauses a schedule. Runs that it has already submitted continue.
 #[utoipa::path(operation_id = "pause_schedule", tag = "schedules",
     params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
     (status = 200, description = "It is paused", body = ScheduleStatus),
@@ -110,7 +110,7 @@ pub(crate) async fn pause(
     set_paused(&app, &caller, key, key_of(&scope, &name), true).await
 }
 
-/// Resumes a schedule. The times of its pause get no runs.
+/// Resumes a schedule. No runs are submitted for the trigger times that passed during the pause.
 #[utoipa::path(operation_id = "resume_schedule", tag = "schedules",
     params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
     (status = 200, description = "It is not paused", body = ScheduleStatus),
@@ -126,7 +126,7 @@ pub(crate) async fn resume(
     set_paused(&app, &caller, key, key_of(&scope, &name), false).await
 }
 
-/// Submits the job of a schedule now, as a run of the caller. The schedule's times stay as they are.
+/// Submits the job of a schedule now, as a run of the caller. The schedule's trigger times are unchanged.
 #[utoipa::path(operation_id = "trigger_schedule", tag = "schedules",
     params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
     (status = 200, description = "The run", body = ScheduleTriggered),
@@ -155,7 +155,7 @@ pub(crate) async fn run_now(
     Ok(HttpResponse::Ok().json(ScheduleTriggered { run, warnings }))
 }
 
-/// Deletes a schedule, whatever its version. Its runs stay.
+/// Deletes a schedule, regardless of its version. Its runs are kept.
 #[utoipa::path(operation_id = "delete_whole_schedule", tag = "schedules",
     params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
     (status = 204, description = "It is deleted"),

@@ -62,7 +62,7 @@ impl KindHandler for WebhookKind {
     }
 }
 
-/// Shows how many messages wait for a webhook, and its last failure.
+/// Returns the delivery status of a webhook, including its pending messages and its last failure.
 #[utoipa::path(operation_id = "get_webhook_status", tag = "webhooks",
     params(("name" = String, Path, description = "The webhook"), WorkspaceQuery), responses(
     (status = 200, description = "How its deliveries go", body = WebhookStatus),
@@ -82,7 +82,7 @@ pub(crate) async fn get_status(
     Ok(HttpResponse::Ok().json(WebhookStatus { unusable, ..found.await?? }))
 }
 
-/// Sends a test message to a webhook from the controller that answers, and waits for the result.
+/// Sends a test message to a webhook from the responding controller, and waits for the result.
 #[utoipa::path(operation_id = "test_webhook", tag = "webhooks",
     params(("name" = String, Path, description = "The webhook"), WorkspaceQuery), responses(
     (status = 200, description = "Whether the message was delivered", body = WebhookTest),

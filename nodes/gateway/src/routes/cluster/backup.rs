@@ -27,10 +27,11 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// backups wait.
 static UNDER_WAY: Semaphore = Semaphore::const_new(2);
 
-/// Returns a backup with all that was acknowledged before the request. It is secret: it has the cluster's keys.
+/// Returns a backup of everything that was acknowledged before the request. Keep it secret, because it contains the
+/// cluster's keys.
 ///
-/// The request has the SHA-256 of each file that the caller has already, 32 bytes each, in ascending order; those are not sent.
-/// `tidegate backup create` reads the response, and writes the folder of the backup.
+/// The request's body lists the SHA-256 digest of each file that the caller already has, 32 bytes each, in ascending
+/// order. Those files are not sent. `tidegate backup create` reads the response, and writes the folder of the backup.
 #[utoipa::path(operation_id = "create_backup", tag = "controllers",
     request_body(content = Bytes, content_type = "application/octet-stream"), responses(
     (status = 200, description = "The new files, and then the manifest", body = Bytes, content_type = "application/octet-stream"),

@@ -19,10 +19,11 @@ const MAX_LISTED: usize = 20;
 /// How long the response waits for this controller to start using the CA that the cluster agreed on.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Begins to replace the key of the cluster's CA.
+/// Starts replacing the key of the cluster's CA.
 ///
-/// All members get new certificates while everything runs. Until the renewal ends, the former CA is trusted too. It ends
-/// by itself after a week, or later when all members have new certificates. If a renewal is in progress, this changes nothing.
+/// All members get new certificates without interruption. Until the renewal ends, the previous CA is trusted too. The
+/// renewal ends automatically after a week, or later once all members have new certificates. If a renewal is in
+/// progress, this request changes nothing.
 #[utoipa::path(operation_id = "renew_authority", tag = "controllers", responses(
     (status = 200, description = "The new CA, and who still lacks a certificate of it", body = AuthorityView),
 ))]
@@ -32,10 +33,11 @@ pub(crate) async fn renew(app: web::Data<App>, caller: Caller) -> ApiResult {
     respond_with_authority(&app).await
 }
 
-/// Ends the renewal of the cluster's CA now.
+/// Ends the renewal of the cluster's CA immediately.
 ///
-/// The former CA is no longer trusted. Machines and controllers that still lack a new certificate must join again, and
-/// clients that know only the former CA must log in again. If no renewal is in progress, this changes nothing.
+/// The previous CA is no longer trusted. Machines and controllers that have no new certificate yet must join again, and
+/// clients that know only the previous CA must log in again. If no renewal is in progress, this request changes
+/// nothing.
 #[utoipa::path(operation_id = "end_authority_renewal", tag = "controllers", responses(
     (status = 200, description = "The CA", body = AuthorityView),
 ))]

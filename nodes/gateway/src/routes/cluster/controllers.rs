@@ -63,7 +63,8 @@ pub(crate) async fn invite(
 
 /// Removes a controller from the cluster. Its data folder is kept. The last voter cannot be removed.
 ///
-/// A voter stays until a majority of the remaining ones has all files and history: see `waiting` in the list.
+/// A voter remains until a majority of the other voters has all files and history. See `waiting` in the list of
+/// controllers.
 #[utoipa::path(tag = "controllers", params(("id" = u64, Path, description = "The controller's number")), responses(
     (status = 204, description = "The controller is being removed"),
 ))]

@@ -12,10 +12,11 @@ use tidegate_scheduler::command::{ClientCommand, ClusterDrain};
 use tidegate_scheduler::version;
 use tidegate_wire::peer::LeaderOrder;
 
-/// Starts no new runs, and releases each node when its runs have ended. With `force`, running attempts are stopped.
+/// Drains the cluster: no new runs start, and each node is released when its runs have ended. With `force`, running
+/// attempts are stopped.
 ///
-/// The response does not wait for that: `nodes` in `GET /api/v1/status` shows the remaining nodes. `POST /api/v1/resume`
-/// ends the drain. Without `until` it also ends when the leader changes or restarts.
+/// The response does not wait for the drain to finish: `nodes` in `GET /api/v1/status` shows the remaining nodes.
+/// `POST /api/v1/resume` ends the drain. Without `until`, it also ends when the leader changes or restarts.
 #[utoipa::path(tag = "server", request_body = Drain, responses(
     (status = 202, description = "The drain has started", body = DrainView),
 ))]

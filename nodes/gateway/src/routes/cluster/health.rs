@@ -19,8 +19,8 @@ pub(crate) fn healthy() -> HttpResponse {
 
 /// Checks whether this controller can serve requests. Needs no token.
 ///
-/// It is ready when it has loaded its stored state, is a member of its cluster and knows the leader, and while its disk
-/// answers.
+/// A controller is ready if it has loaded its stored state, is a member of its cluster and knows the leader, and if its
+/// disk responds.
 #[utoipa::path(tag = "server", security(()), responses(
     (status = 200, description = "Requests can be served"),
     (status = 503, description = "Requests cannot be served now", body = tidegate_api::Problem),

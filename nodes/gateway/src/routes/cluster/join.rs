@@ -22,15 +22,15 @@ use tidegate_scheduler::machine::JoiningMachine;
 use tidegate_scheduler::resources::Resources;
 use tidegate_store::Digest;
 
-/// The largest request for certificates. Those of the command line have about 500 bytes.
+/// The maximum size of a certificate signing request. Those of the command line have about 500 bytes.
 const MAX_REQUEST_BYTES: usize = 8 << 10;
-/// More GPUs than any machine has.
+/// The maximum number of GPUs that a request may state, which is more than any machine has.
 const MAX_GPUS: f64 = 1000.0;
 
 /// Lets a machine or a controller join with a token. Needs no client token.
 ///
-/// A machine sends a request for certificates, which its key has signed. If it joins again with the same key, it gets the same
-/// nodes, and needs no token that can still be used. The answer for a controller is secret.
+/// A machine sends a certificate signing request, signed with its key. If it joins again with the same key, it gets the
+/// same nodes, and its join token need not be valid any more. The response to a controller is secret.
 #[utoipa::path(tag = "machines", security(()), request_body = JoinRequest, responses(
     (status = 200, description = "The machine or controller is a member", body = JoinAnswer),
 ))]
@@ -57,9 +57,9 @@ pub(crate) async fn join(
     Ok(HttpResponse::Ok().insert_header((header::CACHE_CONTROL, "no-store")).json(response))
 }
 
-/// Makes new certificates for a machine, which may have expired ones. Needs no client token.
+/// Issues new certificates to a machine, even if its current ones have expired. Needs no client token.
 ///
-/// The answer also tells where the controllers are now. A machine that was revoked is refused.
+/// The response also contains the current addresses of the controllers. A machine that was revoked is refused.
 #[utoipa::path(operation_id = "renew_certificates", tag = "machines", security(()), request_body = RenewRequest, responses(
     (status = 200, description = "The machine's membership, with new certificates", body = RenewAnswer),
 ))]
@@ -74,19 +74,20 @@ pub(crate) async fn renew(app: web::Data<App>, wanted: JsonBody<RenewRequest>) -
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LeaveQuery {
-    /// The machine's boot, as its agents name it. While the machine is connected with another one, the sender is a copy,
-    /// and is refused.
+    /// The identifier of the machine's boot, as its agents report it. If the machine is connected with a different one,
+    /// the sender is a copy of the machine, and is refused.
     boot: Option<String>,
-    /// The machine was removed, and has stopped its runs. They start elsewhere at once, and not at the end of its lease.
+    /// `true` reports that the machine was removed and has stopped its runs. They then start elsewhere immediately,
+    /// instead of at the end of the machine's lease.
     stopped: Option<bool>,
-    /// Drain the machine first, so that the last checkpoints of its runs are stored. The answer is 409 `machine-busy` until
-    /// they have stopped.
+    /// Whether to drain the machine first, so that the last checkpoints of its runs are stored. The response is 409
+    /// `machine-busy` until the runs have stopped.
     drain: Option<bool>,
 }
 
-/// Ends the membership of the machine that sends this. Needs no client token.
+/// Ends the membership of the machine that sends the request. Needs no client token.
 ///
-/// Its runs are stopped and queued again.
+/// The machine's runs are stopped and queued again.
 #[utoipa::path(tag = "machines", security(()), params(LeaveQuery), request_body = RenewRequest, responses(
     (status = 204, description = "The machine is no member any more"),
 ))]

@@ -11,9 +11,9 @@ use tidegate_controller::AcknowledgeError;
 use tidegate_scheduler::{Refusal, version};
 use tidegate_store::Digest;
 
-/// Acknowledges that files are lost, so that backups and `tidegate doctor` no longer fail for them.
+/// Acknowledges that files are lost, so that they no longer make backups and `tidegate doctor` fail.
 ///
-/// Nothing is deleted, and storing such a file again still repairs its runs and assets.
+/// Nothing is deleted, and storing a lost file again still repairs its runs and assets.
 #[utoipa::path(operation_id = "acknowledge_losses", tag = "controllers", request_body = LossAcknowledgement, responses(
     (status = 200, description = "The losses are acknowledged", body = LossesAcknowledged),
 ))]

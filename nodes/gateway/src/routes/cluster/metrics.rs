@@ -61,7 +61,7 @@ const FAMILIES: [(&str, &str); 40] = [
     ("monthly_cost_limit_dollars", "The limit on the cost of an account or pool in a month"),
 ];
 
-/// Returns metrics for Prometheus. Each controller tells of itself, and the leader also of the cluster.
+/// Returns metrics for Prometheus. Each controller reports on itself, and the leader also reports on the cluster.
 #[utoipa::path(tag = "server", responses(
     (status = 200, description = "The text format of Prometheus", content_type = "text/plain", body = String),
 ))]

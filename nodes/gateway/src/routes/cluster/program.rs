@@ -9,9 +9,9 @@ use std::io;
 use tidegate_controller::compute_program_digest;
 use tidegate_store::Digest;
 
-/// Returns the program `tidegate` of the answering controller. Needs no token.
+/// Returns the `tidegate` program of the responding controller. Needs no token.
 ///
-/// It is the controller's own version. The answer to `POST /tokens` has the SHA-256 of the file.
+/// The program has the controller's own version. The response to `POST /tokens` contains the file's SHA-256 digest.
 #[utoipa::path(tag = "machines", security(()), responses(
     (status = 200, description = "An executable file for Linux", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
 ))]

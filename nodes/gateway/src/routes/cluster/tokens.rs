@@ -29,7 +29,7 @@ const MAX_TTL_S: u64 = 365 * 24 * 3600;
 /// The maximum number of server URLs in a token.
 const MAX_SERVERS: usize = 16;
 
-/// Lists the join tokens that can be used, without their secrets: those of a workspace, or all if none is named.
+/// Lists the valid join tokens of a workspace, or all of them if no workspace is given, without their secrets.
 #[utoipa::path(operation_id = "list_tokens", tag = "machines", params(WorkspaceQuery), responses(
     (status = 200, description = "All join tokens that can be used", body = Page<TokenView>),
 ))]
@@ -48,9 +48,9 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
     Ok(HttpResponse::Ok().json(Page::whole(views)))
 }
 
-/// Creates a join token, with which machines join a pool, or controllers the cluster.
+/// Creates a join token, with which machines join a pool, or controllers join the cluster.
 ///
-/// The answer is secret, and cannot be read later.
+/// The response is secret, and cannot be retrieved later.
 #[utoipa::path(operation_id = "create_token", tag = "machines", params(WorkspaceQuery), request_body = TokenCreate, responses(
     (status = 201, description = "The token", body = CreatedToken),
 ))]

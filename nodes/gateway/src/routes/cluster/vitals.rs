@@ -27,7 +27,7 @@ const FILES_TIMEOUT: Duration = Duration::from_secs(4);
 /// The limit on the threads that a hung disk can block.
 static FILE_READERS: Semaphore = Semaphore::const_new(8);
 
-/// Returns what this controller observes of itself and of the cluster. It answers without a leader too.
+/// Returns this controller's observations of itself and of the cluster. This works even without a leader.
 #[utoipa::path(tag = "server", responses(
     (status = 200, description = "The readings of the controller that was asked", body = VitalsView),
 ))]

@@ -46,13 +46,13 @@ pub(crate) async fn missing(
     Ok(HttpResponse::Ok().json(MissingBlobs { digests: missing.map(Digest::to_string).collect() }))
 }
 
-/// Stores a blob. When the response arrives, it is durable on a majority of the controllers.
+/// Stores a blob. When the response arrives, the blob is durable on a majority of the controllers.
 ///
-/// Content that does not match the digest is refused and not kept. A blob to which no run refers may be removed
-/// after a day.
+/// Content that does not match the digest is refused and not kept. A blob to which no run refers may be removed after a
+/// day.
 ///
-/// With the header `Upload-Offset: N`, the body is the blob from byte N on, and what arrives of a broken upload is kept
-/// for an hour.
+/// With the header `Upload-Offset: N`, the body is the blob from byte N on, and the received part of an interrupted
+/// upload is kept for an hour.
 #[utoipa::path(operation_id = "put_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits"), UploadQuery),
     request_body(content = crate::routes::parameters::Bytes, content_type = "application/octet-stream"), responses(
     (status = 201, description = "The blob is stored"),
@@ -88,7 +88,7 @@ pub(crate) async fn put(
     Ok(HttpResponse::Created().finish())
 }
 
-/// Returns where the caller's upload of a blob continues: the value for the header `Upload-Offset`.
+/// Returns the offset at which the caller's upload of a blob continues, for the header `Upload-Offset`.
 #[utoipa::path(operation_id = "resume_blob_upload", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits")), responses(
     (status = 200, description = "How far the upload has come", body = BlobUpload),
 ))]
@@ -118,11 +118,11 @@ fn parse_resumed_range(request: &HttpRequest) -> Result<Option<(u64, u64)>, ApiE
     }
 }
 
-/// Returns a blob, or the part that begins at byte N with the header `Range: bytes=N-`.
+/// Returns a blob. With the header `Range: bytes=N-`, returns the part from byte N on.
 ///
-/// The response breaks off before its end if the blob is damaged. A caller that checks the digest itself saves the server
-/// that work with the header `Tidegate-Verify: never`. After a mismatch, `Tidegate-Verify: first` makes the server check
-/// and repair its copy before it responds.
+/// The response is aborted before its end if the blob is damaged. A caller that checks the digest itself can save the
+/// server that work with the header `Tidegate-Verify: never`. After a mismatch, `Tidegate-Verify: first` makes the
+/// server check and repair its copy before it responds.
 #[utoipa::path(operation_id = "get_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits")), responses(
     (status = 200, description = "The blob's bytes", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
     (status = 206, description = "The requested part of the blob", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),

@@ -27,10 +27,10 @@ const MAX_NAMES: usize = 200;
 /// The maximum number of changed runs, across all workspaces, that are recorded in one interval.
 const MAX_NOTED: usize = 100_000;
 
-/// Streams what changes, as server-sent events. The request needs `Accept: text/event-stream`.
+/// Streams notifications of changes as server-sent events. The request needs `Accept: text/event-stream`.
 ///
-/// The event `changes` comes at once, and then at most once a second. It tells what to ask for again. If the leader changes, the
-/// stream ends; then send the request again, and assume that anything has changed.
+/// The event `changes` is sent immediately, and then at most once a second. It says which data to fetch again. If the
+/// leader changes, the stream ends; then send the request again, and assume that anything may have changed.
 #[utoipa::path(operation_id = "follow_changes", tag = "cluster", params(WorkspacesQuery), responses(
     (status = 200, description = "Events `changes` with this data", body = ChangeDigest, content_type = "text/event-stream"),
 ))]

@@ -21,7 +21,7 @@ use tidegate_spec::ArrayIndices;
 use tidegate_store::{EventFilter, HistoryCursor, RunHistory};
 use utoipa::IntoParams;
 
-/// The most events that one request looks at.
+/// The maximum number of events that one request examines.
 const MAX_EXAMINED: usize = 50_000;
 const KINDS: &str = "canceled cancel_requested retried held released changed moved promoted preempted incomplete \
     prerequisite_not_met requested ready failed evicted reclaimed gives_way stays lost leaving gone drained resumed resized";
@@ -29,9 +29,9 @@ const KINDS: &str = "canceled cancel_requested retried held released changed mov
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct EventQuery {
-    /// Only events of this run. Its attempts are in its timeline.
+    /// Only events of this run. The run's attempts are in its timeline instead.
     run: Option<String>,
-    /// Only events of this node, such as `n7`; also of one that is gone.
+    /// Only events of this node, such as `n7`, even if the node no longer exists.
     node: Option<String>,
     /// Only events in this pool.
     pool: Option<String>,

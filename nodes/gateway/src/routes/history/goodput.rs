@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use tidegate_api::{AttemptGoodput, GoodputReport, GroupGoodput, RunGoodput, format_wall};
 use tidegate_scheduler::access::principal;
 
-/// Divides the time of a run into kept work, queue, start, lost work, stalls and storing.
+/// Returns a breakdown of a run's time into kept work, queueing, start-up, lost work, stalls and storing results.
 #[utoipa::path(operation_id = "run_goodput", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
     (status = 200, description = "The goodput, and advice on how often to save", body = RunGoodput),
 ))]

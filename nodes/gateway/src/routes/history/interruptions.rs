@@ -26,13 +26,13 @@ const MAX_RUNS: usize = 10;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct InterruptionQuery {
-    /// A time such as `2027-03-31`, or a span up to now; `7d` if absent.
+    /// The start of the period: a time such as `2027-03-31`, or a duration before now; `7d` if absent.
     since: Option<String>,
     /// Only this pool.
     pool: Option<String>,
 }
 
-/// Reports evictions, preemptions, reclaimed and lost nodes, with the work that they have cost.
+/// Reports evictions, preemptions, and reclaimed and lost nodes, with the work that was lost to them.
 #[utoipa::path(operation_id = "report_interruptions", tag = "cluster", params(InterruptionQuery, WorkspacesQuery), responses(
     (status = 200, description = "The report", body = InterruptionReport),
 ))]
@@ -80,7 +80,8 @@ fn kind(what: &What) -> Option<InterruptionKind> {
     })
 }
 
-/// Attempts without a result, with the seconds that each has lost. Each counts for the first event that explains it.
+/// The attempts without a result, with the seconds that each has lost. Each attempt counts towards the first event that
+/// explains it.
 struct StoppedAttempts {
     attempts: BTreeMap<Fence, (AttemptRow, f64)>,
     on_nodes: BTreeMap<NodeId, Vec<Fence>>,

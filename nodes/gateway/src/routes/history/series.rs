@@ -19,9 +19,10 @@ const POINTS: u64 = 300;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct PoolSeriesQuery {
-    /// Only this pool of the workspace, which is `default` if absent.
+    /// Only this pool. With this parameter, `workspace` defaults to `default`.
     pool: Option<String>,
-    /// A time such as `2027-03-31`, or a span up to now; `24h` if absent. Samples are kept for 30 days.
+    /// The start of the period: a time such as `2027-03-31`, or a duration before now; `24h` if absent. Samples are
+    /// kept for 30 days.
     since: Option<String>,
 }
 
@@ -34,10 +35,10 @@ pub(crate) struct RunSeriesQuery {
     attempt: Option<u32>,
 }
 
-/// Returns `queued` and `running` elements, `nodes` and their `vcpu` over time.
+/// Returns time series of the numbers of `queued` and `running` elements, of `nodes` and of their `vcpu`.
 ///
-/// There are about 300 points at most, each the highest of its time. The controller that answers has taken the samples, so there is
-/// a gap where it did not run.
+/// There are at most about 300 points, each the maximum of its interval. The responding controller took the samples, so
+/// there are gaps where it was not running.
 #[utoipa::path(operation_id = "pool_series", tag = "cluster", params(PoolSeriesQuery, WorkspacesQuery), responses(
     (status = 200, description = "The samples", body = SeriesView),
 ))]
@@ -58,10 +59,11 @@ pub(crate) async fn get_pool_series(
     Ok(HttpResponse::Ok().json(columns(OF_POOLS, samples, step + POOL_PAUSE)))
 }
 
-/// Returns what an attempt has used over time: `vcpu`, `memory_mib`, `gpu_percent` (the mean of its GPUs) and `gpu_memory_mib`.
+/// Returns time series of an attempt's resource usage: `vcpu`, `memory_mib`, `gpu_percent` (the mean of its GPUs) and
+/// `gpu_memory_mib`.
 ///
-/// There are about 300 points at most, each the mean of its time. The controller that answers has taken the samples, and keeps
-/// them for 30 days.
+/// There are at most about 300 points, each the mean of its interval. The responding controller took the samples, and
+/// keeps them for 30 days.
 #[utoipa::path(operation_id = "run_series", tag = "runs", params(("name" = String, Path, description = "The run"), RunSeriesQuery, WorkspaceQuery), responses(
     (status = 200, description = "The samples; none for an attempt of a few seconds", body = SeriesView),
 ))]

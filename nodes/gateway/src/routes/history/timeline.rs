@@ -21,7 +21,7 @@ pub(crate) struct TimelineQuery {
     element: Option<u32>,
 }
 
-/// Divides the time from a run's submission to the end of one element, without gaps.
+/// Returns the timeline of one element as consecutive spans, from the run's submission to the element's end.
 #[utoipa::path(operation_id = "run_timeline", tag = "runs", params(("name" = String, Path, description = "The run"), TimelineQuery, WorkspaceQuery), responses(
     (status = 200, description = "The spans in their order", body = Page<TimelineSpan>),
 ))]
@@ -74,14 +74,14 @@ fn boot(history: &RunHistory, node: NodeId) -> Result<Option<(WallMicros, WallMi
 }
 
 struct Timeline {
-    /// Up to when the time is divided.
+    /// The time up to which `spans` covers the timeline.
     now: WallMicros,
-    /// Each span lasts until the next one begins.
+    /// The spans with their start times. Each span lasts until the next one starts.
     spans: Vec<(WallMicros, TimelineSpan)>,
-    /// From when on the run was held or not; the oldest first.
+    /// The times at which the run was held (`true`) or released (`false`), the oldest first.
     holds: Vec<(WallMicros, bool)>,
     retries: Vec<WallMicros>,
-    /// The last attempt gave the element's result, so it waits only after a retry.
+    /// Whether the last attempt gave the element's result, so that the element waits again only after a retry.
     has_ended: bool,
 }
 

@@ -28,8 +28,8 @@ use utoipa::IntoParams;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct BookingZoneQuery {
-    /// The caller's time zone, such as `Europe/Berlin`; UTC if absent. Conflicts are described in it, and a new booking that
-    /// names no zone gets it.
+    /// The caller's time zone, such as `Europe/Berlin`; UTC if absent. It is used to describe conflicts, and for a new
+    /// booking that specifies no time zone.
     time_zone: Option<String>,
 }
 
@@ -139,7 +139,7 @@ struct BookingRequest {
     workspace: String,
     name: String,
     keys: BookingPut,
-    /// The caller's zone.
+    /// The caller's time zone.
     zone: NamedZone,
 }
 

@@ -16,10 +16,10 @@ use tidegate_scheduler::state::costs::{CostParts, SpendingMeter};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::RunHistory;
 
-/// Reports what rented VMs have cost up to now: for work, lost work, boots and idle time.
+/// Reports what rented VMs have cost so far, broken down into work, lost work, boots and idle time.
 ///
 /// A VM counts at the price that it had when it was requested, from its creation until the cloud no longer bills it. A
-/// run pays for its largest part of any resource of the VM, and for the runs below it.
+/// run is charged for its largest share of any resource of the VM, and for its descendant runs.
 #[utoipa::path(operation_id = "report_costs", tag = "providers", params(CostQuery), responses(
     (status = 200, description = "The report", body = CostReport),
 ))]

@@ -28,7 +28,8 @@ pub(crate) struct GpuListQuery {
     /// Only GPUs in this state.
     #[param(inline)]
     state: Option<GpuState>,
-    /// A page ends with the node at which it reaches this many GPUs: 1 to 10000, 1000 if absent.
+    /// The page size in GPUs: 1 to 10000, 1000 if absent. A page ends with all GPUs of the node at which it reaches
+    /// this number.
     limit: Option<usize>,
     /// `next_cursor` of the previous page.
     cursor: Option<String>,
@@ -77,7 +78,7 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<GpuListQuery>) -
     Ok(HttpResponse::Ok().json(Page { items, next_cursor }))
 }
 
-/// Drains one GPU: no new run gets it. A run that has it goes on, and so do the node's other GPUs.
+/// Drains one GPU, so that no new run gets it. A run that holds it continues, and the node's other GPUs are unaffected.
 #[utoipa::path(operation_id = "drain_gpu", tag = "nodes", params(
     ("name" = String, Path, description = "The node, such as `n7`, or a machine that is one node"),
     ("device" = u8, Path, description = "The GPU's number within the node"),

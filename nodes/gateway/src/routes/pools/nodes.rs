@@ -24,7 +24,7 @@ use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal};
 use utoipa::IntoParams;
 
-/// One day. A longer notice is probably a mistake.
+/// The maximum notice of an eviction in seconds, which is one day. A longer notice is probably a mistake.
 const LONGEST_NOTICE_S: f64 = 86_400.0;
 const LONGEST_DEADLINE_S: u64 = 365 * 86_400;
 

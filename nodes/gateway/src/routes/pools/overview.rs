@@ -17,7 +17,7 @@ use tidegate_scheduler::{Core, State};
 
 const NAMED_RUNS: usize = 5;
 
-/// Returns state and load of all nodes that fit, by pool and domain.
+/// Returns the state and load of all nodes that match the filter, grouped by pool and domain.
 #[utoipa::path(operation_id = "map_nodes", tag = "nodes", params(NodeFilterQuery), responses(
     (status = 200, description = "One item for each pool and domain", body = Page<NodeMapGroup>),
 ))]
@@ -49,7 +49,7 @@ pub(crate) async fn map(app: web::Data<App>, query: web::Query<NodeFilterQuery>)
     Ok(HttpResponse::Ok().json(Page::<NodeMapGroup>::whole(groups.await?)))
 }
 
-/// Lists who uses quota now: for each pool with nodes or a queue, the users whose runs are on its nodes.
+/// Lists the current users of quota: for each pool with nodes or queued runs, the users whose runs are on its nodes.
 #[utoipa::path(operation_id = "list_quota_holders", tag = "quota", params(WorkspacesQuery), responses(
     (status = 200, description = "One item for each pool", body = Page<PoolHolders>),
 ))]

@@ -62,7 +62,7 @@ pub(super) async fn fetch_offers(app: &App, name: &str) -> ApiResult<Vec<SizeOff
     call_provider(app, name, move |account| account.list_offers(&catalogue)).await
 }
 
-/// Returns the console of a rented VM that did not join.
+/// Returns the console output of a rented VM that did not join.
 #[utoipa::path(operation_id = "get_boot_log", tag = "providers", params(("node" = String, Path, description = "The VM's node, such as `n12`")), responses(
     (status = 200, description = "The console", body = BootLogView),
 ))]
@@ -109,7 +109,7 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
     views.collect()
 }
 
-/// Tries the credentials, permissions, quota, images and network of an account. Creates nothing.
+/// Checks the credentials, permissions, quota, images and network of an account. Creates nothing.
 #[utoipa::path(operation_id = "check_provider", tag = "providers", params(("name" = String, Path, description = "The account")), responses(
     (status = 200, description = "One item for each check", body = Page<ProviderFinding>),
 ))]
@@ -148,11 +148,11 @@ pub(crate) async fn check(app: web::Data<App>, name: web::Path<String>) -> ApiRe
 pub(crate) struct ProviderSizeQuery {
     /// Only VM sizes of this family; case does not matter.
     family: Option<String>,
-    /// The prices of `dedicated` (default) or of `low_priority` VMs.
+    /// The tier whose prices are listed: `dedicated` (default) or `low_priority`.
     tier: Option<String>,
 }
 
-/// Lists the VM sizes of an account, with their prices without disk and address.
+/// Lists the VM sizes of an account. The prices exclude the disk and the address.
 #[utoipa::path(operation_id = "list_provider_sizes", tag = "providers", params(("name" = String, Path, description = "The account"), ProviderSizeQuery), responses(
     (status = 200, description = "All matching VM sizes", body = Page<SizeView>),
 ))]
@@ -176,12 +176,12 @@ pub(crate) async fn list_sizes(
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct QuotaImportQuery {
-    /// `true`: only tell what would be set.
+    /// If `true`, returns the quotas that would be set, and changes nothing.
     #[serde(default)]
     dry_run: bool,
 }
 
-/// Sets the quota of an account to the limits of its cloud. From then on a limit that the cloud changes is taken over.
+/// Sets the quota of an account to the limits of its cloud. From then on, the quota follows changes of those limits.
 #[utoipa::path(operation_id = "import_quota", tag = "providers", params(("name" = String, Path, description = "The account"), QuotaImportQuery), responses(
     (status = 200, description = "The quotas that were set", body = Page<QuotaView>),
 ))]
@@ -222,7 +222,7 @@ pub(crate) async fn import_quota(
     Ok(HttpResponse::Ok().json(Page::whole(keys.iter().map(|key| quotas::view(&after, key)).collect())))
 }
 
-/// Deletes the VMs, disks, network cards and addresses that another cluster has in an account, whatever runs there.
+/// Deletes the VMs, disks, network cards and addresses that another cluster has in an account, even if they are in use.
 #[utoipa::path(operation_id = "delete_foreign_vms", tag = "providers", params(("name" = String, Path, description = "The account")),
     request_body = ForeignVms, responses(
     (status = 200, description = "The ids of what was still there; send the request again until there is none", body = Page<String>),

@@ -19,9 +19,9 @@ use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::run_quota::RunQuotaAccount;
 use tidegate_scheduler::{Core, State};
 
-/// Lists the quotas on what runs hold, with their use.
+/// Lists the quotas on the resources that runs hold, with their usage.
 ///
-/// A user who holds something under the quota of each user has an item too.
+/// There is also an item for each user who holds resources under an `each_user` quota.
 #[utoipa::path(operation_id = "list_run_quotas", tag = "quota", params(WorkspacesQuery), responses(
     (status = 200, description = "All quotas of runs", body = Page<RunQuotaView>),
 ))]
@@ -38,7 +38,7 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspacesQuery>
     Ok(HttpResponse::Ok().json(Page::whole(accounts.iter().map(view).collect::<Vec<_>>())))
 }
 
-/// Sets or removes a quota on what the runs of a workspace hold. Lowering one stops no run.
+/// Sets or removes a quota on the resources that the runs of a workspace hold. Lowering a quota stops no run.
 #[utoipa::path(operation_id = "put_run_quota", tag = "quota", params(WorkspaceQuery), request_body = RunQuotaPut, responses(
     (status = 200, description = "The quota after the change", body = RunQuotaView),
 ))]

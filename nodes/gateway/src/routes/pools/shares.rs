@@ -34,7 +34,8 @@ pub(crate) struct ShareQuery {
     pool: Option<String>,
 }
 
-/// Lists who holds what in each pool of a workspace, each person's share and limits, and the free GPUs by model.
+/// Lists the resources that teams and users hold in each pool of a workspace, with their shares and limits, and the
+/// free GPUs by model.
 #[utoipa::path(operation_id = "list_shares", tag = "quota", params(ShareQuery), responses(
     (status = 200, description = "One item for each pool", body = Page<PoolShareView>),
 ))]

@@ -28,13 +28,13 @@ const MAX_QUESTION_BYTES: usize = 500;
 pub(crate) struct PlanQuery {
     /// A question as for `tidegate plan`, such as `p90 wait < 1h`.
     question: String,
-    /// How much history is simulated, such as `7d`; `30d` if absent.
+    /// The length of the history to simulate, such as `7d`; `30d` if absent.
     span: Option<String>,
 }
 
-/// Answers a question by simulating the workspace's recent runs, as `tidegate plan --from-cluster` does.
+/// Answers a capacity question by simulating the workspace's recent runs, as `tidegate plan --from-cluster` does.
 ///
-/// The answer can take five minutes, and nothing is changed.
+/// The request can take up to five minutes, and changes nothing.
 #[utoipa::path(operation_id = "ask_planner", tag = "pools", params(PlanQuery, WorkspaceQuery), responses(
     (status = 200, description = "The answer", body = PlanAnswer),
 ))]

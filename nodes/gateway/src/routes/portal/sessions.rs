@@ -31,9 +31,10 @@ const NEED_A_TOKEN: [&str; 8] = [
     "/backup",
 ];
 
-/// Makes a session: a key with the token's roles for 12 hours.
+/// Creates a session: a key that has the token's roles for 12 hours.
 ///
-/// It ends earlier if that token is replaced, is revoked or expires. A key makes no session, no token and no backup.
+/// The session ends earlier if the token is replaced, is revoked or expires. A session key cannot create sessions,
+/// tokens or backups.
 #[utoipa::path(operation_id = "create_session", tag = "sessions", request_body = SessionCreate, responses(
     (status = 201, description = "The session", body = SessionView),
 ))]
@@ -47,7 +48,7 @@ pub(crate) async fn create(
     create_session(&app, app.guard.grant(&caller, request.headers(), wanted.read_only)?)
 }
 
-/// Makes a code that a browser exchanges for a session, so that the token never reaches the browser.
+/// Creates a code that a browser exchanges for a session, so that the token never reaches the browser.
 #[utoipa::path(operation_id = "create_sign_in_code", tag = "sessions", request_body = SessionCreate, responses(
     (status = 201, description = "A code that is valid once, for five minutes", body = SignInCode),
 ))]
@@ -63,7 +64,7 @@ pub(crate) async fn make_code(
     Ok(created(&SignInCode { code, expires_at: Timestamp(format_wall(expires)) }))
 }
 
-/// Exchanges a code for a session, at the controller that made the code.
+/// Exchanges a code for a session, at the controller that created the code.
 #[utoipa::path(operation_id = "redeem_sign_in_code", tag = "sessions", security(()), request_body = SignInRequest, responses(
     (status = 201, description = "The session", body = SessionView),
 ))]
@@ -72,9 +73,10 @@ pub(crate) async fn redeem(app: web::Data<App>, given: JsonBody<SignInRequest>) 
     create_session(&app, app.guard.sessions.redeem(&given.code)?)
 }
 
-/// Makes an address at which a browser downloads one answer without a header, within a minute.
+/// Creates a URL, valid for a minute, from which a browser can download one route's response without an `Authorization`
+/// header.
 ///
-/// The download needs the same role as the route itself, and no route that needs more than `reader` can be downloaded.
+/// The download needs the same role as the route itself. Routes that need more than `reader` cannot be downloaded.
 #[utoipa::path(operation_id = "create_ticket", tag = "sessions", request_body = TicketCreate, responses(
     (status = 201, description = "The address", body = TicketView),
 ))]

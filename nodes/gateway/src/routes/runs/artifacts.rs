@@ -21,7 +21,7 @@ use utoipa::IntoParams;
 pub(crate) struct ArtifactsQuery {
     /// Name of the workspace; `default` if absent.
     workspace: Option<String>,
-    /// Lets `GET /blobs/{digest}` return each `tree` and its files.
+    /// If `true`, each `tree` and its files are made available through `GET /blobs/{digest}`.
     #[serde(default)]
     download: bool,
 }
@@ -58,7 +58,7 @@ pub(crate) async fn list(
     Ok(HttpResponse::Ok().json(Page::whole(items)))
 }
 
-/// Returns a file that a run has logged. Without a file's path, lists the content of a directory, as for outputs.
+/// Returns a file that a run has logged. If the path names only the folder, lists its content, as for outputs.
 #[utoipa::path(operation_id = "get_artifact_of_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"),
     ("path" = String, Path, description = "`artifacts` or `models/NAME`, then the path of a file in it"), WorkspaceQuery,

@@ -16,7 +16,7 @@ use tidegate_scheduler::command::{ClientCommand, RunSelector};
 use tidegate_scheduler::job::{ResumeFrom, RunSetting};
 use utoipa::IntoParams;
 
-/// How many of the runs that were cancelled behind a retried one are named.
+/// The maximum number of runs that the response to a retry lists in `canceled_behind`.
 const MAX_NAMED_RUNS: usize = 1000;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -29,7 +29,7 @@ pub(crate) struct ChangeQuery {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct RetryQuery {
-    /// What the run resumes from until it saves again: `latest`, `previous` or `none`.
+    /// The checkpoint from which the run resumes until it saves a new one: `latest`, `previous` or `none`.
     checkpoint: Option<String>,
 }
 

@@ -61,7 +61,7 @@ async fn set_held(
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Changes settings of a run that has not ended: all that are given, or none.
+/// Changes settings of a run that has not ended. Either all given settings are changed, or none.
 ///
 /// Other settings are part of the submission: submit the run again under another name to change them.
 #[utoipa::path(operation_id = "set_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery),

@@ -25,7 +25,7 @@ const MAX_NODES: usize = 10;
 const BY_SEVERITY: [RunState; 5] =
     [RunState::Completed, RunState::Canceled, RunState::Queued, RunState::Running, RunState::Failed];
 
-/// Returns the states of all elements as ranges, and the failed ones in groups with the same result.
+/// Returns the states of all elements of a run as ranges, and its failed elements grouped by result.
 #[utoipa::path(operation_id = "summarize_elements", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
     (status = 200, description = "The summary", body = ElementSummary),
 ))]

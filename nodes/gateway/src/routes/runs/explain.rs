@@ -27,14 +27,15 @@ const PLAIN_SHARE: &str = "a run without `--cpus`, `--memory` or `--gpus` reserv
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct ExplainQuery {
-    /// Leaves out position, estimate and suggestions, so that nothing is simulated.
+    /// If `true`, the queue position, estimate and suggestions are omitted, so that nothing is simulated.
     #[serde(default)]
     reasons_only: bool,
 }
 
-/// Explains why a run waits, when it should start, and what would start it sooner.
+/// Explains why a run waits, when it is expected to start, and what would start it sooner.
 ///
-/// For a parent, this is about the run below it that holds it up. Every suggestion was tried on a copy of the cluster, where the run did start.
+/// For a parent, the explanation is about the descendant that delays it. Every suggestion was simulated on a copy of
+/// the cluster, where it did start the run.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ExplainQuery, WorkspaceQuery), responses(
     (status = 200, description = "Reasons, estimate and suggestions", body = Explanation),
 ))]

@@ -14,21 +14,22 @@ use tidegate_scheduler::limits::agreed;
 use tidegate_spec::SPLIT_ARRAY_LIMIT;
 use utoipa::IntoParams;
 
-/// Scripts expect a number of 31 bits. Dates and Unix times, which people use as names, lie outside this range.
+/// The range of job numbers. Scripts expect a number of 31 bits. Dates and Unix times, which people use as names, lie
+/// outside this range.
 const NUMBERS: Range<u32> = 100_000_000..1_500_000_000;
-/// How many of the newest runs are searched for the number of the previous job.
+/// The number of the newest runs that are searched for the number of the previous job.
 const SEARCHED_RUNS: usize = 1000;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct JobNumbersQuery {
-    /// How many numbers are needed: one for each task of an array; 1 if absent.
+    /// The count of numbers to reserve, which is one for each task of an array; 1 if absent.
     count: Option<u32>,
 }
 
 /// Reserves consecutive numbers for a Slurm job, as `tidegate sbatch` does.
 ///
-/// They are higher than those of earlier jobs. Nothing is stored until a run takes the first number as its name.
+/// The numbers are higher than those of earlier jobs. Nothing is stored until a run takes the first number as its name.
 #[utoipa::path(operation_id = "reserve_job_numbers", tag = "runs", params(JobNumbersQuery, WorkspaceQuery), responses(
     (status = 200, description = "The reserved numbers", body = JobNumbers),
 ))]

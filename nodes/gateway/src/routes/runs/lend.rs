@@ -33,9 +33,9 @@ impl WaitingAttempts {
     }
 }
 
-/// Says that the calling attempt waits for the children of its run, which may then start in its place.
+/// Reports that the calling attempt is waiting for the children of its run, which may then start on its resources.
 ///
-/// It needs the token of that run. Repeat it every second for as long as the attempt waits.
+/// The request needs the token of that run. Repeat it every second for as long as the attempt waits.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run that waits"), WorkspaceQuery), responses(
     (status = 200, description = "What has started, and what never will", body = LoanAnswer),
 ))]

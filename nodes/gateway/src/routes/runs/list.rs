@@ -28,8 +28,9 @@ const NEWEST_FIRST: &str = "-submitted";
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct RunListQuery {
-    /// `submitted`, `name`, `took` or `cost`, with `-` in front for the highest first; `-submitted` if absent. In another
-    /// order, and with `team` or `names`, pages can overlap or miss a run if runs change between two requests.
+    /// The sort key: `submitted`, `name`, `took` or `cost`, prefixed with `-` for descending order; `-submitted` if
+    /// absent. With any other order, or with `team` or `names`, pages can overlap or miss a run if runs change between
+    /// two requests.
     sort: Option<String>,
     /// Adds `command`, `command_inputs`, `steps`, `waits_for`, `wait_reason`, `warnings` and `total_cost`, which takes longer.
     #[serde(default)]

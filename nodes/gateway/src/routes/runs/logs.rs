@@ -24,14 +24,14 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use utoipa::IntoParams;
 
-/// Parts of a log that may wait for a slow client.
+/// The maximum number of log chunks that are buffered for a slow client.
 const WAITING: usize = 16;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct LogQuery {
-    /// `stdout`, `stderr` or `both` (default). `order` gives the order in which the two were printed, always as plain text: a
-    /// line with the lengths of both for each time that stdout went on after stderr.
+    /// The output to return: `stdout`, `stderr` or `both` (default). `order` returns the order in which the two were
+    /// printed, always as plain text: one line with the lengths of both for each time that stdout resumed after stderr.
     stream: Option<String>,
     /// Index of the element; 0 if absent.
     element: Option<u32>,
@@ -47,7 +47,8 @@ pub(crate) struct LogQuery {
     /// Only with `stream=stdout` or `stream=stderr`.
     #[serde(default)]
     offset: u64,
-    /// Start with the last lines: this many of each output, at most 100,000. With `follow`, later output comes after them.
+    /// The number of final lines of each output to start with, at most 100,000. With `follow`, later output comes after
+    /// them.
     tail: Option<usize>,
     /// Only output before this offset, to read a log backwards: `before=OFFSET&tail=100` returns the 100 lines before it. Only
     /// with `stream=stdout` or `stream=stderr`, and without `follow`.
@@ -90,16 +91,16 @@ impl LogQuery {
 /// Returns what a run has printed. By default, that is the output of its latest attempt.
 ///
 /// With `follow`, the response continues until the run has ended, and includes later attempts. Nothing is lost between
-/// the live log on the node and the stored one. Of an attempt whose node is silent or lost, the response has what had reached
-/// the controllers; `log_may_lack_end` in the run's `attempts` says so.
+/// the live log on the node and the stored one. For an attempt whose node is silent or lost, the response contains what
+/// had reached the controllers, which `log_may_lack_end` in the run's `attempts` indicates.
 ///
 /// To tell stdout and stderr apart, request server-sent events with `Accept: text/event-stream`. The events are
-/// `stdout` and `stderr` with `{"text", "offset"}`, `attempt` with `{"stream", "fence"}`, `problem` and `end`. `offset` is
-/// the position of the text in the attempt's log, in bytes, for the parameters `offset` and `before`.
+/// `stdout` and `stderr` with `{"text", "offset"}`, `attempt` with `{"stream", "fence"}`, `problem` and `end`. `offset`
+/// is the position of the text in the attempt's log, in bytes, for the parameters `offset` and `before`.
 ///
-/// If the leader changes, the response ends early: plain text breaks off, and an event stream ends without `end`. Then
+/// If the leader changes, the response ends early: plain text is aborted, and an event stream ends without `end`. Then
 /// send the request again, with the `id` of the last event in the header `Last-Event-ID`: the response continues after
-/// that event. Browsers do this by themselves. After `end`, the response is 204, with which they stop.
+/// that event. Browsers do this automatically. After `end`, the response is 204, which makes them stop.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), LogQuery, WorkspaceQuery,
     ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event that the client has; the response continues after it")), responses(
     (status = 200, description = "The output of the run", content((crate::routes::parameters::Text = "text/plain"), (crate::routes::parameters::Text = "text/event-stream"))),
@@ -216,11 +217,11 @@ fn as_text(output: LogOutput) -> Option<io::Result<Bytes>> {
     }
 }
 
-/// Writes events whose ids say up to where the client then has both outputs.
+/// An encoder of log events, whose IDs record how much of both outputs the client has received.
 struct LogEventWriter {
     position: OutputPosition,
     partial: [PartialCharacter; 2],
-    /// The log could not be read to its end, so the client may ask again.
+    /// Whether the log could not be read to its end, so that the client may repeat the request.
     failed: bool,
 }
 

@@ -20,7 +20,7 @@ const MAX_CHOSEN: usize = 10_000;
 /// The number of commands that are sent concurrently, so that they share log entries.
 const AT_ONCE: usize = 256;
 
-/// Counts the runs that fit a filter, by state.
+/// Counts the runs that match a filter, by state.
 #[utoipa::path(operation_id = "count_runs", tag = "runs", params(RunFilterQuery), responses(
     (status = 200, description = "The numbers", body = RunCounts),
 ))]
@@ -39,7 +39,7 @@ pub(crate) async fn count_runs(
     Ok(HttpResponse::Ok().json(RunCounts { total, states }))
 }
 
-/// Cancels runs of one workspace: those with the given names, or all that fit the filter.
+/// Cancels runs of one workspace: those with the given names, or all that match the filter.
 #[utoipa::path(operation_id = "cancel_runs", tag = "runs", params(RunFilterQuery), request_body = ChosenRuns, responses(
     (status = 200, description = "What was cancelled, and what was not", body = TouchedRuns),
 ))]
@@ -61,7 +61,8 @@ pub(crate) async fn cancel(
     change_each(&app, &caller, key, runs, ClientCommand::Cancel).await
 }
 
-/// Queues the failed and cancelled elements of runs again: of those with the given names, or of all that fit the filter.
+/// Queues the failed and cancelled elements of several runs again: the runs with the given names, or all that match the
+/// filter.
 #[utoipa::path(operation_id = "retry_runs", tag = "runs", params(RunFilterQuery), request_body = ChosenRuns, responses(
     (status = 200, description = "What was queued again, and what was not", body = TouchedRuns),
 ))]
@@ -77,7 +78,7 @@ pub(crate) async fn retry(
     change_each(&app, &caller, key, runs, ClientCommand::Retry).await
 }
 
-/// Queues these failed or cancelled elements of a run again.
+/// Queues the given failed or cancelled elements of a run again.
 #[utoipa::path(operation_id = "retry_elements", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), request_body = ChosenElements, responses(
     (status = 200, description = "What was queued again, and what was not", body = TouchedRuns),
 ))]

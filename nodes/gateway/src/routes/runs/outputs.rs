@@ -20,7 +20,8 @@ use utoipa::IntoParams;
 pub(crate) struct OutputQuery {
     /// Index of the element or instance. If absent: all instances of a distributed run, or element 0 of an array.
     element: Option<u32>,
-    /// Without `element`, gives each output of an array a directory for each element that has ended, named after its index.
+    /// If `true` and `element` is absent, each output of an array contains a directory for each element that has ended,
+    /// named after its index.
     all_elements: Option<bool>,
     /// Number of an attempt; the accepted one if absent.
     attempt: Option<u32>,
@@ -37,7 +38,7 @@ impl OutputQuery {
     }
 }
 
-/// Lists the outputs of a run. Without `attempt` they come from the accepted one, even if it failed.
+/// Lists the outputs of a run. Without `attempt`, they come from the accepted attempt, even if it failed.
 #[utoipa::path(operation_id = "list_outputs", tag = "runs", params(("name" = String, Path, description = "The run"), OutputQuery, WorkspaceQuery), responses(
     (status = 200, description = "The outputs", body = OutputList),
 ))]

@@ -24,7 +24,7 @@ use tidegate_spec::{CommandJob, PipelinePlan};
 use tidegate_store::{ContentAddress, RunRow};
 use utoipa::IntoParams;
 
-/// A pipeline repeats at most so many notes of its steps.
+/// The maximum number of its steps' notes that a pipeline repeats.
 const STEP_NOTES: usize = 20;
 
 #[derive(Debug, Deserialize, IntoParams)]

@@ -19,24 +19,26 @@ use tidegate_wire::artifacts::StoredLog;
 use tidegate_wire::stacks::StackDump;
 use utoipa::IntoParams;
 
-/// How many nodes are asked at once.
+/// The maximum number of nodes that are queried concurrently.
 const AT_ONCE: usize = 128;
-/// How many steps or trials an error names.
+/// The maximum number of steps or trials that an error message names.
 const NAMED_STEPS: usize = 5;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct StacksQuery {
-    /// Only this element or instance. If absent, all instances of a distributed run; of an array, the element that has been
-    /// stalled longest, or else the first if it is running, or else the one that stalled last.
+    /// Only this element or instance. If absent, a distributed run returns all instances. An array then returns the
+    /// element that has been stalled longest, or else the first element if it is running, or else the one that stalled
+    /// last.
     element: Option<u32>,
     /// Return the stacks that were kept when this attempt stalled.
     attempt: Option<u32>,
 }
 
-/// Returns the Python stacks of a run's processes, with equal ones folded.
+/// Returns the Python stacks of a run's processes, with identical stacks grouped.
 ///
-/// Those of a running run are read now, by py-spy on its nodes. Any other run has those of its last stall.
+/// The stacks of a running run are read now, by py-spy on its nodes. For any other run, the stacks of its last stall
+/// are returned.
 #[utoipa::path(operation_id = "run_stacks", tag = "runs", params(("name" = String, Path, description = "The run"), StacksQuery, WorkspaceQuery), responses(
     (status = 200, description = "The stacks", body = RunStacks),
 ))]

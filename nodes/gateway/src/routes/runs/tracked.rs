@@ -31,7 +31,7 @@ use tidegate_store::tracking::{
 };
 use utoipa::IntoParams;
 
-/// The most runs of a page.
+/// The maximum number of runs in a page.
 const MAX_RUNS: usize = 1000;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -41,21 +41,22 @@ pub(crate) struct TrackedRunsQuery {
     workspace: Option<String>,
     /// Only runs of the experiment with this name.
     experiment: Option<String>,
-    /// Only the runs of this job: its own, those of its elements, and those that it has started.
+    /// Only the tracked runs of this job: its own, those of its elements, and those that it has started.
     job: Option<String>,
-    /// Only runs whose name, or whose job's name, contains this text in any case.
+    /// Only runs whose name, or whose job's name, contains this text; case does not matter.
     text: Option<String>,
-    /// Only runs that match, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
+    /// Only runs that match this expression, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
     filter: Option<String>,
     /// Sorts by these keys, such as `metrics.loss DESC, params.lr`. Runs without the value come last.
     order_by: Option<String>,
-    /// Exactly these runs, in this order: names of jobs or ids, with commas between them. It takes no other condition.
+    /// The exact runs to return, in this order, as job names or IDs separated by commas. Cannot be combined with
+    /// another condition.
     runs: Option<String>,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.
     limit: Option<usize>,
     /// `next_cursor` of the previous page.
     cursor: Option<String>,
-    /// If `job` is a sweep that has started trials, lists their runs in place of its own.
+    /// If `true` and `job` is a sweep that has started trials, the trials' runs are listed instead of the sweep's own.
     #[serde(default)]
     trials: bool,
 }
@@ -266,14 +267,15 @@ pub(crate) struct PointsQuery {
     workspace: Option<String>,
     /// Only this metric.
     key: Option<String>,
-    /// Thins each metric to so many points, at least 4. Its first and last point and its minima and maxima stay.
+    /// The number of points to which each metric is downsampled, at least 4. The first and last point, and the minima
+    /// and maxima, are kept.
     max_points: Option<usize>,
-    /// Also the points that a later attempt has replaced.
+    /// Whether to include the points that a later attempt has replaced.
     #[serde(default)]
     replaced: bool,
 }
 
-/// Returns the points of a run's metrics. A completed sweep has those of its best trial.
+/// Returns the points of a run's metrics. For a completed sweep, returns those of its best trial.
 #[utoipa::path(operation_id = "get_metrics_of_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), PointsQuery,
 ), responses(
@@ -310,7 +312,7 @@ pub(crate) async fn get_metrics(
     Ok(HttpResponse::Ok().content_type("application/json").body(histories.await?))
 }
 
-/// Moves a tracked run to another experiment. A job stays in its own, in the list of jobs.
+/// Moves a tracked run to another experiment. In the list of jobs, its job stays in the original experiment.
 #[utoipa::path(operation_id = "move_tracked_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), WorkspaceQuery,
 ), request_body = MoveTrackedRun, responses(
@@ -329,7 +331,8 @@ pub(crate) async fn move_run(
     change(&app, &caller, &scope.name(), &name, TrackingChange::Move(wanted.experiment.clone())).await
 }
 
-/// Deletes a tracked run for good, with its metrics, artifacts and logged models. A job stays, with its logs and outputs.
+/// Permanently deletes a tracked run, with its metrics, artifacts and logged models. Its job is kept, with its logs and
+/// outputs.
 #[utoipa::path(operation_id = "delete_tracked_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), WorkspaceQuery,
 ), responses(

@@ -29,9 +29,9 @@ pub(crate) struct TreeQuery {
     cursor: Option<String>,
 }
 
-/// Lists the children of a run at any depth, each before its own, with the steps that have not begun.
+/// Lists the descendants of a run, each before its own children, including steps that have not started.
 ///
-/// The steps of a pipeline come after those that they need, and other children in the order of submission.
+/// The steps of a pipeline come after the steps that they depend on, and other children are in the order of submission.
 #[utoipa::path(operation_id = "run_tree", tag = "runs", params(("name" = String, Path, description = "The run"), TreeQuery, WorkspaceQuery), responses(
     (status = 200, description = "One page of the tree", body = Page<ChildView>),
 ))]

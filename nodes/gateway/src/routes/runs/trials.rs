@@ -18,7 +18,8 @@ const MAX_TRIALS: usize = 1000;
 
 /// Returns a sweep with its best trial, and one page of its trials.
 ///
-/// The value of a trial is the best finite one that it has logged of the objective's metric, or with `score: last` the last one.
+/// The value of a trial is the best finite value that it has logged for the objective's metric, or the last one with
+/// `score: last`.
 #[utoipa::path(operation_id = "list_trials", tag = "runs", params(("name" = String, Path, description = "The sweep"), TrialsQuery, WorkspaceQuery), responses(
     (status = 200, description = "The sweep and one page of its trials", body = SweepView),
 ))]

@@ -22,14 +22,14 @@ use utoipa::{IntoParams, ToSchema};
 /// The longest time that a request can wait.
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
-/// What to wait for.
+/// The condition to wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Until {
     /// All elements have ended.
     #[default]
     Ended,
-    /// A command runs, or all elements have ended.
+    /// A command is running, or all elements have ended.
     Running,
     /// The run's state differs from the parameter `state`.
     Changed,
@@ -60,7 +60,7 @@ impl WaitQuery {
     }
 }
 
-/// Waits until a run has reached the requested state or the time is over. `state` in the response shows which.
+/// Waits until a run has reached the requested state or the timeout has expired. `state` in the response shows which.
 ///
 /// With `Accept: text/event-stream`, the response instead sends an event `state` for every change, until all elements
 /// have ended. If the leader changes, the stream ends early and asks the client to reconnect.
@@ -110,7 +110,7 @@ pub(crate) async fn wait(
     Ok(HttpResponse::Ok().json(status))
 }
 
-/// State of an event stream.
+/// The state of a stream of events about a run's status.
 struct RunStateEvents {
     watcher: RunWatcher,
     leadership_moved: LocalBoxFuture<'static, ()>,

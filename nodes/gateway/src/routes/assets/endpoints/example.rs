@@ -12,7 +12,7 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_spec::{EXAMPLE_FILE_BYTES, EXAMPLE_FILES, example_request};
 use tidegate_store::Digest;
 
-/// Returns a request that the MLflow model of a deployment takes.
+/// Returns an example request that the MLflow model of a deployment accepts.
 #[utoipa::path(operation_id = "get_example_request", tag = "deployments",
     params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`"), WorkspaceQuery), responses(
     (status = 200, description = "The example", body = ExampleRequest),

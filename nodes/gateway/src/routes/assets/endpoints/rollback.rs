@@ -18,7 +18,8 @@ use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::DeploymentKind;
 use tidegate_scheduler::command::AssetChange;
 
-/// Applies the last earlier version of a deployment that has worked, with the model, code and environment that it had then.
+/// Rolls a deployment back to its most recent earlier version that worked, with that version's model, code and
+/// environment.
 #[utoipa::path(operation_id = "roll_back_deployment", tag = "deployments",
     params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`"), WorkspaceQuery), responses(
     (status = 200, description = "The endpoint, whose instances are being replaced", body = EndpointStatus),

@@ -16,11 +16,11 @@ use utoipa::IntoParams;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct EndpointSeriesQuery {
-    /// How many minutes to return, up to the current one: 1 to 1440, 60 if absent.
+    /// The number of minutes to return, ending with the current one: 1 to 1440, 60 if absent.
     minutes: Option<u64>,
 }
 
-/// Returns the requests of an endpoint for each minute, as this controller has counted them since its start.
+/// Returns an endpoint's request statistics per minute, as this controller has counted them since it started.
 ///
 /// Each deployment has the series `NAME.requests`, `NAME.errors`, `NAME.mean_latency_ms` and `NAME.max_latency_ms`.
 #[utoipa::path(operation_id = "get_series_of_endpoint", tag = "endpoints",

@@ -21,7 +21,8 @@ pub(crate) struct BookingUsageQuery {
     month: Option<String>,
 }
 
-/// Lists what each booking has held and what its holder has used of that, by month. Maintenance is left out.
+/// Lists the booked resources of each booking and how much of them its holder used, by month. Maintenance bookings are
+/// left out.
 #[utoipa::path(operation_id = "list_booking_usage", tag = "bookings", params(BookingUsageQuery), responses(
     (status = 200, description = "One item for each month, booking and holder", body = Page<BookingUsageView>),
 ))]

@@ -34,9 +34,10 @@ pub(crate) struct RunFilterQuery {
     pool: Option<String>,
     /// Only runs in this state, such as `Running`, or in one of several: `Queued,Running`; case does not matter.
     state: Option<String>,
-    /// Only runs submitted since a time such as `2027-03-31`, or in a span up to now such as `2d` or `1h30m`.
+    /// Only runs submitted since this time, such as `2027-03-31`, or within this duration before now, such as `2d` or
+    /// `1h30m`.
     since: Option<String>,
-    /// Only runs submitted before a time, or longer ago than a span.
+    /// Only runs submitted before this time, or longer ago than this duration.
     before: Option<String>,
     /// Only runs that this user submitted.
     owner: Option<String>,
@@ -45,13 +46,14 @@ pub(crate) struct RunFilterQuery {
     mine: bool,
     /// Only runs that name this team, or are in a pool of this team.
     pub(super) team: Option<String>,
-    /// Only the runs with these names, with commas between them; at most 1000.
+    /// Only the runs with these names, separated by commas; at most 1000.
     names: Option<String>,
     /// Only runs whose name or display name contains this text; case does not matter.
     text: Option<String>,
     /// Only runs with this tag, as `KEY` or `KEY=VALUE`.
     tag: Option<String>,
-    /// Also lists steps and other children. Without it, only `pool`, `text`, `tag` and `names` find them.
+    /// Whether to include steps and other child runs. Otherwise, only the filters `pool`, `text`, `tag` and `names`
+    /// match them.
     #[serde(default)]
     children: bool,
 }
@@ -112,7 +114,8 @@ impl RunFilterQuery {
     }
 }
 
-/// The runs that fit all conditions but the states. They are read lazily, so call its methods on a thread that may block.
+/// The runs that match all conditions of a filter except the states. They are read lazily, so call the methods of this
+/// type on a thread that may block.
 pub(crate) struct SelectedRuns {
     conditions: StateConditions,
     placed: BTreeMap<RunId, RunState>,

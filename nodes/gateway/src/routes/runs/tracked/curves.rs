@@ -17,18 +17,18 @@ const MAX_BUCKETS: usize = 2000;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct CurvesQuery {
-    /// Up to 100 names of jobs or ids of tracked runs, with commas between them.
+    /// Up to 100 job names or IDs of tracked runs, separated by commas.
     runs: String,
     /// The name under which the metric was logged, such as `val/loss`.
     key: String,
-    /// Makes x the milliseconds since the run's first point, in place of the step.
+    /// If `true`, `x` is the time since the run's first point in milliseconds, instead of the step.
     #[serde(default)]
     by_time: bool,
-    /// The lowest x.
+    /// The lowest `x` to return. If absent, there is no lower bound.
     from: Option<i64>,
-    /// The highest x.
+    /// The highest `x` to return. If absent, there is no upper bound.
     to: Option<i64>,
-    /// Largest number of buckets in this range: 2 to 2000, 500 if absent.
+    /// The maximum number of buckets between `from` and `to`: 2 to 2000, 500 if absent.
     buckets: Option<usize>,
 }
 

@@ -19,7 +19,7 @@ const MAX_EXPERIMENTS: usize = 1000;
 pub(crate) struct ExperimentsQuery {
     /// Only the experiment with this id in MLflow's API.
     id: Option<String>,
-    /// Only experiments whose name contains this text, in any case.
+    /// Only experiments whose name contains this text; case does not matter.
     text: Option<String>,
     /// Largest number of experiments per page: 1 to 1000, 100 if absent.
     limit: Option<usize>,
@@ -59,9 +59,9 @@ pub(crate) async fn list(
 pub(crate) struct LoggedKeysQuery {
     /// Only runs of the experiment with this name.
     experiment: Option<String>,
-    /// Only runs whose name, or whose job's name, contains this text in any case.
+    /// Only runs whose name, or whose job's name, contains this text; case does not matter.
     text: Option<String>,
-    /// Only runs that match, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
+    /// Only runs that match this expression, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
     filter: Option<String>,
 }
 
