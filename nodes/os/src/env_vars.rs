@@ -173,4 +173,6 @@ names! {
     SLURM_SUBMIT_USER, SLURM_SUBMIT_HOME, SLURM_UMASK, SLURM_RLIMIT_STACK, SLURM_RLIMIT_NOFILE;
     /// The default `--format` of `squeue`, `sacct` and `sinfo`.
     SQUEUE_FORMAT, SACCT_FORMAT, SINFO_FORMAT;
+    /// If `1`, `sbatch`, `sacct` and `sinfo` use [Slurm's defaults](slurm.md#slurms-defaults) where Tidegate's differ.
+    TIDEGATE_SLURM_DEFAULTS;
 }

@@ -135,7 +135,7 @@ fn links_answer_what_submitit_and_snakemake_ask_and_refuse_the_rest() -> Result<
     assert_eq!(output.stdout, "flow (JobHeldUser)\nother (JobHeldUser)\nother\n");
     assert_contains(&output.stderr, &["other is no batch script", "$SBATCH_QOS has no effect"]);
     for (line, named) in [
-        ("squeue --json", "`--json`"),
+        ("squeue --yaml", "`--yaml`"),
         ("squeue -o %W", "`%W`"),
         ("sacct -o AveRSS", "`AveRSS`"),
         ("scancel 1 --wckey a", "`--wckey`"),
@@ -217,5 +217,46 @@ fn a_script_keeps_its_text_and_limits_and_is_told_why_it_ends() -> Result<()> {
     let lines = "umask 027; ulimit -Ss 4321; sbatch job.sh || true; stat -c %a out; sed -E 's/JOB .* CANCELLED AT [^ ]*/CANCELLED/' out";
     let expected = "640\n${{name}} 0027 4321 lab\nslurmstepd: error: *** CANCELLED ***\n";
     assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    Ok(())
+}
+
+#[test]
+fn a_long_script_and_one_in_latin_1_run_unchanged() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"printf '#!/bin/bash\n#SBATCH -o out\nprintf "\xf6$1" | od -An -tx1\n' > latin.sh
+        { cat latin.sh | iconv -f latin1 -t utf8; seq -f '# line %g' 20000; echo 'echo ${0##*/}'; } > long.sh
+        sbatch -Q --wait latin.sh a; cat out; sbatch -Q --wait < long.sh; cat out"#;
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, " f6 61\n c3 b6\nslurm_script\n");
+    Ok(())
+}
+
+#[test]
+fn a_job_that_depends_on_a_failed_one_is_accepted_and_cancelled() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"failed=$(sbatch --parsable --wait --wrap false || true)
+        next=$(sbatch --parsable -t 5 -d afterok:$failed --wrap true)
+        squeue --json -t all -j $next | python3 -c 'import json, sys
+[job] = json.load(sys.stdin)["jobs"]; print(job["job_id"] == int(sys.argv[1]), job["job_state"], job["time_limit"])' $next"#;
+    let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(output.stdout, "True CANCELLED 5\n");
+    assert_contains(&output.stderr, &["its dependency can no longer be met"]);
+    Ok(())
+}
+
+#[test]
+fn defaults_that_differ_from_slurm_get_a_note_and_a_variable_selects_those_of_slurm() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"ulimit -Sn 100; sbatch -Q --wait -o out --wrap 'ulimit -n; kill -9 $$' || echo "code $?"
+        grep -cx 100 out || true; sacct | head -n 1 | wc -w; sinfo | head -n 1 | wc -w"#;
+    let own = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(own.stdout, "code 137\n0\n5\n1\n");
+    assert_contains(
+        &own.stderr,
+        &["exits with 137", "the node's `ulimit -n`", "AllocCPUS are left out", "sinfo --all"],
+    );
+    let of_slurm =
+        sh(&cluster, &format!("{LINKS}\nexport TIDEGATE_SLURM_DEFAULTS=1\n{lines}"))?.succeeded()?;
+    assert_eq!(of_slurm.stdout, "code 1\n1\n7\n6\n");
+    assert!(!of_slurm.stderr.contains("TIDEGATE_SLURM_DEFAULTS"), "{of_slurm}");
     Ok(())
 }

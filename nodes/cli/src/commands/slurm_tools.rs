@@ -4,6 +4,7 @@
 
 mod columns;
 mod jobs;
+mod json;
 mod machines;
 mod record;
 mod sacct;
@@ -24,7 +25,7 @@ use machines::SlurmCluster;
 use std::ffi::OsString;
 use std::path::Path;
 use tidegate_launch::ranks::run_slurm_part;
-use tidegate_os::env_vars::TIDEGATE_RUN;
+use tidegate_os::env_vars::{TIDEGATE_RUN, TIDEGATE_SLURM_DEFAULTS};
 
 /// The job property that holds the script's path, as it was given to `sbatch`.
 pub(crate) const SCRIPT_PROPERTY: &str = "slurm.script";
@@ -123,6 +124,11 @@ impl SlurmToolArgs {
             SlurmTool::Scontrol(scontrol) => scontrol.run(global),
         }
     }
+}
+
+/// Returns whether the user has chosen Slurm's defaults where those of Tidegate differ.
+pub(crate) fn wants_slurm_defaults() -> bool {
+    std::env::var_os(TIDEGATE_SLURM_DEFAULTS).is_some_and(|value| value == "1")
 }
 
 /// Expands lists of hosts or of job IDs, such as `gpu[1-2]` and `7_[3-4]`.

@@ -43,7 +43,7 @@ pub(super) use run_warnings::about_environment as environment_warning;
 pub(crate) use sbatch::SbatchArgs;
 use source::{JobSource, SourceJob};
 pub(crate) use sweep::SweepArgs;
-use tidegate_client::{Client, LogAttempts, RunOutputStream};
+use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
 use tidegate_os::env_vars::SLURM_JOB_ID;
 
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -262,7 +262,7 @@ impl SubmitArgs {
             return Ok(());
         }
         let response =
-            send(&client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
+            send(self, &client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
         response.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         self.finish(format, &client, &response, &job)
     }
@@ -303,6 +303,14 @@ impl SubmitArgs {
             experiment: self.experiment.clone(),
             workspace: client.workspace(),
         })
+    }
+
+    fn send_once(&self, client: &Client, request: &SubmitRequest) -> Result<SubmitAnswer, ClientError> {
+        if self.repeats_exit_code {
+            sbatch::submit_or_cancel(client, request)
+        } else {
+            client.submit(request)
+        }
     }
 
     /// Fetches the job of the run `name`, and its number of elements if the run is an array.
@@ -496,7 +504,6 @@ impl SubmitArgs {
         if self.is_quiet && status.state == RunState::Completed {
             return Ok(());
         }
-        let code = if self.repeats_exit_code { sbatch::find_exit_code(client, status)? } else { None };
         let result = follow::conclude(client, status, !self.stream);
         if response.known && result.is_err() {
             let retry = format!("tidegate retry {}{}", response.name, client.workspace_option());
@@ -504,7 +511,10 @@ impl SubmitArgs {
                 "this is the result of the earlier submission; to run it again, use `{retry}` or another name"
             ));
         }
-        result.map_err(|error| code.map_or(error, CliError::Command))
+        match result {
+            Err(error) if self.repeats_exit_code => Err(sbatch::repeat_exit_code(client, status, error)),
+            result => result,
+        }
     }
 }
 
@@ -530,12 +540,13 @@ fn build_client(job: &CommandJob, global: &GlobalOptions) -> Result<Client, CliE
 }
 
 fn send(
+    args: &SubmitArgs,
     client: &Client,
     request: SubmitRequest,
     earlier_job: Option<CommandJob>,
 ) -> Result<SubmitAnswer, CliError> {
     match taken_name::send_or_compare(client, &request, earlier_job.as_ref(), |request| {
-        client.submit(request)
+        args.send_once(client, request)
     }) {
         Err(CliError::Refused(problem)) if environment::is_unknown_form(&problem) => {
             Err(environment::older_server(problem))

@@ -3,18 +3,20 @@
 use super::columns::{NamedField, SlurmColumns};
 use super::jobs::{JobFilter, JobHistory, SlurmClusters};
 use super::machines::SlurmCluster;
-use super::record::{PENDING, SlurmJob};
+use super::record::{CANCELLED, PENDING, SlurmJob};
 use super::times::{DAY, UNLIMITED, format_long, format_time, now, parse_time};
+use super::wants_slurm_defaults;
 use crate::error::CliError;
-use crate::output::print_line;
+use crate::output::{note, print_line};
 use clap::Args;
 use std::rc::Rc;
 use tidegate_client::ClientError;
-use tidegate_os::env_vars::SACCT_FORMAT;
+use tidegate_os::env_vars::{SACCT_FORMAT, TIDEGATE_SLURM_DEFAULTS};
 
 /// The default columns of `sacct`. Slurm also prints `Account` and `AllocCPUS`, but scripts rely on the positions of
 /// these released columns.
 const DEFAULT_FORMAT: &str = "JobID,JobName,Partition,State,ExitCode";
+const SLURM_FORMAT: &str = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode";
 const BRIEF_FORMAT: &str = "JobID,State,ExitCode";
 const ABSENT: &str = "Unknown";
 /// How far before the requested period the search begins. A job that ended in the period but was submitted earlier than
@@ -110,8 +112,8 @@ pub(super) struct SacctArgs {
     #[arg(long, default_value = "|")]
     delimiter: String,
     /// Ignored: steps are never listed
-    #[arg(short = 'X', long = "allocations")]
-    _allocations: bool,
+    #[arg(short = 'X', long)]
+    allocations: bool,
     #[command(flatten)]
     _clusters: SlurmClusters,
 }
@@ -123,13 +125,14 @@ impl SacctArgs {
         }
         let format = match &self.format[..] {
             [] if self.brief => BRIEF_FORMAT.to_owned(),
-            [] => std::env::var(SACCT_FORMAT).unwrap_or_else(|_| DEFAULT_FORMAT.to_owned()),
+            [] => std::env::var(SACCT_FORMAT).unwrap_or_else(|_| choose_default_format().to_owned()),
             lists => lists.join(","),
         };
         let delimiter = (self.parsable || self.parsable2).then_some(self.delimiter.as_str());
         let columns =
             SlurmColumns::parse_sacct(FIELDS, &format, delimiter, self.parsable && !self.parsable2)?;
         let ended_since = self.starttime.unwrap_or_else(|| now().saturating_sub(DAY));
+        let names_step = self.jobs.iter().any(|id| id.contains(".batch"));
         let filter = JobFilter {
             ids: self.jobs,
             users: self.user,
@@ -150,8 +153,27 @@ impl SacctArgs {
         if let Some(end) = self.endtime.filter(|end| end + 60 < now()) {
             jobs.retain(|job| job.submit_time() <= Some(end));
         }
-        columns.print(&jobs, !self.noheader)
+        columns.print(&jobs, !self.noheader)?;
+        // Tools poll for states, so only the calls that meet a difference get a note.
+        let has = |heading: &str| columns.columns.iter().any(|column| column.heading == heading);
+        if names_step || !self.allocations && !jobs.is_empty() && (has("MaxRSS") || has("TotalCPU")) {
+            note("sacct: steps such as JOB.batch have no lines; MaxRSS and TotalCPU are on the job's line");
+        }
+        if !filter.ids.is_empty() && has("State") && jobs.iter().any(|job| job.state() == CANCELLED) {
+            note("sacct: the state CANCELLED is never followed by Slurm's `by UID`");
+        }
+        Ok(())
     }
+}
+
+fn choose_default_format() -> &'static str {
+    if wants_slurm_defaults() {
+        return SLURM_FORMAT;
+    }
+    note(format_args!(
+        "sacct: steps, Account and AllocCPUS are left out; for the columns, set {TIDEGATE_SLURM_DEFAULTS}=1"
+    ));
+    DEFAULT_FORMAT
 }
 
 fn format_cpus(job: &SlurmJob) -> Result<String, ClientError> {

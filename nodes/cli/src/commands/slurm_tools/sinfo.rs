@@ -1,11 +1,12 @@
 //! `sinfo` lists pools as partitions, with their machines.
 
 use super::columns::{CodedField, SlurmColumns};
-use super::expand_lists;
 use super::jobs::SlurmClusters;
 use super::machines::{SlurmCluster, SlurmMachine};
 use super::times::{format_short, print_date};
+use super::{expand_lists, wants_slurm_defaults};
 use crate::error::CliError;
+use crate::output::note;
 use clap::Args;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -171,7 +172,8 @@ impl SinfoArgs {
                 // Without options, scripts rely on the released list of pools.
                 let is_plain =
                     [&self.partition, &self.nodes, &self.states].iter().all(|list| list.is_empty());
-                if is_plain && !self.all {
+                if is_plain && !self.all && !wants_slurm_defaults() {
+                    note("sinfo: only partitions are listed; for their nodes, use `sinfo --all`");
                     "%P".to_owned()
                 } else {
                     format!("%{pool}P %.5a %.10l %.6D %.6t %N")

@@ -2,6 +2,7 @@
 
 use super::columns::{CodedField, SlurmColumns};
 use super::jobs::{JobFilter, JobHistory, SlurmClusters};
+use super::json::print_jobs;
 use super::machines::SlurmCluster;
 use super::record::{PENDING, SlurmJob, or_null};
 use super::times::{DAY, UNLIMITED, format_short, format_time, now, print_date};
@@ -100,6 +101,9 @@ pub(super) struct SqueueArgs {
     /// Field codes to sort by, each with an optional `-` for descending order
     #[arg(short = 'S', long, value_delimiter = ',', allow_hyphen_values = true)]
     sort: Vec<String>,
+    /// Print the jobs in the JSON of Slurm 22.05
+    #[arg(long)]
+    json: bool,
     #[arg(short = 'h', long)]
     noheader: bool,
     /// Ignored: each array task always has its own line
@@ -147,6 +151,9 @@ impl SqueueArgs {
         jobs.retain(|job| lists_ended || !job.is_over());
         for key in self.sort.iter().rev() {
             jobs = sort_jobs(jobs, key)?;
+        }
+        if self.json {
+            return print_jobs(&jobs);
         }
         if self.long && !self.noheader {
             print_date()?;

@@ -1,26 +1,28 @@
 //! `tidegate sbatch` submits a script with the command line of Slurm's `sbatch`.
 
 mod dependencies;
+mod differences;
 mod directory;
+mod exit_code;
+mod script_text;
 mod shell;
 mod split_array;
 mod spread;
 
-pub(super) use dependencies::{CorrespondingArray, resolve_dependencies};
+pub(super) use dependencies::{CorrespondingArray, resolve_dependencies, submit_or_cancel};
+pub(super) use exit_code::repeat_exit_code;
 pub(super) use split_array::SplitArray;
 
-use super::source::read_stdin;
 use super::{JobSource, SubmitArgs};
-use crate::commands::run::list::all_pages;
 use crate::commands::run::names::in_one_workspace;
 use crate::commands::slurm_tools::SCRIPT_PROPERTY;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
 use clap::Args;
+use script_text::ScriptText;
 use std::ffi::OsString;
 use std::path::Path;
-use tidegate_api::{RunState, RunStatus};
 use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::TIDEGATE_SHELL;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
@@ -63,15 +65,18 @@ impl SbatchArgs {
         let wrapped = options.extract_if(.., |option| option.name == "wrap").last();
         let arguments = rest.iter().skip(1).cloned().collect();
         let mut call = SbatchCall { options, arguments, classes: Vec::new(), is_sbatch: true };
-        let (text, name) = match (wrapped, rest.first()) {
+        let (source, name) = match (wrapped, rest.first()) {
             (Some(_), Some(_)) => return Err(CliError::Usage("give either --wrap or a script".to_owned())),
-            (Some(line), None) => (format!("#!/bin/sh\n{}\n", line.value), "wrap"),
-            (None, Some(file)) => (text_of(&call.convert_file(Path::new(file))?), file.as_str()),
-            (None, None) => (read_stdin()?, NAME),
+            (Some(line), None) => {
+                (ScriptText::from_bytes(format!("#!/bin/sh\n{}\n", line.value).into())?, "wrap")
+            }
+            (None, Some(file)) => (ScriptText::read_file(&call, Path::new(file))?, file.as_str()),
+            (None, None) => (ScriptText::read_stdin()?, NAME),
         };
+        let text = source.text.as_str();
         // Mistakes are reported without a server.
-        let as_written = call.convert_text(&text, name)?;
-        let has = |name: &str| call.find_option(&text, name).map(|value| value.is_some());
+        let as_written = call.convert_text(text, name)?;
+        let has = |name: &str| call.find_option(text, name).map(|value| value.is_some());
         let is_parsable = has("parsable")?;
         let mut submit = SubmitArgs {
             wait: has("wait")?,
@@ -81,13 +86,7 @@ impl SbatchArgs {
             repeats_exit_code: true,
             ..SubmitArgs::default()
         };
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SBATCH_"))
-        {
-            crate::output::note(format_args!(
-                "warning: ${} has no effect here; give the option itself",
-                name.display()
-            ));
-        }
+        warn_about_option_variables();
         fetch_classes(&mut call, &as_written, None, global)?;
         let client = global.client()?;
         let dependencies = resolve_dependencies(&mut call, &as_written, global)?;
@@ -99,13 +98,15 @@ impl SbatchArgs {
         if let Some(value) = directory::in_place(&client, &as_written.keys, pool.as_ref(), &pools)? {
             directory::warn_about_output(&as_written.keys, Path::new(&value));
             if !submit.dry_run {
-                directory::make_expected(&text, Path::new(&value))?;
+                directory::make_expected(text, Path::new(&value))?;
             }
             call.options.push(SlurmOption { name: "chdir", value });
         }
-        let shell =
-            if take_export_all(&mut call, &text)? { shell::store(&client, submit.dry_run)? } else { None };
-        let mut script = call.convert_text(&text, name)?;
+        let exports_all = take_export_all(&mut call, text)?;
+        let shell = if exports_all { shell::store(&client, submit.dry_run)? } else { None };
+        let mut script = call.convert_text(text, name)?;
+        differences::warn(text, &script.keys, exports_all);
+        let _input_directory = source.move_to_input(&mut script)?;
         submit.counterparts = dependencies.add_to(&mut script);
         for (name, value) in
             shell::describe_submitter().chain(pool.map(|pool| ("SLURM_JOB_PARTITION", pool.name)))
@@ -120,6 +121,15 @@ impl SbatchArgs {
             script.keys["environment_variables"][TIDEGATE_SHELL] = address.into();
         }
         submit.submit(Some(JobSource::Script(&script)), format, global)
+    }
+}
+
+fn warn_about_option_variables() {
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SBATCH_")) {
+        crate::output::note(format_args!(
+            "warning: ${} has no effect here; give the option itself",
+            name.display()
+        ));
     }
 }
 
@@ -182,17 +192,6 @@ pub(super) fn job_number(client: &Client, job: &CommandJob) -> Option<String> {
         std::iter::repeat_with(|| rand::random_range(100_000_000..1_000_000_000_u32).to_string());
     // The submission reports a server that does not answer.
     numbers.find(|name| client.run_status(name).is_err())
-}
-
-/// Returns the exit code of `sbatch --wait` for a run that has failed. Of several tasks or nodes, the highest counts.
-pub(super) fn find_exit_code(client: &Client, status: &RunStatus) -> Result<Option<u8>, ClientError> {
-    let mut code = status.exit_code;
-    if status.count > 1 && status.state == RunState::Failed {
-        let elements = all_pages(&|cursor| client.all_elements(&status.name, cursor))?;
-        let failed = elements.iter().filter(|element| element.state == RunState::Failed);
-        code = failed.filter_map(|element| element.exit_code).max();
-    }
-    Ok(code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code > 0))
 }
 
 /// Suggests `--nodes` after a refusal, because Slurm would have spread the tasks over several nodes by itself.

@@ -153,13 +153,20 @@ fn is_job_file(path: &Path) -> bool {
         || (path.is_file() && !tidegate_spec::is_batch_script(path) && read_file(path).is_ok())
 }
 
-pub(super) fn read_stdin() -> Result<String, CliError> {
+fn refuse_stdin(what: &str) -> CliError {
+    CliError::Usage(format!("cannot read the job from standard input: {what}"))
+}
+
+fn read_stdin() -> Result<String, CliError> {
+    String::from_utf8(read_stdin_bytes()?).map_err(|_| refuse_stdin("it is not UTF-8"))
+}
+
+pub(super) fn read_stdin_bytes() -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
-    let wrong = |what: &str| CliError::Usage(format!("cannot read the job from standard input: {what}"));
-    // One byte more than the limit, which `read_str` then refuses.
+    // One byte more than the limit, which the caller then refuses.
     let read = std::io::stdin().lock().take(FILE_LIMIT + 1).read_to_end(&mut bytes);
-    read.map_err(|error| wrong(&error.to_string()))?;
-    String::from_utf8(bytes).map_err(|_| wrong("it is not UTF-8"))
+    read.map_err(|error| refuse_stdin(&error.to_string()))?;
+    Ok(bytes)
 }
 
 #[cfg(test)]

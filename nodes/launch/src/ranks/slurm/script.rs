@@ -9,6 +9,7 @@ use std::{
 
 use futures_util::future::join_all;
 use tidegate_os::env_vars::{PATH, PWD};
+use tidegate_os::search_path::shell_program;
 use tokio::{
     process::{Child, Command},
     signal::unix::{Signal, SignalKind, signal},
@@ -84,7 +85,14 @@ pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
         Ok(copied) => copied,
         // A shell ends at once when the run is stopped, but its programs have the grace period.
         Err(_) if stop.line.is_some() => stop.wait_for(copies).await,
-        Err(_) => Vec::new(),
+        Err(_) => {
+            // Programs read the last line of the output file, so this goes only to the run's log.
+            eprintln!(
+                "tidegate: warning: the script has left processes in the background, which are killed now; to let \
+                 them finish, end it with `wait`"
+            );
+            Vec::new()
+        }
     };
     stop.write_line();
     copied.into_iter().try_for_each(|result| result?)?;
@@ -150,19 +158,33 @@ impl ScriptStop<'_> {
 /// Returns the program and arguments that run the batch script. The agent has wrapped the script in a shell's command
 /// line, unless it is a single simple command. A wrapped script is written to a file, which its interpreter then runs.
 fn build_command_line(job: &SlurmAllocation, path: &str) -> io::Result<Vec<String>> {
-    let text = match job.plan.command.as_slice() {
-        [shell, option, text] if option == "-c" && (shell == "/bin/bash" || shell == "/bin/sh") => text,
-        args => return Ok(args.to_vec()),
+    let (script, shell) = match (&job.slurm.settings.script_input, job.plan.command.as_slice()) {
+        (Some(input), _) => (read_input(input)?, shell_program()),
+        (None, [shell, option, text]) if option == "-c" && (shell == "/bin/bash" || shell == "/bin/sh") => {
+            (text.clone().into_bytes(), shell.as_str())
+        }
+        (None, args) => return Ok(args.to_vec()),
     };
+    let text = String::from_utf8_lossy(&script);
     let file = job.folder.join("slurm_script");
-    let first = text.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or(&job.plan.command[0]);
+    let first = text.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or(shell);
     // The profile of a login shell may replace the PATH. The first line has done its work, so it can restore the run's.
     let is_login = ["bash -l", "bash --login"].iter().any(|shell| first.contains(shell));
     let restore =
         if is_login { format!("PATH='{}':$PATH ", path.replace('\'', r"'\''")) } else { String::new() };
-    fs::write(&file, restore + text)?;
+    fs::write(&file, [restore.as_bytes(), &script[..]].concat())?;
     let interpreter = first.trim().splitn(2, [' ', '\t']).map(|arg| arg.trim().to_owned());
     Ok(interpreter.chain([file.display().to_string()]).chain(job.slurm.settings.arguments.clone()).collect())
+}
+
+fn read_input(name: &str) -> io::Result<Vec<u8>> {
+    let fail = |why: &dyn std::fmt::Display| {
+        io::Error::other(format!(
+            "cannot read the script from the input `{name}` of `tidegate.slurm.script_input`: {why}"
+        ))
+    };
+    let path = env::var(format!("AZURE_ML_INPUT_{name}")).map_err(|_| fail(&"the job has no such input"))?;
+    fs::read(path).map_err(|error| fail(&error))
 }
 
 fn copy(mut from: PipeReader, mut log: impl Write, mut file: Option<File>) -> io::Result<()> {

@@ -12,6 +12,7 @@ use rustix::{
 };
 use tidegate_os::env_vars::{
     HOME, SLURM_RLIMIT_NOFILE, SLURM_RLIMIT_STACK, SLURM_SUBMIT_HOME, SLURM_SUBMIT_USER, SLURM_UMASK,
+    TIDEGATE_SLURM_DEFAULTS,
 };
 
 use super::SlurmAllocation;
@@ -67,8 +68,10 @@ pub(super) fn adopt_limits() -> io::Result<()> {
             continue;
         };
         let Rlimit { current, maximum } = getrlimit(resource);
-        // A login shell often allows fewer open files than a training needs, so that limit only rises.
-        let floor = if resource == Resource::Nofile { current.unwrap_or(u64::MAX) } else { 0 };
+        // A login shell often allows fewer open files than a training needs, so by default that limit only rises.
+        let only_rises = resource == Resource::Nofile
+            && env::var_os(TIDEGATE_SLURM_DEFAULTS).is_none_or(|value| value != "1");
+        let floor = if only_rises { current.unwrap_or(u64::MAX) } else { 0 };
         let limit = wanted.max(floor).min(maximum.unwrap_or(u64::MAX));
         setrlimit(resource, Rlimit { current: (limit != u64::MAX).then_some(limit), maximum })?;
     }

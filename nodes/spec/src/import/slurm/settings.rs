@@ -69,6 +69,10 @@ job_keys! {
         /// Disables expressions in the script, so that `${{...}}` and `$[[...]]` are left unchanged.
         #[key(BOOLEAN, changes = Result)]
         pub verbatim: bool,
+
+        /// The name of an input whose file is run as the script, in place of `command`.
+        #[key(TEXT, changes = Result)]
+        pub script_input: Option<String>,
     }
 }
 

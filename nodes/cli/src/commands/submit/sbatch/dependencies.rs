@@ -6,8 +6,8 @@ use crate::commands::slurm_tools::{JobReference, find_job_references};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use serde_json::json;
-use tidegate_api::RunState;
-use tidegate_client::RunSelection;
+use tidegate_api::{RunState, SubmitAnswer, SubmitRequest};
+use tidegate_client::{Client, ClientError, RunSelection};
 use tidegate_spec::{After, Converted, DependsOn, SbatchCall, SlurmDependency, SlurmOption};
 
 /// The tasks of an array that `aftercorr` names.
@@ -72,6 +72,28 @@ pub(in crate::commands::submit) fn resolve_dependencies(
         call.options.push(SlurmOption { name: "dependency", value: String::new() });
     }
     Ok(resolved)
+}
+
+/// Submits a script. The server refuses a run whose dependency can no longer be met, but Slurm accepts such a job, and a
+/// chain of `sbatch` calls must not depend on how quickly its first job fails. So that job is held and then cancelled.
+pub(in crate::commands::submit) fn submit_or_cancel(
+    client: &Client,
+    request: &SubmitRequest,
+) -> Result<SubmitAnswer, ClientError> {
+    match client.submit(request) {
+        Err(ClientError::Refused(problem)) if problem.word() == "prerequisite-not-met" => {}
+        answer => return answer,
+    }
+    let mut held = request.clone();
+    held.job["tidegate"]["after"] = json!([]);
+    held.job["tidegate"]["hold"] = json!(true);
+    let mut answer = client.submit(&held)?;
+    client.cancel_run(&answer.name, None)?;
+    answer.warnings.push(format!(
+        "job {} is cancelled, because its dependency can no longer be met; submit it again instead of retrying it",
+        answer.name
+    ));
+    Ok(answer)
 }
 
 fn depend_on(id: &str, jobs: &[JobReference], on: DependsOn) -> Result<Vec<After>, CliError> {

@@ -1,5 +1,6 @@
 //! Sends the variables and the exported functions of this shell to the server, which encrypts them.
 
+use crate::commands::slurm_tools::wants_slurm_defaults;
 use crate::error::CliError;
 use crate::output::note;
 use rustix::fs::Mode;
@@ -11,7 +12,8 @@ use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::{
     HOME, LOCAL_RANK, MASTER_ADDR, MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PATH, PREFIX, PYTHONPATH,
     RANK, SLURM_RLIMIT_NOFILE, SLURM_RLIMIT_STACK, SLURM_SUBMIT_HOME, SLURM_SUBMIT_USER, SLURM_UMASK,
-    TIDEGATE_RANKS_FOLDER, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_TOKEN, WORLD_SIZE,
+    TIDEGATE_RANKS_FOLDER, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_SLURM_DEFAULTS, TIDEGATE_TOKEN,
+    WORLD_SIZE,
 };
 
 /// The variables that every shell sets for itself.
@@ -40,7 +42,7 @@ pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<Option<String>,
     Ok(address)
 }
 
-/// Returns the variables of the job that tell its nodes about this process: its host, user, home, umask and limits.
+/// Returns the variables of the job that tell its nodes about this process: its host, user, home, umask, limits and defaults.
 pub(super) fn describe_submitter() -> impl Iterator<Item = (&'static str, String)> {
     let mask = umask(Mode::empty());
     umask(mask);
@@ -52,7 +54,9 @@ pub(super) fn describe_submitter() -> impl Iterator<Item = (&'static str, String
         (SLURM_RLIMIT_STACK, format_limit(Resource::Stack)),
         (SLURM_RLIMIT_NOFILE, format_limit(Resource::Nofile)),
     ];
-    known.into_iter().chain(std::env::var(HOME).ok().map(|home| (SLURM_SUBMIT_HOME, home)))
+    let home = std::env::var(HOME).ok().map(|home| (SLURM_SUBMIT_HOME, home));
+    let defaults = wants_slurm_defaults().then(|| (TIDEGATE_SLURM_DEFAULTS, "1".to_owned()));
+    known.into_iter().chain(home).chain(defaults)
 }
 
 fn collect_variables(token: Option<&str>) -> BTreeMap<String, String> {

@@ -138,7 +138,7 @@ impl<'a> SplitArray<'a> {
         if args.dry_run {
             return dry_run::run(format, client, first, None);
         }
-        let answers = send_all(client, &requests)?;
+        let answers = send_all(args, client, &requests)?;
         answers[0].warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         if args.shows_hints() {
             note(format_args!("each task is a run of its own, such as {}", answers[0].name));
@@ -161,10 +161,14 @@ impl<'a> SplitArray<'a> {
 }
 
 /// Submits all tasks. If one is refused, the new ones before it are cancelled, the last first so that none of them starts.
-fn send_all(client: &Client, requests: &[SubmitRequest]) -> Result<Vec<SubmitAnswer>, CliError> {
+fn send_all(
+    args: &SubmitArgs,
+    client: &Client,
+    requests: &[SubmitRequest],
+) -> Result<Vec<SubmitAnswer>, CliError> {
     let mut answers: Vec<SubmitAnswer> = Vec::new();
     for request in requests {
-        match client.submit(request) {
+        match args.send_once(client, request) {
             Ok(answer) => answers.push(answer),
             Err(refusal) => {
                 for SubmitAnswer { name, .. } in answers.iter().rev().filter(|answer| !answer.known) {
