@@ -44,7 +44,7 @@ pub struct TrackedRun {
     /// The name of the job that the run belongs to. Absent if the run was logged from outside a job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
-    /// `true` if the run represents the job or element itself, and `false` if a program started it.
+    /// `true` if the run represents the job or element itself, rather than being one that its program started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
     /// The index of the job's element. Present only if the job is an array.
@@ -69,12 +69,14 @@ pub struct TrackedRun {
     /// `true` for a trial that its sweep stopped early, because of its policy or a limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopped_early: bool,
+    /// The time at which the run started. See also `never_started`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Timestamp>,
     /// `true` for a job that is waiting for its first start, or that ended without starting. `started` is then the time
     /// of its submission.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_started: bool,
+    /// The time at which the run ended. Absent until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Timestamp>,
     /// The logged parameters, and the literal inputs of the run's job, which include the values of a trial. A logged
@@ -87,6 +89,7 @@ pub struct TrackedRun {
     /// The tags of a job to which nothing was logged. Once something is logged, they are among `tags`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub job_tags: BTreeMap<String, String>,
+    /// A summary of each metric, by name.
     pub metrics: BTreeMap<String, MetricSummary>,
 }
 

@@ -8,8 +8,8 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookDefinition {
-    /// The URL to which messages are posted. All or part of it may be `${{secrets.NAME}}`, which is required for Slack
-    /// and Teams.
+    /// The URL to which messages are posted. All or part of it may be `${{secrets.NAME}}`. For Slack and Teams, at
+    /// least a part must be such a secret.
     pub url: String,
     /// The key that signs messages, as `${{secrets.NAME}}`. Required for the format `json`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

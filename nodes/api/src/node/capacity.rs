@@ -13,6 +13,7 @@ pub struct NodeMapGroup {
     pub domain: String,
     /// The number of each node, such as 7 for `n7`.
     pub nodes: Vec<u64>,
+    /// The state of each node.
     pub states: Vec<NodeState>,
     /// The load of each node: the highest percentage of any resource that runs have reserved, from 0 to 100.
     pub loads: Vec<u8>,
@@ -76,7 +77,9 @@ pub struct PlanPoint {
     /// The monthly cost in US dollars. Absent if a price is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost_per_month: Option<f64>,
+    /// The waiting time in seconds, by the statistic that `curve_shows` names.
     pub wait_seconds: f64,
+    /// Whether this configuration is the planner's answer.
     pub is_answer: bool,
 }
 

@@ -21,7 +21,8 @@ pub struct ChosenRuns {
     /// The names of the runs, at most 10,000. Cannot be combined with a filter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub names: Option<Vec<String>>,
-    /// The number of runs that the filter is expected to match. If the actual number differs, nothing is changed.
+    /// The number of runs that the filter is expected to match. Required with a filter. If the actual number differs,
+    /// nothing is changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<u64>,
 }
@@ -41,6 +42,7 @@ pub struct TouchedRuns {
     pub runs: u64,
     /// Number of elements that were changed.
     pub elements: u64,
+    /// The runs or elements whose change was refused.
     pub refused: Vec<RefusedRun>,
 }
 
@@ -85,6 +87,7 @@ pub struct FailureGroup {
     pub result: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
+    /// The number of elements in the group.
     pub count: u32,
     /// Up to ten nodes on which the most elements of the group failed.
     pub nodes: Vec<FailuresOnNode>,

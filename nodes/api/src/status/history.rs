@@ -25,6 +25,7 @@ pub struct ChangeDigest {
 /// An event in the history of a run or a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventView {
+    /// The time of the event. Null if it is unknown.
     pub at: Option<Timestamp>,
     /// The kind of event, such as `preempted` or `evicted`. Later releases may add kinds.
     pub kind: String,
@@ -117,8 +118,10 @@ pub struct InterruptionReport {
 /// The totals for interruptions of one kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct InterruptionSum {
+    /// The pool or the start of the hour that the totals cover. Empty in `kinds`.
     pub name: String,
     pub kind: InterruptionKind,
+    /// The number of interruptions.
     pub count: u64,
     /// The number of attempts that the interruptions ended.
     pub attempts: u64,
@@ -129,6 +132,7 @@ pub struct InterruptionSum {
 /// One interruption, in which a node or its capacity was taken away.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct InterruptionView {
+    /// The time of the interruption.
     pub at: Timestamp,
     pub kind: InterruptionKind,
     /// The workspace of the pool. Absent if the node is gone and had no run, and the pool's name does not identify a

@@ -77,5 +77,6 @@ pub struct CurveBucket {
 pub struct AttemptMark {
     /// The number of the attempt.
     pub attempt: u32,
+    /// The position of the attempt's first point on the x axis.
     pub x: i64,
 }

@@ -61,6 +61,7 @@ pub struct SignInFlow {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SignInFinish {
+    /// The secret `flow` from the response that started the sign-in.
     pub flow: String,
     /// The query string with which the browser returned, without the `?`.
     #[serde(default)]
