@@ -56,6 +56,7 @@ mod spare;
 mod temporary;
 
 pub(crate) use access::{find_closed_folder, give, make_traversable};
+pub(crate) use change_detection::{UntouchedFolder, find_empty_private_folder};
 pub(crate) use disk_space::{DiskSpace, measure_disk_use};
 pub(crate) use input_links::InputLinks;
 pub(crate) use links::{relative_path, relative_target};
@@ -163,16 +164,21 @@ impl WorkerFolder {
 
     /// Makes an attempt's folder, with all that a command without code needs. Uses a spare folder if there is one.
     pub(crate) fn make(&self, folder: &AttemptFolder) -> io::Result<()> {
-        if !folder.has_other_user() && self.spares.take(&self.spare(), folder) {
+        if !folder.has_other_user() && self.spares.take(&self.spare(), folder)? {
             return Ok(());
         }
         folder.make()?;
         folder.make_kept()
     }
 
+    /// Lets the next attempt take the folder of the acknowledged attempt `fence`, if its run has not changed it. This
+    /// does not block. [`WorkerFolder::release`] must still follow.
+    pub(crate) fn offer(&self, fence: Fence) {
+        self.spares.offer(&self.runs().join(fence.0.to_string()));
+    }
+
     /// Deletes an attempt's folder, or keeps it as a spare one if its run has not changed it.
     pub(crate) fn release(&self, folder: &AttemptFolder) -> io::Result<()> {
-        remove::report(folder)?;
         let kept = match self.spares.put(&self.spare(), folder) {
             // There was no spare folder before.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -383,6 +389,12 @@ impl AttemptFolder {
         let work = self.work();
         self.spares.stamps(self).is_some_and(|stamps| stamps.is_unchanged("wd", &work))
             || change_detection::lists(&work, &KEPT_FOLDERS).unwrap_or(false)
+    }
+
+    /// Returns the state of the folder if it is a reused one and has no results but its logs. Call this only when nothing
+    /// writes to the logs any more.
+    pub(crate) fn check_ended(&self) -> Option<UntouchedFolder> {
+        self.spares.check_ended(self)
     }
 
     /// Opens a log for reading, even while its command writes to it.

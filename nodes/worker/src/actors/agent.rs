@@ -243,6 +243,10 @@ impl AgentActor {
                 agent.remove(fences, ctx.address());
             });
         }
+        // A folder that may still be being purged must not be used again.
+        if !self.purged.contains(&fence) {
+            self.preparer.node.offer(fence);
+        }
         self.to_remove.push(fence);
     }
 }

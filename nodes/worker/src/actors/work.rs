@@ -206,11 +206,14 @@ impl AgentActor {
         let purged: Vec<Fence> = fences.iter().copied().filter(|fence| self.purged.remove(fence)).collect();
         let preparer = self.preparer.clone();
         let spans: Vec<_> = fences.iter().map(|fence| self.attempts.span(*fence)).collect();
+        let bodies: Vec<_> = fences.iter().map(|fence| self.attempts.body(*fence)).collect();
         self.threads.run(move || {
             let Preparer { node, api, .. } = &*preparer;
-            for (fence, span) in fences.iter().zip(spans) {
+            for ((fence, span), body) in fences.iter().zip(spans).zip(bodies) {
                 let _span = span.entered();
-                data::release(&preparer, *fence);
+                if body.is_none_or(|body| data::may_have_data(&preparer, &body)) {
+                    data::release(&preparer, *fence);
+                }
                 let folder = node.attempt(*fence);
                 // A folder that may still be being purged must not become a spare one.
                 let removed = if purged.contains(fence) { folder.remove() } else { node.release(&folder) };

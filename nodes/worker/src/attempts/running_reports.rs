@@ -23,6 +23,11 @@ impl Attempts {
         running.filter_map(|attempt| Some((&*attempt.assignment, attempt.pid?, attempt.since)))
     }
 
+    /// Returns the id of an attempt's job, or `None` if the attempt is not on this node.
+    pub(crate) fn body(&self, fence: Fence) -> Option<ContentId> {
+        self.known.get(&fence).map(|attempt| attempt.assignment.body)
+    }
+
     /// Returns the GPUs of the attempts that run, or are still to run.
     pub(crate) fn find_held_gpus(&self) -> Devices {
         let live = self.known.values().filter(|attempt| attempt.stage.is_live());

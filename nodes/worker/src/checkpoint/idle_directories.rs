@@ -14,7 +14,7 @@ use std::{
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use tidegate_os::locked;
 
-use crate::folder::{ignore_absent, make};
+use crate::folder::{find_empty_private_folder, ignore_absent, make};
 
 /// How long an idle directory is kept for another run before it is deleted.
 const MAX_IDLE: Duration = Duration::from_secs(2);
@@ -61,13 +61,9 @@ impl IdleDirectories {
     /// Keeps the directory at `path` for the next run if it is unchanged since it was lent. Returns `true` if it was
     /// kept.
     pub(super) fn keep_if_untouched(&self, path: PathBuf) -> bool {
-        let Ok(found) = fs::symlink_metadata(&path) else { return false };
-        let is_untouched = found.mode() == libc::S_IFDIR | 0o700
-            && fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_none());
-        if is_untouched {
-            locked(&self.0).push(IdleDirectory { path, inode: found.ino(), since: Instant::now() });
-        }
-        is_untouched
+        let Some(inode) = find_empty_private_folder(&path) else { return false };
+        locked(&self.0).push(IdleDirectory { path, inode, since: Instant::now() });
+        true
     }
 
     pub(super) fn remove_expired(&self) {

@@ -14,7 +14,7 @@ use rustix::fs::{CWD, Mode, OFlags, fcntl_setfl, mkfifoat};
 use tidegate_os::closed_folders::remove_folder;
 use tidegate_remote::{RCLONE_VERSION, RemoteAccess, find_rclone};
 use tidegate_scheduler::{
-    ids::Fence,
+    ids::{ContentId, Fence},
     message::{Assignment, End},
 };
 use tidegate_spec::{CommandJob, DataKind, InputMode, OutputMode, RemoteData, RemotePath};
@@ -350,12 +350,15 @@ pub(crate) async fn watch(preparer: &Preparer, fence: Fence) {
 
 /// Returns `true` if the attempt has staged data, for which [`finish`] must be called.
 pub(crate) fn is_staged(preparer: &Preparer, finish: &Finish) -> bool {
-    let parsed = preparer.bodies().get(&finish.assignment.body);
-    let may_have_data =
-        parsed.is_none_or(|job| job.as_ref().as_ref().is_ok_and(|job| job.spec.tidegate.data.is_some()));
-    may_have_data
+    may_have_data(preparer, &finish.assignment.body)
         && finish.ending.has_started()
         && transfer_folder(preparer, finish.assignment.fence).orders().exists()
+}
+
+/// Returns `false` if the job `body` is known to use no datastore.
+pub(crate) fn may_have_data(preparer: &Preparer, body: &ContentId) -> bool {
+    let parsed = preparer.bodies().get(body);
+    !parsed.is_some_and(|job| job.as_ref().as_ref().is_ok_and(|job| job.spec.tidegate.data.is_none()))
 }
 
 /// Waits until the outputs of an ended command are in their datastores, and fails the attempt if they do not arrive.

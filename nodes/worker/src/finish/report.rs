@@ -104,15 +104,16 @@ pub(crate) fn collect(
         ..Artifacts::default()
     };
     let mut found = CollectedResults::new(finish, artifacts);
+    if effort == Effort::Light && found.collect_if_untouched(&folder, log_limit_bytes) {
+        return if found.too_much { Err(found.finish) } else { Ok(found) };
+    }
     // An attempt that was never prepared has no folder, or only a part of one: perhaps the log of its preparation.
     let Some(record) = record.filter(|_| folder.assignment().exists()) else {
         found.collect_logs(&folder, log_limit_bytes, effort);
         return if found.too_much { Err(found.finish) } else { Ok(found) };
     };
     // Check the disk first: reading may take long, and there may be free space again afterwards.
-    let has_failed = matches!(found.finish.ending.end, End::Exited { .. } | End::Signaled { .. });
-    let disk_space =
-        if effort == Effort::Full || has_failed { DiskSpace::of(folder.root()).ok() } else { None };
+    let disk_space = found.measure_disk_space(&folder, effort);
     let is_short_of_space = found.finish.space != SpaceAtEnd::Enough;
     if is_short_of_space {
         found.send_early(preparer, &folder);
@@ -147,18 +148,45 @@ pub(crate) fn collect(
         Ok(default) => found.artifacts.default = default,
         Err(error) => found.notes.push(Note::incomplete(error.to_string())),
     }
-    for name in &record.outputs {
-        match outputs::collect_named(name, &folder, &mut found.contents, &mut found.notes) {
-            Ok(digest) => found.artifacts.named.push((name.clone(), digest)),
-            Err(error) => found.notes.push(Note::incomplete(error.to_string())),
-        }
-    }
+    found.collect_named_outputs(&folder, &record.outputs);
     found.collect_unsent(|output| output.cached.is_none());
     found.note_full_disk(disk_space);
     Ok(found)
 }
 
 impl CollectedResults {
+    /// Collects the logs of a short command that has left nothing else, which a single check of its folder shows. Returns
+    /// `false` and collects nothing for any other attempt.
+    fn collect_if_untouched(&mut self, folder: &AttemptFolder, log_limit_bytes: u64) -> bool {
+        let has_no_outputs = self.finish.record.as_ref().is_some_and(|record| record.outputs.is_empty());
+        // The note of a stall may still be on its way into a log.
+        if !has_no_outputs || !self.finish.ending.has_started() || self.may_have_stalled() {
+            return false;
+        }
+        let Some(untouched) = folder.check_ended() else { return false };
+        let disk_space = self.measure_disk_space(folder, Effort::Light);
+        if untouched.written_logs().next().is_some() {
+            self.collect_logs(folder, log_limit_bytes, Effort::Light);
+        }
+        self.note_full_disk(disk_space);
+        true
+    }
+
+    /// Returns the free disk space, unless the run has succeeded and has next to no results.
+    fn measure_disk_space(&self, folder: &AttemptFolder, effort: Effort) -> Option<DiskSpace> {
+        let has_failed = matches!(self.finish.ending.end, End::Exited { .. } | End::Signaled { .. });
+        if effort == Effort::Full || has_failed { DiskSpace::of(folder.root()).ok() } else { None }
+    }
+
+    fn collect_named_outputs(&mut self, folder: &AttemptFolder, names: &[String]) {
+        for name in names {
+            match outputs::collect_named(name, folder, &mut self.contents, &mut self.notes) {
+                Ok(digest) => self.artifacts.named.push((name.clone(), digest)),
+                Err(error) => self.notes.push(Note::incomplete(error.to_string())),
+            }
+        }
+    }
+
     fn send_early(&mut self, preparer: &Preparer, folder: &AttemptFolder) {
         let known = preparer.checkpoints.final_digests(self.finish.assignment.fence);
         let mut sender = EarlySender::new(&preparer.remote, Some(folder.root().to_owned()), known);
@@ -213,10 +241,13 @@ impl CollectedResults {
         }
     }
 
+    fn may_have_stalled(&self) -> bool {
+        self.finish.ending.ended.0.abs_diff(self.finish.ending.started.0) >= WATCHED_MICROS
+    }
+
     fn collect_logs(&mut self, folder: &AttemptFolder, limit: u64, effort: Effort) {
         let cut = self.finish.ending.log_cut.then_some(limit);
-        let may_have_stalled =
-            self.finish.ending.ended.0.abs_diff(self.finish.ending.started.0) >= WATCHED_MICROS;
+        let may_have_stalled = self.may_have_stalled();
         let max_bytes = if effort == Effort::Light { LIGHT_BYTES } else { u64::MAX };
         let mut log = |path: PathBuf, name| match logs::collect(&path, cut, max_bytes, &mut self.contents) {
             Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {

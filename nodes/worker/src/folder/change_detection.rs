@@ -18,7 +18,7 @@ use rustix::{
 
 use super::KEPT_FOLDERS;
 
-const FILES: [&str; 3] = ["assignment", "stdout", "stderr"];
+const LOGS: [&str; 2] = ["stdout", "stderr"];
 const ENTRIES: [&str; 6] = ["assignment", "checkpoint", "stderr", "stdout", "tmp", "wd"];
 /// The folders in an attempt's folder, with their entries. Each comes before those in it.
 const FOLDERS: [(&str, &[&str]); 5] =
@@ -43,11 +43,15 @@ impl FolderStamp {
         let changed = Duration::new(found.st_ctime as u64, found.st_ctime_nsec as u32);
         Self { inode: found.st_ino, changed }
     }
+}
 
-    /// Returns `true` if the stamp is old enough that any change from `now` on gives another stamp.
-    fn is_settled(&self, now: Duration) -> bool {
-        self.changed + if self.changed.subsec_nanos() == 0 { COARSE_TICK } else { TICK } < now
-    }
+/// Returns `true` if the `time` of a file is so old that any change from `now` on sets another time.
+fn is_settled(time: Duration, now: Duration) -> bool {
+    time.saturating_add(if time.subsec_nanos() == 0 { COARSE_TICK } else { TICK }) < now
+}
+
+fn modified(found: &Stat) -> Duration {
+    Duration::new(found.st_mtime as u64, found.st_mtime_nsec as u32)
 }
 
 impl FolderStamps {
@@ -63,10 +67,13 @@ impl FolderStamps {
 }
 
 /// An attempt's folder that contains exactly what was made for the run, all of it unchanged but for the content of its files.
-pub(super) struct UntouchedFolder {
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct UntouchedFolder {
     pub(super) stamps: FolderStamps,
-    /// The logs that are not empty.
-    pub(super) written_logs: Vec<&'static str>,
+    /// Whether each of the [`LOGS`] has any content.
+    is_written: [bool; LOGS.len()],
+    /// The time at which the folder's own entries last changed, or `None` if that was too recent to rely on.
+    modified: Option<Duration>,
 }
 
 impl UntouchedFolder {
@@ -85,19 +92,18 @@ impl UntouchedFolder {
             Err(Errno::NOENT | Errno::NOTDIR) => return Ok(None),
             root => root?,
         };
-        if !is_ours(&fstat(&root)?, FileType::Directory, 0o700) || !has_only(&root, &ENTRIES)? {
+        let found = fstat(&root)?;
+        if !is_ours(&found, FileType::Directory, 0o700) || !has_only(&root, &ENTRIES)? {
             return Ok(None);
         }
-        let mut written_logs = Vec::new();
-        for name in FILES {
-            let found = statat(&root, name, AtFlags::SYMLINK_NOFOLLOW)?;
-            if !is_ours(&found, FileType::RegularFile, 0o600) || found.st_nlink != 1 {
-                return Ok(None);
-            }
-            if found.st_size > 0 && name != "assignment" {
-                written_logs.push(name);
-            }
+        let modified = Some(modified(&found)).filter(|time| is_settled(*time, now));
+        let [record, stdout, stderr] =
+            ["assignment", LOGS[0], LOGS[1]].map(|name| statat(&root, name, AtFlags::SYMLINK_NOFOLLOW));
+        let files = [record?, stdout?, stderr?];
+        if !files.iter().all(|file| is_ours(file, FileType::RegularFile, 0o600) && file.st_nlink == 1) {
+            return Ok(None);
         }
+        let is_written = [files[1].st_size > 0, files[2].st_size > 0];
         for ((name, entries), known) in FOLDERS.iter().zip(&mut stamps.0) {
             let found = statat(&root, *name, AtFlags::SYMLINK_NOFOLLOW)?;
             let stamp = FolderStamp::of(&found);
@@ -109,9 +115,22 @@ impl UntouchedFolder {
             {
                 return Ok(None);
             }
-            *known = Some(stamp).filter(|stamp| stamp.is_settled(now));
+            *known = Some(stamp).filter(|stamp| is_settled(stamp.changed, now));
         }
-        Ok(Some(Self { stamps, written_logs }))
+        Ok(Some(Self { stamps, is_written, modified }))
+    }
+
+    /// Returns the names of the logs that are not empty.
+    pub(crate) fn written_logs(&self) -> impl Iterator<Item = &'static str> {
+        LOGS.into_iter().zip(self.is_written).filter_map(|(log, is_written)| is_written.then_some(log))
+    }
+
+    /// Returns `true` if the agent has certainly added no file, such as a report, to the folder at `root` since the
+    /// check. The time of the last change would not do, because the rename at the attempt's start has just set it.
+    pub(super) fn has_same_entries(&self, root: &Path) -> bool {
+        self.modified.is_some_and(|known| {
+            statat(CWD, root, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|found| modified(&found) == known)
+        })
     }
 }
 
@@ -152,6 +171,13 @@ fn lists_only(folder: &OwnedFd, names: &[&str]) -> io::Result<bool> {
 /// `NotADirectory` if it is no folder, or a link to one.
 pub(super) fn lists(path: &Path, names: &[&str]) -> io::Result<bool> {
     lists_only(&open_folder(CWD, path)?, names)
+}
+
+/// Returns the inode of the folder at `path`, if that is empty and only its owner can open it.
+pub(crate) fn find_empty_private_folder(path: &Path) -> Option<u64> {
+    let folder = open_folder(CWD, path).ok()?;
+    let found = fstat(&folder).ok()?;
+    (found.st_mode & 0o7777 == 0o700 && lists_only(&folder, &[]).ok()?).then_some(found.st_ino)
 }
 
 /// Opens a folder, but not through a link that a run has put in its place.

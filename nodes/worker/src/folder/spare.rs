@@ -20,6 +20,7 @@ use std::{
 use super::{
     AttemptFolder,
     change_detection::{FolderStamps, UntouchedFolder},
+    remove,
 };
 use tidegate_os::locked;
 
@@ -31,46 +32,123 @@ pub(super) struct SpareFolders {
     /// The number and the stamps of each spare folder that is available.
     free: Mutex<Vec<(u64, FolderStamps)>>,
     next: AtomicU64,
-    /// The folders of attempts that were spare ones. The key is the bytes of the path, which are faster to hash.
-    taken: Mutex<HashMap<OsString, FolderStamps>>,
-    /// The folders of attempts whose logs were opened. Locked while a log is opened, and while a folder becomes a spare one.
+    /// The folders of attempts whose logs were opened. Locked while a log is opened, and while a folder leaves its attempt.
+    /// Take this lock before `taken`.
     read: Mutex<HashSet<PathBuf>>,
+    /// The folders of attempts that were spare ones. The key is the bytes of the path, which are faster to hash.
+    taken: Mutex<HashMap<OsString, TakenFolder>>,
+}
+
+/// What is known about the folder of an attempt, if it was a spare one.
+#[derive(Debug, Clone, Copy)]
+enum TakenFolder {
+    /// The run may have changed the folder. The stamps are from before the run.
+    InUse(FolderStamps),
+    /// The command has ended without changing the folder.
+    Untouched(UntouchedFolder),
+    /// The folder is untouched and its attempt is acknowledged, so another attempt may take it.
+    Offered(UntouchedFolder),
+    /// Another attempt has taken the folder.
+    PassedOn,
+}
+
+impl TakenFolder {
+    fn stamps(&self) -> FolderStamps {
+        match self {
+            Self::InUse(stamps) => *stamps,
+            Self::Untouched(untouched) | Self::Offered(untouched) => untouched.stamps,
+            Self::PassedOn => FolderStamps::default(),
+        }
+    }
 }
 
 impl SpareFolders {
     /// Turns a spare folder into that of an attempt, with all that [`AttemptFolder::make`] and [`AttemptFolder::make_kept`]
     /// make, with empty logs, and with the record of an earlier attempt. Returns whether there was one.
-    pub(super) fn take(&self, place: &Path, folder: &AttemptFolder) -> bool {
-        let Some((number, stamps)) = locked(&self.free).pop() else { return false };
-        match fs::rename(numbered(place, number), folder.root()) {
-            Ok(()) => {
-                locked(&self.taken).insert(folder.root().into(), stamps);
-                true
+    pub(super) fn take(&self, place: &Path, folder: &AttemptFolder) -> io::Result<bool> {
+        let Some(stamps) = self.take_offered(folder)?.or_else(|| self.take_free(place, folder)) else {
+            return Ok(false);
+        };
+        locked(&self.taken).insert(folder.root().into(), TakenFolder::InUse(stamps));
+        Ok(true)
+    }
+
+    /// Moves the folder of an acknowledged attempt straight to its successor, which saves a busy node one of two renames.
+    fn take_offered(&self, folder: &AttemptFolder) -> io::Result<Option<FolderStamps>> {
+        // The lock also keeps readers from the logs until they are empty.
+        let read = locked(&self.read);
+        let offered = locked(&self.taken).iter_mut().find_map(|(root, taken)| match *taken {
+            TakenFolder::Offered(untouched) if !read.contains(Path::new(root)) => {
+                *taken = TakenFolder::InUse(untouched.stamps);
+                Some((root.clone(), untouched))
             }
-            // Something else is at its path. Making a new folder handles that.
-            Err(error) => {
-                tracing::debug!(%error, "cannot use a spare directory");
-                if error.kind() == io::ErrorKind::DirectoryNotEmpty {
-                    locked(&self.free).push((number, stamps));
-                }
-                false
-            }
+            _ => None,
+        });
+        let Some((previous, untouched)) = offered else { return Ok(None) };
+        if !untouched.has_same_entries(Path::new(&previous)) || fs::rename(&previous, folder.root()).is_err()
+        {
+            return Ok(None);
         }
+        locked(&self.taken).insert(previous, TakenFolder::PassedOn);
+        Ok(empty_logs(folder.root(), &untouched)?.then_some(untouched.stamps))
+    }
+
+    fn take_free(&self, place: &Path, folder: &AttemptFolder) -> Option<FolderStamps> {
+        let (number, stamps) = locked(&self.free).pop()?;
+        let Err(error) = fs::rename(numbered(place, number), folder.root()) else { return Some(stamps) };
+        // Something else is at its path. Making a new folder handles that.
+        tracing::debug!(%error, "cannot use a spare directory");
+        if error.kind() == io::ErrorKind::DirectoryNotEmpty {
+            locked(&self.free).push((number, stamps));
+        }
+        None
     }
 
     /// Returns the stamps of an attempt's folder, or `None` if that was not made from a spare one.
     pub(super) fn stamps(&self, folder: &AttemptFolder) -> Option<FolderStamps> {
-        locked(&self.taken).get(folder.root().as_os_str()).copied()
+        locked(&self.taken).get(folder.root().as_os_str()).map(TakenFolder::stamps)
+    }
+
+    /// Checks whether the folder of an attempt whose command has ended was a spare one and is unchanged. The result also
+    /// decides whether the folder is used again, so nothing may write to its logs afterwards.
+    pub(super) fn check_ended(&self, folder: &AttemptFolder) -> Option<UntouchedFolder> {
+        // After an error the folder is searched like a changed one, which reports the error.
+        let untouched = UntouchedFolder::check(folder.root(), self.stamps(folder)?).ok()??;
+        *locked(&self.taken).get_mut(folder.root().as_os_str())? = TakenFolder::Untouched(untouched);
+        Some(untouched)
+    }
+
+    /// Lets the next attempt take the folder at `root`, if [`SpareFolders::check_ended`] has found it unchanged.
+    pub(super) fn offer(&self, root: &Path) {
+        if let Some(taken) = locked(&self.taken).get_mut(root.as_os_str())
+            && let TakenFolder::Untouched(untouched) = *taken
+        {
+            *taken = TakenFolder::Offered(untouched);
+        }
     }
 
     /// Turns an attempt's folder into a spare one, if its run has not changed it and there are not too many. Returns
-    /// whether it did; otherwise the folder is still where it was.
+    /// whether the folder has left its path.
     pub(super) fn put(&self, place: &Path, folder: &AttemptFolder) -> io::Result<bool> {
-        let stamps = locked(&self.taken).remove(folder.root().as_os_str()).unwrap_or_default();
-        if locked(&self.free).len() >= MAX_SPARE_FOLDERS {
-            return Ok(false);
-        }
-        let Some(untouched) = UntouchedFolder::check(folder.root(), stamps)? else { return Ok(false) };
+        let taken = {
+            // Another attempt may be taking the folder.
+            let _read = locked(&self.read);
+            locked(&self.taken).remove(folder.root().as_os_str())
+        };
+        let untouched = match taken {
+            Some(TakenFolder::PassedOn) => return Ok(true),
+            _ if locked(&self.free).len() >= MAX_SPARE_FOLDERS => None,
+            Some(TakenFolder::Untouched(untouched) | TakenFolder::Offered(untouched))
+                if untouched.has_same_entries(folder.root()) =>
+            {
+                Some(untouched)
+            }
+            _ => {
+                remove::report(folder)?;
+                UntouchedFolder::check(folder.root(), taken.map(|taken| taken.stamps()).unwrap_or_default())?
+            }
+        };
+        let Some(untouched) = untouched else { return Ok(false) };
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let spare = numbered(place, number);
         {
@@ -81,12 +159,8 @@ impl SpareFolders {
             // From here on neither a later agent nor a reader of logs can find the attempt.
             fs::rename(folder.root(), &spare)?;
         }
-        match untouched.written_logs.iter().try_for_each(|log| empty(&spare.join(log))) {
-            Ok(()) => locked(&self.free).push((number, untouched.stamps)),
-            Err(error) => {
-                tracing::debug!(%error, "cannot keep a directory for another attempt");
-                fs::remove_dir_all(spare)?;
-            }
+        if empty_logs(&spare, &untouched)? {
+            locked(&self.free).push((number, untouched.stamps));
         }
         Ok(true)
     }
@@ -106,8 +180,14 @@ impl SpareFolders {
     }
 }
 
-fn empty(log: &Path) -> io::Result<()> {
-    OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(log)?.set_len(0)
+/// Empties the logs in the folder `root`. If that fails, deletes the folder and returns `false`.
+fn empty_logs(root: &Path, untouched: &UntouchedFolder) -> io::Result<bool> {
+    let empty = |log: &str| {
+        OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(root.join(log))?.set_len(0)
+    };
+    let Err(error) = untouched.written_logs().try_for_each(empty) else { return Ok(true) };
+    tracing::debug!(%error, "cannot keep a directory for another attempt");
+    fs::remove_dir_all(root).map(|()| false)
 }
 
 fn numbered(place: &Path, number: u64) -> PathBuf {
@@ -192,6 +272,57 @@ mod tests {
         make_used_folder(&WorkerFolder::open(temp.path()).unwrap(), 4, "");
     }
 
+    /// Returns the folder of an attempt that is acknowledged, after a short command that has printed something.
+    fn make_offered_folder(node: &WorkerFolder, fence: u64) -> AttemptFolder {
+        stamp_a_spare_folder(node);
+        let is_settled = || {
+            let folder = make_used_folder(node, fence, "output of the first run");
+            if folder.check_ended().is_some_and(|untouched| untouched.has_same_entries(folder.root())) {
+                return Ok(Some(folder));
+            }
+            node.release(&folder)?;
+            Ok(None)
+        };
+        let folder = tidegate_tests::wait::until("the directory to be old enough", is_settled).unwrap();
+        node.offer(Fence(fence));
+        folder
+    }
+
+    #[test]
+    fn the_folder_of_an_acknowledged_attempt_goes_straight_to_the_next_one() {
+        let temp = tempfile::tempdir().unwrap();
+        let node = WorkerFolder::open(temp.path()).unwrap();
+        let first = make_offered_folder(&node, 1);
+        let first_inode = inode(&first);
+        let second = make_used_folder(&node, 2, "");
+        assert_eq!(inode(&second), first_inode);
+        assert_eq!(fs::read(second.stdout()).unwrap(), b"");
+        assert!(first.open_log(&first.stdout()).is_err());
+        node.release(&first).unwrap();
+        assert_eq!(second.read_record().unwrap(), record(2));
+        assert_eq!(locked(&node.spares.taken).len(), 1);
+
+        second.check_ended().unwrap();
+        assert_ne!(inode(&make_used_folder(&node, 3, "")), first_inode, "its attempt is not acknowledged");
+    }
+
+    #[test]
+    fn an_offered_folder_stays_if_it_has_a_reader_or_a_new_file() {
+        type Touch = fn(&AttemptFolder) -> io::Result<()>;
+        let touches: [Touch; 2] =
+            [|folder| folder.open_log(&folder.stdout()).map(drop), |folder| fs::write(folder.stacks(), "")];
+        for touch in touches {
+            let temp = tempfile::tempdir().unwrap();
+            let node = WorkerFolder::open(temp.path()).unwrap();
+            let first = make_offered_folder(&node, 1);
+            touch(&first).unwrap();
+            make_used_folder(&node, 2, "");
+            assert_eq!(fs::read(first.stdout()).unwrap(), b"output of the first run");
+            node.release(&first).unwrap();
+            assert!(!first.root().exists() && locked(&node.spares.free).is_empty());
+        }
+    }
+
     #[test]
     fn a_reader_of_a_log_never_gets_the_output_of_another_run() {
         let temp = tempfile::tempdir().unwrap();
@@ -250,6 +381,7 @@ mod tests {
             }
             let folder = make_used_folder(&node, 1, "");
             touch(&folder).unwrap();
+            assert!(folder.check_ended().is_none(), "{what}");
             if what == "an output" {
                 assert!(!folder.is_empty("outputs").unwrap() && folder.is_empty("logs").unwrap());
             }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use tidegate_os::search_path::is_executable;
 
-use super::loader::{self, Loading};
+use super::loader;
 
 /// First words that a shell handles itself, in bash or in a POSIX shell.
 const SHELL_KEYWORDS: &[&str] = &[
@@ -122,17 +122,13 @@ pub(super) fn changes_shell(variable: &str) -> bool {
 /// If not, a shell reports the reason, or reads the file as a script.
 pub(super) fn can_start(program: &str, path: &str, folder: &Path) -> bool {
     if program.contains('/') {
-        return is_loadable(&folder.join(program));
+        return loader::works(&folder.join(program));
     }
     let mut places =
         path.split(':').filter(|place| place.starts_with('/')).map(|place| Path::new(place).join(program));
     // Only a shell understands a relative or empty part of PATH.
     !path.split(':').any(|place| !place.starts_with('/'))
-        && places.find(|place| is_executable(place)).is_some_and(|place| is_loadable(&place))
-}
-
-fn is_loadable(place: &Path) -> bool {
-    loader::check(place) == Loading::Works
+        && places.find(|place| is_executable(place)).is_some_and(|place| loader::works(&place))
 }
 
 #[cfg(test)]

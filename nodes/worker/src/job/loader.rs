@@ -3,11 +3,13 @@
 use std::{
     fs::File,
     io::Read,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::OnceLock,
+    sync::{Mutex, OnceLock},
+    time::{Duration, SystemTime},
 };
 
-use tidegate_os::search_path::is_executable;
+use tidegate_os::{locked, search_path::is_executable};
 
 /// The number of bytes that are read of a program. Its header, and the name of its loader, are at the start.
 const HEAD_BYTES: u64 = 4096;
@@ -17,6 +19,18 @@ const FIRST_LINE_BYTES: usize = 256;
 const DEPTH: u32 = 4;
 /// The type of the ELF program header that names a program's loader.
 const INTERPRETER: u32 = 3;
+/// How long a program that is unchanged counts as checked. Its loader or interpreter may be removed meanwhile.
+const CHECKED_FOR: Duration = Duration::from_secs(3);
+
+/// The programs that were recently found to work, each with the time of that check.
+static WORKING: Mutex<Vec<(ProgramVersion, SystemTime)>> = Mutex::new(Vec::new());
+
+#[derive(PartialEq, Eq)]
+struct ProgramVersion {
+    place: PathBuf,
+    inode: u64,
+    changed: (i64, i64),
+}
 
 /// The predicted outcome of executing a file directly.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +47,26 @@ pub(super) enum Loading {
 /// Predicts what happens when the system executes the file at `place`.
 pub(super) fn check(place: &Path) -> Loading {
     check_deep(place, DEPTH)
+}
+
+/// Returns `true` if [`check`] finds that the system starts the file at `place`. Runs that follow each other share one check.
+pub(super) fn works(place: &Path) -> bool {
+    let Ok(found) = place.metadata() else { return false };
+    let changed = (found.ctime(), found.ctime_nsec());
+    let version = ProgramVersion { place: place.to_owned(), inode: found.ino(), changed };
+    let now = SystemTime::now();
+    let is_recent = |time: SystemTime| now.duration_since(time).is_ok_and(|age| age < CHECKED_FOR);
+    if locked(&WORKING).iter().any(|(known, checked)| *known == version && is_recent(*checked)) {
+        return true;
+    }
+    let works = check(place) == Loading::Works;
+    // A new file, such as one of a run's code, may change again without getting another time.
+    if works && !is_recent(SystemTime::UNIX_EPOCH + Duration::from_secs(changed.0.unsigned_abs())) {
+        let mut working = locked(&WORKING);
+        working.retain(|(_, checked)| is_recent(*checked));
+        working.push((version, now));
+    }
+    works
 }
 
 fn check_deep(place: &Path, depth: u32) -> Loading {

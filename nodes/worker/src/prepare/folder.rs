@@ -327,6 +327,9 @@ fn check_size(start: &StartRequest) -> Result<(), End> {
     let sizes: Vec<usize> = start.argv.iter().map(String::len).chain(variables).collect();
     // Each has a final NUL, and a pointer to it.
     let all: usize = sizes.iter().map(|size| size + 9).sum();
+    if all <= ARGUMENT_MAX_BYTES {
+        return Ok(());
+    }
     let largest = sizes.into_iter().max().unwrap_or(0);
     // Linux allows a quarter of the stack limit in total, and at least one full argument. More than 2 MiB would not fit into
     // an order to the keeper.
