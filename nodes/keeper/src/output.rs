@@ -15,6 +15,7 @@ use std::{
         unix::fs::OpenOptionsExt,
     },
     path::Path,
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
@@ -75,6 +76,8 @@ pub(super) struct CommandOutput {
 
 #[derive(Debug)]
 struct OutputStream {
+    /// Whether the command has printed anything to this stream.
+    has_output: bool,
     /// The read end of the pipe. `None` once no more output can come.
     from: Option<OwnedFd>,
     log: File,
@@ -185,6 +188,11 @@ impl CommandOutput {
         }
     }
 
+    /// Returns `true` if the command has certainly printed nothing.
+    pub(super) fn is_silent(&self) -> bool {
+        !self.streams.is_empty() && self.streams.iter().all(|stream| !stream.has_output)
+    }
+
     /// Waits until there is something to copy, or the command has ended. Returns whether it has ended.
     fn wait(&self, process: Option<&OwnedFd>, timeout: Option<Duration>) -> io::Result<bool> {
         let open = self
@@ -209,7 +217,7 @@ impl CommandOutput {
 
 impl OutputStream {
     fn new(from: OwnedFd, log: File, mask: Option<SecretMask>) -> OutputStream {
-        OutputStream { from: Some(from), log, mask, blocked: None }
+        OutputStream { has_output: false, from: Some(from), log, mask, blocked: None }
     }
 
     /// Copies one chunk from the pipe to the log, and returns its length after masking. Returns `None` if the pipe was
@@ -223,6 +231,7 @@ impl OutputStream {
         match rustix::io::read(from, &mut chunk) {
             Ok(([], _)) => self.from = None,
             Ok((read, _)) => {
+                self.has_output = true;
                 let masked = self.mask.as_mut().map(|mask| mask.pass(read));
                 let logged = masked.as_deref().unwrap_or(read);
                 self.write(logged, Instant::now());
@@ -271,9 +280,11 @@ fn open_log(path: &Path) -> Result<File, CommandStartError> {
 /// The system's error, or few descriptors are left, which other parts of the keeper need.
 fn make_pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
-    let max_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    // The keeper has raised its limit before its first run.
+    static MAX_FILES: LazyLock<u64> =
+        LazyLock::new(|| getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX));
     // The system gives the lowest free number, so a high one means that few are left.
-    if u64::try_from(writer.as_raw_fd()).unwrap_or(u64::MAX) > max_files / 2 {
+    if u64::try_from(writer.as_raw_fd()).unwrap_or(u64::MAX) > *MAX_FILES / 2 {
         return Err(io::Error::other("there are few descriptors left"));
     }
     fcntl_setfl(&reader, OFlags::NONBLOCK)?;

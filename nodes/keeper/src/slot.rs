@@ -163,7 +163,9 @@ fn wait_for_end(
         0
     }) > 0;
     started.output.finish();
-    run.logs.enforce();
+    if !started.output.is_silent() {
+        run.logs.enforce();
+    }
     Exit {
         fence,
         outcome,

@@ -16,6 +16,8 @@ use tidegate_scheduler::event::{Event, What};
 use tidegate_scheduler::ids::Fence;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
+/// The time for which events are left to accumulate after one that is of no interest.
+const EVENT_PAUSE: Duration = Duration::from_millis(100);
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 /// The ratio of a pause to the duration of the round before it. It bounds the cost of runs that never confirm anything.
@@ -40,7 +42,12 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
 async fn wait_for_restart(events: &mut Receiver<Arc<Event>>) -> bool {
     loop {
         match events.recv().await {
-            Ok(event) if !matches!(event.what, What::Started { attempt: 2.., .. }) => {}
+            Ok(event) if !matches!(event.what, What::Started { attempt: 2.., .. }) => {
+                // Otherwise each short run of a busy cluster would wake this thread.
+                if events.is_empty() {
+                    tokio::time::sleep(EVENT_PAUSE).await;
+                }
+            }
             Ok(_) | Err(RecvError::Lagged(_)) => return true,
             Err(RecvError::Closed) => return false,
         }

@@ -50,12 +50,16 @@ impl DiskActor {
     fn flush(&mut self) {
         let batch = std::mem::take(&mut self.waiting);
         let Some(last) = batch.last().map(|persist| persist.number) else { return };
-        self.has_synced |= batch.iter().any(|persist| persist.must_sync);
+        let must_sync = batch.iter().any(|persist| persist.must_sync);
+        self.has_synced |= must_sync;
         match self.handles.disk.time(|| self.log.persist(&batch)) {
             Ok(()) => self.handles.core.input(Input::Persisted { number: last }),
             Err(error) => self.handles.fatal.report(format!("the durable log cannot be written: {error}")),
         }
-        self.handles.clone().disk.time(|| self.report_pressure());
+        // A write without a sync only records what is committed.
+        if must_sync {
+            self.handles.clone().disk.time(|| self.report_pressure());
+        }
     }
 
     fn check_disk(&mut self) {
