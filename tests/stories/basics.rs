@@ -23,6 +23,7 @@ mod results;
 mod retries;
 mod run_lists;
 mod scaling;
+mod short_run_cost;
 mod this_machine;
 mod typed_command;
 mod warnings;
