@@ -29,7 +29,7 @@ MessageTimeout=30
 MinJobAge=10
 PriorityType=priority/basic
 SchedulerType=sched/builtin
-SchedulerParameters=batch_sched_delay=0,sched_min_interval=0
+SchedulerParameters=batch_sched_delay=0
 SlurmctldPort=18320-18323
 SlurmdPort=18324
 SlurmctldDebug=error
@@ -72,6 +72,8 @@ class Slurm(SbatchCluster):
         key.write_bytes(os.urandom(128))
         self.spawn("munged", "munged", "--foreground", "--num-threads=10", f"--key-file={key}", "--seed-file=/run/munge/seed")
         wait_until("munged", lambda: self.run("munge", "--no-input"))
+        # slurmd caches the machine's topology there for its steps, but only if the directory exists.
+        (self.work / "spool").mkdir()
         config = self.work / "slurm.conf"
         config.write_text(CONFIG.format(work=self.work, slots=SLOTS))
         self.env["SLURM_CONF"] = str(config)
