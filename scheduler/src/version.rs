@@ -272,7 +272,8 @@ pub const GPU_RECORDS: u32 = 5;
 /// The first machine version with bookings and earliest start times for runs.
 pub const BOOKINGS: u32 = 5;
 
-/// The first machine version with backfill by predicted run times, and with runs that yield or move at a checkpoint.
+/// The first version of the state machine that backfills by predicted run times, and lets runs yield or move at a
+/// checkpoint.
 pub const YIELDING: u32 = 5;
 
 /// Adds gangs that have a range of sizes.

@@ -439,7 +439,8 @@ impl Elements {
         true
     }
 
-    /// Marks each element from `cut` on as cancelled individually, so that a single one can be requeued.
+    /// Replaces `self.cut`, the index from which all elements were cancelled, with a record for each of those elements, so
+    /// that one of them can be requeued alone.
     fn materialize_cut(&mut self) {
         self.spread_endings();
         if let Some(cut) = self.cut.take() {

@@ -101,7 +101,9 @@ impl PoolFeatures<'_> {
         }
     }
 
-    /// Expresses what no label can, at the price that machines which join later are not used.
+    /// Restricts the run by name to the allowed machines that have any of `features`, or returns `None` if there are none.
+    ///
+    /// This serves constraints that no label can express. Machines that join later are not used.
     fn require_names(&self, features: &[&str], settings: &mut JobSettings) -> Option<()> {
         let suitable = self.machines.iter().filter(|machine| {
             settings.machines.allows(Some(&*machine.1.name))

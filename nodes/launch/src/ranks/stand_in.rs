@@ -23,6 +23,8 @@ use tokio::{
 
 use super::cause::RankEnd;
 
+/// The launcher's socket in the attempt's folder.
+pub(super) const SOCKET: &str = "ranks.sock";
 /// The maximum size of a request, which fits the environment of a rank.
 const REQUEST_MAX_BYTES: u32 = 8 << 20;
 
@@ -51,7 +53,7 @@ pub(super) struct PendingRequest {
     pub(super) gone: oneshot::Receiver<()>,
 }
 
-/// A receiver for the requests of an instance's stand-ins.
+/// A receiver for requests from the stand-ins that `mpirun` starts on this instance in place of ranks and `ssh`.
 #[derive(Debug)]
 pub(super) struct StandIns(mpsc::Receiver<PendingRequest>);
 
@@ -87,7 +89,7 @@ impl StandIns {
 
 /// Returns the socket's path through `/proc/self/fd`, which is short however long the folder's path is.
 fn socket(folder: &File) -> PathBuf {
-    format!("/proc/self/fd/{}/ranks.sock", folder.as_raw_fd()).into()
+    format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd()).into()
 }
 
 async fn serve(mut stream: UnixStream, requests: mpsc::Sender<PendingRequest>) -> io::Result<()> {
@@ -114,6 +116,11 @@ pub(super) fn send_request(request: &StandInRequest) -> io::Result<RankEnd> {
     let folder = folder.ok_or_else(|| {
         io::Error::other(format!("{TIDEGATE_RANKS_FOLDER} is not set: only `mpirun` starts this"))
     })?;
+    send_request_to(Path::new(&folder), request)
+}
+
+/// Sends `request` to the launcher of the attempt in `folder`, and blocks until it responds.
+pub(super) fn send_request_to(folder: &Path, request: &StandInRequest) -> io::Result<RankEnd> {
     let mut stream = BlockingStream::connect(socket(&File::open(folder)?))?;
     let text = encode(request)?;
     let length = u32::try_from(text.len()).ok().filter(|length| *length <= REQUEST_MAX_BYTES);

@@ -43,7 +43,7 @@ pub(super) struct CommandPace {
     pub(super) instance: Option<u32>,
     advances: u32,
     has_reported: bool,
-    /// The time since the first advance.
+    /// Milliseconds since the command first advanced, that is, showed any sign of progress.
     age: u64,
     /// The value of `age` at the latest advance.
     age_at_advance: u64,
