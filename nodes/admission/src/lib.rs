@@ -64,4 +64,4 @@ pub use programs::PROGRAMS_INPUT;
 pub use reference::{ContentReference, collect_references, content_of_job, parse_reference};
 pub use request::{CommandRequest, JobRequest};
 pub use request_scope::RequestScope;
-pub use submissions::{AdmittedCommand, AdmittedJob, Submissions, SubmitPurpose};
+pub use submissions::{AdmittedCommand, AdmittedJob, SharedLookups, Submissions, SubmitPurpose};

@@ -19,7 +19,7 @@ use crate::this_machine::{MachineChoices, choose_this_machine};
 use crate::unmet_requirements::{MachineSearches, warn_if_unmet};
 use crate::vm_gpus::match_vm_gpus;
 use crate::{local_inputs, model_inputs, programs, serverless};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use tidegate_api::SubmitRequest;
 use tidegate_os::locked;
 use tidegate_scheduler::Refusal;
@@ -65,12 +65,10 @@ pub struct AdmittedCommand {
     pub warnings: Vec<String>,
 }
 
-/// The jobs of one request of a user. They share the checks of their images and their content, and their reads of the state:
-/// in a batch, each read waits in the core's mailbox behind the runs that were already submitted.
-pub struct Submissions<'a> {
-    pub(crate) admission: &'a Admission,
-    pub(crate) user: &'a str,
-    pub(crate) purpose: SubmitPurpose,
+/// What the jobs of one request share: the checks of their images and their content, and their reads of the state. In a batch,
+/// each read waits in the core's mailbox behind the runs that were already submitted.
+#[derive(Default)]
+pub struct SharedLookups {
     images: ImageDigests,
     contents: OnceCache<HeldContent, ()>,
     environments: KnownEnvironments,
@@ -80,6 +78,14 @@ pub struct Submissions<'a> {
     /// Whether each workspace has reached its storage limit.
     full_storage: OnceCache<String, bool>,
     machine_version: OnceCache<(), u32>,
+}
+
+/// The jobs of one request of a user.
+pub struct Submissions<'a> {
+    pub(crate) admission: &'a Admission,
+    pub(crate) user: &'a str,
+    pub(crate) purpose: SubmitPurpose,
+    lookups: Arc<SharedLookups>,
     /// The share of `budgets::EXPANSIONS` that a pipeline's dry run keeps, because its caller continues to work with
     /// the plan.
     expansion: Mutex<Option<TakenShare>>,
@@ -87,20 +93,17 @@ pub struct Submissions<'a> {
 
 impl<'a> Submissions<'a> {
     pub fn new(admission: &'a Admission, user: &'a str, purpose: SubmitPurpose) -> Submissions<'a> {
-        Submissions {
-            admission,
-            user,
-            purpose,
-            images: ImageDigests::default(),
-            contents: OnceCache::default(),
-            environments: OnceCache::default(),
-            machine_choices: OnceCache::default(),
-            machine_searches: OnceCache::default(),
-            pool_mounts: OnceCache::default(),
-            full_storage: OnceCache::default(),
-            machine_version: OnceCache::default(),
-            expansion: Mutex::default(),
-        }
+        Submissions::with_lookups(admission, user, purpose, Arc::default())
+    }
+
+    /// Creates one of several parts of a request. All parts with the same `lookups` must have the same user and purpose.
+    pub fn with_lookups(
+        admission: &'a Admission,
+        user: &'a str,
+        purpose: SubmitPurpose,
+        lookups: Arc<SharedLookups>,
+    ) -> Submissions<'a> {
+        Submissions { admission, user, purpose, lookups, expansion: Mutex::default() }
     }
 
     /// Parses the job of a request. `default_name` names a run that has no name.
@@ -121,12 +124,12 @@ impl<'a> Submissions<'a> {
                 core.state().storage_limit(&workspace).is_some_and(|limit| limit.is_reached())
             })
         };
-        Ok(self.full_storage.get(workspace.to_owned(), fetch).await?)
+        Ok(self.lookups.full_storage.get(workspace.to_owned(), fetch).await?)
     }
 
     async fn load_machine_version(&self) -> Result<u32, AdmissionError> {
         let fetch = || self.admission.controller.read(|core| core.state().version());
-        Ok(self.machine_version.get((), fetch).await?)
+        Ok(self.lookups.machine_version.get((), fetch).await?)
     }
 
     /// Checks a job, and pins what it refers to.
@@ -189,8 +192,8 @@ impl<'a> Submissions<'a> {
                 admission,
                 request,
                 &mut earlier,
-                &self.environments,
-                &self.images,
+                &self.lookups.environments,
+                &self.lookups.images,
                 self.purpose,
             )
             .await?,
@@ -237,7 +240,7 @@ impl<'a> Submissions<'a> {
         if pinned.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.exclusive) {
             warnings.extend(Box::pin(reserve_whole_nodes(controller, &mut submit, &mut settings)).await?);
         }
-        let imitated = choose_this_machine(controller, &self.machine_choices, &mut submit).await?;
+        let imitated = choose_this_machine(controller, &self.lookups.machine_choices, &mut submit).await?;
         if pinned.has_implied_cpus() {
             Box::pin(apply_default_cpus(controller, &pinned, &mut submit, &settings)).await?;
         }
@@ -250,7 +253,9 @@ impl<'a> Submissions<'a> {
         if !settings.require.is_empty() || !settings.gpus.is_empty() {
             warnings.extend(Box::pin(self.check_requirements(&submit, &mut settings)).await?);
         }
-        if let Some(data) = job_paths::resolve_pool_data(admission, &self.pool_mounts, &submit).await? {
+        if let Some(data) =
+            job_paths::resolve_pool_data(admission, &self.lookups.pool_mounts, &submit).await?
+        {
             Box::pin(job_paths::add_pool_mounts(admission, data, &mut submit, &mut pinned)).await?;
         }
         // Imitated nodes have the GPUs and the mounts of the machine's pool.
@@ -288,7 +293,7 @@ impl<'a> Submissions<'a> {
         let mut warnings = Vec::from_iter(warn_if_no_gpu(submit, settings));
         warnings.extend(match_vm_gpus(self.admission, submit, settings).await?);
         let controller = &self.admission.controller;
-        warnings.extend(warn_if_unmet(controller, &self.machine_searches, submit, settings).await?);
+        warnings.extend(warn_if_unmet(controller, &self.lookups.machine_searches, submit, settings).await?);
         Ok(warnings)
     }
 
@@ -341,6 +346,7 @@ impl<'a> Submissions<'a> {
     /// Checks each piece of content once for the whole request. In a dry run, missing content is only a warning.
     async fn check_content(&self, reference: &ContentReference) -> Result<Option<String>, AdmissionError> {
         match self
+            .lookups
             .contents
             .get(reference.content(), || self.admission.check_content(self.user, reference))
             .await

@@ -6,9 +6,9 @@ use super::SharedBudget;
 
 const MIB: u32 = 1 << 20;
 
-/// The number of blocking threads that a runtime needs for [`THREADS`], [`TRANSFERS`] and [`SIGN_INS`] together, and
-/// for its own work.
-pub const BLOCKING_THREADS: usize = 528;
+/// The number of blocking threads that a runtime needs for [`THREADS`], [`BATCH_THREADS`], [`TRANSFERS`] and [`SIGN_INS`]
+/// together, and for its own work.
+pub const BLOCKING_THREADS: usize = 592;
 
 pub static BODIES: SharedBudget = SharedBudget::new("memory for request bodies", 32 * MIB, 96 * MIB);
 /// The memory budget for bodies that become several requests: batches of runs, and the bodies of Azure's clients.
@@ -33,6 +33,8 @@ pub static ENDPOINT_BODIES: SharedBudget =
 pub static EXPANSIONS: SharedBudget = SharedBudget::new("slots for pipelines and GraphQL queries", 2, 6);
 /// The budget of threads for large requests, each of which has a thread to itself.
 pub static LARGE_REQUESTS: SharedBudget = SharedBudget::new("threads for large requests", 16, 64);
+/// The budget of threads that admit parts of batches. They wait for [`THREADS`], so they cannot be among those.
+pub static BATCH_THREADS: SharedBudget = SharedBudget::new("threads for batches", 16, 64);
 /// The budget of threads that compute, or read the disk.
 pub static THREADS: SharedBudget = SharedBudget::new("threads for searches and other work", 8, 64);
 /// The budget of threads that wait for an uploading client, or for a registry.

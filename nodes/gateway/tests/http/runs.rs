@@ -49,6 +49,21 @@ fn impossible_runs_are_refused_with_a_reason() {
 }
 
 #[test]
+fn a_batch_keeps_its_order_when_later_runs_are_checked_faster() {
+    let server = TestGateway::with_pool();
+    // The first half needs more memory than a user's share, and the second half asks for the same names.
+    let run = |at: usize| {
+        let command = if at < 70 { format!("echo {}", "x".repeat(20_000)) } else { "true".to_owned() };
+        json!({"name": format!("r{}", at % 70), "job": {"command": command, "environment": "azureml:e@latest"}})
+    };
+    let response = server.post("/runs:batch", &json!({"runs": (0..140).map(run).collect::<Vec<_>>()})).json();
+    for at in 0..70 {
+        assert_eq!(response["runs"][at]["name"], format!("r{at}"));
+        assert_eq!(response["runs"][at + 70]["problem"]["type"], "urn:tidegate:problem:name-conflict");
+    }
+}
+
+#[test]
 fn runs_of_a_batch_are_accepted_separately() {
     let server = TestGateway::with_pool();
     let mut runs: Vec<Value> = (0..200).map(|at| json!({"name": format!("r{at}"), "job": job()})).collect();

@@ -8,24 +8,36 @@ use crate::named_fields::NamedFields;
 use crate::problem::{self, ApiError, ApiResult, bad_json};
 use crate::request_memory::{PARSED_BYTES, take_received_body};
 use crate::routes::parameters::WorkspaceQuery;
+use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse, post, web};
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::Deserialize;
 use serde::de::{Deserializer, SeqAccess, Visitor};
 use serde_json::value::RawValue;
-use std::fmt;
-use tidegate_admission::shares::budgets;
-use tidegate_admission::{Submissions, SubmitPurpose};
+use std::sync::{Arc, LazyLock};
+use std::{fmt, thread};
+use tidegate_admission::shares::{TakenShare, budgets, on_thread};
+use tidegate_admission::{AdmittedJob, RequestScope, SharedLookups, Submissions, SubmitPurpose};
 use tidegate_api::{BatchAnswer, BatchItem, BatchSubmit, SubmitRequest};
+use tidegate_os::erased::erase;
 use tidegate_reconcile::admit_request;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tracing::{Instrument, Span};
 
 pub(crate) const PATH: &str = "/api/v1/runs:batch";
 /// Largest number of runs in a batch.
 const MAX_RUNS: usize = 10_000;
 /// The number of runs that are submitted to the core at once. They share log entries, and so a single disk sync.
 const CONCURRENT_RUNS: usize = 1024;
-/// The number of runs that are checked at once. It is small so that their data fits in the CPU cache.
-const CONCURRENT_CHECKS: usize = 64;
+/// The number of runs that one thread checks at once. It is small so that their data fits in the CPU cache.
+const PART_RUNS: usize = 64;
+/// A part takes no further run once its jobs have this many bytes, so that several parts fit in a user's share of memory.
+const PART_BYTES: usize = 64 << 10;
+/// The number of parts of a batch that are checked at once. More would only wait for the core, which has one thread.
+static CONCURRENT_PARTS: LazyLock<usize> =
+    LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from).min(8));
 
 /// Submits many runs. Each one is accepted or refused separately.
 ///
@@ -46,24 +58,20 @@ pub(crate) async fn submit_batch(
 ) -> ApiResult {
     let bytes = take_received_body(body).await?;
     let runs = split(&bytes, app.config.limits.json, &request)?;
-    let submissions = &Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
-    let app = &app;
-    let caller = &caller;
-    let scope = &scope;
-    // Runs take their memory one after another, so that none waits for memory that a later one holds.
-    let runs = stream::iter(runs).then(async |run| {
-        let bytes = run.as_ref().map_or(0, |run| run.job.get().len());
-        (run, budgets::PARSED.take_in_turn(bytes * PARSED_BYTES).await)
+    let batch =
+        &Arc::new(BatchContext { app, caller, key, scope: scope.into_inner(), lookups: Arc::default() });
+    // Parts take their memory one after another, so that none waits for memory that a later one holds.
+    let parts = stream::iter(divide(runs)).then(async |part| {
+        let memory = budgets::PARSED.take_in_turn(part.bytes * PARSED_BYTES).await;
+        (part, Arc::new(memory))
     });
-    let checks = runs.enumerate().map(|(position, (run, memory))| async move {
-        let check = async {
-            let run = scope.apply_to(run?.parse(position)?);
-            Ok::<_, ApiError>(admit_request(app, caller, submissions, run, &|| key.run_name(position)).await?)
-        };
-        (check.await, memory)
+    let checks = parts.map(|(part, memory)| async move {
+        let checked = batch.clone().check_on_thread(part, memory.clone()).await;
+        stream::iter(checked.into_iter().map(move |checked| (checked, memory.clone())))
     });
+    let (app, caller) = (&batch.app, &batch.caller);
     // Some checks take longer than others, but the core gets the runs in the order of the request.
-    let results = checks.buffered(CONCURRENT_CHECKS).map(|(checked, memory)| async move {
+    let results = checks.buffered(*CONCURRENT_PARTS).flatten().map(|(checked, memory)| async move {
         let queued = async { submit::queue_run(app, caller, key, checked?).await }.await;
         drop(memory);
         match queued {
@@ -77,9 +85,85 @@ pub(crate) async fn submit_batch(
     Ok(HttpResponse::Ok().json(BatchAnswer { runs }))
 }
 
+/// Consecutive runs of a batch, each with its position, that are checked on one thread.
+#[derive(Default)]
+struct BatchPart {
+    runs: Vec<(usize, ApiResult<UnparsedRun>)>,
+    /// The total size of the jobs.
+    bytes: usize,
+}
+
+fn divide(runs: Vec<ApiResult<UnparsedRun>>) -> Vec<BatchPart> {
+    let mut runs = runs.into_iter().enumerate().peekable();
+    let mut parts = Vec::new();
+    while runs.peek().is_some() {
+        let mut part = BatchPart::default();
+        while part.runs.len() < PART_RUNS
+            && part.bytes < PART_BYTES
+            && let Some((position, run)) = runs.next()
+        {
+            part.bytes += run.as_ref().map_or(0, |run| run.job.len());
+            part.runs.push((position, run));
+        }
+        parts.push(part);
+    }
+    parts
+}
+
+/// What the threads that check the parts of one batch share.
+struct BatchContext {
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    scope: WorkspaceQuery,
+    lookups: Arc<SharedLookups>,
+}
+
+impl BatchContext {
+    /// Returns one result for each run of `part`. Dropping this future cancels the checks, which hold `memory` until they end.
+    async fn check_on_thread(
+        self: Arc<Self>,
+        part: BatchPart,
+        memory: Arc<TakenShare>,
+    ) -> Vec<ApiResult<AdmittedJob>> {
+        let count = part.runs.len();
+        let (_waiting, abandoned) = oneshot::channel::<()>();
+        let (runtime, request, span) = (Handle::current(), RequestScope::current(), Span::current());
+        let check = move || {
+            let _memory = memory;
+            let checks = async {
+                tokio::select! {
+                    biased;
+                    _ = abandoned => Vec::new(),
+                    checked = self.check(part).instrument(span) => checked,
+                }
+            };
+            match request {
+                Some(request) => runtime.block_on(request.enter(checks)),
+                None => runtime.block_on(checks),
+            }
+        };
+        match on_thread(&budgets::BATCH_THREADS, erase(check)).await.map_err(ApiError::from) {
+            Ok(checked) => checked.restore(),
+            Err(problem) => (0..count).map(|_| Err(problem.clone())).collect(),
+        }
+    }
+
+    async fn check(&self, part: BatchPart) -> Vec<ApiResult<AdmittedJob>> {
+        let BatchContext { app, caller, key, scope, lookups } = self;
+        let submissions =
+            &Submissions::with_lookups(&app.admission, caller.user(), SubmitPurpose::Run, lookups.clone());
+        let checks = part.runs.into_iter().map(|(position, run)| async move {
+            let run = scope.apply_to(run?.parse(position)?);
+            Ok::<_, ApiError>(admit_request(app, caller, submissions, run, &|| key.run_name(position)).await?)
+        });
+        join_all(checks).await
+    }
+}
+
 /// Splits the `body` of a batch into its runs, leaving each job unparsed. A malformed batch fails as a whole, so
 /// nothing is submitted. A run of more than `limit` bytes fails individually.
-fn split<'a>(body: &'a [u8], limit: usize, request: &HttpRequest) -> ApiResult<Vec<ApiResult<RawRun<'a>>>> {
+fn split(body: &Bytes, limit: usize, request: &HttpRequest) -> ApiResult<Vec<ApiResult<UnparsedRun>>> {
     let NamedFields(RawBatch { runs: RawRuns { first, count } }) = serde_json::from_slice(body)
         .map_err(|error| bad_json(actix_web::error::JsonPayloadError::Deserialize(error), request))?;
     if count > MAX_RUNS {
@@ -88,12 +172,13 @@ fn split<'a>(body: &'a [u8], limit: usize, request: &HttpRequest) -> ApiResult<V
         );
         return Err(problem::too_large(detail).at("runs"));
     }
-    let read = |(position, run): (usize, &'a RawValue)| {
+    let read = |(position, run): (usize, &RawValue)| {
         if run.get().len() > limit {
             return Ok(Err(problem::too_large(format!("a run has at most {limit} bytes")).at("job")));
         }
-        let NamedFields(run) = serde_json::from_str(run.get()).map_err(|error| invalid(position, &error))?;
-        Ok(Ok(run))
+        let NamedFields(RawRun { name, job, count, experiment, workspace }) =
+            serde_json::from_str(run.get()).map_err(|error| invalid(position, &error))?;
+        Ok(Ok(UnparsedRun { name, job: body.slice_ref(job.get().as_bytes()), count, experiment, workspace }))
     };
     first.into_iter().enumerate().map(read).collect()
 }
@@ -115,10 +200,19 @@ struct RawRun<'a> {
     workspace: Option<String>,
 }
 
-impl RawRun<'_> {
+/// A [`RawRun`] that shares the body of its request, so that another thread can parse it.
+struct UnparsedRun {
+    name: Option<String>,
+    job: Bytes,
+    count: Option<u32>,
+    experiment: Option<String>,
+    workspace: Option<String>,
+}
+
+impl UnparsedRun {
     fn parse(self, position: usize) -> ApiResult<SubmitRequest> {
-        let RawRun { name, job, count, experiment, workspace } = self;
-        let job = serde_json::from_str(job.get()).map_err(|error| invalid(position, &error))?;
+        let UnparsedRun { name, job, count, experiment, workspace } = self;
+        let job = serde_json::from_slice(&job).map_err(|error| invalid(position, &error))?;
         Ok(SubmitRequest { name, job, count, experiment, workspace })
     }
 }
