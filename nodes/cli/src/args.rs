@@ -1,9 +1,12 @@
 //! The command line: all commands and how each is started.
 
+mod frequent;
 mod other_tools;
 mod reading;
 pub(crate) mod tips;
 
+#[cfg(test)]
+pub(crate) use frequent::parse_frequent;
 pub(crate) use other_tools::run_states;
 #[cfg(test)]
 pub(crate) use reading::expand_args;

@@ -274,7 +274,14 @@ mod tests {
                     &parser,
                     split_shell_words(example).into_iter().map(Into::into).collect(),
                 );
-                parser.try_get_matches_from_mut(tokens).unwrap_or_else(|error| panic!("{example}: {error}"));
+                let frequent = args::parse_frequent(&tokens);
+                let found = parser
+                    .try_get_matches_from_mut(tokens)
+                    .unwrap_or_else(|error| panic!("{example}: {error}"));
+                if let Some(frequent) = frequent {
+                    let whole = <args::Cli as clap::FromArgMatches>::from_arg_matches(&found).unwrap();
+                    assert_eq!(format!("{frequent:?}"), format!("{whole:?}"), "{example}");
+                }
             }
         }
     }

@@ -210,6 +210,15 @@ impl Client {
             })
     }
 
+    /// Sends a POST request to a route that reads no body. The server would close the connection after an unread one.
+    pub(crate) fn post_without_body<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, String)],
+    ) -> Result<T, ClientError> {
+        self.sender.send(&self.request(Method::POST, path, query), |response| self.json(response))
+    }
+
     /// Sends a POST request like `post`, with the idempotency key `key`. A request that is repeated with the same key
     /// is executed once.
     pub(crate) fn post_as<T: DeserializeOwned>(

@@ -1,5 +1,6 @@
 //! Reads the command line. It accepts the usual synonyms of verbs, and a verb without its noun.
 
+use super::frequent::parse_frequent;
 use super::{Cli, tips};
 use crate::commands::plan::escape_questions;
 use crate::commands::slurm_tools::SlurmToolArgs;
@@ -19,16 +20,19 @@ const SYNONYMS: [(&str, &[&str]); 4] = [
     ("apply", &["create", "update"]),
 ];
 
-/// Builds the clap definition of all commands, with the conventions that they share: the aliases of verbs, and `--yes`.
+/// Builds the clap definition of all commands.
 pub(crate) fn program() -> Command {
-    Cli::command().mut_subcommands(|noun| {
-        let is_free = |alias: &&str| noun.find_subcommand(alias).is_none();
-        let synonyms = SYNONYMS
-            .map(|(verb, aliases)| (verb, aliases.iter().copied().filter(is_free).collect::<Vec<_>>()));
-        noun.mut_subcommands(|verb| {
-            let own = synonyms.iter().find(|(name, _)| *name == verb.get_name());
-            add_yes_flag(verb.aliases(own.map(|(_, aliases)| aliases.clone()).unwrap_or_default()))
-        })
+    Cli::command().mut_subcommands(add_conventions)
+}
+
+/// Adds the conventions that all commands share: the aliases of verbs, and `--yes`.
+pub(super) fn add_conventions(noun: Command) -> Command {
+    let is_free = |alias: &&str| noun.find_subcommand(alias).is_none();
+    let synonyms =
+        SYNONYMS.map(|(verb, aliases)| (verb, aliases.iter().copied().filter(is_free).collect::<Vec<_>>()));
+    noun.mut_subcommands(|verb| {
+        let own = synonyms.iter().find(|(name, _)| *name == verb.get_name());
+        add_yes_flag(verb.aliases(own.map(|(_, aliases)| aliases.clone()).unwrap_or_default()))
     })
 }
 
@@ -136,6 +140,9 @@ pub(crate) fn expand_args(program: &Command, mut args: Vec<OsString>) -> Vec<OsS
 /// Parses the arguments of this process. Returns `None` if they requested the help, which is then printed.
 pub(crate) fn read() -> Result<Option<Cli>, CliError> {
     let args = escape_questions(SbatchArgs::prepare_args(SlurmToolArgs::prepare_args(std::env::args_os())));
+    if let Some(cli) = parse_frequent(&args) {
+        return Ok(Some(cli));
+    }
     let mut parser = program();
     let parsed = parser.try_get_matches_from_mut(expand_args(&parser, args.clone())).and_then(|mut found| {
         Cli::from_arg_matches_mut(&mut found).map_err(|error| error.format(&mut parser))

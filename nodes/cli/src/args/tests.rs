@@ -6,7 +6,44 @@ use clap::FromArgMatches;
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     let parser = program();
     let args = expand_args(&parser, line.split_whitespace().map(Into::into).collect());
-    Cli::from_arg_matches(&parser.try_get_matches_from(args)?)
+    let parsed = parser.try_get_matches_from(args).and_then(|found| Cli::from_arg_matches(&found));
+    if let Some(frequent) = parse_frequent(&line.split_whitespace().map(Into::into).collect::<Vec<_>>()) {
+        assert_eq!(
+            Some(format!("{frequent:?}")),
+            parsed.as_ref().ok().map(|cli| format!("{cli:?}")),
+            "{line}"
+        );
+    }
+    parsed
+}
+
+#[test]
+fn frequent_commands_need_no_whole_parser() {
+    for line in [
+        "submit --wait -- true",
+        "-o json --workspace lab submit job.yml",
+        "sbatch -- --hold --wrap true",
+        "as-slurm -- squeue -h",
+        "ranks run plan",
+        "run rm r --yes",
+        "logs r -f",
+        "ps",
+        "ls",
+        "status",
+    ] {
+        let line = format!("tidegate {line}");
+        parse(&line).unwrap();
+        assert!(parse_frequent(&line.split(' ').map(Into::into).collect::<Vec<_>>()).is_some(), "{line}");
+    }
+}
+
+#[test]
+fn no_alias_of_a_command_is_taken_for_a_verb_of_run() {
+    let program = program();
+    let run = program.find_subcommand("run").unwrap();
+    for alias in program.get_subcommands().flat_map(clap::Command::get_all_aliases) {
+        assert!(run.find_subcommand(alias).is_none(), "{alias}");
+    }
 }
 
 #[test]

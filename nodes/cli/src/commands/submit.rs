@@ -213,6 +213,17 @@ impl SubmitArgs {
         format: OutputFormat,
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
+        self.submit_with(source, format, global, None)
+    }
+
+    /// Submits with the client `connected`, if the caller has one, whose connection is then used again.
+    fn submit_with(
+        &self,
+        source: Option<JobSource<'_>>,
+        format: OutputFormat,
+        global: &GlobalOptions,
+        connected: Option<Client>,
+    ) -> Result<(), CliError> {
         // Errors in the job are reported without a server.
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let (job, count) = match (source, &self.like) {
@@ -226,7 +237,7 @@ impl SubmitArgs {
             SourceJob::Pipeline(document) => return self.submit_pipeline(*document, folder, format, global),
             SourceJob::Command(job) => self.with_options(*job)?,
         };
-        let client = build_client(&job, global)?;
+        let client = connected.map_or_else(|| build_client(&job, global), Ok)?;
         let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         if let Some(run) = &self.from_checkpoint {
             crate::checkpoint::begin_from(&client, run, &mut job, count)?;

@@ -79,7 +79,7 @@ impl Client {
 
     /// Reserves the IDs of a Slurm job with `count` array tasks.
     pub fn reserve_job_numbers(&self, count: u32) -> Result<JobNumbers, ClientError> {
-        self.post("/job-numbers", &[("count", count.to_string())], &json!({}))
+        self.post_without_body("/job-numbers", &[("count", count.to_string())])
     }
 
     /// Returns what submitting `body` would do, without submitting it.

@@ -120,7 +120,7 @@ impl SbatchArgs {
             // Nodes of earlier releases would refuse a new key of the job, but ignore a variable.
             script.keys["environment_variables"][TIDEGATE_SHELL] = address.into();
         }
-        submit.submit(Some(JobSource::Script(&script)), format, global)
+        submit.submit_with(Some(JobSource::Script(&script)), format, global, Some(client))
     }
 }
 
