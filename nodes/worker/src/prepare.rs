@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tidegate_keeper::strict_script::{ScriptOutcome, ScriptState};
 use tidegate_launch::{container::NOT_STARTED, ranks::RanksFiles};
-use tidegate_os::{env_vars::TIDEGATE_SHELL, unix_user::Accounts};
+use tidegate_os::unix_user::Accounts;
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_store::Digest;
 use tidegate_wire::bulk::SecretText;
@@ -37,6 +37,7 @@ use contents::FetchedContents;
 pub(crate) use contents::{FolderFailure, folder_failure, write as write_tree};
 pub(crate) use disk::DiskShortages;
 use secrets::SecretValues;
+pub(crate) use submitting_shell::RecentShell;
 use submitting_shell::SubmittingShell;
 
 /// The node's state and services that the preparations of all attempts share.
@@ -50,6 +51,7 @@ pub(crate) struct Preparer {
     pub(crate) bodies: Mutex<JobCache>,
     pub(crate) cache: Cache,
     pub(crate) shortages: DiskShortages,
+    pub(crate) recent_shell: RecentShell,
     pub(crate) checkpoints: NodeCheckpoints,
     pub(crate) remote: LeaderClient,
     pub(crate) api: Arc<RunApi>,
@@ -94,7 +96,6 @@ impl Preparer {
         if job.checkpoint(assignment).is_some()
             || assignment.checkpoint.is_some()
             || assignment.gang.is_some()
-            || job.spec.environment_variables.contains_key(TIDEGATE_SHELL)
             || job.spec.tidegate.data.is_some()
             || job.spec.tidegate.checkpoint_hidden.is_some()
             || job.spec.tidegate.checkpoint_shared.is_some()
@@ -102,6 +103,7 @@ impl Preparer {
             return None;
         }
         let chosen = self.environments.available(&job.spec.environment)?.ok()?;
+        let shell = self.recent_shell.get(assignment, &job.spec)?;
         let contents = FetchedContents::default();
         let secrets = SecretValues::default();
         Some(AttemptInputs {
@@ -109,7 +111,7 @@ impl Preparer {
             chosen,
             contents,
             secrets,
-            shell: SubmittingShell::default(),
+            shell,
             gang_key: None,
             data: TransferStatus::default(),
             checkpoint: FetchedCheckpoint::default(),
@@ -134,7 +136,8 @@ impl Preparer {
         let checkpoint = FetchedCheckpoint::fetch(self, job, assignment).await.map_err(failed)?;
         let data = data::stage(self, assignment, &job.spec).await.map_err(failed)?;
         let secrets = SecretValues::fetch(&self.remote, assignment, &job.spec).await.map_err(failed)?;
-        let shell = SubmittingShell::fetch(&self.remote, assignment, &job.spec).await.map_err(failed)?;
+        let shell =
+            self.recent_shell.get_or_fetch(&self.remote, assignment, &job.spec).await.map_err(failed)?;
         let gang_key = secrets::fetch_gang_key(&self.remote, assignment).await.map_err(failed)?;
         Ok(AttemptInputs { parsed, chosen, contents, secrets, shell, gang_key, data, checkpoint })
     }

@@ -6,9 +6,13 @@
 use std::{
     env,
     net::{IpAddr, Ipv4Addr},
+    sync::LazyLock,
 };
 
-use nix::{ifaddrs::getifaddrs, sys::socket::SockaddrStorage};
+use nix::{
+    ifaddrs::{InterfaceAddress, getifaddrs},
+    sys::socket::SockaddrStorage,
+};
 use tidegate_os::env_vars;
 
 use crate::nccl_settings::is_set_in_file;
@@ -16,6 +20,10 @@ use crate::nccl_settings::is_set_in_file;
 /// The variables that select the interface for gloo, for NCCL and for PyTorch's remote calls.
 const VARIABLES: [&str; 3] =
     [env_vars::GLOO_SOCKET_IFNAME, env_vars::NCCL_SOCKET_IFNAME, env_vars::TP_SOCKET_IFNAME];
+
+/// The addresses of this host, or none if they cannot be listed. A launcher lists them only once, because that is slow.
+static INTERFACES: LazyLock<Vec<InterfaceAddress>> =
+    LazyLock::new(|| getifaddrs().into_iter().flatten().collect());
 
 /// Returns the variables that name the interface with `address`, except those that the job or an NCCL configuration
 /// file sets. The result is empty if the address belongs to a router.
@@ -26,7 +34,7 @@ pub(super) fn variables(address: &str) -> Vec<(&'static str, String)> {
         // A variable would take precedence over the file.
         env_vars::NCCL_SOCKET_IFNAME if is_set_in_file(variable) => None,
         env_vars::NCCL_SOCKET_IFNAME => {
-            let all = getifaddrs().into_iter().flatten().map(|interface| interface.interface_name);
+            let all = INTERFACES.iter().map(|interface| interface.interface_name.clone());
             Some((variable, select_for_nccl(&name, all)))
         }
         _ => Some((variable, name.clone())),
@@ -48,14 +56,14 @@ pub(super) fn name(address: &str) -> Option<String> {
         let v4 = found.as_sockaddr_in().map(|found| IpAddr::V4(found.ip()));
         v4.or_else(|| found.as_sockaddr_in6().map(|found| IpAddr::V6(found.ip()))) == Some(address)
     };
-    let mut all = getifaddrs().ok()?;
-    Some(all.find(|interface| interface.address.as_ref().is_some_and(has_address))?.interface_name)
+    let found = INTERFACES.iter().find(|interface| interface.address.as_ref().is_some_and(has_address))?;
+    Some(found.interface_name.clone())
 }
 
 /// Returns the network of an interface that contains all `addresses`, such as `10.0.0.0/24`, or `None` if there is
 /// none.
 pub(super) fn network(addresses: &[String]) -> Option<String> {
-    getifaddrs().ok()?.find_map(|interface| {
+    INTERFACES.iter().find_map(|interface| {
         let mask = interface.netmask?.as_sockaddr_in()?.ip();
         let network = interface.address?.as_sockaddr_in()?.ip() & mask;
         let has_all =

@@ -25,7 +25,9 @@ const EXCLUDE: &str = "OMPI_MCA_btl_tcp_if_exclude";
 /// The variables that name the host file of Open MPI 4 and 5, for a `mpirun` that is given no hosts.
 const DEFAULT_HOSTS: [&str; 2] = ["OMPI_MCA_orte_default_hostfile", "PRTE_MCA_prte_default_hostfile"];
 /// The script in the attempt's folder that `mpirun` starts in place of `ssh`.
-const AGENT: &str = "mpi-agent";
+pub(super) const AGENT: &str = "mpi-agent";
+/// The link to this program in the attempt's folder.
+pub(super) const LAUNCHER: &str = "launcher";
 
 /// A shell script that executes `mpirun`. It fails with advice if `mpirun` is missing, or belongs to MPICH or one of
 /// its relatives, which would complain about the host file.
@@ -67,10 +69,11 @@ pub(super) struct MpiInstance {
 }
 
 impl MpiInstance {
-    pub(super) fn prepare(folder: &Path) -> io::Result<Self> {
-        let launcher = folder.join("launcher");
+    /// `agent` has the arguments of `tidegate ranks` that stand in for `ssh`.
+    pub(super) fn prepare(folder: &Path, agent: &str) -> io::Result<Self> {
+        let launcher = folder.join(LAUNCHER);
         symlink(program::current_program()?, &launcher)?;
-        fs::write(folder.join(AGENT), format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks daemon \"$@\"\n"))?;
+        fs::write(folder.join(AGENT), format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks {agent} \"$@\"\n"))?;
         Ok(Self { folder: folder.to_owned(), launcher })
     }
 
@@ -112,12 +115,8 @@ impl MpiInstance {
     }
 
     /// Returns the variables with which the `mpirun` of a batch script finds the host file `hosts`, and starts its
-    /// daemons as tasks of `srun`. Also writes the script that replaces `ssh`.
-    pub(super) fn for_scripts(&self, hosts: &Path, plan: &RanksPlan) -> io::Result<Vec<(String, String)>> {
-        fs::write(
-            self.folder.join(AGENT),
-            format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks slurm -- ssh \"$@\"\n"),
-        )?;
+    /// daemons as tasks of `srun`.
+    pub(super) fn for_scripts(&self, hosts: &Path, plan: &RanksPlan) -> Vec<(String, String)> {
         let mut all = settings(&self.folder).to_vec();
         all.push((env_vars::TIDEGATE_RANKS_FOLDER, self.folder.display().to_string()));
         all.push((TIDEGATE_RANKS_LAUNCHER, self.launcher.display().to_string()));
@@ -139,11 +138,10 @@ impl MpiInstance {
                 .filter(|_| plan.instances() > 1 && env::var_os(EXCLUDE).is_none())
                 .map(|network| (INCLUDE, network)),
         );
-        Ok(all
-            .into_iter()
+        all.into_iter()
             .filter(|(name, _)| env::var_os(name).is_none())
             .map(|(name, value)| (name.to_owned(), value))
-            .collect())
+            .collect()
     }
 
     fn complete(&self, command: &mut Command) {

@@ -9,7 +9,10 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
+use tidegate_os::closed_folders::remove_folder;
 use tidegate_wire::note::NoteKind;
+
+use super::{mpi, slurm, stand_in};
 
 /// What an instance has to start. The agent and the launcher may be of different releases: new fields need a default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,6 +177,22 @@ impl RanksFiles {
 
     pub(super) fn write_report(&self, report: &RanksReport) -> io::Result<()> {
         write(&self.report(), report)
+    }
+
+    /// Deletes what the launcher of a batch script has left, so that the folder can serve another attempt.
+    pub fn remove_script_files(&self) -> io::Result<()> {
+        let folder = self.0.join(slurm::FOLDER);
+        if !folder.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            return Ok(());
+        }
+        remove_folder(&folder)?;
+        for name in [mpi::LAUNCHER, mpi::AGENT, stand_in::SOCKET] {
+            match fs::remove_file(self.0.join(name)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Reads the launcher's report. Returns an empty report if there is none, or it cannot be read.

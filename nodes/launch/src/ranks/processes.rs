@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    fmt, io,
+    fmt, fs, io,
     os::fd::{AsFd, BorrowedFd},
     process::Stdio,
 };
@@ -15,7 +15,7 @@ use tidegate_keeper::{
 use tokio::{
     fs::File,
     process::{Child, Command},
-    sync::Mutex,
+    sync::{Mutex, oneshot},
     task::JoinSet,
 };
 
@@ -35,6 +35,8 @@ pub(super) enum ProcessPurpose {
     /// The supervisor of a task. Its end is handled by `srun`.
     Task,
 }
+
+pub(super) const SCRIPT: ProcessPurpose = ProcessPurpose::Program("the script");
 
 impl fmt::Display for ProcessPurpose {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -58,6 +60,10 @@ pub(super) struct Processes {
     is_terminated: bool,
     /// The processes that were signalled to end, and all that they had started by then.
     terminated: Vec<ProcfsProcess>,
+    /// Tells the task that supervises a batch script of SIGTERM.
+    on_terminate: Option<oneshot::Sender<()>>,
+    /// Ends that task, which may be waiting for the output of a process that has left the script's group.
+    on_kill: Option<oneshot::Sender<()>>,
 }
 
 impl Processes {
@@ -80,6 +86,8 @@ impl Processes {
             logs,
             is_terminated: false,
             terminated: Vec::new(),
+            on_terminate: None,
+            on_kill: None,
         })
     }
 
@@ -100,8 +108,7 @@ impl Processes {
             command.stdout(Stdio::piped()).stderr(Stdio::piped());
         }
         let mut child = command.spawn()?;
-        let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        let pid = pid.ok_or_else(|| io::Error::other("the system gave no process id"))?;
+        let pid = convert_pid(child.id())?;
         let outputs = labeled.map(|(rank, stdout, stderr)| capture_outputs(&mut child, rank, stdout, stderr));
         self.running.insert(pid, role);
         self.ends.spawn(async move {
@@ -115,6 +122,29 @@ impl Processes {
             (pid, end, outputs.unwrap_or_default())
         });
         Ok(pid)
+    }
+
+    /// Adds a batch script that leads its own process group. It has ended when the future of `supervise` completes, whose
+    /// receiver announces SIGTERM.
+    pub(super) fn add_script<F: Future<Output = RankEnd> + Send + 'static>(
+        &mut self,
+        id: Option<u32>,
+        supervise: impl FnOnce(oneshot::Receiver<()>) -> F,
+    ) -> io::Result<()> {
+        let pid = convert_pid(id)?;
+        let ((on_terminate, terminated), (on_kill, killed)) = (oneshot::channel(), oneshot::channel());
+        (self.on_terminate, self.on_kill) = (Some(on_terminate), Some(on_kill));
+        self.running.insert(pid, SCRIPT);
+        let supervision = supervise(terminated);
+        self.ends.spawn(async move {
+            let end = tokio::select! {
+                biased;
+                end = supervision => end,
+                _ = killed => RankEnd::Signal(libc::SIGKILL),
+            };
+            (pid, end, Vec::new())
+        });
+        Ok(())
     }
 
     /// Waits for the next process to end. Safe to cancel. Never completes if there are no processes.
@@ -156,7 +186,11 @@ impl Processes {
         if std::mem::replace(&mut self.is_terminated, true) {
             return;
         }
+        notify(self.on_terminate.take());
         let own = std::process::id().cast_signed();
+        if self.running.is_empty() && is_alone_in_session(own) {
+            return;
+        }
         let others = terminate::find_process_family(own, Vec::new());
         let pids = others.iter().flatten().map(|pid| pid.as_raw_nonzero().get());
         self.terminated = pids.filter(|pid| *pid != own).filter_map(procfs::process).collect();
@@ -177,8 +211,30 @@ impl Processes {
     /// Kills the running processes with their groups. The keeper kills the rest when the launcher has ended.
     pub(super) fn kill(&mut self) {
         self.terminated.clear();
+        notify(self.on_kill.take());
         self.running.keys().for_each(|pid| signal_group(*pid, Signal::KILL));
     }
+}
+
+fn convert_pid(id: Option<u32>) -> io::Result<Pid> {
+    let pid = id.and_then(|id| Pid::from_raw(id.cast_signed()));
+    pid.ok_or_else(|| io::Error::other("the system gave no process id"))
+}
+
+fn notify(supervisor: Option<oneshot::Sender<()>>) {
+    let _has_ended = supervisor.map(|supervisor| supervisor.send(()));
+}
+
+/// Returns `true` if no other process is in the session that the process `own` leads. This costs a fraction of reading the
+/// files of all processes.
+fn is_alone_in_session(own: i32) -> bool {
+    let is_member = |entry: fs::DirEntry| {
+        let pid = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
+        // SAFETY: `getsid` has no preconditions. Unlike that of rustix, it accepts session 0, which kernel threads have.
+        pid.is_some_and(|pid| pid != own && unsafe { libc::getsid(pid) } == own)
+    };
+    fs::read_dir("/proc")
+        .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|entry| !is_member(entry))))
 }
 
 /// Sends `signal` to the process group of `pid`. A group that no longer exists is ignored.

@@ -25,7 +25,8 @@ use serde::{Deserialize, Serialize};
 use tidegate_spec::{SlurmOptionError, SlurmSettings};
 
 use super::RankEnd;
-pub(super) use allocation::SlurmAllocation;
+pub(super) use allocation::{FOLDER, SlurmAllocation};
+pub(super) use script::start_script;
 pub use submitter::find_own_user_name;
 pub(super) use time_limit::LimitAlarm;
 
@@ -72,7 +73,7 @@ enum SlurmError {
     Unreached(String),
 }
 
-/// Acts as one of the processes of a batch script: `script`, `srun`, `task`, `requeue`, `signal`, the `ssh` of `mpirun`, or
+/// Acts as one of the processes of a batch script: `srun`, `task`, `requeue`, `signal`, the `ssh` of `mpirun`, or
 /// `hold`, `attach` and `join` for an `srun` outside the job. Blocks, and writes errors
 /// to the run's log. The caller must exit as the result says.
 pub fn run_slurm_part(part: &str, args: &[String]) -> RankEnd {
@@ -80,7 +81,6 @@ pub fn run_slurm_part(part: &str, args: &[String]) -> RankEnd {
         let job = SlurmAllocation::read()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let ended = match (part, args) {
-            ("script", []) => runtime.block_on(script::run(&job)),
             ("task", [srun, rank]) => runtime.block_on(task::run(&job, srun, rank)),
             ("srun", _) => runtime.block_on(srun::run(&job, step::JobStep::read(&job, args)?)),
             ("hold", []) => runtime.block_on(session::hold(&job)),

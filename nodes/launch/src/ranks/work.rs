@@ -23,10 +23,10 @@ use super::{
     message::{FromHub, ToHub},
     mpi::{self, MpiInstance},
     plan::{RankStarter, RanksFiles, RanksPlan, RanksReport},
-    processes::{ProcessPurpose, Processes},
+    processes::{ProcessPurpose, Processes, SCRIPT},
     ray::RayInstance,
     server,
-    slurm::{LimitAlarm, SlurmAllocation},
+    slurm::{LimitAlarm, SlurmAllocation, start_script},
     stand_in::{PendingRequest, StandInRequest, StandIns},
 };
 
@@ -79,11 +79,16 @@ impl InstanceWork {
         files: &RanksFiles,
         started: Instant,
     ) -> io::Result<Self> {
-        let mpi = match plan.framework {
-            RankStarter::Mpi | RankStarter::Slurm(_) => {
-                Some((MpiInstance::prepare(files.folder())?, StandIns::listen(files.folder())?))
-            }
+        let agent = match plan.framework {
+            RankStarter::Mpi => Some("daemon"),
+            RankStarter::Slurm(_) => Some("slurm -- ssh"),
             RankStarter::Variables | RankStarter::Ray(_) | RankStarter::Cluster(_) => None,
+        };
+        let mpi = match agent {
+            Some(agent) => {
+                Some((MpiInstance::prepare(files.folder(), agent)?, StandIns::listen(files.folder())?))
+            }
+            None => None,
         };
         let ray = match &plan.framework {
             RankStarter::Ray(options) => Some(RayInstance::prepare(&plan, options)?),
@@ -91,9 +96,9 @@ impl InstanceWork {
                 None
             }
         };
-        let mut alarm = None;
+        let (mut alarm, mut allocation) = (None, None);
         if let (RankStarter::Slurm(slurm), Some((mpi, _))) = (&plan.framework, &mpi) {
-            SlurmAllocation::prepare(&plan, slurm, hosts, files.folder(), mpi)?;
+            allocation = Some(SlurmAllocation::prepare(&plan, slurm, hosts, files.folder(), mpi)?);
             alarm = LimitAlarm::new(slurm, files, started);
         }
         let mut work = Self {
@@ -116,7 +121,10 @@ impl InstanceWork {
             alarm,
             is_requeued: false,
         };
-        work.start_all();
+        match allocation.filter(|_| work.plan.instance == 0) {
+            Some(job) => start_script(job, &mut work.processes).unwrap_or_else(|end| work.fail(&SCRIPT, end)),
+            None => work.start_all(),
+        }
         Ok(work)
     }
 
@@ -127,10 +135,6 @@ impl InstanceWork {
                 let command = mpi.build_mpirun(&self.plan);
                 let name = if self.plan.own_mpirun { "the command" } else { "mpirun" };
                 self.start(ProcessPurpose::Program(name), command);
-            }
-            (RankStarter::Slurm(_), Some((mpi, _))) if is_first => {
-                let command = mpi.slurm_part(&["script"]);
-                self.start(ProcessPurpose::Program("the script"), Ok(command));
             }
             (RankStarter::Mpi | RankStarter::Slurm(_), _) => {}
             (RankStarter::Cluster(options), _) => {

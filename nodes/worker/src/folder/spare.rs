@@ -22,6 +22,7 @@ use super::{
     change_detection::{FolderStamps, UntouchedFolder},
     remove,
 };
+use tidegate_launch::ranks::RanksFiles;
 use tidegate_os::locked;
 
 /// At most this many spare folders are kept.
@@ -145,6 +146,9 @@ impl SpareFolders {
             }
             _ => {
                 remove::report(folder)?;
+                if !folder.has_other_user() {
+                    RanksFiles::new(folder.root()).remove_script_files()?;
+                }
                 UntouchedFolder::check(folder.root(), taken.map(|taken| taken.stamps()).unwrap_or_default())?
             }
         };
@@ -321,6 +325,20 @@ mod tests {
             node.release(&first).unwrap();
             assert!(!first.root().exists() && locked(&node.spares.free).is_empty());
         }
+    }
+
+    #[test]
+    fn the_folder_of_a_batch_script_is_used_again_without_the_files_of_its_launcher() {
+        let temp = tempfile::tempdir().unwrap();
+        let node = WorkerFolder::open(temp.path()).unwrap();
+        let first = make_used_folder(&node, 1, "");
+        fs::create_dir_all(first.root().join("slurm/bin")).unwrap();
+        for name in ["slurm/bin/srun", "launcher", "mpi-agent", "ranks.sock"] {
+            fs::write(first.root().join(name), "").unwrap();
+        }
+        node.release(&first).unwrap();
+        assert_eq!(locked(&node.spares.free).len(), 1);
+        assert!(!make_used_folder(&node, 2, "").root().join("slurm").exists());
     }
 
     #[test]

@@ -1,8 +1,15 @@
 //! The variables of the shell that has submitted a batch script. They are kept in memory alone, but are not masked in logs.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
 
 use tidegate_os::env_vars::{HOME, PATH, PREFIX, TIDEGATE_SHELL};
+use tidegate_os::locked;
+use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_spec::CommandJob;
 use tidegate_wire::bulk::{SHELL_PREFIX, SecretText};
@@ -14,8 +21,44 @@ use crate::link::LeaderClient;
 const OF_THE_NODE: &str = "HOME USER LOGNAME HOSTNAME XDG_RUNTIME_DIR CUDA_VISIBLE_DEVICES NVIDIA_VISIBLE_DEVICES \
     ROCR_VISIBLE_DEVICES HIP_VISIBLE_DEVICES MASTER_ADDR";
 
-#[derive(Default)]
-pub(super) struct SubmittingShell(BTreeMap<String, String>);
+/// How long the tasks of an array reuse the leader's answer. The leader decides who may have the variables, so this is short.
+const REUSED_FOR: Duration = Duration::from_secs(1);
+
+/// The variables that were last fetched for a task of an array, which save the next tasks a request to the leader.
+#[derive(Debug, Default)]
+pub(crate) struct RecentShell(Mutex<Option<(RunId, Instant, SubmittingShell)>>);
+
+impl RecentShell {
+    /// Returns the variables of an attempt, or `None` if they must be fetched.
+    pub(super) fn get(&self, assignment: &Assignment, job: &CommandJob) -> Option<SubmittingShell> {
+        if !job.environment_variables.contains_key(TIDEGATE_SHELL) {
+            return Some(SubmittingShell::default());
+        }
+        let mut recent = locked(&self.0);
+        recent.take_if(|(_, fetched, _)| fetched.elapsed() >= REUSED_FOR);
+        // Any user can copy the address into a job, so it is the run that must match.
+        recent.as_ref().filter(|(run, ..)| *run == assignment.slot.run).map(|(.., shell)| shell.clone())
+    }
+
+    pub(super) async fn get_or_fetch(
+        &self,
+        remote: &LeaderClient,
+        assignment: &Assignment,
+        job: &CommandJob,
+    ) -> Result<SubmittingShell, End> {
+        if let Some(shell) = self.get(assignment, job) {
+            return Ok(shell);
+        }
+        let shell = SubmittingShell::fetch(remote, assignment, job).await?;
+        if assignment.count > 1 {
+            *locked(&self.0) = Some((assignment.slot.run, Instant::now(), shell.clone()));
+        }
+        Ok(shell)
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct SubmittingShell(Arc<BTreeMap<String, String>>);
 
 impl fmt::Debug for SubmittingShell {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -24,11 +67,7 @@ impl fmt::Debug for SubmittingShell {
 }
 
 impl SubmittingShell {
-    pub(super) async fn fetch(
-        remote: &LeaderClient,
-        assignment: &Assignment,
-        job: &CommandJob,
-    ) -> Result<Self, End> {
+    async fn fetch(remote: &LeaderClient, assignment: &Assignment, job: &CommandJob) -> Result<Self, End> {
         let Some(address) = job.environment_variables.get(TIDEGATE_SHELL) else { return Ok(Self::default()) };
         let values =
             remote.fetch_secrets(assignment.fence, &[format!("{SHELL_PREFIX}{}", address.to_text())]).await;
@@ -37,7 +76,7 @@ impl SubmittingShell {
         })?;
         let variables =
             values.into_iter().flatten().find_map(|SecretText(text)| serde_json::from_str(&text).ok());
-        variables.map(Self).ok_or_else(|| End::CannotStart {
+        variables.map(|variables| Self(Arc::new(variables))).ok_or_else(|| End::CannotStart {
             reason: format!(
                 "the shell variables that {TIDEGATE_SHELL} names belong to another user or workspace, or are gone; submit the \
                  script with `tidegate sbatch`"
@@ -66,5 +105,26 @@ impl SubmittingShell {
         passed
             .map(|(name, value)| (name.clone(), if name == PATH { path.to_owned() } else { value.clone() }))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::folder::assignment;
+
+    #[test]
+    fn another_run_with_the_same_address_does_not_get_recent_variables() {
+        let job = serde_json::json!({
+            "command": "x", "environment": "azureml:e", "environment_variables": {TIDEGATE_SHELL: "address"}
+        });
+        let job = CommandJob::from_json(&job).unwrap();
+        let (own, mut other) = (assignment(1), assignment(2));
+        other.slot.run = RunId(own.slot.run.0 + 1);
+        let fetched_at =
+            |time| RecentShell(Mutex::new(Some((own.slot.run, time, SubmittingShell::default()))));
+        let fresh = fetched_at(Instant::now() + Duration::from_secs(3600));
+        assert!(fresh.get(&own, &job).is_some() && fresh.get(&other, &job).is_none());
+        assert!(fetched_at(Instant::now() - REUSED_FOR).get(&own, &job).is_none());
     }
 }

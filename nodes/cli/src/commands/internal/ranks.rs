@@ -14,7 +14,7 @@ pub(crate) enum RanksCommand {
     },
     /// Act as one of the processes of a batch script
     Slurm {
-        /// `script`, `srun`, `task`, `requeue` or `ssh`
+        /// `srun`, `task`, `requeue` or `ssh`
         part: String,
         /// The arguments of that part
         words: Vec<String>,

@@ -20,11 +20,10 @@ use crate::ranks::{
     plan::{self, RanksPlan},
 };
 
-const FOLDER: &str = "slurm";
+pub(in crate::ranks) const FOLDER: &str = "slurm";
 const FILE: &str = "allocation";
-/// The names under which a script finds `programs.sh`.
-const PROGRAMS: &str =
-    "srun sbatch salloc squeue sacct sinfo scancel scontrol sbcast seff sstat mpirun mpiexec";
+/// The names under which a script finds `programs.sh`, beside `srun`.
+const PROGRAMS: &str = "sbatch salloc squeue sacct sinfo scancel scontrol sbcast seff sstat mpirun mpiexec";
 /// The files in which Lmod and Environment Modules define `module` for login shells.
 const MODULE_PROFILES: [&str; 3] =
     ["/etc/profile.d/z00_lmod.sh", "/etc/profile.d/lmod.sh", "/etc/profile.d/modules.sh"];
@@ -51,7 +50,7 @@ impl SlurmAllocation {
         hosts: &[String],
         attempt: &Path,
         mpi: &MpiInstance,
-    ) -> io::Result<()> {
+    ) -> io::Result<Self> {
         let mut plan = plan.clone();
         if plan.key.is_none() {
             plan.key = Some(SealingKey::generate().map_err(io::Error::other)?.to_text());
@@ -73,8 +72,13 @@ impl SlurmAllocation {
         job.variables.extend(submitter::choose_home(&job).map(|home| (env_vars::HOME.to_owned(), home)));
         let host_file = job.folder.join("hosts");
         fs::write(&host_file, mpi::hosts_with_slots(&job.tasks()))?;
-        job.variables.extend(mpi.for_scripts(&host_file, &job.plan)?);
-        plan::write(&job.folder.join(FILE), &job)
+        job.variables.extend(mpi.for_scripts(&host_file, &job.plan));
+        plan::write(&job.folder.join(FILE), &job)?;
+        Ok(job)
+    }
+
+    pub(super) fn attempt_folder(&self) -> &Path {
+        self.folder.parent().unwrap_or(Path::new("/"))
     }
 
     pub(super) fn read() -> io::Result<Self> {
@@ -122,13 +126,13 @@ impl SlurmAllocation {
     fn add_programs(&mut self) -> io::Result<()> {
         let programs = self.folder.join("bin");
         fs::create_dir_all(&programs)?;
-        for name in PROGRAMS.split(' ') {
-            // Other shells than bash drop the functions that a script has exported.
-            fs::write(
-                programs.join(name),
-                format!("#!{}\n{}", shell_program(), include_str!("programs.sh")),
-            )?;
-            fs::set_permissions(programs.join(name), fs::Permissions::from_mode(0o755))?;
+        let first = programs.join("srun");
+        // Other shells than bash drop the functions that a script has exported.
+        fs::write(&first, format!("#!{}\n{}", shell_program(), include_str!("programs.sh")))?;
+        fs::set_permissions(&first, fs::Permissions::from_mode(0o755))?;
+        for other in PROGRAMS.split(' ').map(|name| programs.join(name)) {
+            // Not all file systems have hard links.
+            fs::hard_link(&first, &other).or_else(|_| fs::copy(&first, &other).map(drop))?;
         }
         // Bash then finds them even after `module load` or `conda activate` has put an MPI first.
         for name in ["mpirun", "mpiexec"].iter().filter(|_| self.plan.instances() > 1) {
@@ -156,9 +160,7 @@ impl SlurmAllocation {
         let tasks =
             settings.ntasks.or(settings.ntasks_per_node).and(number(settings.tasks(plan.instances())));
         let uid = nix::unistd::getuid();
-        let user =
-            env::var(env_vars::USER).ok().or_else(|| Some(nix::unistd::User::from_uid(uid).ok()??.name));
-        let user = user.unwrap_or_else(|| uid.to_string());
+        let user = env::var(env_vars::USER).unwrap_or_else(|_| submitter::find_own_user_name());
         let of_slurm = [
             ("JOB_NODELIST NODELIST", Some(self.nodes.join(","))),
             ("JOB_NUM_NODES NNODES", number(plan.instances())),

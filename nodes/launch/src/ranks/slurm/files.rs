@@ -40,14 +40,16 @@ pub(super) fn file_name(pattern: &str, variables: &Variables) -> String {
     name + rest
 }
 
-/// Opens an output file, and creates its folder, which was not uploaded with the code if it was empty or ignored.
-pub(super) fn create(path: &str, append: bool) -> Result<File, SlurmError> {
+/// Opens the output file `name`, which may be relative to `base`. Creates its folder, which was not uploaded with the code if it
+/// was empty or ignored.
+pub(super) fn create(base: &Path, name: &str, append: bool) -> Result<File, SlurmError> {
+    let path = &base.join(name);
     let create = || -> io::Result<File> {
-        Path::new(path).parent().map_or(Ok(()), fs::create_dir_all)?;
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
         if !append {
             File::create(path)?;
         }
         File::options().create(true).append(true).open(path)
     };
-    create().map_err(|error| SlurmError::Path { path: path.to_owned(), error })
+    create().map_err(|error| SlurmError::Path { path: name.to_owned(), error })
 }

@@ -1,6 +1,6 @@
 //! The line that ends the output file of a script that was stopped. It has Slurm's words, for which people and tools search.
 
-use std::{env, fs, path::Path, time::Duration};
+use std::{env, fs, time::Duration};
 
 use tidegate_os::env_vars::TIDEGATE_NOTICE_FILE;
 use tidegate_spec::format_slurm_now;
@@ -13,7 +13,7 @@ const NEAR_LIMIT: Duration = Duration::from_secs(30);
 
 /// Describes why the run is being stopped, after the script has run for `elapsed`.
 pub(super) fn format(job: &SlurmAllocation, elapsed: Duration) -> String {
-    let files = RanksFiles::new(job.folder.parent().unwrap_or(Path::new("/")));
+    let files = RanksFiles::new(job.attempt_folder());
     let limit = Duration::from_millis(files.changed_time_limit().unwrap_or(job.slurm.time_limit_ms));
     let notice = env::var_os(TIDEGATE_NOTICE_FILE).and_then(|path| fs::read(path).ok());
     let notice = notice.and_then(|bytes| serde_json::from_slice::<serde_json::Value>(&bytes).ok());

@@ -1,49 +1,74 @@
-//! Runs the batch script, and copies what it prints to the files of `--output` and `--error`.
+//! Runs the batch script as a child of the launcher, and copies what it prints to the files of `--output` and `--error`.
 
 use std::{
     env,
     fs::{self, File},
     io::{self, PipeReader, Read, Write},
+    path::PathBuf,
+    process::Stdio,
     time::Duration,
 };
 
 use futures_util::future::join_all;
+use rustix::io::ioctl_fionread;
 use tidegate_os::env_vars::{PATH, PWD};
 use tidegate_os::search_path::shell_program;
 use tokio::{
+    io::{Interest, unix::AsyncFd},
     process::{Child, Command},
-    signal::unix::{Signal, SignalKind, signal},
-    task::spawn_blocking,
+    sync::oneshot,
+    task::{JoinHandle, spawn_blocking},
     time::{Instant, timeout},
 };
 
 use super::{
     REST, SlurmAllocation, SlurmError, environment::ScriptStart, files, last_line, submitter, time_limit,
 };
-use crate::ranks::{RankEnd, server::sleep_until};
+use crate::ranks::{RankEnd, processes::Processes, server::sleep_until};
 
 /// The longest time for which the last line waits for the end of a script that was told to stop.
 const LAST_LINE_DELAY: Duration = Duration::from_secs(5);
-/// How much later than the script this process may get the signal that stops the run.
+/// How much later than the script the launcher may get the signal that stops the run.
 const SIGNAL_DELAY: Duration = Duration::from_millis(100);
 
-pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
-    // The script gets the signal itself, and may print more.
-    let mut terminate = signal(SignalKind::terminate())?;
+/// Starts the script as one of `processes`. An error is written to the run's log, and gives the end of the script.
+pub(in crate::ranks) fn start_script(job: SlurmAllocation, processes: &mut Processes) -> Result<(), RankEnd> {
+    let report = |error: SlurmError| {
+        eprintln!("tidegate: error: {error}");
+        RankEnd::Code(1)
+    };
+    let script = spawn(&job).map_err(report)?;
+    let added = processes.add_script(script.child.id(), move |terminate| async move {
+        run(&job, script, terminate).await.unwrap_or_else(report)
+    });
+    added.map_err(|error| report(error.into()))
+}
+
+struct StartedScript {
+    child: Child,
+    started: Instant,
+    copies: [JoinHandle<io::Result<()>>; 2],
+    for_last_line: Option<File>,
+}
+
+fn spawn(job: &SlurmAllocation) -> Result<StartedScript, SlurmError> {
     let started = Instant::now();
     submitter::adopt_limits()?;
     let settings = &job.slurm.settings;
     let mut variables = ScriptStart::read(job)?.variables;
     let mut output = settings.output.as_deref();
-    if let Some(folder) = &settings.chdir {
-        env::set_current_dir(folder)
-            .map_err(|error| SlurmError::Path { path: format!("--chdir={folder}"), error })?;
-        variables.insert(PWD.to_owned(), env::current_dir()?.display().to_string());
+    let mut folder = PathBuf::new();
+    if let Some(named) = &settings.chdir {
+        // Only a directory that can be entered has the entry `.`.
+        folder = fs::metadata(format!("{named}/."))
+            .and_then(|_| fs::canonicalize(named))
+            .map_err(|error| SlurmError::Path { path: format!("--chdir={named}"), error })?;
+        variables.insert(PWD.to_owned(), folder.display().to_string());
         let is_array = variables.contains_key("SLURM_ARRAY_JOB_ID");
         output = output.or(Some(if is_array { "slurm-%A_%a.out" } else { "slurm-%j.out" }));
     }
     let open = |pattern: Option<&str>| {
-        let file = files::create(&files::file_name(pattern?, &variables), settings.append);
+        let file = files::create(&folder, &files::file_name(pattern?, &variables), settings.append);
         file.inspect_err(|error| eprintln!("tidegate: {error}; the output is only in the run's log")).ok()
     };
     let error = settings.error.as_deref().filter(|error| Some(*error) != output);
@@ -56,26 +81,28 @@ pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
         Some(to_stderr).filter(|_| output.is_none() || error.is_some()).unwrap_or(to_stdout.try_clone()?);
     let args = build_command_line(job, &variables[PATH])?;
     let (program, arguments) = args.split_first().ok_or(SlurmError::NoCommand)?;
-    let child = Command::new(program)
-        .args(arguments)
-        .env_clear()
-        .envs(&variables)
-        .stdout(to_stdout)
-        .stderr(to_stderr)
-        .spawn();
-    let child = child.map_err(|error| SlurmError::Path { path: program.clone(), error })?;
-    let copies = join_all([
-        spawn_blocking(|| copy(stdout, io::stdout(), output_file)),
-        spawn_blocking(|| copy(stderr, io::stderr(), error_file)),
-    ]);
-    let mut stop = ScriptStop {
-        job,
-        started,
-        terminate: &mut terminate,
-        file: for_last_line,
-        line: None,
-        write_at: None,
-    };
+    let mut command = Command::new(program);
+    command.args(arguments).env_clear().envs(&variables).process_group(0);
+    command.stdin(Stdio::null()).stdout(to_stdout).stderr(to_stderr);
+    if settings.chdir.is_some() {
+        command.current_dir(&folder);
+    }
+    let child = command.spawn().map_err(|error| SlurmError::Path { path: program.clone(), error })?;
+    let copies = [
+        tokio::spawn(copy_if_written(stdout, io::stdout(), output_file)),
+        tokio::spawn(copy_if_written(stderr, io::stderr(), error_file)),
+    ];
+    Ok(StartedScript { child, started, copies, for_last_line })
+}
+
+/// Waits for the script and for its output. `terminate` says that it gets SIGTERM, after which it may print more.
+async fn run(
+    job: &SlurmAllocation,
+    StartedScript { child, started, copies, for_last_line }: StartedScript,
+    terminate: oneshot::Receiver<()>,
+) -> Result<RankEnd, SlurmError> {
+    let copies = join_all(copies);
+    let mut stop = ScriptStop { job, started, terminate, file: for_last_line, line: None, write_at: None };
     let end = stop.wait_for(supervise(job, child)).await?;
     if end == RankEnd::Signal(libc::SIGTERM) {
         let _is_not_stopped = timeout(SIGNAL_DELAY, stop.receive()).await;
@@ -104,16 +131,16 @@ async fn supervise(job: &SlurmAllocation, mut child: Child) -> io::Result<RankEn
     loop {
         tokio::select! {
             status = child.wait() => return Ok(status?.into()),
-            Some(number) = time_limit::next_signal(), if wants_signal => time_limit::send_signal(child.id(), number)?,
+            Some(number) = time_limit::next_signal(job.attempt_folder()), if wants_signal => time_limit::send_signal(child.id(), number)?,
         }
     }
 }
 
-/// Notices that the run is being stopped, and says why after the script's output, or in any case before this process is killed.
+/// Notices that the run is being stopped, and says why after the script's output, or in any case before the run is killed.
 struct ScriptStop<'a> {
     job: &'a SlurmAllocation,
     started: Instant,
-    terminate: &'a mut Signal,
+    terminate: oneshot::Receiver<()>,
     /// `None` once the line is written, or if the script has no output file.
     file: Option<File>,
     /// Is set when the signal has come.
@@ -125,7 +152,8 @@ impl ScriptStop<'_> {
     /// Waits for the signal, unless it has come. Safe to cancel.
     async fn receive(&mut self) {
         if self.line.is_none() {
-            self.terminate.recv().await;
+            // The sender is dropped only when the launcher ends.
+            let _ended = (&mut self.terminate).await;
             self.line = Some(last_line::format(self.job, self.started.elapsed()));
             let grace = Duration::from_millis(self.job.plan.grace_ms);
             self.write_at = Some(Instant::now() + LAST_LINE_DELAY.min(grace / 2));
@@ -185,6 +213,21 @@ fn read_input(name: &str) -> io::Result<Vec<u8>> {
     };
     let path = env::var(format!("AZURE_ML_INPUT_{name}")).map_err(|_| fail(&"the job has no such input"))?;
     fs::read(path).map_err(|error| fail(&error))
+}
+
+/// Copies on a thread, because writing may block. Starts none for a pipe that is closed without any output.
+async fn copy_if_written(
+    from: PipeReader,
+    log: impl Write + Send + 'static,
+    file: Option<File>,
+) -> io::Result<()> {
+    let from = AsyncFd::with_interest(from, Interest::READABLE)?;
+    let is_closed = from.readable().await?.ready().is_read_closed();
+    let from = from.into_inner();
+    if is_closed && ioctl_fionread(&from)? == 0 {
+        return Ok(());
+    }
+    spawn_blocking(move || copy(from, log, file)).await?
 }
 
 fn copy(mut from: PipeReader, mut log: impl Write, mut file: Option<File>) -> io::Result<()> {

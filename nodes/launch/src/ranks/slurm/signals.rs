@@ -14,9 +14,12 @@ pub(super) fn send(job: &SlurmAllocation, number: &str, target: &str) -> Result<
     let all = list_processes()?;
     let list_children = |parent: i32| all.iter().filter(move |one| one.parent == parent).map(|one| one.pid);
     let mut receivers = Vec::new();
-    for supervisor in list_children(job.launcher.cast_signed()) {
-        if target != "steps" && is_part(supervisor, "script") {
-            let mut processes: Vec<i32> = list_children(supervisor).collect();
+    for child in list_children(job.launcher.cast_signed()) {
+        // A launcher's children are the script and the supervisors of tasks.
+        if target != "steps" && job.plan.instance == 0 && !is_part(child, "task") {
+            // Launchers of 0.3.0 have a supervisor for the script too.
+            let mut processes =
+                if is_part(child, "script") { list_children(child).collect() } else { vec![child] };
             if target == "full" {
                 add_descendants(&mut processes, &all);
             }
@@ -24,7 +27,7 @@ pub(super) fn send(job: &SlurmAllocation, number: &str, target: &str) -> Result<
         }
         if target != "batch" {
             // `mpirun` and its daemons stand between the launcher and the tasks of an MPI step.
-            let mut below = vec![supervisor];
+            let mut below = vec![child];
             add_descendants(&mut below, &all);
             receivers.extend(below.into_iter().filter(|pid| is_part(*pid, "task")).flat_map(list_children));
         }

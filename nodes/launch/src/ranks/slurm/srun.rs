@@ -4,6 +4,7 @@ use std::{
     fs::{self, File},
     io::{self, Read, Write},
     os::fd::AsFd,
+    path::{Path, PathBuf},
     process::Stdio,
     sync::Arc,
     time::Duration,
@@ -81,7 +82,7 @@ pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd,
     let (events, received) = mpsc::channel(16);
     pass_signals_on(&events)?;
     if !step.is_daemon && job.slurm.settings.limit_signal().is_some_and(|signal| !signal.is_for_script) {
-        tokio::spawn(announce_limits(events.clone()));
+        tokio::spawn(announce_limits(job.attempt_folder().to_owned(), events.clone()));
     }
     for (rank, (mut to, from)) in links.into_iter().enumerate() {
         to.send(&tasks[rank]).await?;
@@ -235,8 +236,8 @@ fn pass_signals_on(events: &mpsc::Sender<StepEvent>) -> io::Result<()> {
     Ok(())
 }
 
-async fn announce_limits(events: mpsc::Sender<StepEvent>) {
-    while let Some(number) = time_limit::next_signal().await {
+async fn announce_limits(attempt: PathBuf, events: mpsc::Sender<StepEvent>) {
+    while let Some(number) = time_limit::next_signal(&attempt).await {
         let _step_has_ended = events.send(StepEvent::ForAll(ToTask::LimitSignal(number))).await;
     }
 }
@@ -328,7 +329,9 @@ impl RunningTask {
     fn new(step: &JobStep, task: &StepTask) -> Result<Self, SlurmError> {
         let variables = task.variables.clone().into_iter().chain(task.place.clone()).collect();
         let open = |pattern: Option<&String>, own: &dyn AsFd| match pattern {
-            Some(pattern) => files::create(&files::file_name(pattern, &variables), step.append),
+            Some(pattern) => {
+                files::create(Path::new(""), &files::file_name(pattern, &variables), step.append)
+            }
             None => Ok(own.as_fd().try_clone_to_owned()?.into()),
         };
         let output = step.output.as_ref();

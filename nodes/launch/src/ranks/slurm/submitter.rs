@@ -3,7 +3,7 @@
 //! The last two describe a Unix user, so they apply only if the run has the submitter's. Otherwise a private umask would hide the
 //! results from their owner.
 
-use std::{env, io, path::Path};
+use std::{env, io, path::Path, sync::LazyLock};
 
 use nix::unistd::{User, getuid};
 use rustix::{
@@ -23,8 +23,12 @@ pub(super) const VARIABLES: [&str; 5] =
 
 /// Returns the name of this process's Unix user, or its number if it has none. `sbatch` and the job compare these.
 pub fn find_own_user_name() -> String {
-    let uid = getuid();
-    User::from_uid(uid).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name)
+    // The user database may be on another host.
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let uid = getuid();
+        User::from_uid(uid).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name)
+    });
+    NAME.clone()
 }
 
 fn is_submitter() -> bool {

@@ -4,7 +4,7 @@
 //! the hub, so all tasks get the signal at the same moment. The script's supervisor or each `srun` waits for it at its
 //! launcher.
 
-use std::{io, time::Duration};
+use std::{io, path::Path, time::Duration};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tidegate_spec::LimitSignal;
@@ -88,8 +88,9 @@ impl LimitAlarm {
 
 /// Waits for the next signal that announces the time limit, and returns its number. Returns `None` once the run is
 /// being stopped.
-pub(super) async fn next_signal() -> Option<i32> {
-    match spawn_blocking(|| stand_in::send_request(&StandInRequest::LimitSignal)).await {
+pub(super) async fn next_signal(attempt: &Path) -> Option<i32> {
+    let attempt = attempt.to_owned();
+    match spawn_blocking(move || stand_in::send_request_to(&attempt, &StandInRequest::LimitSignal)).await {
         Ok(Ok(RankEnd::Signal(number))) => Some(number),
         _ => None,
     }
