@@ -167,6 +167,9 @@ pub(crate) struct SubmitArgs {
     /// Whether a sweep's ranges have already been printed as the user typed them.
     #[arg(skip)]
     has_printed_ranges: bool,
+    /// Whether the job's pool is known to give its runs no settings.
+    #[arg(skip)]
+    has_pool_without_rules: bool,
 }
 
 impl SubmitArgs {
@@ -373,7 +376,9 @@ impl SubmitArgs {
 
     fn warn(&self, client: &Client, response: &SubmitAnswer, job: &CommandJob) {
         run_warnings::warn(client, job);
-        if let Ok(run) = client.clone().without_retries().run(&response.name, None) {
+        let may_have_notes =
+            !self.has_pool_without_rules || job.max_instance_count() > 1 || job.tidegate.begin.is_some();
+        if may_have_notes && let Ok(run) = client.clone().without_retries().run(&response.name, None) {
             run_warnings::note_imitated_nodes(&run, job);
             run_warnings::note_defaults(&run);
             run_warnings::note_deferral(&run);

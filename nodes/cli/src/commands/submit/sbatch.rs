@@ -94,6 +94,8 @@ impl SbatchArgs {
         let pool = directory::find_pool(&client, &pools, &as_written.keys);
         if let Some(pool) = &pool {
             spread::add_nodes(&mut call, &as_written, pool, &client)?;
+            submit.has_pool_without_rules =
+                ["defaults", "limits", "classes"].iter().all(|key| pool.tidegate[*key].is_null());
         }
         if let Some(value) = directory::in_place(&client, &as_written.keys, pool.as_ref(), &pools)? {
             directory::warn_about_output(&as_written.keys, Path::new(&value));
