@@ -11,6 +11,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The minimum time between two notifications, for runs that change constantly.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
+/// The interval that replaces `MIN_INTERVAL` after [`FEW_EVENTS`] notifications without a pause, as a large array causes.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum time between two notifications. It is needed because a silent agent changes a run's state without an
 /// event.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,20 +28,26 @@ pub(crate) struct RunWatcher {
     controller: Controller,
     run: RunId,
     last: Instant,
+    /// The number of consecutive notifications that were delayed.
+    delayed: u32,
 }
 
 impl RunWatcher {
     pub(crate) fn new(controller: &Controller, run: RunId) -> RunWatcher {
         let events = controller.watch_events();
         let phases = controller.watch_phases();
-        RunWatcher { events, phases, controller: controller.clone(), run, last: Instant::now() }
+        RunWatcher { events, phases, controller: controller.clone(), run, last: Instant::now(), delayed: 0 }
     }
 
     /// Waits until the run may have changed. Returns `false` when the controller stops.
     pub(crate) async fn wait_for_change(&mut self) -> bool {
         let notified = timeout(MAX_INTERVAL, self.wait_for_event()).await.unwrap_or(true);
-        sleep_until(self.last + MIN_INTERVAL).await;
+        let due = self.last + if self.delayed > FEW_EVENTS { BUSY_INTERVAL } else { MIN_INTERVAL };
+        self.delayed = if Instant::now() < due { self.delayed.saturating_add(1) } else { 0 };
+        sleep_until(due).await;
         self.last = Instant::now();
+        // The caller's next look at the run covers all events so far.
+        self.events = self.events.resubscribe();
         notified
     }
 
