@@ -1,9 +1,8 @@
-//! Finds the commit that the program is built from, and chooses how it is linked. Only this crate knows the commit, so a new one
-//! recompiles no other.
+//! Finds the commit that the program is built from. Only this crate knows it, so a new commit recompiles no other.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::{env, fs};
 
 /// How many digits of a commit are shown.
 const DIGITS: usize = 7;
@@ -18,21 +17,6 @@ fn main() {
         version = format!("{version} ({commit})");
     }
     println!("cargo::rustc-env=BUILD_VERSION={version}");
-    link_at_fixed_address();
-}
-
-/// A position-independent program must adjust all its pointers at each start, which takes longer than most commands do, and each
-/// batch script starts the program too. The addresses of the stack, the heap and the libraries remain random.
-fn link_at_fixed_address() {
-    let read = |name: &str| env::var(name).unwrap_or_default();
-    let has = |name: &str, value: &str| read(name).split(',').any(|item| item == value);
-    let is_dynamic_glibc = has("CARGO_CFG_TARGET_OS", "linux")
-        && has("CARGO_CFG_TARGET_ENV", "gnu")
-        && !has("CARGO_CFG_TARGET_FEATURE", "crt-static");
-    let is_chosen = read("CARGO_ENCODED_RUSTFLAGS").contains("relocation-model=");
-    if is_dynamic_glibc && !is_chosen {
-        println!("cargo::rustc-link-arg-bins=-no-pie");
-    }
 }
 
 /// The commit that `cargo package` has noted.
