@@ -275,8 +275,8 @@ impl SubmitArgs {
             }
             return Ok(());
         }
-        let response =
-            send(self, &client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
+        let response = send_with(&client, request, earlier_job, &|request| self.send_once(&client, request))
+            .inspect_err(|error| sbatch::advise(error, &job))?;
         response.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         self.finish(format, &client, &response, &job)
     }
@@ -556,14 +556,20 @@ fn build_client(job: &CommandJob, global: &GlobalOptions) -> Result<Client, CliE
 }
 
 fn send(
-    args: &SubmitArgs,
     client: &Client,
     request: SubmitRequest,
     earlier_job: Option<CommandJob>,
 ) -> Result<SubmitAnswer, CliError> {
-    match taken_name::send_or_compare(client, &request, earlier_job.as_ref(), |request| {
-        args.send_once(client, request)
-    }) {
+    send_with(client, request, earlier_job, &|request| client.submit(request))
+}
+
+fn send_with(
+    client: &Client,
+    request: SubmitRequest,
+    earlier_job: Option<CommandJob>,
+    call: &dyn Fn(&SubmitRequest) -> Result<SubmitAnswer, ClientError>,
+) -> Result<SubmitAnswer, CliError> {
+    match taken_name::send_or_compare(client, &request, earlier_job.as_ref(), call) {
         Err(CliError::Refused(problem)) if environment::is_unknown_form(&problem) => {
             Err(environment::older_server(problem))
         }
