@@ -221,7 +221,8 @@ async fn copy_if_written(
     log: impl Write + Send + 'static,
     file: Option<File>,
 ) -> io::Result<()> {
-    let from = AsyncFd::with_interest(from, Interest::READABLE)?;
+    // SAFETY: a `PipeReader` owns its descriptor, and never replaces it.
+    let from = unsafe { AsyncFd::register_with_interest(from, Interest::READABLE) }?;
     let is_closed = from.readable().await?.ready().is_read_closed();
     let from = from.into_inner();
     if is_closed && ioctl_fionread(&from)? == 0 {
