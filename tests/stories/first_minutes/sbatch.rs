@@ -186,8 +186,10 @@ fn srun_makes_a_job_and_scancel_signals_an_array_task_by_its_own_id() -> Result<
         array=$(sbatch --parsable -a 4,9%1 -o out task.sh); read -u 3 own
         squeue -h -j $own -o '%K %T'; scancel ${array}_9; scancel --batch --signal USR1 $own
         tidegate run wait $array >&2 || true; cat out"#;
-    let expected = "0: input\ncode 7\nFAILED|7:0\n4 RUNNING\nsignal\n";
-    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(output.stdout, "0: input\ncode 7\nFAILED|7:0\n4 RUNNING\nsignal\n");
+    // Only the array has a log to follow.
+    assert_eq!(output.stderr.matches("for its output").count(), 1, "{output}");
     Ok(())
 }
 

@@ -394,7 +394,10 @@ impl SubmitArgs {
         }
         // Inside a batch script, the hint would end up in that job's output file.
         let is_in_script = std::env::var_os(SLURM_JOB_ID).is_some();
-        if job.tidegate.slurm.is_some() && !self.stream && !self.is_quiet && !is_in_script {
+        // The job of `srun` has no output, because its step prints to the caller.
+        let has_output =
+            job.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.output.as_deref() != Some("/dev/null"));
+        if has_output && !self.stream && !self.is_quiet && !is_in_script {
             let logs = format!("tidegate logs -f {}{}", response.name, client.workspace_option());
             note(format_args!("for its output: `{logs}`"));
         }
