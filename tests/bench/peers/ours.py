@@ -25,7 +25,7 @@ class Tidegate(Cluster):
         self.run_submit(f"--name={name}", *array, "--", "/bin/sh", "-c", script)
 
     def submit_waiting(self, name: str) -> None:
-        self.run_submit(f"--name={name}", "--require=missing=1", "--", "/bin/true")
+        self.run_submit(f"--name={name}", "--hold", "--", "/bin/true")
 
     def count_unfinished(self) -> int:
         return int(self.read_status()["open_runs"])

@@ -73,7 +73,7 @@ def measure_array(cluster: Cluster) -> Samples:
 def measure_single_jobs(cluster: Cluster) -> Samples:
     with cluster:
         workloads = Workloads(cluster)
-        return {"latency": workloads.measure_latencies(scale(5)), "submissions": [workloads.measure_submissions(scale(200))]}
+        return {"latency": workloads.measure_latencies(scale(5)), "submissions": [workloads.measure_submissions(scale(100))]}
 
 
 def measure_batch_jobs(cluster: Cluster) -> Samples:
@@ -82,7 +82,7 @@ def measure_batch_jobs(cluster: Cluster) -> Samples:
         return {
             "latency": workloads.measure_latencies(scale(5)),
             "array": [workloads.measure_array(scale(200))],
-            "submissions": [workloads.measure_submissions(scale(200))],
+            "submissions": [workloads.measure_submissions(scale(100))],
         }
 
 
@@ -90,8 +90,8 @@ def measure_replicated(cluster: ReplicatedCluster) -> Samples:
     with cluster:
         workloads = Workloads(cluster)
         return {
-            "latency": workloads.measure_latencies(scale(15)),
+            "latency": workloads.measure_latencies(scale(9)),
             "failover": [workloads.measure_failover(cluster) for _ in range(scale(5))],
             "array": [workloads.measure_array(scale(200))],
-            "submissions": [workloads.measure_submissions(scale(500))],
+            "submissions": [workloads.measure_submissions(scale(200))],
         }
