@@ -25,7 +25,7 @@ const BUDGETS: [(&str, usize); 5] = [
     ("syncs", 3),
     ("controller's calls", 14),
     ("agent's calls", 35),
-    ("keeper's calls", 37),
+    ("keeper's calls", 35),
 ];
 /// The calls that wait, wake a thread or manage memory. Their number depends on timing or on the build. `rt_sigaction`
 /// depends on the signals that the test's parent ignores.
@@ -35,16 +35,16 @@ const IGNORED_CALLS: &str = "futex epoll_wait epoll_pwait epoll_ctl poll ppoll w
 const IGNORED_FILES: [&str; 4] = ["<socket:", "[eventfd]", "/history", "/proc/"];
 
 /// `strace`, attached to a process and its threads, and to its children until they execute a program.
-struct Tracer {
+struct CallCounter {
     child: Child,
     trace: File,
     /// Must stay open: strace reports new threads here, and a closed pipe would end it.
     messages: BufReader<ChildStderr>,
 }
 
-impl Tracer {
+impl CallCounter {
     /// Attaches strace to the process `pid`. If it is missing or not permitted, skips the test and returns `None`.
-    fn attach(pid: i32, folder: &Path) -> Result<Option<Tracer>> {
+    fn attach(pid: i32, folder: &Path) -> Result<Option<CallCounter>> {
         let path = folder.join(format!("trace-{pid}"));
         fs::write(&path, "")?;
         let mut command = Command::new("strace");
@@ -57,7 +57,7 @@ impl Tracer {
             child => child?,
         };
         let messages = BufReader::new(child.stderr.take().context("strace has no standard error")?);
-        let mut tracer = Tracer { child, trace: File::open(path)?, messages };
+        let mut tracer = CallCounter { child, trace: File::open(path)?, messages };
         let mut message = String::new();
         tracer.messages.read_line(&mut message)?;
         if !message.contains("attached") {
@@ -79,7 +79,7 @@ impl Tracer {
     }
 }
 
-impl Drop for Tracer {
+impl Drop for CallCounter {
     fn drop(&mut self) {
         // The traced process goes on when its tracer dies.
         drop(self.child.kill().and_then(|()| self.child.wait()));
@@ -106,7 +106,7 @@ fn read_log_index(caller: &TestCaller) -> Result<u64> {
 }
 
 /// Executes one run, and returns what it has cost, in the order of [`BUDGETS`]. `runs` is the node's folder of attempts.
-fn trace_run(caller: &TestCaller, tracers: &mut [Tracer; 3], runs: &Path) -> Result<[Vec<String>; 5]> {
+fn trace_run(caller: &TestCaller, tracers: &mut [CallCounter; 3], runs: &Path) -> Result<[Vec<String>; 5]> {
     let before = read_log_index(caller)?;
     for tracer in tracers.iter_mut() {
         tracer.take_calls()?;
@@ -118,7 +118,7 @@ fn trace_run(caller: &TestCaller, tracers: &mut [Tracer; 3], runs: &Path) -> Res
     let ended: Value = caller.get(&format!("/runs/{name}/wait?timeout_s=25"))?.json()?;
     ensure!(ended["state"] == "Completed", "{ended}");
     wait::until("the attempt's directory to go", || Ok(fs::read_dir(runs)?.next().is_none().then_some(())))?;
-    let [controller, agent, keeper] = tracers.each_mut().map(Tracer::take_calls);
+    let [controller, agent, keeper] = tracers.each_mut().map(CallCounter::take_calls);
     let controller = controller?;
     let syncs = controller.iter().filter(|call| is_sync(call)).cloned().collect();
     let entries = (before..read_log_index(caller)?).map(|index| format!("entry {}", index + 1)).collect();
@@ -140,9 +140,9 @@ fn a_short_run_stays_within_its_budget() -> Result<()> {
     let agent = cluster.agents()?.pop().context("the node has no agent")?;
     let keeper = cluster.keepers()?.pop().context("the node has no keeper")?;
     let server = cluster.server_pid().context("the server is not running")?;
-    let Some(of_controller) = Tracer::attach(server, home)? else { return Ok(()) };
-    let Some(of_agent) = Tracer::attach(agent.pid, home)? else { return Ok(()) };
-    let Some(of_keeper) = Tracer::attach(keeper.pid, home)? else { return Ok(()) };
+    let Some(of_controller) = CallCounter::attach(server, home)? else { return Ok(()) };
+    let Some(of_agent) = CallCounter::attach(agent.pid, home)? else { return Ok(()) };
+    let Some(of_keeper) = CallCounter::attach(keeper.pid, home)? else { return Ok(()) };
     let mut tracers = [of_controller, of_agent, of_keeper];
 
     let caller = cluster.caller()?;
