@@ -31,8 +31,8 @@ const BUDGETS: [(&str, usize); 5] = [
 /// depends on the signals that the test's parent ignores.
 const IGNORED_CALLS: &str = "futex epoll_wait epoll_pwait epoll_ctl poll ppoll waitid wait4 sched_yield clock_gettime \
      clock_nanosleep restart_syscall mmap munmap mprotect madvise brk fcntl accept4 getrandom rt_sigaction";
-/// Messages, the history database and the readings of `/proc` are batched by time.
-const IGNORED_FILES: [&str; 4] = ["<socket:", "[eventfd]", "/history", "/proc/"];
+/// Messages and the history database are batched by time, and timers read `/proc` and the notice of an eviction.
+const IGNORED_FILES: [&str; 5] = ["<socket:", "[eventfd]", "/history", "/proc/", "/evict"];
 
 /// `strace`, attached to a process and its threads, and to its children until they execute a program.
 struct CallCounter {
