@@ -153,7 +153,7 @@ impl State {
         let Some((run, pool)) = found.filter(|(_, pool)| self.run_quota.covers(&pool.settings)) else {
             return true;
         };
-        let (mut quota, now) = (self.run_quota.clone(), self.moment());
+        let (mut quota, now) = (self.copy_quota(), self.moment());
         let ending = self.attempts().filter(|(fence, _)| ends(*fence));
         for (subject, holding) in ending.filter_map(|(_, attempt)| self.find_charge(attempt)) {
             quota.refund(&subject, &[holding], now);
@@ -186,7 +186,7 @@ impl State {
     /// Claims are charged in advance. Otherwise other runs could take the quota that a claimant needs, and a team could
     /// reclaim its guarantee several times over while its victims are still stopping.
     pub(crate) fn copy_quota_for_plan(&self, now: Now) -> RunQuotas {
-        let mut quota = self.run_quota.clone();
+        let mut quota = self.copy_quota();
         if quota.is_empty() {
             return quota;
         }
@@ -205,6 +205,14 @@ impl State {
                 quota.charge(&self.find_subject(id, pool), &[paused], now);
             }
         }
+        quota
+    }
+
+    /// Returns a copy of the run quota ledger that knows the capacity of the pools.
+    ///
+    /// The ledger in the state does not, so it would let a run borrow what another team does not lend.
+    fn copy_quota(&self) -> RunQuotas {
+        let mut quota = self.run_quota.clone();
         for meter in quota.meters.iter_mut().filter(|meter| meter.may_withhold()) {
             let measure = |pool: &Pool, nodes, node| {
                 let subject =

@@ -6,8 +6,10 @@ use super::{
 };
 use crate::manual_cluster::ManualCluster;
 use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::command::{ClientCommand, RunLimits};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::job::Job;
+use tidegate_scheduler::limits::Limits;
 use tidegate_scheduler::policy::Preemption;
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 use tidegate_scheduler::time::Millis;
@@ -124,4 +126,20 @@ fn a_limit_on_all_runs_cannot_be_used_up_against_an_owner() {
     submit(&mut cluster, build_array("guest", "ben", 9));
     submit(&mut cluster, build_array("owner", "ann@nlp", 9));
     assert_eq!((count_running(&cluster, "guest"), count_running(&cluster, "owner")), (4, 2));
+}
+
+/// The gang can never start, so reserving the workspace's limit for it would keep every other run waiting for ever.
+#[test]
+fn a_gang_that_needs_what_is_not_lent_does_not_reserve_the_running_limit() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    let allowance = Allowance { nominal: 4, lending_limit: Some(0), ..Allowance::default() };
+    set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Team("nlp".into()), allowance);
+    let limits = RunLimits { max_running: Some(2), max_open: None };
+    let command = ClientCommand::SetWorkspace { workspace: "default".into(), limits };
+    cluster.execute(command).expect("the limits are accepted");
+    submit(&mut cluster, build_gang("gang", "ben", 2, 3));
+    cluster.advance(Limits::default().patience.after(Millis::seconds(60)));
+    submit(&mut cluster, build_job("single", "ann@nlp", 1));
+    settle(&mut cluster);
+    assert_eq!((count_running(&cluster, "gang"), count_running(&cluster, "single")), (0, 1));
 }
