@@ -41,7 +41,7 @@ job_keys! {
         pub retries: u32,
 
         /// Whether the command keeps running or is stopped after 3 s when its node cannot reach a controller. If unset,
-        /// it is [frozen](checkpoints.md#disconnected-nodes) in a static pool and keeps running in other pools.
+        /// it is [frozen](checkpoints.md#disconnected-nodes) on a joined machine or rented VM, and keeps running elsewhere.
         #[key(ON_DISCONNECT, changes = Run)]
         pub on_disconnect: Option<OnDisconnect>,
 
