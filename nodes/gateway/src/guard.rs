@@ -97,6 +97,15 @@ impl Guard {
         holder.filter(|holder| holder.principal == grant.user).ok_or_else(session::ended)
     }
 
+    /// Returns the holder of the token behind an admitted request. Fails with the token's own error if it has expired since.
+    pub(crate) fn find_request_holder(
+        &self,
+        headers: &HeaderMap,
+        users: &Users,
+    ) -> Result<TokenHolder, ApiError> {
+        self.token.find_holder(self.extract_token(headers)?, users)
+    }
+
     /// Returns the digest of the token behind a request that has already been admitted, possibly by another controller.
     pub(crate) fn extract_token(&self, headers: &HeaderMap) -> Result<Digest, ApiError> {
         let authorization = single_value(headers, header::AUTHORIZATION)?;

@@ -94,7 +94,7 @@ pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpReq
         return Ok(HttpResponse::Ok().json(add_teams(&state, &caller, server_user(&users))));
     };
     let account = add_teams(&state, &caller, account);
-    let holder = app.guard.find_holder(&app.guard.grant(&caller, request.headers(), true)?, &users)?;
+    let holder = app.guard.find_request_holder(request.headers(), &users)?;
     let UserView { name, cluster, workspaces, .. } =
         UserView::with_roles(caller.user(), &users.roles(caller.user()));
     let expires_at = holder.expires.and_then(Timestamp::of);
