@@ -98,6 +98,8 @@ names! {
 
     /// Standard POSIX variables, which Tidegate reads and also sets for runs.
     PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_ALL, TZ, TMPDIR, TERM, PWD;
+    /// The git repository of the submitted code, if it is not in the code's directory or above it.
+    GIT_DIR;
     /// The files with the profiles of the AWS command line.
     AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE;
     /// The address of the API server as seen from a Pod, and the input for a kubeconfig's credential plugin.

@@ -1,11 +1,13 @@
 //! Records the git commit of a job's code in its properties, under the names that Azure ML uses.
 
 use super::git_version::find_version;
+use crate::shell_record::GIT_DIRECTORY;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tidegate_api::RunDetails;
 use tidegate_os::command::run_with_timeout;
+use tidegate_os::env_vars::GIT_DIR;
 use tidegate_spec::recorded::{GIT_BRANCH, GIT_COMMIT, GIT_DIRTY, GIT_VERSION};
 use tidegate_spec::{CommandJob, LocalPathRole};
 
@@ -20,6 +22,9 @@ pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
         Some(file) if code.path.is_file() => file,
         _ => (code.path.as_path(), ".".as_ref()),
     };
+    if !may_be_in_repository(folder) {
+        return;
+    }
     let mut git = Command::new("git");
     git.arg("-C").arg(folder).args(["--no-optional-locks", "status", "--porcelain=v2", "--branch", "--"]);
     // A long list of changes is cut, and git then fails. Its first lines say all that is needed.
@@ -42,6 +47,13 @@ pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
     ] {
         job.properties.extend(value.map(|value| (name.to_owned(), Some(value.to_owned()))));
     }
+}
+
+/// Returns `false` if git would certainly find no repository for `folder`. Asking git takes a fifth of a submission's time.
+fn may_be_in_repository(folder: &Path) -> bool {
+    let is_configured = std::env::var_os(GIT_DIR).is_some();
+    let has_repository = |folder: &Path| folder.join(GIT_DIRECTORY).exists();
+    is_configured || folder.canonicalize().map_or(true, |folder| folder.ancestors().any(has_repository))
 }
 
 /// Returns a human-readable description of the git commit of a run's code, or `None` if no commit was recorded.
