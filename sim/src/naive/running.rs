@@ -58,7 +58,8 @@ impl NaiveRunningLimit {
             let is_overdue =
                 |(_, run): &&(RunId, &Run)| run.queued.after(context.reserve_after) <= context.now;
             let possible = |(id, run): &&(RunId, &Run)| {
-                let is_allowed = |pool| !NaiveRunQuota::of(state, state.moment()).forbids(state, *id, pool);
+                let is_allowed =
+                    |pool| !NaiveRunQuota::of(state, state.moment()).with_lending().forbids(state, *id, pool);
                 run.gang_at() <= context.now
                     && has_or_gets_nodes(state, run, context)
                     && state.pool(run.pool).is_some_and(is_allowed)
