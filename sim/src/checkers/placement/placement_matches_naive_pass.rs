@@ -12,6 +12,7 @@ use crate::coverage::{Coverage, Mark};
 use crate::naive::bookings::list_upcoming;
 use crate::naive::constraints::is_constrained;
 use crate::naive::demand::PassContext;
+use crate::naive::gpus::{count_gpus, is_foreign};
 use crate::naive::pass::{NaivePass, NextStart};
 use crate::naive::run_quota::{NaiveRunQuota, list_member_nodes};
 use crate::naive::running::NaiveRunningLimit;
@@ -20,6 +21,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, Place, PlanCommand, QueueOrder};
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId, WorkspaceId};
 use tidegate_scheduler::policy::Topology;
+use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 
@@ -71,7 +73,13 @@ fn collect_starts(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDe
 
 /// Returns `true` if `places` are correct placements for `next_start`, and in that case takes their capacity from
 /// `pass`.
-fn fits(pass: &mut NaivePass<'_>, next_start: &NextStart, places: &[Place], now: Millis) -> bool {
+fn fits(
+    state: &State,
+    pass: &mut NaivePass<'_>,
+    next_start: &NextStart,
+    places: &[Place],
+    now: Millis,
+) -> bool {
     if places.len() != next_start.demand.members as usize {
         return false;
     }
@@ -86,8 +94,14 @@ fn fits(pass: &mut NaivePass<'_>, next_start: &NextStart, places: &[Place], now:
     if next_start.demand.members == 1 && best.is_some_and(|best| best != places[0].node) {
         return false;
     }
+    // A whole-node run takes all GPUs of its node, so it rightly passes over a smaller node that has one in foreign use.
+    let mut rivals = next_start.open.clone();
+    if next_start.demand.need == Need::WholeNode {
+        rivals
+            .retain(|node, _| !(0..count_gpus(state, *node)).any(|device| is_foreign(state, *node, device)));
+    }
     if next_start.demand.members == 1
-        && pass.capacity.wastes_gpus(places[0].node, &next_start.demand.need, &next_start.open)
+        && pass.capacity.wastes_gpus(places[0].node, &next_start.demand.need, &rivals)
     {
         return false;
     }
@@ -131,7 +145,7 @@ fn follow(
         let nodes: Vec<NodeId> = places.iter().map(|place| place.node).collect();
         if (run, element) != (next_start.run, next_start.element)
             || !pass.constraints.admits(run, next_start.demand.need, &nodes)
-            || !fits(pass, &next_start, &places, now)
+            || !fits(state, pass, &next_start, &places, now)
         {
             return Some(format!(
                 "element {element} of {run} starts on {places:?}; next should be {next_start:?}, with free capacity {:?}",
