@@ -43,8 +43,8 @@ use utoipa::openapi::{
     ContentBuilder, InfoBuilder, OpenApi, Ref, Required, ResponseBuilder, SecurityRequirement,
 };
 
-const UNAVAILABLE: &str =
-    "Unavailable now. `Retry-After` says when to try again, and `detail` whether anything was changed";
+const UNAVAILABLE: &str = "The service is unavailable. `Retry-After` says when to try again, and `detail` \
+     says whether anything was changed.";
 const NEVER_REFUSED: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Returns every route, grouped by the role that it needs. Handlers can be reached only through this table.
@@ -147,10 +147,10 @@ pub(crate) fn describe() -> OpenApi {
         .description(Some(
             "Runs machine-learning jobs on pools of virtual machines. Errors are problem documents (RFC 9457), \
              times are RFC 3339 in UTC, and long lists are paged with cursors. A run's name is its idempotency key; \
-             other changes use the header `Idempotency-Key`, unless they do the same when they are sent again. Every \
+             other changes use the header `Idempotency-Key`, unless they are already idempotent. Every \
              path that supports GET supports HEAD. Unknown query parameters are refused. Every controller of a cluster \
-             answers, and every read includes all changes that any of them had acknowledged before. `x-role` of an \
-             operation is the least role that it needs, and where.",
+             answers, and every read includes all changes that any of them had acknowledged before. The `x-role` of \
+             an operation gives the minimum role that it requires, and the scope of that role.",
         ))
         .build();
     let bearer = SecurityScheme::Http(
@@ -165,7 +165,7 @@ pub(crate) fn describe() -> OpenApi {
         describe_key(item, idempotency_key::description(path));
         describe_problem(item, "503", UNAVAILABLE);
         if !NEVER_REFUSED.contains(&path.as_str()) {
-            describe_problem(item, "4XX", "The request was refused; `detail` says why");
+            describe_problem(item, "4XX", "The request was refused. `detail` says why.");
         }
     }
     api.components.get_or_insert_default().add_security_scheme("token", bearer);

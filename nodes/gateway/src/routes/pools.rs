@@ -42,7 +42,7 @@ use tidegate_spec::{POOL_SETTINGS, PoolSpec, find_unsupported_in_pool, pool_sett
 
 /// Lists the pools of a workspace, or of all workspaces if none is named.
 #[utoipa::path(operation_id = "list_pools", tag = "pools", params(WorkspaceQuery), responses(
-    (status = 200, description = "All pools", body = Page<PoolView>),
+    (status = 200, description = "All pools.", body = Page<PoolView>),
 ))]
 #[get("/api/v1/pools")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -58,8 +58,8 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 }
 
 /// Returns a pool.
-#[utoipa::path(operation_id = "show_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery), responses(
-    (status = 200, description = "The pool", body = PoolView),
+#[utoipa::path(operation_id = "show_pool", tag = "pools", params(("name" = String, Path, description = "The name of the pool."), WorkspaceQuery), responses(
+    (status = 200, description = "The pool.", body = PoolView),
 ))]
 #[get("/api/v1/pools/{name}")]
 pub(crate) async fn show(
@@ -82,9 +82,9 @@ pub(crate) async fn show(
 /// With `provider: static`, the nodes are machines that join. `cpus`, `memory` and `gpus` specify what each node
 /// offers; without them, each machine is one node with all its resources. With the name of an account as `provider`,
 /// the nodes are rented VMs: see `docs/reference/clouds.md`.
-#[utoipa::path(operation_id = "put_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
-    request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
-    (status = 200, description = "The created or changed pool", body = PoolView),
+#[utoipa::path(operation_id = "put_pool", tag = "pools", params(("name" = String, Path, description = "The name of the pool."), WorkspaceQuery),
+    request_body(content = Value, description = "An `amlcompute` specification as JSON."), responses(
+    (status = 200, description = "The created or changed pool.", body = PoolView),
 ))]
 #[put("/api/v1/pools/{name}")]
 pub(crate) async fn put(
@@ -118,9 +118,9 @@ pub(crate) async fn put(
 /// Reports whether a `PUT` with the same body would create the pool, change it or leave it as it is. Changes nothing.
 ///
 /// Like the `PUT`, this request needs the role `operator`, unless the pool would be left as it is.
-#[utoipa::path(operation_id = "dry_run_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
-    request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
-    (status = 200, description = "The pool would be accepted", body = PutPreview),
+#[utoipa::path(operation_id = "dry_run_pool", tag = "pools", params(("name" = String, Path, description = "The name of the pool."), WorkspaceQuery),
+    request_body(content = Value, description = "An `amlcompute` specification as JSON."), responses(
+    (status = 200, description = "The pool would be accepted.", body = PutPreview),
 ))]
 #[post("/api/v1/pools/{name}/dry-run")]
 pub(crate) async fn dry_run(
@@ -207,8 +207,8 @@ async fn with_order(app: &App, workspace: &str, spec: &PoolSpec) -> ApiResult<Po
 }
 
 /// Deletes a pool when its nodes are released. Refused while the pool has runs, unless `force` is set.
-#[utoipa::path(operation_id = "delete_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery, PoolDelete), responses(
-    (status = 204, description = "The pool is being deleted"),
+#[utoipa::path(operation_id = "delete_pool", tag = "pools", params(("name" = String, Path, description = "The name of the pool."), WorkspaceQuery, PoolDelete), responses(
+    (status = 204, description = "The pool is being deleted."),
 ))]
 #[delete("/api/v1/pools/{name}")]
 pub(crate) async fn delete(
@@ -228,9 +228,9 @@ pub(crate) async fn delete(
 /// Drains a pool: no new run starts there. Its runs end by themselves, and its nodes are kept until it is resumed.
 ///
 /// Queued runs wait, or move to the pool's `fallbacks`.
-#[utoipa::path(operation_id = "drain_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
+#[utoipa::path(operation_id = "drain_pool", tag = "pools", params(("name" = String, Path, description = "The name of the pool."), WorkspaceQuery),
     request_body = DrainReason, responses(
-    (status = 200, description = "The drained pool", body = PoolView),
+    (status = 200, description = "The drained pool.", body = PoolView),
 ))]
 #[post("/api/v1/pools/{name}/drain")]
 pub(crate) async fn drain(
@@ -250,8 +250,8 @@ pub(crate) async fn drain(
 }
 
 /// Resumes a drained pool. Nodes that were drained one by one stay drained.
-#[utoipa::path(operation_id = "resume_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery), responses(
-    (status = 200, description = "The pool", body = PoolView),
+#[utoipa::path(operation_id = "resume_pool", tag = "pools", params(("name" = String, Path, description = "The name of the pool."), WorkspaceQuery), responses(
+    (status = 200, description = "The resumed pool.", body = PoolView),
 ))]
 #[post("/api/v1/pools/{name}/resume")]
 pub(crate) async fn resume(

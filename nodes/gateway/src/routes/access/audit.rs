@@ -43,7 +43,7 @@ impl AuditQuery {
 ///
 /// Requests that were refused with 401 or 403 have the action `request.refused`, and appear after about a second.
 #[utoipa::path(operation_id = "list_audit", tag = "users", params(AuditQuery), responses(
-    (status = 200, description = "One page of changes", body = Page<AuditEntry>),
+    (status = 200, description = "One page of changes.", body = Page<AuditEntry>),
 ))]
 #[get("/api/v1/audit")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<AuditQuery>) -> ApiResult {

@@ -18,7 +18,7 @@ const MAX_BYTES: usize = 60_000;
 
 /// Lists the secrets of a workspace, without their values.
 #[utoipa::path(operation_id = "list_secrets", tag = "secrets", params(WorkspaceQuery), responses(
-    (status = 200, description = "All secrets of the workspace", body = Page<SecretView>),
+    (status = 200, description = "All secrets of the workspace.", body = Page<SecretView>),
 ))]
 #[get("/api/v1/secrets")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -42,9 +42,9 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 ///
 /// Runs get it in an environment variable whose value contains `${{secrets.NAME}}`. Runs that have started keep the
 /// earlier value.
-#[utoipa::path(operation_id = "put_secret", tag = "secrets", params(("name" = String, Path, description = "The secret"), WorkspaceQuery),
+#[utoipa::path(operation_id = "put_secret", tag = "secrets", params(("name" = String, Path, description = "The name of the secret."), WorkspaceQuery),
     request_body = SecretPut, responses(
-    (status = 204, description = "The secret is stored"),
+    (status = 204, description = "The secret was stored."),
 ))]
 #[put("/api/v1/secrets/{name}")]
 pub(crate) async fn put(
@@ -70,8 +70,8 @@ pub(crate) async fn put(
 }
 
 /// Deletes a secret. Queued runs that need it fail when they start.
-#[utoipa::path(operation_id = "delete_secret", tag = "secrets", params(("name" = String, Path, description = "The secret"), WorkspaceQuery), responses(
-    (status = 204, description = "The secret is deleted"),
+#[utoipa::path(operation_id = "delete_secret", tag = "secrets", params(("name" = String, Path, description = "The name of the secret."), WorkspaceQuery), responses(
+    (status = 204, description = "The secret was deleted."),
 ))]
 #[delete("/api/v1/secrets/{name}")]
 pub(crate) async fn delete(
@@ -95,7 +95,7 @@ pub(crate) async fn delete(
 /// Only runs of the caller in this workspace get it, and its values are not masked in their logs. It is kept as long as a run
 /// names it.
 #[utoipa::path(operation_id = "store_shell", tag = "secrets", params(WorkspaceQuery), request_body = ShellCreate, responses(
-    (status = 200, description = "The address for a job", body = ShellView),
+    (status = 200, description = "The address by which a job refers to the stored environment.", body = ShellView),
 ))]
 #[post("/api/v1/shells")]
 pub(crate) async fn store_shell(

@@ -43,7 +43,7 @@ static REQUESTS_BY_ADDRESS: LazyLock<DefaultKeyedRateLimiter<String>> = LazyLock
 
 /// Returns whether people can sign in at an OpenID Connect issuer.
 #[utoipa::path(operation_id = "show_sign_in_methods", tag = "sessions", security(()), responses(
-    (status = 200, description = "The issuer, if there is one", body = SignInMethods),
+    (status = 200, description = "The issuer, if there is one.", body = SignInMethods),
 ))]
 #[get("/api/v1/sign-in")]
 pub(crate) async fn list_methods(app: web::Data<App>) -> ApiResult {
@@ -55,7 +55,7 @@ pub(crate) async fn list_methods(app: web::Data<App>) -> ApiResult {
 
 /// Begins a sign-in at the issuer, in a browser or with a code for another device.
 #[utoipa::path(operation_id = "begin_sign_in", tag = "sessions", security(()), request_body = SignInBegin, responses(
-    (status = 200, description = "Where the person signs in", body = SignInFlow),
+    (status = 200, description = "The URL at which the person signs in, and the secret that finishes the sign-in.", body = SignInFlow),
 ))]
 #[post("/api/v1/sign-in:begin")]
 pub(crate) async fn begin(
@@ -106,7 +106,7 @@ pub(crate) async fn begin(
 
 /// Finishes a sign-in, which can be done only once. A person's first sign-in creates the user.
 #[utoipa::path(operation_id = "finish_sign_in", tag = "sessions", security(()), request_body = SignInFinish, responses(
-    (status = 200, description = "The token, unless the person has yet to enter the code", body = SignInProgress),
+    (status = 200, description = "The progress of the sign-in. It contains the token, unless the person has not entered the code yet.", body = SignInProgress),
 ))]
 #[post("/api/v1/sign-in:finish")]
 pub(crate) async fn finish(
@@ -145,7 +145,7 @@ pub(crate) async fn finish(
 /// Any other token stays valid. If the request comes from a session that a command line opened, the command line's
 /// sign-in stays valid too.
 #[utoipa::path(operation_id = "end_sign_in", tag = "sessions", responses(
-    (status = 204, description = "The sign-in has ended, or the request was made without one"),
+    (status = 204, description = "The sign-in was ended, or the request did not use one."),
 ))]
 #[post("/api/v1/sign-in:end")]
 pub(crate) async fn end(

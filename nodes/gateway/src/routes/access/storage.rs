@@ -19,7 +19,7 @@ const LISTED_ITEMS: usize = 20;
 
 /// Measures the storage that each workspace uses, and lists its largest items.
 #[utoipa::path(operation_id = "list_storage", tag = "workspaces", params(WorkspaceQuery), responses(
-    (status = 200, description = "One item for each workspace", body = Page<StorageView>),
+    (status = 200, description = "The storage usage of each workspace.", body = Page<StorageView>),
 ))]
 #[get("/api/v1/usage/storage")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -35,9 +35,9 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 /// Limits the bytes that a workspace stores. Creates the workspace if it does not exist.
 ///
 /// At the limit, new runs and uploads are refused. Nothing is deleted, and runs that were accepted store all their results.
-#[utoipa::path(operation_id = "put_storage_limit", tag = "workspaces", params(("name" = String, Path, description = "The workspace")),
+#[utoipa::path(operation_id = "put_storage_limit", tag = "workspaces", params(("name" = String, Path, description = "The name of the workspace.")),
     request_body = StorageLimitPut, responses(
-    (status = 200, description = "The workspace after the change", body = WorkspaceView),
+    (status = 200, description = "The workspace after the change.", body = WorkspaceView),
 ))]
 #[put("/api/v1/workspaces/{name}/storage-limit")]
 pub(crate) async fn set_limit(

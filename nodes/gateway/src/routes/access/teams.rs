@@ -17,7 +17,7 @@ const MAX_USERS: usize = 1000;
 
 /// Lists the teams that operators have declared in a workspace.
 #[utoipa::path(operation_id = "list_teams", tag = "users", params(WorkspaceQuery), responses(
-    (status = 200, description = "The teams", body = Page<TeamView>),
+    (status = 200, description = "The teams.", body = Page<TeamView>),
 ))]
 #[get("/api/v1/teams")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -26,9 +26,9 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 }
 
 /// Creates a team, or changes its members or whether it is closed. Runs that were submitted before keep their team.
-#[utoipa::path(operation_id = "put_team", tag = "users", params(("name" = String, Path, description = "The team"), WorkspaceQuery),
+#[utoipa::path(operation_id = "put_team", tag = "users", params(("name" = String, Path, description = "The name of the team."), WorkspaceQuery),
     request_body = TeamPut, responses(
-    (status = 200, description = "The team after the change", body = TeamView),
+    (status = 200, description = "The team after the change.", body = TeamView),
 ))]
 #[put("/api/v1/teams/{name}")]
 pub(crate) async fn put(
@@ -60,8 +60,8 @@ pub(crate) async fn put(
 }
 
 /// Deletes a team. Its quota is kept, and its runs keep their team.
-#[utoipa::path(operation_id = "delete_team", tag = "users", params(("name" = String, Path, description = "The team"), WorkspaceQuery), responses(
-    (status = 204, description = "The team is deleted"),
+#[utoipa::path(operation_id = "delete_team", tag = "users", params(("name" = String, Path, description = "The name of the team."), WorkspaceQuery), responses(
+    (status = 204, description = "The team was deleted."),
 ))]
 #[delete("/api/v1/teams/{name}")]
 pub(crate) async fn delete(

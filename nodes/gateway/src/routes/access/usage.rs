@@ -40,7 +40,7 @@ pub(crate) struct UsageDetailQuery {
 /// An attempt counts from when it was placed on its node until it ended, with all vCPU and GPUs that it reserved. A run that
 /// needs a whole node counts with all that the node offers. Attempts that still run are included.
 #[utoipa::path(operation_id = "list_usage", tag = "users", params(UsageQuery, UsageDetailQuery), responses(
-    (status = 200, description = "One item for each month, workspace, team and user", body = Page<UsageView>),
+    (status = 200, description = "The usage, with one item for each month, workspace, team and user.", body = Page<UsageView>),
 ))]
 #[get("/api/v1/usage")]
 pub(crate) async fn list(

@@ -23,8 +23,8 @@ const DEFAULT_LIFETIME: Millis = Millis::seconds(90 * 24 * 3600);
 /// Lists the tokens of a user, without their secrets.
 ///
 /// Users see their own tokens, and owners those of the users that they manage.
-#[utoipa::path(operation_id = "list_user_tokens", tag = "users", params(("name" = String, Path, description = "The user")), responses(
-    (status = 200, description = "The default token, then the named ones", body = Page<UserTokenView>),
+#[utoipa::path(operation_id = "list_user_tokens", tag = "users", params(("name" = String, Path, description = "The name of the user.")), responses(
+    (status = 200, description = "The user's default token, followed by the named tokens.", body = Page<UserTokenView>),
 ))]
 #[get("/api/v1/users/{name}/tokens")]
 pub(crate) async fn list(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
@@ -39,8 +39,8 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller, name: web::Path<St
 ///
 /// Users can create tokens for themselves, unless they authenticate with a named token. An owner of the cluster can
 /// create one for another user.
-#[utoipa::path(operation_id = "create_named_token", tag = "users", params(("name" = String, Path, description = "The user")), request_body = NamedTokenCreate, responses(
-    (status = 201, description = "The new token", body = UserToken),
+#[utoipa::path(operation_id = "create_named_token", tag = "users", params(("name" = String, Path, description = "The name of the user.")), request_body = NamedTokenCreate, responses(
+    (status = 201, description = "The new token.", body = UserToken),
 ))]
 #[post("/api/v1/users/{name}/tokens")]
 pub(crate) async fn create(
@@ -77,9 +77,9 @@ pub(crate) async fn create(
 
 /// Revokes a named token and the sessions that it created. Its runs, schedules and deployments continue.
 #[utoipa::path(operation_id = "revoke_named_token", tag = "users", params(
-    ("name" = String, Path, description = "The user"), ("token" = String, Path, description = "The name of the token"),
+    ("name" = String, Path, description = "The name of the user."), ("token" = String, Path, description = "The name of the token."),
 ), responses(
-    (status = 204, description = "The token is revoked"),
+    (status = 204, description = "The token was revoked."),
 ))]
 #[delete("/api/v1/users/{name}/tokens/{token}")]
 pub(crate) async fn revoke(

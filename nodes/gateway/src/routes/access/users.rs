@@ -45,7 +45,7 @@ pub(crate) struct RoleScope {
 /// A user with a role for the cluster sees all users. An owner of workspaces sees their members, and only the roles
 /// that apply there. Other users are refused.
 #[utoipa::path(operation_id = "list_users", tag = "users", params(WorkspaceQuery), responses(
-    (status = 200, description = "The users, without their tokens", body = Page<UserView>),
+    (status = 200, description = "The users, without their tokens.", body = Page<UserView>),
 ))]
 #[get("/api/v1/users")]
 pub(crate) async fn list(
@@ -84,7 +84,7 @@ fn list_members(users: &Users, caller: &Caller, named: Option<&str>) -> ApiResul
 ///
 /// The roles and the expiry are those of the request's token. With a token that has a smaller role, the name is `USER:ROLE`.
 #[utoipa::path(tag = "users", responses(
-    (status = 200, description = "The user of the request's token", body = UserView),
+    (status = 200, description = "The user to which the request's token belongs.", body = UserView),
 ))]
 #[get("/api/v1/whoami")]
 pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpRequest) -> ApiResult {
@@ -105,7 +105,7 @@ pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpReq
 ///
 /// The response contains the user's token and the scope of the role. The token cannot be retrieved later.
 #[utoipa::path(operation_id = "create_user", tag = "users", params(RoleScope), request_body = UserCreate, responses(
-    (status = 201, description = "The user's token", body = UserToken),
+    (status = 201, description = "The user was created. The body contains the user's token.", body = UserToken),
 ))]
 #[post("/api/v1/users")]
 pub(crate) async fn create(
@@ -142,8 +142,8 @@ pub(crate) async fn create(
 }
 
 /// Grants a role to a user, replacing the user's current role in the same scope, or revokes it.
-#[utoipa::path(operation_id = "set_user_role", tag = "users", params(("name" = String, Path, description = "The user"), RoleScope), request_body = RolePut, responses(
-    (status = 200, description = "The user after the change", body = UserView),
+#[utoipa::path(operation_id = "set_user_role", tag = "users", params(("name" = String, Path, description = "The name of the user."), RoleScope), request_body = RolePut, responses(
+    (status = 200, description = "The user after the change.", body = UserView),
 ))]
 #[put("/api/v1/users/{name}/role")]
 pub(crate) async fn set_role(
@@ -203,8 +203,8 @@ fn check_not_last_owner(users: &Users, name: &str, workspace: &str) -> ApiResult
 }
 
 /// Sets or removes a user's limit on requests per second.
-#[utoipa::path(operation_id = "set_user_limit", tag = "users", params(("name" = String, Path, description = "The user")), request_body = RequestLimit, responses(
-    (status = 200, description = "The user after the change", body = UserView),
+#[utoipa::path(operation_id = "set_user_limit", tag = "users", params(("name" = String, Path, description = "The name of the user.")), request_body = RequestLimit, responses(
+    (status = 200, description = "The user after the change.", body = UserView),
 ))]
 #[put("/api/v1/users/{name}/limit")]
 pub(crate) async fn set_limit(
@@ -223,8 +223,8 @@ pub(crate) async fn set_limit(
 /// Sets the Unix user under which a user's runs execute.
 ///
 /// The setting applies to attempts that start from now on, on machines whose agent runs as root.
-#[utoipa::path(tag = "users", params(("name" = String, Path, description = "The user")), request_body = UnixUserPut, responses(
-    (status = 200, description = "The user after the change", body = UserView),
+#[utoipa::path(tag = "users", params(("name" = String, Path, description = "The name of the user.")), request_body = UnixUserPut, responses(
+    (status = 200, description = "The user after the change.", body = UserView),
 ))]
 #[put("/api/v1/users/{name}/unix-user")]
 pub(crate) async fn set_unix_user(
@@ -243,8 +243,8 @@ pub(crate) async fn set_unix_user(
 ///
 /// Users can do this for themselves, but only an owner can create a token that outlasts the previous one. If another
 /// user replaces the token, the user loses all named tokens, and the roles in workspaces that the caller does not own.
-#[utoipa::path(operation_id = "renew_user_token", tag = "users", params(("name" = String, Path, description = "The user")), request_body = Option<UserTokenCreate>, responses(
-    (status = 201, description = "The user's new token", body = UserToken),
+#[utoipa::path(operation_id = "renew_user_token", tag = "users", params(("name" = String, Path, description = "The name of the user.")), request_body = Option<UserTokenCreate>, responses(
+    (status = 201, description = "The user's new token.", body = UserToken),
 ))]
 #[post("/api/v1/users/{name}/token")]
 pub(crate) async fn make_token(
@@ -307,8 +307,8 @@ pub(crate) async fn make_token(
 ///
 /// The user `admin` stands for the token in the server's data folder. It can be deleted once the cluster has another
 /// owner.
-#[utoipa::path(operation_id = "delete_user", tag = "users", params(("name" = String, Path, description = "The user")), responses(
-    (status = 204, description = "The user is deleted"),
+#[utoipa::path(operation_id = "delete_user", tag = "users", params(("name" = String, Path, description = "The name of the user.")), responses(
+    (status = 204, description = "The user was deleted."),
 ))]
 #[delete("/api/v1/users/{name}")]
 pub(crate) async fn delete(

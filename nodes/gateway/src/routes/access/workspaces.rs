@@ -12,7 +12,7 @@ use tidegate_scheduler::state::workspaces::Workspace;
 
 /// Lists the workspaces in which the user has a role, with their limits and usage.
 #[utoipa::path(operation_id = "list_workspaces", tag = "workspaces", responses(
-    (status = 200, description = "The workspaces", body = Page<WorkspaceView>),
+    (status = 200, description = "The workspaces.", body = Page<WorkspaceView>),
 ))]
 #[get("/api/v1/workspaces")]
 pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> ApiResult {
@@ -26,9 +26,9 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> ApiResult {
 ///
 /// An absent limit is removed. If more runs exist than a new limit allows, they continue, but no new run starts
 /// or is accepted.
-#[utoipa::path(operation_id = "put_workspace", tag = "workspaces", params(("name" = String, Path, description = "The workspace")),
+#[utoipa::path(operation_id = "put_workspace", tag = "workspaces", params(("name" = String, Path, description = "The name of the workspace.")),
     request_body = WorkspaceLimits, responses(
-    (status = 200, description = "The workspace after the change", body = WorkspaceView),
+    (status = 200, description = "The workspace after the change.", body = WorkspaceView),
 ))]
 #[put("/api/v1/workspaces/{name}")]
 pub(crate) async fn put(

@@ -82,8 +82,8 @@ impl BatchEndpoint {
 
 /// Submits the job of a batch deployment with the given inputs, as a run of the caller.
 #[utoipa::path(operation_id = "invoke_batch_endpoint", tag = "batch-endpoints", request_body = BatchInvocation,
-    params(("name" = String, Path, description = "The batch endpoint"), WorkspaceQuery), responses(
-    (status = 200, description = "The run is queued", body = SubmitAnswer),
+    params(("name" = String, Path, description = "The name of the batch endpoint."), WorkspaceQuery), responses(
+    (status = 200, description = "The run was queued.", body = SubmitAnswer),
 ))]
 #[post("/api/v1/batch-endpoints/{name}/invoke")]
 pub(crate) async fn invoke(

@@ -69,9 +69,9 @@ fn may_come_later(fault: &ReconcileFault) -> bool {
 
 /// Lists the runs that produced and used a version of a data asset.
 #[utoipa::path(operation_id = "get_data_lineage", tag = "data", params(
-    ("name" = String, Path, description = "The data asset"),
-    ("version" = String, Path, description = "The version, or `latest`"), WorkspaceQuery), responses(
-    (status = 200, description = "The runs", body = DataLineage),
+    ("name" = String, Path, description = "The name of the data asset."),
+    ("version" = String, Path, description = "The version, or `latest`."), WorkspaceQuery), responses(
+    (status = 200, description = "The runs that produced and used the version.", body = DataLineage),
 ))]
 #[get("/api/v1/data/{name}/versions/{version}/runs")]
 pub(crate) async fn get_lineage(

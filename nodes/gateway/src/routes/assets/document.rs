@@ -16,7 +16,7 @@ pub(super) fn list(kind: AssetKind) -> Operation {
         .summary(Some(format!(
             "Lists the {all} of a workspace with all their versions, without their definitions."
         )))
-        .response("200", json_response(&format!("All {all} of the workspace"), &page_name(kind)))
+        .response("200", json_response(&format!("All {all} of the workspace."), &page_name(kind)))
         .build()
 }
 
@@ -25,41 +25,50 @@ pub(super) fn show(kind: AssetKind) -> Operation {
     operation(
         kind,
         format!("get_{kind}"),
-        &[("name", &format!("The {kind}")), ("version", "The version, or `latest`")],
+        &[("name", &format!("The name of the {kind}.")), ("version", "The version, or `latest`.")],
     )
     .summary(Some(format!(
         "Shows a version of {one} with its definition. The version `latest` is the one that was added last."
     )))
-    .response("200", json_response("The version", &name(kind, "View")))
+    .response("200", json_response("The version, with its definition.", &name(kind, "View")))
     .build()
 }
 
 pub(super) fn put(kind: AssetKind) -> Operation {
     with_definition(kind, format!("put_{kind}"))
         .summary(Some(format!("Adds a version of {}.", kind.with_article())))
-        .description(Some("A version never changes: another definition for it is refused."))
-        .response("201", json_response("The version was added", &name(kind, "View")))
-        .response("200", json_response("The version existed with this definition", &name(kind, "View")))
+        .description(Some(
+            "A version never changes: a different definition for an existing version is refused.",
+        ))
+        .response("201", json_response("The version was added.", &name(kind, "View")))
+        .response(
+            "200",
+            json_response("The version already existed with this definition.", &name(kind, "View")),
+        )
         .build()
 }
 
 pub(super) fn dry_run(kind: AssetKind) -> Operation {
     with_definition(kind, format!("dry_run_{kind}"))
         .summary(Some(format!(
-            "Tells what adding a version of {} would do, and changes nothing.",
+            "Reports what adding a version of {} would do, and changes nothing.",
             kind.with_article()
         )))
-        .description(Some("The definition may name content that is not stored yet."))
-        .response("200", json_response("The version would be accepted", &PutPreview::name()))
+        .description(Some("The definition may refer to content that is not stored yet."))
+        .response("200", json_response("The version would be accepted.", &PutPreview::name()))
         .build()
 }
 
 pub(super) fn delete(kind: AssetKind) -> Operation {
     let one = kind.with_article();
-    operation(kind, format!("delete_{kind}"), &[("name", &format!("The {kind}")), ("version", "The version")])
-        .summary(Some(format!("Deletes a version of {one}. Runs that were submitted with it keep it.")))
-        .response("204", Response::new("The version is deleted"))
-        .build()
+    operation(
+        kind,
+        format!("delete_{kind}"),
+        &[("name", &format!("The name of the {kind}.")), ("version", "The version.")],
+    )
+    .summary(Some(format!("Deletes a version of {one}. Runs that were submitted with it keep it.")))
+    .response("204", Response::new("The version was deleted."))
+    .build()
 }
 
 /// Adds the schemas of the request and response bodies of all routes for the kind of `handler`.
@@ -102,7 +111,7 @@ fn operation(kind: AssetKind, id: String, in_path: &[(&str, &str)]) -> Operation
 
 fn with_definition(kind: AssetKind, id: String) -> OperationBuilder {
     let body = RequestBodyBuilder::new().content("application/json", json(&name(kind, "Put")));
-    operation(kind, id, &[("name", &format!("The {kind}"))])
+    operation(kind, id, &[("name", &format!("The name of the {kind}."))])
         .request_body(Some(body.required(Some(Required::True)).build()))
 }
 

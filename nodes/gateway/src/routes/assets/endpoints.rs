@@ -30,8 +30,8 @@ const MAX_KEYS: usize = 100;
 
 /// Sets how an endpoint's requests are split among its deployments, and which deployments receive copies.
 #[utoipa::path(operation_id = "set_endpoint_traffic", tag = "endpoints", request_body = TrafficChange,
-    params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
-    (status = 200, description = "The endpoint", body = EndpointStatus),
+    params(("name" = String, Path, description = "The name of the endpoint."), WorkspaceQuery), responses(
+    (status = 200, description = "The endpoint after the change.", body = EndpointStatus),
 ))]
 #[post("/api/v1/endpoints/{name}/traffic")]
 pub(crate) async fn set_traffic(
@@ -53,8 +53,8 @@ pub(crate) async fn set_traffic(
 
 /// Creates a key for an endpoint. The key is returned only once, and earlier keys remain valid.
 #[utoipa::path(operation_id = "create_endpoint_key", tag = "endpoints",
-    params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
-    (status = 201, description = "The key", body = EndpointKey),
+    params(("name" = String, Path, description = "The name of the endpoint."), WorkspaceQuery), responses(
+    (status = 201, description = "The new key.", body = EndpointKey),
 ))]
 #[post("/api/v1/endpoints/{name}/keys")]
 pub(crate) async fn create_key(
@@ -87,8 +87,8 @@ pub(crate) async fn create_key(
 
 /// Revokes a key of an endpoint.
 #[utoipa::path(operation_id = "revoke_endpoint_key", tag = "endpoints",
-    params(("name" = String, Path, description = "The endpoint"), ("id" = String, Path, description = "The key's id"), WorkspaceQuery),
-    responses((status = 204, description = "The key no longer works")),
+    params(("name" = String, Path, description = "The name of the endpoint."), ("id" = String, Path, description = "The ID of the key."), WorkspaceQuery),
+    responses((status = 204, description = "The key was revoked.")),
 )]
 #[delete("/api/v1/endpoints/{name}/keys/{id}")]
 pub(crate) async fn revoke_key(
@@ -113,8 +113,8 @@ pub(crate) async fn revoke_key(
 
 /// Deletes an endpoint with its keys and deployments. Requests in progress are completed.
 #[utoipa::path(operation_id = "delete_whole_endpoint", tag = "endpoints",
-    params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
-    (status = 204, description = "It is deleted, and its instances stop"),
+    params(("name" = String, Path, description = "The name of the endpoint."), WorkspaceQuery), responses(
+    (status = 204, description = "The endpoint was deleted, and its instances are being stopped."),
 ))]
 #[delete("/api/v1/endpoints/{name}")]
 pub(crate) async fn remove(
@@ -143,8 +143,8 @@ pub(crate) async fn remove(
 
 /// Deletes a deployment that has no traffic. It stays listed until its instances have completed their requests.
 #[utoipa::path(operation_id = "delete_whole_deployment", tag = "deployments",
-    params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`"), WorkspaceQuery), responses(
-    (status = 204, description = "Its instances stop"),
+    params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`."), WorkspaceQuery), responses(
+    (status = 204, description = "The deployment is being deleted, and its instances are being stopped."),
 ))]
 #[delete("/api/v1/deployments/{name}")]
 pub(crate) async fn remove_deployment(

@@ -57,9 +57,9 @@ impl KindHandler for ModelKind {
 
 /// Changes the aliases, stage, tags or description of a version of a model.
 #[utoipa::path(operation_id = "set_model", tag = "models", request_body = ModelChange, params(
-    ("name" = String, Path, description = "The model"),
-    ("version" = String, Path, description = "The version, an alias, or `latest`"), WorkspaceQuery), responses(
-    (status = 200, description = "The version as it is now", body = AssetView),
+    ("name" = String, Path, description = "The name of the model."),
+    ("version" = String, Path, description = "The version, an alias, or `latest`."), WorkspaceQuery), responses(
+    (status = 200, description = "The model version after the change.", body = AssetView),
 ))]
 #[post("/api/v1/models/{name}/versions/{version}/set")]
 pub(crate) async fn set(
@@ -94,10 +94,10 @@ pub(crate) async fn set(
 
 /// Returns a file of a version of a model. If the path is empty, lists the version's files, as for outputs.
 #[utoipa::path(operation_id = "get_file_of_model", tag = "models", params(
-    ("name" = String, Path, description = "The model"),
-    ("version" = String, Path, description = "The version, an alias, or `latest`"),
-    ("path" = String, Path, description = "The path of a file, or nothing"), WorkspaceQuery), responses(
-    (status = 200, description = "The file's content, or the list of entries", content(
+    ("name" = String, Path, description = "The name of the model."),
+    ("version" = String, Path, description = "The version, an alias, or `latest`."),
+    ("path" = String, Path, description = "The path of a file, or an empty path to list the files."), WorkspaceQuery), responses(
+    (status = 200, description = "The file's content, or the list of files and directories.", content(
         (crate::routes::parameters::Bytes = "application/octet-stream"), (crate::routes::parameters::Text = "application/json"))),
 ))]
 #[get("/api/v1/models/{name}/versions/{version}/files/{path:.*}")]

@@ -66,7 +66,7 @@ impl KindHandler for ScheduleKind {
 
 /// Lists the schedules of a workspace with their upcoming and most recent trigger times.
 #[utoipa::path(operation_id = "list_schedule_statuses", tag = "schedules", params(WorkspaceQuery), responses(
-    (status = 200, description = "All schedules of the workspace", body = Page<ScheduleStatus>),
+    (status = 200, description = "All schedules of the workspace.", body = Page<ScheduleStatus>),
 ))]
 #[get("/api/v1/schedules:status")]
 pub(crate) async fn list_statuses(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -82,8 +82,8 @@ pub(crate) async fn list_statuses(app: web::Data<App>, scope: web::Query<Workspa
 
 /// Returns the upcoming and most recent trigger times of a schedule.
 #[utoipa::path(operation_id = "get_schedule_status", tag = "schedules",
-    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
-    (status = 200, description = "Its times", body = ScheduleStatus),
+    params(("name" = String, Path, description = "The name of the schedule."), WorkspaceQuery), responses(
+    (status = 200, description = "The upcoming and most recent trigger times of the schedule.", body = ScheduleStatus),
 ))]
 #[get("/api/v1/schedules/{name}/status")]
 pub(crate) async fn get_status(
@@ -96,8 +96,8 @@ pub(crate) async fn get_status(
 
 /// Pauses a schedule. Runs that it has already submitted continue.
 #[utoipa::path(operation_id = "pause_schedule", tag = "schedules",
-    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
-    (status = 200, description = "It is paused", body = ScheduleStatus),
+    params(("name" = String, Path, description = "The name of the schedule."), WorkspaceQuery), responses(
+    (status = 200, description = "The schedule was paused.", body = ScheduleStatus),
 ))]
 #[post("/api/v1/schedules/{name}/pause")]
 pub(crate) async fn pause(
@@ -112,8 +112,8 @@ pub(crate) async fn pause(
 
 /// Resumes a schedule. No runs are submitted for the trigger times that passed during the pause.
 #[utoipa::path(operation_id = "resume_schedule", tag = "schedules",
-    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
-    (status = 200, description = "It is not paused", body = ScheduleStatus),
+    params(("name" = String, Path, description = "The name of the schedule."), WorkspaceQuery), responses(
+    (status = 200, description = "The schedule was resumed.", body = ScheduleStatus),
 ))]
 #[post("/api/v1/schedules/{name}/resume")]
 pub(crate) async fn resume(
@@ -128,8 +128,8 @@ pub(crate) async fn resume(
 
 /// Submits the job of a schedule now, as a run of the caller. The schedule's trigger times are unchanged.
 #[utoipa::path(operation_id = "trigger_schedule", tag = "schedules",
-    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
-    (status = 200, description = "The run", body = ScheduleTriggered),
+    params(("name" = String, Path, description = "The name of the schedule."), WorkspaceQuery), responses(
+    (status = 200, description = "The run was submitted. The body contains its name.", body = ScheduleTriggered),
 ))]
 #[post("/api/v1/schedules/{name}/trigger")]
 pub(crate) async fn run_now(
@@ -157,8 +157,8 @@ pub(crate) async fn run_now(
 
 /// Deletes a schedule, regardless of its version. Its runs are kept.
 #[utoipa::path(operation_id = "delete_whole_schedule", tag = "schedules",
-    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
-    (status = 204, description = "It is deleted"),
+    params(("name" = String, Path, description = "The name of the schedule."), WorkspaceQuery), responses(
+    (status = 204, description = "The schedule was deleted."),
 ))]
 #[delete("/api/v1/schedules/{name}")]
 pub(crate) async fn remove(

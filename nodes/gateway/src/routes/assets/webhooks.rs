@@ -64,8 +64,8 @@ impl KindHandler for WebhookKind {
 
 /// Returns the delivery status of a webhook, including its pending messages and its last failure.
 #[utoipa::path(operation_id = "get_webhook_status", tag = "webhooks",
-    params(("name" = String, Path, description = "The webhook"), WorkspaceQuery), responses(
-    (status = 200, description = "How its deliveries go", body = WebhookStatus),
+    params(("name" = String, Path, description = "The name of the webhook."), WorkspaceQuery), responses(
+    (status = 200, description = "The delivery status of the webhook.", body = WebhookStatus),
 ))]
 #[get("/api/v1/webhooks/{name}/status")]
 pub(crate) async fn get_status(
@@ -84,8 +84,8 @@ pub(crate) async fn get_status(
 
 /// Sends a test message to a webhook from the responding controller, and waits for the result.
 #[utoipa::path(operation_id = "test_webhook", tag = "webhooks",
-    params(("name" = String, Path, description = "The webhook"), WorkspaceQuery), responses(
-    (status = 200, description = "Whether the message was delivered", body = WebhookTest),
+    params(("name" = String, Path, description = "The name of the webhook."), WorkspaceQuery), responses(
+    (status = 200, description = "The result of the test, which says whether the message was delivered.", body = WebhookTest),
 ))]
 #[post("/api/v1/webhooks/{name}/test")]
 pub(crate) async fn send_test(

@@ -34,7 +34,7 @@ static UNDER_WAY: Semaphore = Semaphore::const_new(2);
 /// order. Those files are not sent. `tidegate backup create` reads the response, and writes the folder of the backup.
 #[utoipa::path(operation_id = "create_backup", tag = "controllers",
     request_body(content = Bytes, content_type = "application/octet-stream"), responses(
-    (status = 200, description = "The new files, and then the manifest", body = Bytes, content_type = "application/octet-stream"),
+    (status = 200, description = "The files that the caller does not have yet, followed by the backup's manifest.", body = Bytes, content_type = "application/octet-stream"),
 ))]
 #[post("/api/v1/backup")]
 pub(crate) async fn create(app: web::Data<App>, caller: Caller, body: web::Payload) -> ApiResult {
@@ -74,7 +74,7 @@ pub(crate) async fn create(app: web::Data<App>, caller: Caller, body: web::Paylo
 
 /// Lets a restored cluster take over its workers and VMs. For any other cluster this changes nothing.
 #[utoipa::path(tag = "controllers", responses(
-    (status = 204, description = "The cluster starts and stops runs, and creates and deletes VMs"),
+    (status = 204, description = "The cluster now starts and stops runs, and creates and deletes VMs."),
 ))]
 #[post("/api/v1/take-over")]
 pub(crate) async fn take_over(app: web::Data<App>, caller: Caller) -> ApiResult {

@@ -25,7 +25,7 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// renewal ends automatically after a week, or later once all members have new certificates. If a renewal is in
 /// progress, this request changes nothing.
 #[utoipa::path(operation_id = "renew_authority", tag = "controllers", responses(
-    (status = 200, description = "The new CA, and who still lacks a certificate of it", body = AuthorityView),
+    (status = 200, description = "The new CA, and the members that have no certificate from it yet.", body = AuthorityView),
 ))]
 #[post("/api/v1/authority/renew")]
 pub(crate) async fn renew(app: web::Data<App>, caller: Caller) -> ApiResult {
@@ -39,7 +39,7 @@ pub(crate) async fn renew(app: web::Data<App>, caller: Caller) -> ApiResult {
 /// clients that know only the previous CA must log in again. If no renewal is in progress, this request changes
 /// nothing.
 #[utoipa::path(operation_id = "end_authority_renewal", tag = "controllers", responses(
-    (status = 200, description = "The CA", body = AuthorityView),
+    (status = 200, description = "The cluster's current CA.", body = AuthorityView),
 ))]
 #[post("/api/v1/authority/end-renewal")]
 pub(crate) async fn end_renewal(app: web::Data<App>, caller: Caller) -> ApiResult {

@@ -12,7 +12,7 @@ use tidegate_scheduler::command::{ClientCommand, ConfigCommand};
 
 /// Shows the cluster's configuration, where each value comes from, and the files of controllers that disagree.
 #[utoipa::path(operation_id = "get_config", tag = "server", responses(
-    (status = 200, description = "The configuration", body = ConfigView),
+    (status = 200, description = "The configuration.", body = ConfigView),
 ))]
 #[get("/api/v1/config")]
 pub(crate) async fn show(app: web::Data<App>) -> ApiResult {
@@ -21,7 +21,7 @@ pub(crate) async fn show(app: web::Data<App>) -> ApiResult {
 
 /// Sets one key of the cluster's configuration, or restores its default. No controller needs a restart.
 #[utoipa::path(operation_id = "put_config", tag = "server", request_body = ConfigPut, responses(
-    (status = 200, description = "The configuration after the change", body = ConfigView),
+    (status = 200, description = "The configuration after the change.", body = ConfigView),
 ))]
 #[put("/api/v1/config")]
 pub(crate) async fn put(

@@ -27,7 +27,7 @@ const CONTACT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Lists the controllers of the cluster.
 #[utoipa::path(operation_id = "list_controllers", tag = "controllers", responses(
-    (status = 200, description = "All controllers", body = Page<ControllerView>),
+    (status = 200, description = "All controllers.", body = Page<ControllerView>),
 ))]
 #[get("/api/v1/controllers")]
 pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
@@ -41,7 +41,7 @@ pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
 /// CA. Install it in an empty data folder and start a controller there. If the bundle is not used,
 /// remove the controller by its number.
 #[utoipa::path(tag = "controllers", request_body = Invite, responses(
-    (status = 201, description = "The join bundle, which must be kept secret", body = Value),
+    (status = 201, description = "The join bundle, which must be kept secret.", body = Value),
 ))]
 #[post("/api/v1/controllers")]
 pub(crate) async fn invite(
@@ -65,8 +65,8 @@ pub(crate) async fn invite(
 ///
 /// A voter remains until a majority of the other voters has all files and history. See `waiting` in the list of
 /// controllers.
-#[utoipa::path(tag = "controllers", params(("id" = u64, Path, description = "The controller's number")), responses(
-    (status = 204, description = "The controller is being removed"),
+#[utoipa::path(tag = "controllers", params(("id" = u64, Path, description = "The controller's number.")), responses(
+    (status = 204, description = "The controller is being removed."),
 ))]
 #[delete("/api/v1/controllers/{id}")]
 pub(crate) async fn remove(
@@ -80,8 +80,8 @@ pub(crate) async fn remove(
 }
 
 /// Transfers leadership to a voter. Responds when the voter leads.
-#[utoipa::path(tag = "controllers", params(("id" = u64, Path, description = "The controller's number")), responses(
-    (status = 204, description = "The controller is the leader"),
+#[utoipa::path(tag = "controllers", params(("id" = u64, Path, description = "The controller's number.")), responses(
+    (status = 204, description = "The controller is now the leader."),
 ))]
 #[post("/api/v1/controllers/{id}/lead")]
 pub(crate) async fn lead(app: web::Data<App>, caller: Caller, id: web::Path<String>) -> ApiResult {

@@ -18,7 +18,7 @@ use tidegate_wire::peer::LeaderOrder;
 /// The response does not wait for the drain to finish: `nodes` in `GET /api/v1/status` shows the remaining nodes.
 /// `POST /api/v1/resume` ends the drain. Without `until`, it also ends when the leader changes or restarts.
 #[utoipa::path(tag = "server", request_body = Drain, responses(
-    (status = 202, description = "The drain has started", body = DrainView),
+    (status = 202, description = "The drain has started.", body = DrainView),
 ))]
 #[post("/api/v1/drain")]
 pub(crate) async fn drain(app: web::Data<App>, caller: Caller, options: JsonBody<Drain>) -> ApiResult {
@@ -35,7 +35,7 @@ pub(crate) async fn drain(app: web::Data<App>, caller: Caller, options: JsonBody
 
 /// Ends a drain of the cluster: runs start again, and pools request nodes for them.
 #[utoipa::path(tag = "server", responses(
-    (status = 200, description = "Runs start again", body = DrainView),
+    (status = 200, description = "The drain has ended, and runs can start again.", body = DrainView),
 ))]
 #[post("/api/v1/resume")]
 pub(crate) async fn resume(app: web::Data<App>, caller: Caller) -> ApiResult {

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use utoipa::openapi::OpenApi;
 
 /// Responds while the process is running. Needs no token.
-#[utoipa::path(tag = "server", security(()), responses((status = 200, description = "The process is running")))]
+#[utoipa::path(tag = "server", security(()), responses((status = 200, description = "The process is running.")))]
 #[get("/healthz")]
 pub(crate) async fn healthz() -> HttpResponse {
     healthy()
@@ -22,8 +22,8 @@ pub(crate) fn healthy() -> HttpResponse {
 /// A controller is ready if it has loaded its stored state, is a member of its cluster and knows the leader, and if its
 /// disk responds.
 #[utoipa::path(tag = "server", security(()), responses(
-    (status = 200, description = "Requests can be served"),
-    (status = 503, description = "Requests cannot be served now", body = tidegate_api::Problem),
+    (status = 200, description = "The controller can serve requests."),
+    (status = 503, description = "The controller cannot serve requests at the moment.", body = tidegate_api::Problem),
 ))]
 #[get("/readyz")]
 pub(crate) async fn readyz(app: web::Data<App>) -> ApiResult {
@@ -44,7 +44,7 @@ pub(crate) async fn readyz(app: web::Data<App>) -> ApiResult {
 
 /// Returns this OpenAPI document.
 #[utoipa::path(tag = "server", responses(
-    (status = 200, description = "The OpenAPI 3.1 document"),
+    (status = 200, description = "The OpenAPI 3.1 document."),
 ))]
 #[get("/openapi.json")]
 pub(crate) async fn openapi() -> HttpResponse {

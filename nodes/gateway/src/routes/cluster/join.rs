@@ -32,7 +32,7 @@ const MAX_GPUS: f64 = 1000.0;
 /// A machine sends a certificate signing request, signed with its key. If it joins again with the same key, it gets the
 /// same nodes, and its join token need not be valid any more. The response to a controller is secret.
 #[utoipa::path(tag = "machines", security(()), request_body = JoinRequest, responses(
-    (status = 200, description = "The machine or controller is a member", body = JoinAnswer),
+    (status = 200, description = "The machine or controller has joined the cluster.", body = JoinAnswer),
 ))]
 #[post("/api/v1/join")]
 pub(crate) async fn join(
@@ -61,7 +61,7 @@ pub(crate) async fn join(
 ///
 /// The response also contains the current addresses of the controllers. A machine that was revoked is refused.
 #[utoipa::path(operation_id = "renew_certificates", tag = "machines", security(()), request_body = RenewRequest, responses(
-    (status = 200, description = "The machine's membership, with new certificates", body = RenewAnswer),
+    (status = 200, description = "The machine's membership, with new certificates.", body = RenewAnswer),
 ))]
 #[post("/api/v1/certificates")]
 pub(crate) async fn renew(app: web::Data<App>, wanted: JsonBody<RenewRequest>) -> ApiResult {
@@ -89,7 +89,7 @@ pub(crate) struct LeaveQuery {
 ///
 /// The machine's runs are stopped and queued again.
 #[utoipa::path(tag = "machines", security(()), params(LeaveQuery), request_body = RenewRequest, responses(
-    (status = 204, description = "The machine is no member any more"),
+    (status = 204, description = "The machine has left the cluster."),
 ))]
 #[post("/api/v1/leave")]
 pub(crate) async fn leave(

@@ -15,7 +15,7 @@ use tidegate_store::Digest;
 ///
 /// Nothing is deleted, and storing a lost file again still repairs its runs and assets.
 #[utoipa::path(operation_id = "acknowledge_losses", tag = "controllers", request_body = LossAcknowledgement, responses(
-    (status = 200, description = "The losses are acknowledged", body = LossesAcknowledged),
+    (status = 200, description = "The losses were acknowledged.", body = LossesAcknowledged),
 ))]
 #[post("/api/v1/losses:acknowledge")]
 pub(crate) async fn acknowledge(

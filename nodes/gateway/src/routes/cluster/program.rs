@@ -13,7 +13,7 @@ use tidegate_store::Digest;
 ///
 /// The program has the controller's own version. The response to `POST /tokens` contains the file's SHA-256 digest.
 #[utoipa::path(tag = "machines", security(()), responses(
-    (status = 200, description = "An executable file for Linux", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
+    (status = 200, description = "The `tidegate` executable for Linux.", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
 ))]
 #[get("/api/v1/program")]
 pub(crate) async fn program(app: web::Data<App>) -> ApiResult {

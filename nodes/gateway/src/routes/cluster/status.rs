@@ -15,7 +15,7 @@ const QUEUE_HEAD: usize = 1000;
 
 /// Returns the status of the cluster, with numbers of nodes and runs.
 #[utoipa::path(tag = "server", responses(
-    (status = 200, description = "The status, as the leader sees it", body = StatusView),
+    (status = 200, description = "The status of the cluster, as the leader sees it.", body = StatusView),
 ))]
 #[get("/api/v1/status")]
 pub(crate) async fn status(app: web::Data<App>) -> ApiResult {

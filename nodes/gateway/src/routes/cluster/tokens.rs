@@ -31,7 +31,7 @@ const MAX_SERVERS: usize = 16;
 
 /// Lists the valid join tokens of a workspace, or all of them if no workspace is given, without their secrets.
 #[utoipa::path(operation_id = "list_tokens", tag = "machines", params(WorkspaceQuery), responses(
-    (status = 200, description = "All join tokens that can be used", body = Page<TokenView>),
+    (status = 200, description = "All join tokens that can be used.", body = Page<TokenView>),
 ))]
 #[get("/api/v1/tokens")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -52,7 +52,7 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 ///
 /// The response is secret, and cannot be retrieved later.
 #[utoipa::path(operation_id = "create_token", tag = "machines", params(WorkspaceQuery), request_body = TokenCreate, responses(
-    (status = 201, description = "The token", body = CreatedToken),
+    (status = 201, description = "The new join token.", body = CreatedToken),
 ))]
 #[post("/api/v1/tokens")]
 pub(crate) async fn create(
@@ -95,8 +95,8 @@ pub(crate) async fn create(
 }
 
 /// Deletes a join token. Machines and controllers that have joined with it stay members.
-#[utoipa::path(operation_id = "delete_token", tag = "machines", params(("id" = String, Path, description = "`id` of the token, or its whole digest")), responses(
-    (status = 204, description = "The token is deleted"),
+#[utoipa::path(operation_id = "delete_token", tag = "machines", params(("id" = String, Path, description = "The `id` of the token, or its full digest.")), responses(
+    (status = 204, description = "The token was deleted."),
 ))]
 #[delete("/api/v1/tokens/{id}")]
 pub(crate) async fn delete(

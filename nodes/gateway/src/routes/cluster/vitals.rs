@@ -29,7 +29,7 @@ static FILE_READERS: Semaphore = Semaphore::const_new(8);
 
 /// Returns this controller's observations of itself and of the cluster. This works even without a leader.
 #[utoipa::path(tag = "server", responses(
-    (status = 200, description = "The readings of the controller that was asked", body = VitalsView),
+    (status = 200, description = "The responding controller's observations of itself and of the cluster.", body = VitalsView),
 ))]
 #[get("/api/v1/vitals")]
 pub(crate) async fn vitals(app: web::Data<App>) -> ApiResult {

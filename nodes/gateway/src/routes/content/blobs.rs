@@ -21,7 +21,7 @@ const MAX_DIGESTS: usize = 4096;
 
 /// Returns which of the given blobs are not stored. Content of other workspaces counts as not stored.
 #[utoipa::path(tag = "blobs", request_body = MissingBlobs, responses(
-    (status = 200, description = "The blobs that are not stored", body = MissingBlobs),
+    (status = 200, description = "The blobs that are not stored.", body = MissingBlobs),
 ))]
 #[post("/api/v1/blobs:missing")]
 pub(crate) async fn missing(
@@ -53,9 +53,9 @@ pub(crate) async fn missing(
 ///
 /// With the header `Upload-Offset: N`, the body is the blob from byte N on, and the received part of an interrupted
 /// upload is kept for an hour.
-#[utoipa::path(operation_id = "put_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits"), UploadQuery),
+#[utoipa::path(operation_id = "put_blob", tag = "blobs", params(("digest" = String, Path, description = "The blob's digest: `sha256-` followed by 64 hexadecimal digits."), UploadQuery),
     request_body(content = crate::routes::parameters::Bytes, content_type = "application/octet-stream"), responses(
-    (status = 201, description = "The blob is stored"),
+    (status = 201, description = "The blob was stored."),
 ))]
 #[put("/api/v1/blobs/{digest}")]
 pub(crate) async fn put(
@@ -89,8 +89,8 @@ pub(crate) async fn put(
 }
 
 /// Returns the offset at which the caller's upload of a blob continues, for the header `Upload-Offset`.
-#[utoipa::path(operation_id = "resume_blob_upload", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits")), responses(
-    (status = 200, description = "How far the upload has come", body = BlobUpload),
+#[utoipa::path(operation_id = "resume_blob_upload", tag = "blobs", params(("digest" = String, Path, description = "The blob's digest: `sha256-` followed by 64 hexadecimal digits.")), responses(
+    (status = 200, description = "The number of bytes that the server has received so far.", body = BlobUpload),
 ))]
 #[post("/api/v1/blobs/{digest}/upload")]
 pub(crate) async fn upload(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
@@ -123,9 +123,9 @@ fn parse_resumed_range(request: &HttpRequest) -> Result<Option<(u64, u64)>, ApiE
 /// The response is aborted before its end if the blob is damaged. A caller that checks the digest itself can save the
 /// server that work with the header `Tidegate-Verify: never`. After a mismatch, `Tidegate-Verify: first` makes the
 /// server check and repair its copy before it responds.
-#[utoipa::path(operation_id = "get_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits")), responses(
-    (status = 200, description = "The blob's bytes", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
-    (status = 206, description = "The requested part of the blob", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
+#[utoipa::path(operation_id = "get_blob", tag = "blobs", params(("digest" = String, Path, description = "The blob's digest: `sha256-` followed by 64 hexadecimal digits.")), responses(
+    (status = 200, description = "The blob's bytes.", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
+    (status = 206, description = "The requested part of the blob.", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
 ))]
 #[get("/api/v1/blobs/{digest}")]
 pub(crate) async fn get(
@@ -179,9 +179,9 @@ pub(crate) async fn get(
 }
 
 /// Returns whether a blob is stored, and its size.
-#[utoipa::path(operation_id = "head_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits")), responses(
-    (status = 200, description = "The blob is stored; `Content-Length` is its size"),
-    (status = "4XX", description = "The blob is not stored, or the request is wrong"),
+#[utoipa::path(operation_id = "head_blob", tag = "blobs", params(("digest" = String, Path, description = "The blob's digest: `sha256-` followed by 64 hexadecimal digits.")), responses(
+    (status = 200, description = "The blob exists, and `Content-Length` is its size."),
+    (status = "4XX", description = "The blob is not stored, or the request is invalid."),
 ))]
 #[head("/api/v1/blobs/{digest}")]
 pub(crate) async fn head(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {

@@ -22,7 +22,7 @@ use tidegate_store::{ArchiveError, ContentAddress};
 /// execute it is kept. When the response arrives, the folder is durable on a majority of the controllers. A folder to which
 /// no run refers may be removed after a day.
 #[utoipa::path(tag = "blobs", params(UploadQuery), request_body(content = crate::routes::parameters::Bytes, content_type = "application/octet-stream"), responses(
-    (status = 201, description = "The directory is stored", body = UploadedFolder),
+    (status = 201, description = "The directory was stored. The body contains its address.", body = UploadedFolder),
 ))]
 #[post("/api/v1/folders")]
 pub(crate) async fn upload(

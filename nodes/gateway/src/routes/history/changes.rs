@@ -32,7 +32,7 @@ const MAX_NOTED: usize = 100_000;
 /// The event `changes` is sent immediately, and then at most once a second. It says which data to fetch again. If the
 /// leader changes, the stream ends; then send the request again, and assume that anything may have changed.
 #[utoipa::path(operation_id = "follow_changes", tag = "cluster", params(WorkspacesQuery), responses(
-    (status = 200, description = "Events `changes` with this data", body = ChangeDigest, content_type = "text/event-stream"),
+    (status = 200, description = "A stream of `changes` events, whose data has this schema.", body = ChangeDigest, content_type = "text/event-stream"),
 ))]
 #[get("/api/v1/changes")]
 pub(crate) async fn follow(

@@ -45,7 +45,7 @@ pub(crate) struct EventQuery {
 
 /// Lists events of runs and nodes, newest first.
 #[utoipa::path(operation_id = "list_events", tag = "cluster", params(EventQuery, WorkspacesQuery), responses(
-    (status = 200, description = "One page of events", body = Page<EventView>),
+    (status = 200, description = "One page of events.", body = Page<EventView>),
 ))]
 #[get("/api/v1/events")]
 pub(crate) async fn list(

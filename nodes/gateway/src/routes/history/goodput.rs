@@ -17,8 +17,8 @@ use tidegate_api::{AttemptGoodput, GoodputReport, GroupGoodput, RunGoodput, form
 use tidegate_scheduler::access::principal;
 
 /// Returns a breakdown of a run's time into kept work, queueing, start-up, lost work, stalls and storing results.
-#[utoipa::path(operation_id = "run_goodput", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
-    (status = 200, description = "The goodput, and advice on how often to save", body = RunGoodput),
+#[utoipa::path(operation_id = "run_goodput", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery), responses(
+    (status = 200, description = "The run's goodput, with advice on how often to save checkpoints.", body = RunGoodput),
 ))]
 #[get("/api/v1/runs/{name}/goodput")]
 pub(crate) async fn get_run_goodput(
@@ -76,7 +76,7 @@ fn average_attempts(by_attempt: &AttemptTimes) -> (TimeParts, Vec<AttemptGoodput
 ///
 /// An attempt counts for the month in which it ended, and a run for the pool that it was in last.
 #[utoipa::path(operation_id = "report_goodput", tag = "users", params(UsageQuery), responses(
-    (status = 200, description = "The report", body = GoodputReport),
+    (status = 200, description = "The goodput of each pool and team.", body = GoodputReport),
 ))]
 #[get("/api/v1/goodput")]
 pub(crate) async fn report(app: web::Data<App>, query: web::Query<UsageQuery>) -> ApiResult {

@@ -34,7 +34,7 @@ pub(crate) struct InterruptionQuery {
 
 /// Reports evictions, preemptions, and reclaimed and lost nodes, with the work that was lost to them.
 #[utoipa::path(operation_id = "report_interruptions", tag = "cluster", params(InterruptionQuery, WorkspacesQuery), responses(
-    (status = 200, description = "The report", body = InterruptionReport),
+    (status = 200, description = "The interruptions, and the work that was lost to them.", body = InterruptionReport),
 ))]
 #[get("/api/v1/interruptions")]
 pub(crate) async fn report(

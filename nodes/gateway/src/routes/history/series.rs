@@ -40,7 +40,7 @@ pub(crate) struct RunSeriesQuery {
 /// There are at most about 300 points, each the maximum of its interval. The responding controller took the samples, so
 /// there are gaps where it was not running.
 #[utoipa::path(operation_id = "pool_series", tag = "cluster", params(PoolSeriesQuery, WorkspacesQuery), responses(
-    (status = 200, description = "The samples", body = SeriesView),
+    (status = 200, description = "The time series of queued and running elements, nodes and vCPUs.", body = SeriesView),
 ))]
 #[get("/api/v1/series")]
 pub(crate) async fn get_pool_series(
@@ -64,8 +64,8 @@ pub(crate) async fn get_pool_series(
 ///
 /// There are at most about 300 points, each the mean of its interval. The responding controller took the samples, and
 /// keeps them for 30 days.
-#[utoipa::path(operation_id = "run_series", tag = "runs", params(("name" = String, Path, description = "The run"), RunSeriesQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The samples; none for an attempt of a few seconds", body = SeriesView),
+#[utoipa::path(operation_id = "run_series", tag = "runs", params(("name" = String, Path, description = "The name of the run."), RunSeriesQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The time series of the attempt's resource usage. An attempt that lasted only a few seconds has no samples.", body = SeriesView),
 ))]
 #[get("/api/v1/runs/{name}/series")]
 pub(crate) async fn get_run_series(

@@ -22,8 +22,8 @@ pub(crate) struct TimelineQuery {
 }
 
 /// Returns the timeline of one element as consecutive spans, from the run's submission to the element's end.
-#[utoipa::path(operation_id = "run_timeline", tag = "runs", params(("name" = String, Path, description = "The run"), TimelineQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The spans in their order", body = Page<TimelineSpan>),
+#[utoipa::path(operation_id = "run_timeline", tag = "runs", params(("name" = String, Path, description = "The name of the run."), TimelineQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The spans of the timeline, in chronological order.", body = Page<TimelineSpan>),
 ))]
 #[get("/api/v1/runs/{name}/timeline")]
 pub(crate) async fn get_timeline(

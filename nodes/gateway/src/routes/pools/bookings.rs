@@ -35,7 +35,7 @@ pub(crate) struct BookingZoneQuery {
 
 /// Lists the bookings of a workspace by the start of their next window, and then those that have ended.
 #[utoipa::path(operation_id = "list_bookings", tag = "bookings", params(WorkspaceQuery), responses(
-    (status = 200, description = "The bookings", body = Page<BookingView>),
+    (status = 200, description = "The bookings.", body = Page<BookingView>),
 ))]
 #[get("/api/v1/bookings")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -54,8 +54,8 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 }
 
 /// Returns a booking, with the runs that its next window stops.
-#[utoipa::path(operation_id = "show_booking", tag = "bookings", params(("name" = String, Path, description = "The booking"), WorkspaceQuery), responses(
-    (status = 200, description = "The booking", body = BookingView),
+#[utoipa::path(operation_id = "show_booking", tag = "bookings", params(("name" = String, Path, description = "The name of the booking."), WorkspaceQuery), responses(
+    (status = 200, description = "The booking.", body = BookingView),
 ))]
 #[get("/api/v1/bookings/{name}")]
 pub(crate) async fn show(
@@ -75,9 +75,9 @@ pub(crate) async fn show(
 
 /// Creates or changes a booking. An unchanged one is accepted even if it has started or ended.
 #[utoipa::path(operation_id = "put_booking", tag = "bookings",
-    params(("name" = String, Path, description = "The booking"), BookingZoneQuery, WorkspaceQuery),
+    params(("name" = String, Path, description = "The name of the booking."), BookingZoneQuery, WorkspaceQuery),
     request_body = BookingPut, responses(
-    (status = 200, description = "The booking, with the runs that it stops", body = BookingApplied),
+    (status = 200, description = "The booking, with the runs that it will stop.", body = BookingApplied),
 ))]
 #[put("/api/v1/bookings/{name}")]
 pub(crate) async fn put(
@@ -100,9 +100,9 @@ pub(crate) async fn put(
 
 /// Checks a booking and lists the runs that it would stop, without changing anything.
 #[utoipa::path(operation_id = "dry_run_booking", tag = "bookings",
-    params(("name" = String, Path, description = "The booking"), BookingZoneQuery, WorkspaceQuery),
+    params(("name" = String, Path, description = "The name of the booking."), BookingZoneQuery, WorkspaceQuery),
     request_body = BookingPut, responses(
-    (status = 200, description = "What applying the booking would do", body = BookingApplied),
+    (status = 200, description = "The effect that applying the booking would have.", body = BookingApplied),
 ))]
 #[post("/api/v1/bookings/{name}/dry-run")]
 pub(crate) async fn dry_run(
@@ -118,8 +118,8 @@ pub(crate) async fn dry_run(
 }
 
 /// Deletes a booking. If it is active, its holder's runs continue as ordinary runs.
-#[utoipa::path(operation_id = "delete_booking", tag = "bookings", params(("name" = String, Path, description = "The booking"), WorkspaceQuery), responses(
-    (status = 204, description = "The booking is deleted"),
+#[utoipa::path(operation_id = "delete_booking", tag = "bookings", params(("name" = String, Path, description = "The name of the booking."), WorkspaceQuery), responses(
+    (status = 204, description = "The booking was deleted."),
 ))]
 #[delete("/api/v1/bookings/{name}")]
 pub(crate) async fn delete(

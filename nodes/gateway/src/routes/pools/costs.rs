@@ -21,7 +21,7 @@ use tidegate_store::RunHistory;
 /// A VM counts at the price that it had when it was requested, from its creation until the cloud no longer bills it. A
 /// run is charged for its largest share of any resource of the VM, and for its descendant runs.
 #[utoipa::path(operation_id = "report_costs", tag = "providers", params(CostQuery), responses(
-    (status = 200, description = "The report", body = CostReport),
+    (status = 200, description = "The cost report.", body = CostReport),
 ))]
 #[get("/api/v1/costs")]
 pub(crate) async fn report(app: web::Data<App>, query: web::Query<CostQuery>) -> ApiResult {

@@ -37,7 +37,7 @@ pub(crate) struct GpuListQuery {
 
 /// Lists the GPUs of all nodes, each with its model, its state, the runs that hold it, and its load.
 #[utoipa::path(operation_id = "list_gpus", tag = "nodes", params(GpuListQuery), responses(
-    (status = 200, description = "One page of GPUs, by node and number", body = Page<GpuView>),
+    (status = 200, description = "One page of GPUs, ordered by node and GPU number.", body = Page<GpuView>),
 ))]
 #[get("/api/v1/gpus")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<GpuListQuery>) -> ApiResult {
@@ -80,10 +80,10 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<GpuListQuery>) -
 
 /// Drains one GPU, so that no new run gets it. A run that holds it continues, and the node's other GPUs are unaffected.
 #[utoipa::path(operation_id = "drain_gpu", tag = "nodes", params(
-    ("name" = String, Path, description = "The node, such as `n7`, or a machine that is one node"),
-    ("device" = u8, Path, description = "The GPU's number within the node"),
+    ("name" = String, Path, description = "The node, such as `n7`, or the name of a machine that has only one node."),
+    ("device" = u8, Path, description = "The GPU's number within the node."),
 ), request_body = DrainReason, responses(
-    (status = 200, description = "The drained GPU", body = GpuView),
+    (status = 200, description = "The drained GPU.", body = GpuView),
 ))]
 #[post("/api/v1/nodes/{name}/gpus/{device}/drain")]
 pub(crate) async fn drain(
@@ -98,10 +98,10 @@ pub(crate) async fn drain(
 
 /// Resumes a drained GPU. If it is unhealthy, it stays out of service until its checks pass.
 #[utoipa::path(operation_id = "resume_gpu", tag = "nodes", params(
-    ("name" = String, Path, description = "The node, such as `n7`, or a machine that is one node"),
-    ("device" = u8, Path, description = "The GPU's number within the node"),
+    ("name" = String, Path, description = "The node, such as `n7`, or the name of a machine that has only one node."),
+    ("device" = u8, Path, description = "The GPU's number within the node."),
 ), responses(
-    (status = 200, description = "The GPU", body = GpuView),
+    (status = 200, description = "The resumed GPU.", body = GpuView),
 ))]
 #[post("/api/v1/nodes/{name}/gpus/{device}/resume")]
 pub(crate) async fn resume(

@@ -55,7 +55,7 @@ pub(crate) struct NodeListQuery {
 
 /// Lists the nodes of all pools, in the order in which they were requested.
 #[utoipa::path(operation_id = "list_nodes", tag = "nodes", params(NodeFilterQuery, NodeListQuery), responses(
-    (status = 200, description = "One page of nodes", body = Page<NodeView>),
+    (status = 200, description = "One page of nodes.", body = Page<NodeView>),
 ))]
 #[get("/api/v1/nodes")]
 pub(crate) async fn list(
@@ -83,8 +83,8 @@ pub(crate) async fn list(
 }
 
 /// Returns a node.
-#[utoipa::path(operation_id = "show_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine that joined")), responses(
-    (status = 200, description = "The node, or the machine's first node", body = NodeView),
+#[utoipa::path(operation_id = "show_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or the name of a joined machine.")), responses(
+    (status = 200, description = "The node, or the machine's first node.", body = NodeView),
 ))]
 #[get("/api/v1/nodes/{name}")]
 pub(crate) async fn show(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
@@ -96,9 +96,9 @@ pub(crate) async fn show(app: web::Data<App>, caller: Caller, name: web::Path<St
 ///
 /// No new run starts on the node. Its runs are asked to stop, and are queued again with their checkpoints. The node
 /// disappears when the notice is over. Its pool requests another one if it is needed.
-#[utoipa::path(tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`")),
+#[utoipa::path(tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`.")),
     request_body = Eviction, responses(
-    (status = 202, description = "The eviction has started. The body shows the node as it was before", body = NodeView),
+    (status = 202, description = "The eviction has started. The body shows the node as it was before the eviction.", body = NodeView),
 ))]
 #[post("/api/v1/nodes/{name}/evict")]
 pub(crate) async fn evict(
@@ -123,9 +123,9 @@ pub(crate) async fn evict(
 /// resumed. Another drain replaces the deadline.
 ///
 /// Given the name of a joined machine, this applies to all its nodes.
-#[utoipa::path(operation_id = "drain_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine")),
+#[utoipa::path(operation_id = "drain_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or the name of a joined machine.")),
     request_body = NodeDrain, responses(
-    (status = 200, description = "The drained node, or the machine's first node", body = NodeView),
+    (status = 200, description = "The drained node, or the machine's first node.", body = NodeView),
 ))]
 #[post("/api/v1/nodes/{name}/drain")]
 pub(crate) async fn drain(
@@ -150,8 +150,8 @@ pub(crate) async fn drain(
 /// Resumes a drained node, and ends its current maintenance. A node of a drained pool is resumed with its pool.
 ///
 /// Given the name of a joined machine, this applies to all its nodes.
-#[utoipa::path(operation_id = "resume_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine")), responses(
-    (status = 200, description = "The node, or the machine's first node", body = NodeView),
+#[utoipa::path(operation_id = "resume_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or the name of a joined machine.")), responses(
+    (status = 200, description = "The resumed node, or the machine's first node.", body = NodeView),
 ))]
 #[post("/api/v1/nodes/{name}/resume")]
 pub(crate) async fn resume(
@@ -217,8 +217,8 @@ pub(super) async fn find_nodes(app: &App, caller: &Caller, name: &str) -> Result
 /// Ends the membership of a machine that has joined, with all its nodes.
 ///
 /// Its certificate is refused from now on. Its runs are stopped and queued again. The machine can join again with a token.
-#[utoipa::path(operation_id = "revoke_node", tag = "nodes", params(("name" = String, Path, description = "One of the machine's nodes, such as `n7`, or the name of the machine")), responses(
-    (status = 202, description = "The machine is no member any more. The body shows the node as it was before", body = NodeView),
+#[utoipa::path(operation_id = "revoke_node", tag = "nodes", params(("name" = String, Path, description = "One of the machine's nodes, such as `n7`, or the name of the machine.")), responses(
+    (status = 202, description = "The machine's membership was revoked. The body shows the node as it was before the request.", body = NodeView),
 ))]
 #[post("/api/v1/nodes/{name}/revoke")]
 pub(crate) async fn revoke(

@@ -19,7 +19,7 @@ const NAMED_RUNS: usize = 5;
 
 /// Returns the state and load of all nodes that match the filter, grouped by pool and domain.
 #[utoipa::path(operation_id = "map_nodes", tag = "nodes", params(NodeFilterQuery), responses(
-    (status = 200, description = "One item for each pool and domain", body = Page<NodeMapGroup>),
+    (status = 200, description = "The state and load of the nodes, with one item for each pool and domain.", body = Page<NodeMapGroup>),
 ))]
 #[get("/api/v1/nodes:map")]
 pub(crate) async fn map(app: web::Data<App>, query: web::Query<NodeFilterQuery>) -> ApiResult {
@@ -51,7 +51,7 @@ pub(crate) async fn map(app: web::Data<App>, query: web::Query<NodeFilterQuery>)
 
 /// Lists the current users of quota: for each pool with nodes or queued runs, the users whose runs are on its nodes.
 #[utoipa::path(operation_id = "list_quota_holders", tag = "quota", params(WorkspacesQuery), responses(
-    (status = 200, description = "One item for each pool", body = Page<PoolHolders>),
+    (status = 200, description = "The users whose runs are on nodes, with one item for each pool.", body = Page<PoolHolders>),
 ))]
 #[get("/api/v1/quotas:holders")]
 pub(crate) async fn list_holders(app: web::Data<App>, scope: web::Query<WorkspacesQuery>) -> ApiResult {

@@ -63,8 +63,8 @@ pub(super) async fn fetch_offers(app: &App, name: &str) -> ApiResult<Vec<SizeOff
 }
 
 /// Returns the console output of a rented VM that did not join.
-#[utoipa::path(operation_id = "get_boot_log", tag = "providers", params(("node" = String, Path, description = "The VM's node, such as `n12`")), responses(
-    (status = 200, description = "The console", body = BootLogView),
+#[utoipa::path(operation_id = "get_boot_log", tag = "providers", params(("node" = String, Path, description = "The VM's node, such as `n12`.")), responses(
+    (status = 200, description = "The VM's console output.", body = BootLogView),
 ))]
 #[get("/api/v1/boot-logs/{node}")]
 pub(crate) async fn boot_log(app: web::Data<App>, node: web::Path<String>) -> ApiResult {
@@ -76,7 +76,7 @@ pub(crate) async fn boot_log(app: web::Data<App>, node: web::Path<String>) -> Ap
 
 /// Lists the accounts from which pools rent VMs.
 #[utoipa::path(operation_id = "list_providers", tag = "providers", responses(
-    (status = 200, description = "The accounts of the controller's file, and others that still have pools", body = Page<ProviderView>),
+    (status = 200, description = "The accounts in the controller's configuration file, and any others that still have pools.", body = Page<ProviderView>),
 ))]
 #[get("/api/v1/providers")]
 pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
@@ -110,8 +110,8 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
 }
 
 /// Checks the credentials, permissions, quota, images and network of an account. Creates nothing.
-#[utoipa::path(operation_id = "check_provider", tag = "providers", params(("name" = String, Path, description = "The account")), responses(
-    (status = 200, description = "One item for each check", body = Page<ProviderFinding>),
+#[utoipa::path(operation_id = "check_provider", tag = "providers", params(("name" = String, Path, description = "The name of the account.")), responses(
+    (status = 200, description = "The result of each check.", body = Page<ProviderFinding>),
 ))]
 #[get("/api/v1/providers/{name}/check")]
 pub(crate) async fn check(app: web::Data<App>, name: web::Path<String>) -> ApiResult {
@@ -153,8 +153,8 @@ pub(crate) struct ProviderSizeQuery {
 }
 
 /// Lists the VM sizes of an account. The prices exclude the disk and the address.
-#[utoipa::path(operation_id = "list_provider_sizes", tag = "providers", params(("name" = String, Path, description = "The account"), ProviderSizeQuery), responses(
-    (status = 200, description = "All matching VM sizes", body = Page<SizeView>),
+#[utoipa::path(operation_id = "list_provider_sizes", tag = "providers", params(("name" = String, Path, description = "The name of the account."), ProviderSizeQuery), responses(
+    (status = 200, description = "All matching VM sizes.", body = Page<SizeView>),
 ))]
 #[get("/api/v1/providers/{name}/sizes")]
 pub(crate) async fn list_sizes(
@@ -182,8 +182,8 @@ pub(crate) struct QuotaImportQuery {
 }
 
 /// Sets the quota of an account to the limits of its cloud. From then on, the quota follows changes of those limits.
-#[utoipa::path(operation_id = "import_quota", tag = "providers", params(("name" = String, Path, description = "The account"), QuotaImportQuery), responses(
-    (status = 200, description = "The quotas that were set", body = Page<QuotaView>),
+#[utoipa::path(operation_id = "import_quota", tag = "providers", params(("name" = String, Path, description = "The name of the account."), QuotaImportQuery), responses(
+    (status = 200, description = "The quotas that were set.", body = Page<QuotaView>),
 ))]
 #[post("/api/v1/providers/{name}/quota")]
 pub(crate) async fn import_quota(
@@ -223,9 +223,9 @@ pub(crate) async fn import_quota(
 }
 
 /// Deletes the VMs, disks, network cards and addresses that another cluster has in an account, even if they are in use.
-#[utoipa::path(operation_id = "delete_foreign_vms", tag = "providers", params(("name" = String, Path, description = "The account")),
+#[utoipa::path(operation_id = "delete_foreign_vms", tag = "providers", params(("name" = String, Path, description = "The name of the account.")),
     request_body = ForeignVms, responses(
-    (status = 200, description = "The ids of what was still there; send the request again until there is none", body = Page<String>),
+    (status = 200, description = "The IDs of the resources that still existed. Repeat the request until the list is empty.", body = Page<String>),
 ))]
 #[post("/api/v1/providers/{name}/delete-vms")]
 pub(crate) async fn delete_vms(

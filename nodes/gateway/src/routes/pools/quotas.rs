@@ -20,7 +20,7 @@ use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
 
 /// Lists all allowances, and the usage that counts against them.
 #[utoipa::path(operation_id = "list_quotas", tag = "quota", responses(
-    (status = 200, description = "All quotas", body = Page<QuotaView>),
+    (status = 200, description = "All quotas.", body = Page<QuotaView>),
 ))]
 #[get("/api/v1/quotas")]
 pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> ApiResult {
@@ -84,7 +84,7 @@ fn are_siblings(one: &QuotaKey, other: &QuotaKey) -> bool {
 
 /// Sets or removes an allowance. If more is already in use, no new nodes are granted until usage falls.
 #[utoipa::path(operation_id = "put_quota", tag = "quota", request_body = QuotaPut, responses(
-    (status = 200, description = "The quota after the change", body = QuotaView),
+    (status = 200, description = "The quota after the change.", body = QuotaView),
 ))]
 #[put("/api/v1/quotas")]
 pub(crate) async fn put(

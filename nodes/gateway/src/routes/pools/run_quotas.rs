@@ -23,7 +23,7 @@ use tidegate_scheduler::{Core, State};
 ///
 /// There is also an item for each user who holds resources under an `each_user` quota.
 #[utoipa::path(operation_id = "list_run_quotas", tag = "quota", params(WorkspacesQuery), responses(
-    (status = 200, description = "All quotas of runs", body = Page<RunQuotaView>),
+    (status = 200, description = "All quotas on the resources that runs hold.", body = Page<RunQuotaView>),
 ))]
 #[get("/api/v1/run-quotas")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspacesQuery>) -> ApiResult {
@@ -40,7 +40,7 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspacesQuery>
 
 /// Sets or removes a quota on the resources that the runs of a workspace hold. Lowering a quota stops no run.
 #[utoipa::path(operation_id = "put_run_quota", tag = "quota", params(WorkspaceQuery), request_body = RunQuotaPut, responses(
-    (status = 200, description = "The quota after the change", body = RunQuotaView),
+    (status = 200, description = "The quota after the change.", body = RunQuotaView),
 ))]
 #[put("/api/v1/run-quotas")]
 pub(crate) async fn put(

@@ -37,7 +37,7 @@ pub(crate) struct ShareQuery {
 /// Lists the resources that teams and users hold in each pool of a workspace, with their shares and limits, and the
 /// free GPUs by model.
 #[utoipa::path(operation_id = "list_shares", tag = "quota", params(ShareQuery), responses(
-    (status = 200, description = "One item for each pool", body = Page<PoolShareView>),
+    (status = 200, description = "The shares of teams and users, with one item for each pool.", body = Page<PoolShareView>),
 ))]
 #[get("/api/v1/shares")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<ShareQuery>) -> ApiResult {

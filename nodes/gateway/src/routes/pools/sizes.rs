@@ -20,7 +20,7 @@ pub(crate) struct SizeListQuery {
 
 /// Lists the VM sizes that pools can use.
 #[utoipa::path(operation_id = "list_sizes", tag = "pools", params(SizeListQuery), responses(
-    (status = 200, description = "All matching VM sizes", body = Page<SizeView>),
+    (status = 200, description = "All matching VM sizes.", body = Page<SizeView>),
 ))]
 #[get("/api/v1/sizes")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<SizeListQuery>) -> HttpResponse {

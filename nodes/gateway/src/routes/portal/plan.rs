@@ -36,7 +36,7 @@ pub(crate) struct PlanQuery {
 ///
 /// The request can take up to five minutes, and changes nothing.
 #[utoipa::path(operation_id = "ask_planner", tag = "pools", params(PlanQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The answer", body = PlanAnswer),
+    (status = 200, description = "The planner's answer to the question.", body = PlanAnswer),
 ))]
 #[get("/api/v1/plan")]
 pub(crate) async fn run_plan(

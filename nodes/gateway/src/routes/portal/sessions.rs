@@ -36,7 +36,7 @@ const NEED_A_TOKEN: [&str; 8] = [
 /// The session ends earlier if the token is replaced, is revoked or expires. A session key cannot create sessions,
 /// tokens or backups.
 #[utoipa::path(operation_id = "create_session", tag = "sessions", request_body = SessionCreate, responses(
-    (status = 201, description = "The session", body = SessionView),
+    (status = 201, description = "The new session.", body = SessionView),
 ))]
 #[post("/api/v1/sessions")]
 pub(crate) async fn create(
@@ -50,7 +50,7 @@ pub(crate) async fn create(
 
 /// Creates a code that a browser exchanges for a session, so that the token never reaches the browser.
 #[utoipa::path(operation_id = "create_sign_in_code", tag = "sessions", request_body = SessionCreate, responses(
-    (status = 201, description = "A code that is valid once, for five minutes", body = SignInCode),
+    (status = 201, description = "A single-use code that is valid for five minutes.", body = SignInCode),
 ))]
 #[post("/api/v1/sessions:code")]
 pub(crate) async fn make_code(
@@ -66,7 +66,7 @@ pub(crate) async fn make_code(
 
 /// Exchanges a code for a session, at the controller that created the code.
 #[utoipa::path(operation_id = "redeem_sign_in_code", tag = "sessions", security(()), request_body = SignInRequest, responses(
-    (status = 201, description = "The session", body = SessionView),
+    (status = 201, description = "The new session.", body = SessionView),
 ))]
 #[post("/api/v1/sessions:redeem")]
 pub(crate) async fn redeem(app: web::Data<App>, given: JsonBody<SignInRequest>) -> ApiResult {
@@ -78,7 +78,7 @@ pub(crate) async fn redeem(app: web::Data<App>, given: JsonBody<SignInRequest>) 
 ///
 /// The download needs the same role as the route itself. Routes that need more than `reader` cannot be downloaded.
 #[utoipa::path(operation_id = "create_ticket", tag = "sessions", request_body = TicketCreate, responses(
-    (status = 201, description = "The address", body = TicketView),
+    (status = 201, description = "The download URL, and the time at which it expires.", body = TicketView),
 ))]
 #[post("/api/v1/tickets")]
 pub(crate) async fn create_ticket(

@@ -30,9 +30,9 @@ pub(crate) struct ArtifactsQuery {
 ///
 /// The newest model comes first. A completed sweep has the folders of its best trial.
 #[utoipa::path(operation_id = "list_artifacts_of_run", tag = "tracking", params(
-    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), ArtifactsQuery,
+    ("name" = String, Path, description = "The name of a job, `NAME[3]` for an array element, or the ID of a tracked run."), ArtifactsQuery,
 ), responses(
-    (status = 200, description = "All directories", body = Page<OutputView>),
+    (status = 200, description = "The run's directories that contain files.", body = Page<OutputView>),
 ))]
 #[get("/api/v1/tracked-runs/{name}/artifacts")]
 pub(crate) async fn list(
@@ -60,10 +60,10 @@ pub(crate) async fn list(
 
 /// Returns a file that a run has logged. If the path names only the folder, lists its content, as for outputs.
 #[utoipa::path(operation_id = "get_artifact_of_run", tag = "tracking", params(
-    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"),
-    ("path" = String, Path, description = "`artifacts` or `models/NAME`, then the path of a file in it"), WorkspaceQuery,
+    ("name" = String, Path, description = "The name of a job, `NAME[3]` for an array element, or the ID of a tracked run."),
+    ("path" = String, Path, description = "`artifacts` or `models/NAME`, followed by the path of a file in that directory."), WorkspaceQuery,
 ), responses(
-    (status = 200, description = "The file's content, or the list of entries", content(
+    (status = 200, description = "The file's content, or the list of files and directories.", content(
         (crate::routes::parameters::Bytes = "application/octet-stream"), (crate::routes::parameters::Text = "application/json"))),
 ))]
 #[get("/api/v1/tracked-runs/{name}/artifacts/{path:.*}")]

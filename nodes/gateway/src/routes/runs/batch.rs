@@ -43,8 +43,8 @@ static CONCURRENT_PARTS: LazyLock<usize> =
 ///
 /// When the response arrives, every accepted run is durable. Sending the batch again does not add accepted runs twice.
 #[utoipa::path(tag = "runs", params(WorkspaceQuery), request_body = BatchSubmit, responses(
-    (status = 200, description = "One result per run, in the order of the request", body = BatchAnswer),
-    (status = "4XX", description = "The whole request was refused", body = tidegate_api::Problem,
+    (status = 200, description = "One result per run, in the order of the request.", body = BatchAnswer),
+    (status = "4XX", description = "The whole request was refused.", body = tidegate_api::Problem,
      content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/runs:batch")]

@@ -37,8 +37,8 @@ pub(crate) struct RetryQuery {
 ///
 /// The command gets SIGTERM, and SIGKILL after its grace period. While the run is being stopped, another request
 /// changes 0 elements; after its end, the request is refused (409).
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ChangeQuery, WorkspaceQuery), responses(
-    (status = 200, description = "Number of cancelled elements", body = Touched),
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), ChangeQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The number of elements that were cancelled.", body = Touched),
 ))]
 #[post("/api/v1/runs/{name}/cancel")]
 pub(crate) async fn cancel(
@@ -58,8 +58,8 @@ pub(crate) async fn cancel(
 ///
 /// To repeat a request safely, use the same `Idempotency-Key`. With a new key, elements that have failed since are
 /// queued again too.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ChangeQuery, RetryQuery, WorkspaceQuery), responses(
-    (status = 200, description = "Number of elements that were queued again", body = Touched),
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), ChangeQuery, RetryQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The number of elements that were queued again.", body = Touched),
 ))]
 #[post("/api/v1/runs/{name}/retry")]
 pub(crate) async fn retry(

@@ -19,8 +19,8 @@ use tidegate_spec::CommandJob;
 const PRIORITY_MAX: u8 = 100;
 
 /// Holds a run: none of its elements starts until the run is released. Running elements are not stopped.
-#[utoipa::path(operation_id = "hold_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
-    (status = 204, description = "The run is held"),
+#[utoipa::path(operation_id = "hold_run", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery), responses(
+    (status = 204, description = "The run was put on hold."),
 ))]
 #[post("/api/v1/runs/{name}/hold")]
 pub(crate) async fn hold(
@@ -34,8 +34,8 @@ pub(crate) async fn hold(
 }
 
 /// Releases a held run, so that its elements start again.
-#[utoipa::path(operation_id = "release_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
-    (status = 204, description = "The run is not held any more"),
+#[utoipa::path(operation_id = "release_run", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery), responses(
+    (status = 204, description = "The run was released."),
 ))]
 #[post("/api/v1/runs/{name}/release")]
 pub(crate) async fn release(
@@ -64,9 +64,9 @@ async fn set_held(
 /// Changes settings of a run that has not ended. Either all given settings are changed, or none.
 ///
 /// Other settings are part of the submission: submit the run again under another name to change them.
-#[utoipa::path(operation_id = "set_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery),
+#[utoipa::path(operation_id = "set_run", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery),
     request_body = RunChange, responses(
-    (status = 204, description = "The settings are changed"),
+    (status = 204, description = "The settings were changed."),
 ))]
 #[post("/api/v1/runs/{name}/set")]
 pub(crate) async fn set(
@@ -130,8 +130,8 @@ fn parse_settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
 /// Deletes an ended run now, with its logs and outputs.
 ///
 /// Refused while a run that has not ended depends on it.
-#[utoipa::path(operation_id = "delete_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
-    (status = 204, description = "The run is deleted"),
+#[utoipa::path(operation_id = "delete_run", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery), responses(
+    (status = 204, description = "The run was deleted."),
 ))]
 #[delete("/api/v1/runs/{name}")]
 pub(crate) async fn delete(

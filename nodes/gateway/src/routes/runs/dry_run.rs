@@ -20,8 +20,8 @@ use tidegate_scheduler::resources::Tier;
 ///
 /// Nothing is queued. The job may refer to content that is not stored yet; `warnings` then names it.
 #[utoipa::path(tag = "runs", params(WorkspaceQuery), request_body = SubmitRequest, responses(
-    (status = 200, description = "The run would be accepted", body = Preview),
-    (status = "4XX", description = "The run would be refused, for this reason", body = tidegate_api::Problem, content_type = "application/problem+json"),
+    (status = 200, description = "The run would be accepted.", body = Preview),
+    (status = "4XX", description = "The run would be refused. The body says why.", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/runs:dry-run")]
 pub(crate) async fn dry_run(

@@ -26,8 +26,8 @@ const BY_SEVERITY: [RunState; 5] =
     [RunState::Completed, RunState::Canceled, RunState::Queued, RunState::Running, RunState::Failed];
 
 /// Returns the states of all elements of a run as ranges, and its failed elements grouped by result.
-#[utoipa::path(operation_id = "summarize_elements", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
-    (status = 200, description = "The summary", body = ElementSummary),
+#[utoipa::path(operation_id = "summarize_elements", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery), responses(
+    (status = 200, description = "The states of the run's elements, and its failed elements grouped by result.", body = ElementSummary),
 ))]
 #[get("/api/v1/runs/{name}/elements:summary")]
 pub(crate) async fn get_summary(

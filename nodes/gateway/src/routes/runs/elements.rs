@@ -32,8 +32,8 @@ pub(crate) struct ElementListQuery {
 }
 
 /// Lists the elements of a run by index.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ElementListQuery, WorkspaceQuery), responses(
-    (status = 200, description = "One page of elements", body = Page<ElementView>),
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), ElementListQuery, WorkspaceQuery), responses(
+    (status = 200, description = "One page of elements.", body = Page<ElementView>),
 ))]
 #[get("/api/v1/runs/{name}/elements")]
 pub(crate) async fn elements(

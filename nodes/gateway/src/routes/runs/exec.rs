@@ -31,8 +31,8 @@ pub(crate) fn is_exec(path: &str) -> bool {
 /// This is a WebSocket. Text messages are JSON, as the page "REST" of the manual describes them. Binary messages are bytes: from the client, standard input; from the server, the byte 1 for standard output or 2
 /// for standard error, and then what the command has printed. When the connection ends, the command is ended with everything that
 /// it has started.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ExecQuery, WorkspaceQuery), responses(
-    (status = 101, description = "The WebSocket is open"),
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), ExecQuery, WorkspaceQuery), responses(
+    (status = 101, description = "The WebSocket connection was opened."),
 ))]
 #[get("/api/v1/runs/{name}/exec")]
 pub(crate) async fn exec(

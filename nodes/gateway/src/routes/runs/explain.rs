@@ -36,8 +36,8 @@ pub(crate) struct ExplainQuery {
 ///
 /// For a parent, the explanation is about the descendant that delays it. Every suggestion was simulated on a copy of
 /// the cluster, where it did start the run.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ExplainQuery, WorkspaceQuery), responses(
-    (status = 200, description = "Reasons, estimate and suggestions", body = Explanation),
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), ExplainQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The reasons why the run is waiting, its estimated start, and suggestions for starting it sooner.", body = Explanation),
 ))]
 #[get("/api/v1/runs/{name}/explain")]
 pub(crate) async fn explain(

@@ -31,7 +31,7 @@ pub(crate) struct JobNumbersQuery {
 ///
 /// The numbers are higher than those of earlier jobs. Nothing is stored until a run takes the first number as its name.
 #[utoipa::path(operation_id = "reserve_job_numbers", tag = "runs", params(JobNumbersQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The reserved numbers", body = JobNumbers),
+    (status = 200, description = "The reserved job numbers.", body = JobNumbers),
 ))]
 #[post("/api/v1/job-numbers")]
 pub(crate) async fn reserve(

@@ -16,9 +16,9 @@ use tidegate_scheduler::time::WallMicros;
 ///
 /// By default a run is removed some time after its end, as `removed_after` shows. With the body `{}` it is
 /// kept for ever.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery),
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery),
     request_body = KeepRequest, responses(
-    (status = 200, description = "How long the run is kept", body = KeepAnswer),
+    (status = 200, description = "The time until which the run is kept.", body = KeepAnswer),
 ))]
 #[post("/api/v1/runs/{name}/keep")]
 pub(crate) async fn keep(

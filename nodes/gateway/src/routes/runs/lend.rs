@@ -36,8 +36,8 @@ impl WaitingAttempts {
 /// Reports that the calling attempt is waiting for the children of its run, which may then start on its resources.
 ///
 /// The request needs the token of that run. Repeat it every second for as long as the attempt waits.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run that waits"), WorkspaceQuery), responses(
-    (status = 200, description = "What has started, and what never will", body = LoanAnswer),
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run that is waiting for its children."), WorkspaceQuery), responses(
+    (status = 200, description = "The number of elements that started on the lent resources, and the children that cannot start while the attempt waits.", body = LoanAnswer),
 ))]
 #[post("/api/v1/runs/{name}/lend")]
 pub(crate) async fn lend(

@@ -46,7 +46,7 @@ pub(crate) struct RunListQuery {
 
 /// Lists runs, newest first.
 #[utoipa::path(operation_id = "list_runs", tag = "runs", params(RunFilterQuery, RunListQuery), responses(
-    (status = 200, description = "One page of runs", body = Page<RunSummary>),
+    (status = 200, description = "One page of runs.", body = Page<RunSummary>),
 ))]
 #[get("/api/v1/runs")]
 pub(crate) async fn list(

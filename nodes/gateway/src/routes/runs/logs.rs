@@ -101,10 +101,10 @@ impl LogQuery {
 /// If the leader changes, the response ends early: plain text is aborted, and an event stream ends without `end`. Then
 /// send the request again, with the `id` of the last event in the header `Last-Event-ID`: the response continues after
 /// that event. Browsers do this automatically. After `end`, the response is 204, which makes them stop.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), LogQuery, WorkspaceQuery,
-    ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event that the client has; the response continues after it")), responses(
-    (status = 200, description = "The output of the run", content((crate::routes::parameters::Text = "text/plain"), (crate::routes::parameters::Text = "text/event-stream"))),
-    (status = 204, description = "The client has all events, up to `end`"),
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), LogQuery, WorkspaceQuery,
+    ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event that the client received. The response continues after that event.")), responses(
+    (status = 200, description = "The output of the run.", content((crate::routes::parameters::Text = "text/plain"), (crate::routes::parameters::Text = "text/event-stream"))),
+    (status = 204, description = "The client has already received all events, including `end`."),
 ))]
 #[get("/api/v1/runs/{name}/logs")]
 pub(crate) async fn logs(

@@ -22,7 +22,7 @@ const AT_ONCE: usize = 256;
 
 /// Counts the runs that match a filter, by state.
 #[utoipa::path(operation_id = "count_runs", tag = "runs", params(RunFilterQuery), responses(
-    (status = 200, description = "The numbers", body = RunCounts),
+    (status = 200, description = "The number of matching runs, in total and by state.", body = RunCounts),
 ))]
 #[get("/api/v1/runs:counts")]
 pub(crate) async fn count_runs(
@@ -41,7 +41,7 @@ pub(crate) async fn count_runs(
 
 /// Cancels runs of one workspace: those with the given names, or all that match the filter.
 #[utoipa::path(operation_id = "cancel_runs", tag = "runs", params(RunFilterQuery), request_body = ChosenRuns, responses(
-    (status = 200, description = "What was cancelled, and what was not", body = TouchedRuns),
+    (status = 200, description = "The numbers of runs and elements that were cancelled, and the runs whose cancellation was refused.", body = TouchedRuns),
 ))]
 #[post("/api/v1/runs:cancel")]
 pub(crate) async fn cancel(
@@ -64,7 +64,7 @@ pub(crate) async fn cancel(
 /// Queues the failed and cancelled elements of several runs again: the runs with the given names, or all that match the
 /// filter.
 #[utoipa::path(operation_id = "retry_runs", tag = "runs", params(RunFilterQuery), request_body = ChosenRuns, responses(
-    (status = 200, description = "What was queued again, and what was not", body = TouchedRuns),
+    (status = 200, description = "The numbers of runs and elements that were queued again, and the runs whose retry was refused.", body = TouchedRuns),
 ))]
 #[post("/api/v1/runs:retry")]
 pub(crate) async fn retry(
@@ -79,8 +79,8 @@ pub(crate) async fn retry(
 }
 
 /// Queues the given failed or cancelled elements of a run again.
-#[utoipa::path(operation_id = "retry_elements", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), request_body = ChosenElements, responses(
-    (status = 200, description = "What was queued again, and what was not", body = TouchedRuns),
+#[utoipa::path(operation_id = "retry_elements", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery), request_body = ChosenElements, responses(
+    (status = 200, description = "The number of elements that were queued again, and the elements whose retry was refused.", body = TouchedRuns),
 ))]
 #[post("/api/v1/runs/{name}/elements:retry")]
 pub(crate) async fn retry_elements(

@@ -39,8 +39,8 @@ impl OutputQuery {
 }
 
 /// Lists the outputs of a run. Without `attempt`, they come from the accepted attempt, even if it failed.
-#[utoipa::path(operation_id = "list_outputs", tag = "runs", params(("name" = String, Path, description = "The run"), OutputQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The outputs", body = OutputList),
+#[utoipa::path(operation_id = "list_outputs", tag = "runs", params(("name" = String, Path, description = "The name of the run."), OutputQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The outputs of the run.", body = OutputList),
 ))]
 #[get("/api/v1/runs/{name}/outputs")]
 pub(crate) async fn list(
@@ -80,9 +80,9 @@ pub(crate) async fn list(
 ///
 /// The path starts with the output's name, as in `default/outputs/model.pkl`. The list has the path, kind, size and
 /// digest of each entry.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"),
-    ("path" = String, Path, description = "The output's name, then the path of a file in it"), OutputQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The file's content, or the list of entries", content(
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."),
+    ("path" = String, Path, description = "The name of the output, followed by the path of a file in it."), OutputQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The file's content, or the list of files and directories.", content(
         (crate::routes::parameters::Bytes = "application/octet-stream"), (crate::routes::parameters::Text = "application/json"))),
 ))]
 #[get("/api/v1/runs/{name}/outputs/{path:.*}")]

@@ -17,8 +17,8 @@ use tidegate_spec::changes::{JobChangeError, set_all};
 use tidegate_spec::{CommandJob, PipelineDocument};
 
 /// Returns the job of a run, in the form in which it can be submitted again.
-#[utoipa::path(operation_id = "get_job_of_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
-    (status = 200, description = "The job", body = JobCopy),
+#[utoipa::path(operation_id = "get_job_of_run", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery), responses(
+    (status = 200, description = "The run's job, in a form that can be submitted again.", body = JobCopy),
 ))]
 #[get("/api/v1/runs/{name}/job")]
 pub(crate) async fn show_job(
@@ -31,10 +31,10 @@ pub(crate) async fn show_job(
 }
 
 /// Submits the job of a run again, as a new run of the caller.
-#[utoipa::path(operation_id = "resubmit_run", tag = "runs", params(("name" = String, Path, description = "The run to copy"), WorkspaceQuery),
+#[utoipa::path(operation_id = "resubmit_run", tag = "runs", params(("name" = String, Path, description = "The name of the run to copy."), WorkspaceQuery),
     request_body = ResubmitRequest, responses(
-    (status = 201, description = "The new run is queued", body = SubmitAnswer),
-    (status = 200, description = "The same run was already submitted", body = SubmitAnswer),
+    (status = 201, description = "The new run was queued.", body = SubmitAnswer),
+    (status = 200, description = "The same run was already submitted.", body = SubmitAnswer),
 ))]
 #[post("/api/v1/runs/{name}/resubmit")]
 pub(crate) async fn resubmit(
@@ -52,9 +52,9 @@ pub(crate) async fn resubmit(
 }
 
 /// Predicts what would happen if the job of a run were submitted again. Nothing is queued.
-#[utoipa::path(operation_id = "dry_run_resubmission", tag = "runs", params(("name" = String, Path, description = "The run to copy"), WorkspaceQuery),
+#[utoipa::path(operation_id = "dry_run_resubmission", tag = "runs", params(("name" = String, Path, description = "The name of the run to copy."), WorkspaceQuery),
     request_body = ResubmitRequest, responses(
-    (status = 200, description = "The new run would be accepted", body = Preview),
+    (status = 200, description = "The new run would be accepted.", body = Preview),
 ))]
 #[post("/api/v1/runs/{name}/resubmit/dry-run")]
 pub(crate) async fn dry_run(

@@ -35,8 +35,8 @@ pub(crate) struct ShowQuery {
 }
 
 /// Returns everything that is known about a run.
-#[utoipa::path(operation_id = "show_run", tag = "runs", params(("name" = String, Path, description = "The run"), ShowQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The run", body = RunDetails),
+#[utoipa::path(operation_id = "show_run", tag = "runs", params(("name" = String, Path, description = "The name of the run."), ShowQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The run.", body = RunDetails),
 ))]
 #[get("/api/v1/runs/{name}")]
 pub(crate) async fn show(

@@ -39,8 +39,8 @@ pub(crate) struct StacksQuery {
 ///
 /// The stacks of a running run are read now, by py-spy on its nodes. For any other run, the stacks of its last stall
 /// are returned.
-#[utoipa::path(operation_id = "run_stacks", tag = "runs", params(("name" = String, Path, description = "The run"), StacksQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The stacks", body = RunStacks),
+#[utoipa::path(operation_id = "run_stacks", tag = "runs", params(("name" = String, Path, description = "The name of the run."), StacksQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The Python stacks of the run's processes.", body = RunStacks),
 ))]
 #[get("/api/v1/runs/{name}/stacks")]
 pub(crate) async fn get_stacks(

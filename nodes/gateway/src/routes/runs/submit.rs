@@ -20,8 +20,8 @@ use tidegate_scheduler::command::ClientCommand;
 /// The run's name is its idempotency key: the same run sent again gives 200, and a different run with that
 /// name gives 409. A workspace in the body overrides the one in the query.
 #[utoipa::path(tag = "runs", params(WorkspaceQuery), request_body = SubmitRequest, responses(
-    (status = 201, description = "The run is queued", body = SubmitAnswer),
-    (status = 200, description = "The same run was already submitted", body = SubmitAnswer),
+    (status = 201, description = "The run was queued.", body = SubmitAnswer),
+    (status = 200, description = "The same run was already submitted.", body = SubmitAnswer),
 ))]
 #[post("/api/v1/runs")]
 pub(crate) async fn submit_run(

@@ -31,7 +31,7 @@ pub(crate) struct TopQuery {
 
 /// Lists the elements of runs that are on nodes, with the CPU, memory and GPUs that they use. The oldest comes first.
 #[utoipa::path(operation_id = "top", tag = "runs", params(TopQuery), responses(
-    (status = 200, description = "One page of elements", body = Page<TopItem>),
+    (status = 200, description = "One page of elements.", body = Page<TopItem>),
 ))]
 #[get("/api/v1/top")]
 pub(crate) async fn list_top(app: web::Data<App>, query: web::Query<TopQuery>) -> ApiResult {

@@ -63,7 +63,7 @@ pub(crate) struct TrackedRunsQuery {
 
 /// Lists runs with their parameters, tags and latest metrics: jobs, and runs that were logged from elsewhere.
 #[utoipa::path(operation_id = "list_tracked_runs", tag = "tracking", params(TrackedRunsQuery), responses(
-    (status = 200, description = "One page of runs, newest first unless `order_by` is given", body = Page<TrackedRun>),
+    (status = 200, description = "One page of runs, newest first unless `order_by` is given.", body = Page<TrackedRun>),
 ))]
 #[get("/api/v1/tracked-runs")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery>) -> ApiResult {
@@ -277,9 +277,9 @@ pub(crate) struct PointsQuery {
 
 /// Returns the points of a run's metrics. For a completed sweep, returns those of its best trial.
 #[utoipa::path(operation_id = "get_metrics_of_run", tag = "tracking", params(
-    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), PointsQuery,
+    ("name" = String, Path, description = "The name of a job, `NAME[3]` for an array element, or the ID of a tracked run."), PointsQuery,
 ), responses(
-    (status = 200, description = "The points of each metric", body = MetricHistories),
+    (status = 200, description = "The points of each metric.", body = MetricHistories),
 ))]
 #[get("/api/v1/tracked-runs/{name}/metrics")]
 pub(crate) async fn get_metrics(
@@ -314,9 +314,9 @@ pub(crate) async fn get_metrics(
 
 /// Moves a tracked run to another experiment. In the list of jobs, its job stays in the original experiment.
 #[utoipa::path(operation_id = "move_tracked_run", tag = "tracking", params(
-    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), WorkspaceQuery,
+    ("name" = String, Path, description = "The name of a job, `NAME[3]` for an array element, or the ID of a tracked run."), WorkspaceQuery,
 ), request_body = MoveTrackedRun, responses(
-    (status = 204, description = "The run is in the experiment"),
+    (status = 204, description = "The run was moved to the experiment."),
 ))]
 #[post("/api/v1/tracked-runs/{name}/move")]
 pub(crate) async fn move_run(
@@ -334,9 +334,9 @@ pub(crate) async fn move_run(
 /// Permanently deletes a tracked run, with its metrics, artifacts and logged models. Its job is kept, with its logs and
 /// outputs.
 #[utoipa::path(operation_id = "delete_tracked_run", tag = "tracking", params(
-    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), WorkspaceQuery,
+    ("name" = String, Path, description = "The name of a job, `NAME[3]` for an array element, or the ID of a tracked run."), WorkspaceQuery,
 ), responses(
-    (status = 204, description = "The run is deleted"),
+    (status = 204, description = "The tracked run was deleted."),
 ))]
 #[delete("/api/v1/tracked-runs/{name}")]
 pub(crate) async fn delete(

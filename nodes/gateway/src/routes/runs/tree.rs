@@ -32,8 +32,8 @@ pub(crate) struct TreeQuery {
 /// Lists the descendants of a run, each before its own children, including steps that have not started.
 ///
 /// The steps of a pipeline come after the steps that they depend on, and other children are in the order of submission.
-#[utoipa::path(operation_id = "run_tree", tag = "runs", params(("name" = String, Path, description = "The run"), TreeQuery, WorkspaceQuery), responses(
-    (status = 200, description = "One page of the tree", body = Page<ChildView>),
+#[utoipa::path(operation_id = "run_tree", tag = "runs", params(("name" = String, Path, description = "The name of the run."), TreeQuery, WorkspaceQuery), responses(
+    (status = 200, description = "One page of the run's descendants.", body = Page<ChildView>),
 ))]
 #[get("/api/v1/runs/{name}/tree")]
 pub(crate) async fn get_tree(

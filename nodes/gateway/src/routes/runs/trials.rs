@@ -20,8 +20,8 @@ const MAX_TRIALS: usize = 1000;
 ///
 /// The value of a trial is the best finite value that it has logged for the objective's metric, or the last one with
 /// `score: last`.
-#[utoipa::path(operation_id = "list_trials", tag = "runs", params(("name" = String, Path, description = "The sweep"), TrialsQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The sweep and one page of its trials", body = SweepView),
+#[utoipa::path(operation_id = "list_trials", tag = "runs", params(("name" = String, Path, description = "The name of the sweep."), TrialsQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The sweep and one page of its trials.", body = SweepView),
 ))]
 #[get("/api/v1/runs/{name}/trials")]
 pub(crate) async fn list(

@@ -64,8 +64,8 @@ impl WaitQuery {
 ///
 /// With `Accept: text/event-stream`, the response instead sends an event `state` for every change, until all elements
 /// have ended. If the leader changes, the stream ends early and asks the client to reconnect.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), WaitQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The run's status", content((RunStatus = "application/json"),
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), WaitQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The run's status.", content((RunStatus = "application/json"),
      (crate::routes::parameters::Text = "text/event-stream"))),
 ))]
 #[get("/api/v1/runs/{name}/wait")]

@@ -53,7 +53,7 @@ pub(crate) async fn find(
 
 /// Lists the files at an address: in a datastore, a data asset or the output of a run.
 #[utoipa::path(operation_id = "list_data_files", tag = "data", params(DataPathQuery, DataListQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The files and directories", body = DataListing),
+    (status = 200, description = "The files and directories.", body = DataListing),
 ))]
 #[get("/api/v1/data-files")]
 pub(crate) async fn list(
@@ -125,7 +125,7 @@ impl Write for ChunkSender {
 
 /// Returns the file at an address. If reading from the datastore fails midway, the response is aborted.
 #[utoipa::path(operation_id = "get_data_file", tag = "data", params(DataPathQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The file's content", content((crate::routes::parameters::Bytes = "application/octet-stream"))),
+    (status = 200, description = "The file's content.", content((crate::routes::parameters::Bytes = "application/octet-stream"))),
 ))]
 #[get("/api/v1/data-files/content")]
 pub(crate) async fn get_content(
@@ -162,7 +162,7 @@ pub(crate) async fn get_content(
 
 /// Writes stored files into a datastore. Repeating the request writes the same files again.
 #[utoipa::path(operation_id = "copy_data_files", tag = "data", request_body = DataCopy, params(WorkspaceQuery), responses(
-    (status = 200, description = "The datastore has all files", body = DataCopied),
+    (status = 200, description = "All files were written to the datastore.", body = DataCopied),
 ))]
 #[post("/api/v1/data-files")]
 pub(crate) async fn copy(
@@ -240,7 +240,7 @@ async fn upload(
 
 /// Removes a file or folder of `workspaceblobstore`. Tidegate deletes no file of another datastore.
 #[utoipa::path(operation_id = "delete_data_files", tag = "data", params(DataPathQuery, WorkspaceQuery), responses(
-    (status = 204, description = "Nothing is at this path any more. Runs and data assets keep their copies"),
+    (status = 204, description = "The file or directory no longer exists. Runs and data assets keep their copies."),
 ))]
 #[delete("/api/v1/data-files")]
 pub(crate) async fn remove(

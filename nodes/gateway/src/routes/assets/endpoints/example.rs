@@ -14,8 +14,8 @@ use tidegate_store::Digest;
 
 /// Returns an example request that the MLflow model of a deployment accepts.
 #[utoipa::path(operation_id = "get_example_request", tag = "deployments",
-    params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`"), WorkspaceQuery), responses(
-    (status = 200, description = "The example", body = ExampleRequest),
+    params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`."), WorkspaceQuery), responses(
+    (status = 200, description = "The example request.", body = ExampleRequest),
 ))]
 #[get("/api/v1/deployments/{name}/example")]
 pub(crate) async fn show(

@@ -21,8 +21,8 @@ use tidegate_scheduler::command::AssetChange;
 /// Rolls a deployment back to its most recent earlier version that worked, with that version's model, code and
 /// environment.
 #[utoipa::path(operation_id = "roll_back_deployment", tag = "deployments",
-    params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`"), WorkspaceQuery), responses(
-    (status = 200, description = "The endpoint, whose instances are being replaced", body = EndpointStatus),
+    params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`."), WorkspaceQuery), responses(
+    (status = 200, description = "The rollback has started. The body shows the deployment's endpoint.", body = EndpointStatus),
 ))]
 #[post("/api/v1/deployments/{name}/rollback")]
 pub(crate) async fn roll_back(

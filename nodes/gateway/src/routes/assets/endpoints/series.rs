@@ -24,8 +24,8 @@ pub(crate) struct EndpointSeriesQuery {
 ///
 /// Each deployment has the series `NAME.requests`, `NAME.errors`, `NAME.mean_latency_ms` and `NAME.max_latency_ms`.
 #[utoipa::path(operation_id = "get_series_of_endpoint", tag = "endpoints",
-    params(("name" = String, Path, description = "The endpoint"), EndpointSeriesQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The readings", body = SeriesView),
+    params(("name" = String, Path, description = "The name of the endpoint."), EndpointSeriesQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The endpoint's request statistics per minute.", body = SeriesView),
 ))]
 #[get("/api/v1/endpoints/{name}/series")]
 pub(crate) async fn show(

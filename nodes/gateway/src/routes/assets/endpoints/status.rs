@@ -20,18 +20,18 @@ use tidegate_scheduler::serving::InstancePhase;
 /// The Prometheus metric families of endpoints. Each has its name after `tidegate_endpoint_`, its type and its help
 /// text.
 const FAMILIES: [(&str, &str, &str); 7] = [
-    ("requests_total", "counter", "Requests that this controller has answered, by status"),
-    ("errors_total", "counter", "Those with the status 429, or from 500"),
-    ("latency_seconds", "histogram", "Time until the answer began"),
-    ("cold_start_seconds", "summary", "Time that requests waited for a first instance"),
-    ("waiting_requests", "gauge", "Requests that wait for a slot at this controller"),
-    ("ready_instances", "gauge", "Instances that take requests from this controller"),
-    ("dropped_samples_total", "counter", "Sampled requests for which there was no room"),
+    ("requests_total", "counter", "Number of requests that this controller has answered, by HTTP status."),
+    ("errors_total", "counter", "Number of requests answered with HTTP status 429, or 500 and above."),
+    ("latency_seconds", "histogram", "Time until the response started, in seconds."),
+    ("cold_start_seconds", "summary", "Time that requests waited while no instance was ready, in seconds."),
+    ("waiting_requests", "gauge", "Number of requests at this controller that are waiting for an instance."),
+    ("ready_instances", "gauge", "Number of instances that are ready for requests from this controller."),
+    ("dropped_samples_total", "counter", "Number of sampled requests that were dropped for lack of space."),
 ];
 
 /// Lists the endpoints of a workspace with their deployments and instances.
 #[utoipa::path(operation_id = "list_endpoint_statuses", tag = "endpoints", params(WorkspaceQuery), responses(
-    (status = 200, description = "All endpoints of the workspace", body = Page<EndpointStatus>),
+    (status = 200, description = "All endpoints of the workspace.", body = Page<EndpointStatus>),
 ))]
 #[get("/api/v1/endpoints:status")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -44,8 +44,8 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 
 /// Shows an endpoint with its deployments and instances.
 #[utoipa::path(operation_id = "get_endpoint_status", tag = "endpoints",
-    params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
-    (status = 200, description = "The endpoint", body = EndpointStatus),
+    params(("name" = String, Path, description = "The name of the endpoint."), WorkspaceQuery), responses(
+    (status = 200, description = "The endpoint.", body = EndpointStatus),
 ))]
 #[get("/api/v1/endpoints/{name}/status")]
 pub(crate) async fn show(

@@ -24,7 +24,7 @@ pub(crate) struct BookingUsageQuery {
 /// Lists the booked resources of each booking and how much of them its holder used, by month. Maintenance bookings are
 /// left out.
 #[utoipa::path(operation_id = "list_booking_usage", tag = "bookings", params(BookingUsageQuery), responses(
-    (status = 200, description = "One item for each month, booking and holder", body = Page<BookingUsageView>),
+    (status = 200, description = "The usage of bookings, with one item for each month, booking and holder.", body = Page<BookingUsageView>),
 ))]
 #[get("/api/v1/booking-usage")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<BookingUsageQuery>) -> ApiResult {

@@ -34,7 +34,7 @@ pub(crate) struct CurvesQuery {
 
 /// Returns one metric of several runs, with the mean, minimum and maximum of neighbouring points.
 #[utoipa::path(operation_id = "get_curves", tag = "tracking", params(CurvesQuery, WorkspaceQuery), responses(
-    (status = 200, description = "A curve for each run, in the order of the request", body = Page<MetricCurve>),
+    (status = 200, description = "A curve for each run, in the order of the request.", body = Page<MetricCurve>),
 ))]
 #[get("/api/v1/tracked-runs:curves")]
 pub(crate) async fn list(

@@ -29,7 +29,7 @@ pub(crate) struct ExperimentsQuery {
 
 /// Lists the experiments of jobs and of tracked runs.
 #[utoipa::path(operation_id = "list_experiments", tag = "tracking", params(ExperimentsQuery, WorkspaceQuery), responses(
-    (status = 200, description = "One page of experiments, the one with the newest run first", body = Page<ExperimentView>),
+    (status = 200, description = "One page of experiments, starting with the one that has the newest run.", body = Page<ExperimentView>),
 ))]
 #[get("/api/v1/experiments")]
 pub(crate) async fn list(
@@ -67,7 +67,7 @@ pub(crate) struct LoggedKeysQuery {
 
 /// Counts tracked runs, and lists the names of their metrics, parameters and tags.
 #[utoipa::path(operation_id = "list_keys_of_tracked_runs", tag = "tracking", params(LoggedKeysQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The number of runs, and their keys", body = TrackedRunKeys),
+    (status = 200, description = "The number of matching runs, and the names of their metrics, parameters and tags.", body = TrackedRunKeys),
 ))]
 #[get("/api/v1/tracked-runs:keys")]
 pub(crate) async fn list_keys(
