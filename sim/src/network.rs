@@ -42,6 +42,10 @@ pub struct SimulatedNetwork {
     quality: Quality,
     random: Random,
     blocks: Blocks,
+    /// The hosts whose messages never arrive.
+    silenced: HostSet,
+    /// The hosts that never receive a message.
+    unreachable: HostSet,
     /// The slow paths, each with its slowdown factor and the number of the fault.
     slow: BTreeMap<(SimulatedHost, SimulatedHost), (u32, u32)>,
     /// The clogged paths, each with the end of the clog and the number of the fault.
@@ -71,6 +75,8 @@ impl SimulatedNetwork {
             quality,
             random,
             blocks: Blocks::default(),
+            silenced: HostSet::new(),
+            unreachable: HostSet::new(),
             slow: BTreeMap::new(),
             clogged: BTreeMap::new(),
             last: BTreeMap::new(),
@@ -131,7 +137,7 @@ impl SimulatedNetwork {
     pub fn is_open(&self, from: SimulatedHost, to: SimulatedHost) -> bool {
         let block = self.blocks.stop(from, to);
         self.effective_faults.borrow_mut().extend(block);
-        block.is_none()
+        block.is_none() && !self.silenced.contains(&from) && !self.unreachable.contains(&to)
     }
 
     fn draw_arrival(&mut self, now: Micros, from: SimulatedHost, to: SimulatedHost) -> Micros {
@@ -161,7 +167,17 @@ impl SimulatedNetwork {
         self.blocks.lift(number)
     }
 
-    /// Ends every block, clog and slowdown between the hosts in `among`.
+    /// Permanently drops all messages from `host`. Unlike a [`Block`], this also covers hosts that start later.
+    pub fn block_all_from(&mut self, host: SimulatedHost) {
+        self.silenced.insert(host);
+    }
+
+    /// Permanently drops all messages to `host`. Unlike a [`Block`], this also covers hosts that start later.
+    pub fn block_all_to(&mut self, host: SimulatedHost) {
+        self.unreachable.insert(host);
+    }
+
+    /// Ends every [`Block`], clog and slowdown between the hosts in `among`.
     pub fn heal(&mut self, among: &HostSet) {
         self.blocks.spare(among);
         self.slow.retain(|(from, to), _| !(among.contains(from) && among.contains(to)));

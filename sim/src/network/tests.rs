@@ -64,6 +64,16 @@ fn a_block_stops_one_direction_until_it_is_lifted() {
 }
 
 #[test]
+fn a_permanent_block_covers_one_direction_of_every_path_and_survives_healing() {
+    let mut network = network(quality());
+    network.block_all_from(A);
+    network.block_all_to(B);
+    network.heal(&side(&[A, B, C]));
+    assert!(!network.is_open(A, C) && network.is_open(C, A));
+    assert!(!network.is_open(C, B) && network.is_open(B, C));
+}
+
+#[test]
 fn healing_some_hosts_leaves_the_others_cut_off() {
     let mut network = network(quality());
     network.block(1, Block { from: side(&[A, C]), to: side(&[B, C]) });

@@ -81,7 +81,7 @@ impl SimulatedWorld {
         (1..NUMBERS).map(SimulatedHost::Controller).collect()
     }
 
-    pub(super) fn all_hosts(&self) -> HostSet {
+    fn all_hosts(&self) -> HostSet {
         let vms = self.vms.keys().map(|id| SimulatedHost::Vm(*id));
         let clients = (0..self.swarm.mix.clients).map(SimulatedHost::Client);
         let controllers = self.controllers.keys().map(|id| SimulatedHost::Controller(*id));

@@ -6,7 +6,7 @@ use crate::clock::TRUE_RATE;
 use crate::controller::Status;
 use crate::events::ToController;
 use crate::naive::gpus::count_gpus;
-use crate::network::{Block, HostSet, SimulatedHost};
+use crate::network::{HostSet, SimulatedHost};
 use std::collections::BTreeSet;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::booking::BookingCommand;
@@ -15,9 +15,6 @@ use tidegate_scheduler::consensus::Members;
 use tidegate_scheduler::run_quota::RunQuotaChange;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
-
-/// The fault number of network blocks that are never lifted.
-const FOR_EVER: u32 = u32::MAX;
 
 impl SimulatedWorld {
     /// Returns `true` if controller `id` must stay broken, because it is outside the healed quorum.
@@ -180,13 +177,12 @@ impl SimulatedWorld {
         let others: Vec<u64> =
             self.controllers.keys().copied().filter(|id| !self.healed_quorum.contains(id)).collect();
         for id in others {
-            let alone = HostSet::from([SimulatedHost::Controller(id)]);
-            let all = self.all_hosts();
+            let host = SimulatedHost::Controller(id);
             match random.below(6) {
                 0 => self.crash(id, "for ever", None),
                 1 => self.pause(id, Micros::seconds(1)),
-                2 => self.network.block(FOR_EVER, Block { from: alone, to: all }),
-                3 => self.network.block(FOR_EVER, Block { from: all, to: alone }),
+                2 => self.network.block_all_from(host),
+                3 => self.network.block_all_to(host),
                 4 => {
                     // It steps down by its own clock.
                     let now = self.now();
@@ -195,8 +191,8 @@ impl SimulatedWorld {
                     self.schedule_wakeup(id);
                 }
                 _ => {
-                    self.network.block(FOR_EVER, Block { from: alone.clone(), to: all.clone() });
-                    self.network.block(FOR_EVER, Block { from: all, to: alone });
+                    self.network.block_all_from(host);
+                    self.network.block_all_to(host);
                 }
             }
         }
