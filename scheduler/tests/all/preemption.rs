@@ -121,6 +121,26 @@ fn preempting_a_gang_frees_the_capacity_of_all_members() {
     cluster.check();
 }
 
+/// One member's checkpoint makes its node look cheapest, but stopping the gang empties the other node anyway.
+#[test]
+fn a_run_is_spared_if_a_preempted_gang_frees_enough_on_another_node() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool_with_preemption(Preemption::Bands, 2));
+    let scheduling = Scheduling { gang: Some(Gang::default()), ..Scheduling::default() };
+    cluster.submit(Submit { scheduling, priority: 25, ..run("gang", 2, vcpu(3)) });
+    cluster.advance(MINUTE);
+    cluster.submit(run_with_priority("single", 25, vcpu(1)));
+    let (node, single) = cluster.attempt_of("single");
+    let fence = *cluster.workers[&node].running.keys().find(|fence| **fence != single).unwrap();
+    let content = ContentId([1; 32]);
+    cluster.step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content } });
+    cluster.submit(run_with_priority("urgent", 75, vcpu(4)));
+    cluster.end_stopped();
+    assert_eq!(cluster.attempt_of("single"), (node, single), "{}", cluster.layout());
+    assert_eq!(placed(&cluster, "default", "urgent"), 1, "{}", cluster.layout());
+    cluster.check();
+}
+
 /// Lost work counts by the largest part of the node that a run uses. `gpus` uses all GPUs, `processors` half of the processors.
 #[test]
 fn lost_work_counts_by_the_dominant_resource() {

@@ -65,10 +65,15 @@ impl VictimSearch<'_> {
         let mut choices: Vec<NodePreemption> =
             nodes.iter().filter_map(|node| self.choose_on_node(*node, members, &[])).collect();
         choices.sort_unstable();
-        let chosen = match self.demand.topology {
+        let mut chosen = match self.demand.topology {
             Topology::Required => self.choose_in_one_domain(choices),
             Topology::Any | Topology::Preferred => self.choose_enough(choices),
         }?;
+        if let [choice] = &mut chosen[..] {
+            while let Some(smaller) = self.find_smaller_choice(choice, nodes) {
+                *choice = smaller;
+            }
+        }
         // Members of one gang on several nodes are separate victims, although all of them stop with the first.
         let victims: BTreeSet<Fence> =
             chosen.iter().flat_map(|choice| &choice.victims).map(|victim| victim.fence).collect();
@@ -120,6 +125,28 @@ impl VictimSearch<'_> {
         Some(NodePreemption { rank, lost, node: id, members, victims: chosen })
     }
 
+    /// Returns a choice on another of `nodes` that stops only some of the gangs in `choice`, and no other run.
+    ///
+    /// Each node is rated on its own, but a gang stops on all of its nodes, and may free more on another one.
+    fn find_smaller_choice(&self, choice: &NodePreemption, nodes: &[NodeId]) -> Option<NodePreemption> {
+        let state = self.view.input.state;
+        let count_stops = |choice: &NodePreemption| group_by_gang(state, choice.victims.clone()).0.len();
+        let stops = Some(count_stops(choice)).filter(|stops| *stops > 1)?;
+        let gangs: BTreeSet<RunId> = choice.victims.iter().filter_map(|one| find_gang(state, one)).collect();
+        let list_members = |node| {
+            let mut victims = (self.list_victims)(node);
+            victims.retain(|victim| find_gang(state, victim).is_some_and(|gang| gangs.contains(&gang)));
+            victims
+        };
+        let search = VictimSearch { list_victims: &list_members, ..*self };
+        let members = gangs.iter().filter_map(|gang| state.run(*gang)).flat_map(|run| run.elements.placed());
+        let hosts: BTreeSet<NodeId> =
+            members.filter_map(|(_, fence)| Some(state.attempt(fence)?.node)).collect();
+        let others = nodes.iter().filter(|node| **node != choice.node && hosts.contains(node));
+        let choices = others.filter_map(|node| search.choose_on_node(*node, choice.members, &[]));
+        choices.filter(|other| other.members == choice.members && count_stops(other) < stops).min()
+    }
+
     /// Returns the first of `choices` that together hold all members, or `None` if all of them are too few.
     fn choose_enough(&self, choices: Vec<NodePreemption>) -> Option<Vec<NodePreemption>> {
         let mut unplaced = self.demand.members;
@@ -166,14 +193,19 @@ struct NodePreemption {
     victims: Vec<Victim>,
 }
 
+/// Returns the gang that `victim` is a member of, if any.
+fn find_gang(state: &State, victim: &Victim) -> Option<RunId> {
+    let run = state.attempt(victim.fence)?.slot.run;
+    state.run(run)?.gang().map(|_| run)
+}
+
 /// Keeps one victim of each gang, and maps it to the gang's other members, which stop with it at no further cost.
 fn group_by_gang(state: &State, victims: Vec<Victim>) -> (Vec<Victim>, BTreeMap<Fence, Vec<Victim>>) {
-    let is_gang = |run: &RunId| state.run(*run).is_some_and(|run| run.gang().is_some());
     let mut first: BTreeMap<RunId, Fence> = BTreeMap::new();
     let mut others: BTreeMap<Fence, Vec<Victim>> = BTreeMap::new();
     let mut ones = Vec::new();
     for victim in victims {
-        let gang = state.attempt(victim.fence).map(|attempt| attempt.slot.run).filter(is_gang);
+        let gang = find_gang(state, &victim);
         let one = gang.map_or(victim.fence, |gang| *first.entry(gang).or_insert(victim.fence));
         if one == victim.fence { ones.push(victim) } else { others.entry(one).or_default().push(victim) }
     }
