@@ -252,9 +252,6 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         plan: &mut Plan,
     ) -> PlaceResult {
         let demand @ Demand { need, members, .. } = group.demand;
-        if self.is_gathering(run, plan) {
-            return PlaceResult::Blocked(0);
-        }
         if members > 1 {
             let placed = self.place_gang(run, &demand, plan);
             return placed.map_or(PlaceResult::Blocked(0), |()| PlaceResult::Placed(members));

@@ -5,7 +5,7 @@ use super::{
     A100, build_array, build_gang, build_job, complete, count_running, create_lab, list_attempts, set_quota,
     submit, try_submit,
 };
-use crate::manual_cluster::{ManualCluster, limit, pool, run};
+use crate::manual_cluster::{ManualCluster, limit, pool, run, vcpu};
 use tidegate_scheduler::Input;
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::ClientCommand;
@@ -195,4 +195,22 @@ fn a_pool_rents_towards_the_maximum_and_the_run_survives_an_eviction() {
     cluster.end_stopped();
     cluster.check();
     assert_eq!((list_sizes(&cluster), cluster.provisioned.len()), (vec![6, 4, 6], 6));
+}
+
+#[test]
+fn a_run_that_waits_for_booting_nodes_does_not_block_equal_runs() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 0, 4));
+    cluster.submit(run("first", 1, vcpu(2)));
+    cluster.automatic = false;
+    let mut train = with_range(Job::from(run("train", 1, vcpu(2))), 4, 1);
+    train.submit.scheduling.gang = Some(Gang::default());
+    // `whole` takes the only reservation, so the free half of the first node is open to all runs.
+    for job in [run("whole", 1, Need::WholeNode).into(), train, run("equal", 1, vcpu(2)).into()] {
+        cluster.send(ClientCommand::SubmitJob(Box::new(job)));
+        cluster.sync_all();
+    }
+    let started: Vec<&str> = cluster.executions.iter().map(|start| &*start.run).collect();
+    assert_eq!(started, ["first", "equal"], "{}", cluster.layout());
+    cluster.check();
 }

@@ -92,7 +92,7 @@ impl PoolPlacement<'_, '_> {
 
     /// Returns `true` if there is capacity for all members of `demand`, ignoring topology, without delaying a
     /// reservation.
-    fn may_fit(&mut self, run: RunId, demand: &Demand) -> bool {
+    pub(super) fn may_fit(&mut self, run: RunId, demand: &Demand) -> bool {
         let shared = self.generalize(run, demand);
         if shared.is_some_and(|shared| self.known.too_large.covers(&shared)) {
             return false;

@@ -193,7 +193,12 @@ impl<'q> PoolPlacement<'_, 'q> {
         }
         // Without shares and quota, nothing needs to be checked again after each element.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
-        let result = self.place_elements(run, &mut group, max, plan);
+        let is_gathering = self.is_gathering(run, plan);
+        let result = if is_gathering {
+            PlaceResult::Blocked(0)
+        } else {
+            self.place_elements(run, &mut group, max, plan)
+        };
         let (PlaceResult::Placed(count) | PlaceResult::Blocked(count)) = result;
         self.count_placed(run, &mut group, count, walk);
         let is_blocked = matches!(result, PlaceResult::Blocked(_));
@@ -204,14 +209,17 @@ impl<'q> PoolPlacement<'_, 'q> {
             return ControlFlow::Continue(());
         }
         if is_blocked && !self.record_blocked(rank, &group, plan) {
-            if self.pool.settings.policy.backfill != Backfill::None {
+            if self.pool.settings.policy.backfill == Backfill::None {
+                if demand.members > 1 {
+                    // Request no nodes for the runs behind the gang: they would stand idle.
+                    self.unplaced.singles = 0;
+                }
+                return ControlFlow::Break(());
+            }
+            // A run that only waits for booting nodes may leave room for the equal runs behind it.
+            if !(is_gathering && self.may_fit(run, &demand)) {
                 return ControlFlow::Continue(());
             }
-            if demand.members > 1 {
-                // Request no nodes for the runs behind the gang: they would stand idle.
-                self.unplaced.singles = 0;
-            }
-            return ControlFlow::Break(());
         }
         // A run whose elements are all placed waits for nothing: it has no further turn, and no reservation.
         let again = !is_blocked && demand.members == 1 && group.remaining > 0;
