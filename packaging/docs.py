@@ -32,12 +32,12 @@ playground.runnable = false
 [output.html.redirect]
 """
 
-# The site redirects these former pages of docs/. If a message of a released program names one, the repository also keeps
-# a file with the title "Moved" at its path.
+# The site redirects these former pages of docs/. Messages of released programs name some of them, so never remove an entry.
 MOVED = {
     "capacity-planner.md": "reference/planner.md",
     "clouds.md": "reference/clouds.md",
     "controllers.md": "reference/failures.md#controllers",
+    "design/datastores.md": "design/data.md",
     "kubernetes.md": "reference/kubernetes.md",
     "portal-api.md": "reference/portal.md#remote-access",
     "reference/azure-sdk.md": "reference/azure-ml.md#python-sdk",
