@@ -38,6 +38,7 @@ MOVED = {
     "clouds.md": "reference/clouds.md",
     "controllers.md": "reference/failures.md#controllers",
     "design/datastores.md": "design/data.md",
+    "design/simulation.md": "design/simulator.md",
     "kubernetes.md": "reference/kubernetes.md",
     "portal-api.md": "reference/portal.md#remote-access",
     "reference/azure-sdk.md": "reference/azure-ml.md#python-sdk",
