@@ -7,6 +7,7 @@ use crate::ids::NodeId;
 use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+pub use tidegate_types::booking::{BookingHolder, BookingWindow};
 
 /// A booking, as a client submits it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,25 +58,6 @@ impl Booking {
     pub fn is_maintenance(&self) -> bool {
         self.holder == BookingHolder::Nobody
     }
-}
-
-/// A period of wall time, which includes `from` and excludes `until`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BookingWindow {
-    pub from: WallMicros,
-    pub until: WallMicros,
-}
-
-/// The holder of a booking, which determines whose runs may use it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum BookingHolder {
-    /// The booking is for maintenance, and nothing is lent.
-    Nobody,
-    /// The runs that are [charged](crate::State::charged_team) to this team.
-    Team(String),
-    /// The runs of these users.
-    Users(BTreeSet<String>),
 }
 
 /// The resources of a pool that a booking reserves.

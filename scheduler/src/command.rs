@@ -7,18 +7,18 @@ mod machine_version;
 mod observation;
 mod plan;
 mod rental;
-mod settings;
 mod tree;
 mod webhook;
 
+pub use crate::event::ReleaseReason;
 pub use crate::job::{After, DependsOn, OnDisconnect, Scheduling, Submit};
 pub use asset::{AssetChange, AssetCommand, ExpectedAsset};
 pub use client::{ClientCommand, ClusterDrain, Outcome, RunSelector, UserRequest};
 pub use configuration::{ConfigCommand, ConfigFile};
 pub use observation::Observation;
-pub use plan::{Place, PlanCommand, ReleaseReason};
+pub use plan::{Place, PlanCommand};
 pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingLimits};
-pub use settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
+pub use tidegate_types::settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
 pub use tree::{LoanOffer, RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};
 pub use webhook::{TroubleKey, WebhookCommand, WebhookEvent};
 

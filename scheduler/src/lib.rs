@@ -101,54 +101,32 @@
 //! [`access::User`], the results of [`forecast`], and what [`State`] returns, such as runs, attempts, pools, nodes and
 //! workspaces. A struct that also goes into the core keeps its fields.
 
-pub mod access;
-pub mod action;
-pub mod allowance;
-pub mod asset;
 pub mod authority;
 pub mod booking;
 pub mod command;
 pub mod consensus;
 pub mod controllers;
 mod core;
-mod defaults;
 pub mod demand;
-pub mod duration;
 pub mod effect;
-pub mod event;
 pub mod forecast;
-pub mod gpu_model;
-pub mod gpu_record;
-pub mod gpus;
-pub mod ids;
 pub mod index;
 pub mod input;
-pub mod job;
 pub mod leader_view;
 pub mod limits;
 mod loaded;
-pub mod machine;
-pub mod message;
 pub mod mutants;
 pub mod node_monitor;
 pub mod packing;
 pub mod page_map;
 pub mod plan;
-pub mod policy;
 pub mod record;
-pub mod refusal;
 pub mod rental;
-pub mod resources;
-pub mod run_quota;
-pub mod run_rules;
 pub mod serving;
-pub mod sorting;
-pub mod stall;
 pub mod state;
 pub mod stored;
-pub mod time;
 pub mod tree;
-pub mod version;
+mod variants;
 
 pub use crate::core::{Core, Member};
 pub use effect::{Effect, Outcome};
@@ -157,3 +135,8 @@ pub use limits::Limits;
 pub use loaded::Loaded;
 pub use refusal::Refusal;
 pub use state::State;
+#[doc(inline)]
+pub use tidegate_types::{
+    access, action, allowance, asset, duration, event, every_asset_kind, gpu_model, gpu_record, gpus, ids,
+    job, machine, message, policy, refusal, resources, run_quota, run_rules, sorting, stall, time, version,
+};

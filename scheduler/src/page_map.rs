@@ -3,6 +3,8 @@
 //! A fork copies one pointer. While a fork exists, the first write copies the table of pages, which has one pointer for up
 //! to 64 entries, and a write copies the page that it changes. Keys that only grow, such as ids, leave full pages behind.
 
+use crate::asset::AssetKey;
+use crate::ids::{ClientToken, ControllerId, Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
 use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -25,6 +27,21 @@ pub trait Key: Ord + Clone {
 }
 
 impl<A: Ord + Copy, B: Ord + Copy> Key for (A, B) {}
+impl Key for AssetKey {}
+impl Key for Fence {}
+impl Key for RequestKey {}
+
+macro_rules! consecutive_keys {
+    ($($name:ident),+) => {
+        $(impl Key for $name {
+            fn distance(&self, first: &Self) -> Option<u64> {
+                u64::from(self.0).checked_sub(first.0.into())
+            }
+        })+
+    };
+}
+
+consecutive_keys!(WorkspaceId, PoolId, NodeId, RunId, ClientToken, ControllerId);
 
 /// An ordered map that is cheap to fork. No page is ever empty.
 #[derive(Clone, Debug)]

@@ -6,25 +6,12 @@
 use crate::sorting::CompactSort;
 use crate::time::Millis;
 use std::collections::VecDeque;
+pub use tidegate_types::serving::ScaleRules;
 
 /// The maximum back-off between the starts of instances that fail.
 const LONGEST_PAUSE: Millis = Millis::seconds(600);
 /// The maximum back-off between starts for a deployment that has worked before, and has no ready instance left.
 const LONGEST_PAUSE_WHEN_DOWN: Millis = Millis::seconds(10);
-
-/// The rules that determine how many instances a deployment has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ScaleRules {
-    pub min: u32,
-    pub max: u32,
-    /// The target load of one instance: the average number of concurrent requests, in thousandths.
-    pub target_load: u64,
-    /// The time after which an instance that has not been needed stops.
-    pub idle: Millis,
-    /// The number of extra instances that may exist during a rolling update. With 0, an instance stops before its
-    /// successor starts.
-    pub surge: u32,
-}
 
 /// The phase of an instance. When a deployment scales down, instances in lower phases are stopped first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -21,7 +21,6 @@ pub mod idempotency_keys;
 pub mod loans;
 mod locality;
 pub mod machines;
-mod names;
 pub mod nodes;
 pub mod pools;
 mod predictions;

@@ -14,6 +14,8 @@ ROOTS = ("Input", "Member", "Limits", "Restored", "Moment")
 OPAQUE = {"State", "Loaded", "LeaderView", "PeerMessage", "ControllerCard", "FileSurvey"}
 STANDARD = {"String", "Option", "Vec", "Box"}
 COLLECTIONS = {"BTreeMap", "BTreeSet"}
+# The core re-exports the other modules of tidegate-types under their own names.
+REEXPORTED_IN = {"settings::": "command::"}
 ITEM = re.compile(r"^((?:#\[.*\]\n)*)pub (struct|enum|type) (\w+)( \{\n(?:.*\n)*?\}|[( ].*;)", re.MULTILINE)
 
 
@@ -33,6 +35,7 @@ def read_items(directory: Path) -> Iterator[Item]:
         text = re.sub(r"^ *//.*\n", "", path.read_text(encoding="utf-8"), flags=re.MULTILINE)
         # The crate's root exports the types of its private modules, and each module those of its submodules.
         prefix = f"{module}::" if f"pub mod {module};" in root else ""
+        prefix = REEXPORTED_IN.get(prefix, prefix)
         for attributes, kind, name, body in ITEM.findall(text):
             body = re.sub(r"#\[(?!non_exhaustive).*?\]", "", " ".join(body.split()))
             yield Item(prefix, kind, name, body.strip(" ;="), "non_exhaustive" not in attributes)
@@ -66,8 +69,8 @@ def list_constructors(item: Item) -> Iterator[tuple[str, str, bool]]:
 
 
 class Generator:
-    def __init__(self, directory: Path) -> None:
-        self.items = list(read_items(directory))
+    def __init__(self, *directories: Path) -> None:
+        self.items = [item for directory in directories if directory.exists() for item in read_items(directory)]
         self.literals: dict[str, list[str]] = {"struct": [], "enum": []}
         self.visited: dict[str, Item] = {}
 
@@ -115,7 +118,7 @@ class Generator:
 
 
 def record(source: Path, commit: str, paths: dict[str, Path]) -> None:
-    generator = Generator(source / "scheduler/src")
+    generator = Generator(source / "scheduler/src", source / "scheduler/types/src")
     for name in ROOTS:
         generator.visit(name, "")
     for kind, path in paths.items():

@@ -51,9 +51,10 @@ fn packages() -> Vec<Package> {
 
 /// Our crates: package name, folder, and the crates of ours that each may depend on.
 ///
-/// All may use `scheduler` for its types of ids, commands and resources. All drivers on real machines may use `os`.
+/// All drivers on real machines may use `os`.
 const OURS: &[(&str, &str, &[&str])] = &[
-    ("tidegate-scheduler", "scheduler", &[]),
+    ("tidegate-types", "scheduler/types", &[]),
+    ("tidegate-scheduler", "scheduler", &["types"]),
     ("tidegate-scheduler-tests", "scheduler/tests", &[]),
     ("tidegate-os", "nodes/os", &[]),
     ("tidegate-portal", "nodes/portal", &[]),
@@ -65,12 +66,12 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-sim-tests", "sim/tests", &[]),
     ("tidegate-planner", "sim/planner", &["scheduler", "sim-base"]),
     ("tidegate-sampler", "nodes/sampler", &[]),
-    ("tidegate-spec", "nodes/spec", &["sampler", "wire", "scheduler"]),
+    ("tidegate-spec", "nodes/spec", &["sampler", "wire", "types"]),
     ("tidegate-provider", "nodes/provider", &["scheduler"]),
     ("tidegate-cloud", "nodes/cloud", &["provider", "scheduler", "spec", "transport"]),
-    ("tidegate-oidc", "nodes/oidc", &["scheduler", "transport"]),
-    ("tidegate-wire", "nodes/wire", &["scheduler"]),
-    ("tidegate-store", "nodes/store", &["wire", "scheduler"]),
+    ("tidegate-oidc", "nodes/oidc", &["types", "transport"]),
+    ("tidegate-wire", "nodes/wire", &["types"]),
+    ("tidegate-store", "nodes/store", &["wire", "types"]),
     ("tidegate-disk", "nodes/disk", &["wire", "scheduler"]),
     ("tidegate-embedded", "nodes/embedded", &["disk", "transport", "wire", "scheduler"]),
     ("tidegate-keeper", "nodes/keeper", &["frame"]),
@@ -79,14 +80,14 @@ const OURS: &[(&str, &str, &[&str])] = &[
     (
         "tidegate-worker",
         "nodes/worker",
-        &["keeper", "launch", "remote", "transport", "spec", "store", "wire", "scheduler"],
+        &["keeper", "launch", "remote", "transport", "spec", "store", "wire", "types"],
     ),
     (
         "tidegate-controller",
         "nodes/controller",
         &["api", "cloud", "disk", "scheduler", "transport", "spec", "provider", "store", "wire"],
     ),
-    ("tidegate-api", "nodes/api", &["spec", "scheduler"]),
+    ("tidegate-api", "nodes/api", &["spec", "types"]),
     (
         "tidegate-admission",
         "nodes/admission",
@@ -138,7 +139,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "scheduler",
         ],
     ),
-    ("tidegate-client", "nodes/client", &["api", "os", "scheduler", "spec", "store", "transport"]),
+    ("tidegate-client", "nodes/client", &["api", "os", "types", "spec", "store", "transport"]),
     (
         "tidegate-server",
         "nodes/server",
@@ -197,7 +198,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "api",
             "gateway",
             "spec",
-            "scheduler",
+            "types",
             "transport",
             "sim",
             "wire",
@@ -237,6 +238,29 @@ fn crates_depend_only_downwards() {
 }
 
 #[test]
+fn clients_agents_and_stores_do_not_depend_on_the_core() {
+    let packages = packages();
+    let mut offenders = Vec::new();
+    for name in ["spec", "wire", "api", "client", "store", "worker"] {
+        let mut pending = vec![format!("tidegate-{name}")];
+        while let Some(user) = pending.pop() {
+            let package = packages.iter().find(|package| package.name == user);
+            for dependency in package.into_iter().flat_map(Package::dependency_names) {
+                if dependency == "tidegate-scheduler" {
+                    offenders.push(format!("{name}: {user} depends on the core"));
+                }
+                pending.push(dependency.to_owned());
+            }
+        }
+    }
+    refuse(
+        "an edit of a scheduling rule does not rebuild the crates that only need the shared types",
+        "Move the type to scheduler/types, and re-export it from the core.",
+        &offenders,
+    );
+}
+
+#[test]
 fn each_test_target_has_its_own_name() {
     let mut names = BTreeSet::new();
     let mut offenders = Vec::new();
@@ -266,11 +290,15 @@ fn the_core_depends_only_on_listed_crates() {
         "rand",
         "rand_chacha",
         "thiserror",
+        "tidegate-types",
     ]);
     let packages = packages();
-    let core =
-        packages.iter().find(|package| package.name == "tidegate-scheduler").expect("the core is there");
-    let beyond = core.dependency_names().filter(|name| !allowed.contains(name)).map(str::to_owned);
+    let beyond = ["tidegate-scheduler", "tidegate-types"]
+        .map(|name| packages.iter().find(|package| package.name == name).expect("the crate exists"))
+        .into_iter()
+        .flat_map(Package::dependency_names)
+        .filter(|name| !allowed.contains(name))
+        .map(str::to_owned);
     refuse(
         "scheduler/ depends on no crate that could do I/O",
         "Move the code to a driver, or write the few lines yourself.",

@@ -77,7 +77,7 @@ fn public_items_of_the_scheduler_library_are_documented() {
         ["pub fn ", "pub const fn ", "pub struct ", "pub enum ", "pub trait ", "pub type ", "pub const "];
     let mut offenders = Vec::new();
     for file in tree::files(".rs") {
-        if !file.path.starts_with("scheduler/src/") || file.path.ends_with("tests.rs") {
+        if !file.is_in_core() || file.path.ends_with("tests.rs") {
             continue;
         }
         let lines: Vec<&str> = file.text.lines().map(str::trim).collect();
@@ -99,6 +99,7 @@ fn public_items_of_the_scheduler_library_are_documented() {
 fn documented(above: &[&str]) -> bool {
     let ends_before = |line: &&&str| line.is_empty() || line.ends_with(['{', '}', ';']);
     let is_comment = |line: &&str| line.starts_with("///") || *line == "$(#[$doc])*";
-    above.iter().rev().take_while(|line| !ends_before(line)).any(is_comment)
+    let is_documented_or_hidden = |line: &&str| is_comment(line) || *line == "#[doc(hidden)]";
+    above.iter().rev().take_while(|line| !ends_before(line)).any(is_documented_or_hidden)
         || above.last().is_some_and(is_comment)
 }

@@ -24,7 +24,7 @@ const BOUNDARIES: &[&str] = &[
     "nodes/api/src/asset/schedule.rs",
     "nodes/api/src/problem.rs",
     "nodes/wire/src/note.rs",
-    "scheduler/src/refusal/rule.rs",
+    "scheduler/types/src/refusal/rule.rs",
 ];
 
 fn searches_an_error(line: &str) -> bool {

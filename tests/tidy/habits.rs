@@ -28,7 +28,8 @@ fn errors_have_types() {
     assert!(!has_text_as_error("fn f() -> Result<BTreeMap<u8, String>, Fault> {"));
     let mut offenders = Vec::new();
     // The error type of `AccessRole::from_str` is a released name. A checker's text describes a broken guarantee for people.
-    let is_exempt = |path: &str| path == "scheduler/src/access.rs" || path.starts_with("sim/src/checkers/");
+    let is_exempt =
+        |path: &str| path == "scheduler/types/src/access.rs" || path.starts_with("sim/src/checkers/");
     for file in tree::files(".rs")
         .iter()
         .filter(|file| file.is_production() && !file.path.ends_with("tests.rs") && !is_exempt(&file.path))

@@ -1,4 +1,4 @@
-//! Finds code in `scheduler/src` that would make the core impure. `scheduler/clippy.toml` forbids the same paths; this
+//! Finds code that would make the core or its types impure. `scheduler/clippy.toml` forbids the same paths; this
 //! check also covers macros and code that is not compiled.
 
 use crate::{refuse, tree};
@@ -32,7 +32,7 @@ const FORBIDDEN: [(&str, &str); 22] = [
 #[test]
 fn the_core_is_pure() {
     let mut offenders = Vec::new();
-    let files = tree::files(".rs").into_iter().filter(|file| file.path.starts_with("scheduler/src/"));
+    let files = tree::files(".rs").into_iter().filter(|file| file.is_in_core());
     let mut seen = 0;
     for file in files {
         seen += 1;
@@ -54,13 +54,13 @@ fn the_core_is_pure() {
 #[test]
 fn one_file_of_the_core_knows_the_command_line() {
     let mut offenders = Vec::new();
-    let files = tree::files(".rs").into_iter().filter(|file| file.path.starts_with("scheduler/src/"));
-    for file in files.filter(|file| file.path != "scheduler/src/action.rs") {
+    let files = tree::files(".rs").into_iter().filter(|file| file.is_in_core());
+    for file in files.filter(|file| file.path != "scheduler/types/src/action.rs") {
         let commands = file.code().filter(|(_, text)| text.contains("tidegate "));
         offenders.extend(commands.map(|(line, text)| format!("{}:{line}: {}", file.path, text.trim())));
     }
     refuse(
-        "shell commands stand only in scheduler/src/action.rs",
+        "shell commands stand only in scheduler/types/src/action.rs",
         "Add a `UserAction` there, and give it in a `Hint`.",
         &offenders,
     );

@@ -33,7 +33,7 @@ const RELEASED: [(&str, &str); 18] = [
     ("begun", "scheduler/src/state/authority.rs"),
     ("former", "nodes/api/src/status.rs"),
     ("former", "nodes/embedded/src/message.rs"),
-    ("FORMER_UNIX_USERS", "scheduler/src/version.rs"),
+    ("FORMER_UNIX_USERS", "scheduler/types/src/version.rs"),
     ("FileSurvey", "scheduler/src/controllers.rs"),
     ("survey", "scheduler/src/input.rs"),
     ("survey", "scheduler/src/leader_view.rs"),

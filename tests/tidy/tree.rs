@@ -23,6 +23,11 @@ impl File {
         !auxiliary && !self.path.ends_with("_test.rs")
     }
 
+    /// Whether the file is source code of the core or of its types, which must both be pure.
+    pub(crate) fn is_in_core(&self) -> bool {
+        self.path.starts_with("scheduler/src/") || self.path.starts_with("scheduler/types/src/")
+    }
+
     pub(crate) fn lines(&self) -> usize {
         self.text.lines().count()
     }

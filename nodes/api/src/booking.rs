@@ -5,8 +5,8 @@ use crate::times::{Timestamp, format_wall};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Not;
-use tidegate_scheduler::booking::BookingWindow;
 use tidegate_spec::BookingTimeKeys;
+use tidegate_types::booking::BookingWindow;
 use utoipa::ToSchema;
 
 /// A booking, with the keys of its file. It needs one of `gpus`, `machines` and `whole_pool`, one of `team`, `users` and

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use tidegate_scheduler::job::JobSettings;
+use tidegate_types::job::JobSettings;
 use utoipa::ToSchema;
 
 /// State of a run, with the names that Azure ML uses.

@@ -1,6 +1,6 @@
 //! Reads tiers and regions in the spellings that requests may use.
 
-use tidegate_scheduler::resources::Tier;
+use tidegate_types::resources::Tier;
 
 /// The error for a keyword in a request that is not one of the allowed values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

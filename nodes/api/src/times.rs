@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tidegate_scheduler::job::FOR_EVER;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::job::FOR_EVER;
+use tidegate_types::time::WallMicros;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use utoipa::ToSchema;

@@ -8,7 +8,7 @@ use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use sign_in::PersonView;
 use std::collections::BTreeMap;
-use tidegate_scheduler::access::{AccessRole, Roles, User};
+use tidegate_types::access::{AccessRole, Roles, User};
 use utoipa::ToSchema;
 
 /// A role, which determines what a user may do. Each role includes the ones listed before it.

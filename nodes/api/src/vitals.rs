@@ -4,9 +4,9 @@ use crate::{ConfigDifference, ControllerView, NodeState, PoolView, ProviderView,
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use tidegate_scheduler::asset::AssetKey;
-use tidegate_scheduler::duration::span;
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_types::asset::AssetKey;
+use tidegate_types::duration::span;
+use tidegate_types::ids::DEFAULT_WORKSPACE;
 use utoipa::ToSchema;
 
 /// The health of the cluster as one controller observes it. Without a leader, the values about the cluster are the last

@@ -19,8 +19,8 @@ use tidegate_os::{
     atomic_file::{self, Durability, PRIVATE},
     env_vars,
 };
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_transport::tls::Fingerprint;
+use tidegate_types::sorting::CompactSort;
 
 const FILE_MAX_BYTES: u64 = 64 << 10;
 /// The name of the file that holds the name of the current context.

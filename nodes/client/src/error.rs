@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tidegate_api::Problem;
-use tidegate_scheduler::forecast::quoted;
 use tidegate_spec::SpecError;
 use tidegate_store::{ScanError, TreeError};
 use tidegate_transport::error::TlsError;
+use tidegate_types::action::quoted;
 use ureq::http::StatusCode;
 
 type ConnectCause = Box<dyn std::error::Error + Send + Sync>;

@@ -92,5 +92,5 @@ pub enum InvalidSignInSetting {
     )]
     Team(String),
     #[error("sign_in.roles: {0}")]
-    Name(Box<tidegate_scheduler::Refusal>),
+    Name(Box<tidegate_types::refusal::Refusal>),
 }

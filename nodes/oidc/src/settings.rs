@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
-use tidegate_scheduler::access::{AccessRole, GroupRights};
-use tidegate_scheduler::time::Millis;
+use tidegate_types::access::{AccessRole, GroupRights};
+use tidegate_types::time::Millis;
 
 /// The parameters of an authorization request on which its security depends.
 const OWN_PARAMETERS: [&str; 9] = [

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use tidegate_scheduler::booking::BookingWindow;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::booking::BookingWindow;
+use tidegate_types::time::WallMicros;
 
 use crate::diagnostics::error::SpecError;
 use crate::reader::fields::{Field, MapSchema};

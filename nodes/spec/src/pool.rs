@@ -6,9 +6,9 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
-use tidegate_scheduler::command::QueueOrder;
-use tidegate_scheduler::policy::{PoolOptions, PoolPolicy};
-use tidegate_scheduler::stall::StallRules;
+use tidegate_types::policy::{PoolOptions, PoolPolicy};
+use tidegate_types::settings::QueueOrder;
+use tidegate_types::stall::StallRules;
 
 use crate::diagnostics::error::SpecError;
 use crate::job::{MountRequest, malformed};
@@ -112,7 +112,7 @@ pub enum Tier {
     LowPriority,
 }
 
-impl From<Tier> for tidegate_scheduler::resources::Tier {
+impl From<Tier> for tidegate_types::resources::Tier {
     fn from(tier: Tier) -> Self {
         match tier {
             Tier::Dedicated => Self::Dedicated,

@@ -1,8 +1,8 @@
 //! Compares the known keys with the Azure ML client's schemas, and checks Tidegate's own keys.
 
-use tidegate_scheduler::command::QueueOrder;
-use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
-use tidegate_scheduler::time::Millis;
+use tidegate_types::policy::{Backfill, PoolPolicy, Preemption};
+use tidegate_types::settings::QueueOrder;
+use tidegate_types::time::Millis;
 
 use crate::Tier;
 use std::collections::BTreeSet;

@@ -16,7 +16,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::time::WallMicros;
 
 pub use receive::{BackupReceiver, ReceivedBackup};
 pub use send::{BackupRepair, BackupSource};

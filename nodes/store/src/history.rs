@@ -39,7 +39,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use rusqlite::{Connection, Transaction, TransactionBehavior};
-use tidegate_scheduler::event::{Event, What};
+use tidegate_types::event::{Event, What};
 
 pub use blob_gc::measure::{MeasuredItem, StorageMeter};
 pub use blob_gc::users::BlobUser;

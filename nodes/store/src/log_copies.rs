@@ -9,8 +9,8 @@ use std::io::{self, Cursor, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use tidegate_scheduler::ids::Fence;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::ids::Fence;
+use tidegate_types::time::WallMicros;
 use tidegate_wire::artifacts::StoredLog;
 use tidegate_wire::bulk::LogStream;
 use tidegate_wire::log_copy::{CopiedChunk, hole_text};

@@ -5,7 +5,7 @@ use crate::note::NoteKinds;
 use crate::usage::AttemptUsage;
 use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::stored;
+use tidegate_types::stored;
 
 /// The stored logs and outputs of one attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
-use tidegate_scheduler::ids::ContentId;
+use tidegate_types::ids::ContentId;
 
 /// The SHA-256 digest of a byte sequence, which is the name of those bytes in every blob store.
 ///

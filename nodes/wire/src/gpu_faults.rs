@@ -1,7 +1,7 @@
 //! Turns the fault of one GPU into a problem of its whole node, for clusters that do not keep GPU records yet.
 
-use tidegate_scheduler::gpu_record::{GpuHealth, GpuRecord};
-use tidegate_scheduler::message::FromWorker;
+use tidegate_types::gpu_record::{GpuHealth, GpuRecord};
+use tidegate_types::message::FromWorker;
 
 /// Describes the first unhealthy GPU in `records` as a problem of its node. Returns `None` if no GPU is unhealthy.
 pub fn describe_gpu_fault(records: &[GpuRecord]) -> Option<String> {
@@ -37,7 +37,7 @@ impl GpuFaultFallback {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_scheduler::time::WallMicros;
+    use tidegate_types::time::WallMicros;
 
     use super::*;
 

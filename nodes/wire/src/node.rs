@@ -2,9 +2,9 @@
 //! messages, and with them the small blobs that those refer to, which saves a request for each.
 
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::ids::ContentId;
-use tidegate_scheduler::message::{FromWorker, Report, ToWorker};
-use tidegate_scheduler::time::Millis;
+use tidegate_types::ids::ContentId;
+use tidegate_types::message::{FromWorker, Report, ToWorker};
+use tidegate_types::time::Millis;
 
 /// A message from a controller to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! The Python stacks of an attempt's processes, which its node reads with py-spy.
 //!
-//! They are sent and stored in the format of [`tidegate_scheduler::stored`].
+//! They are sent and stored in the format of [`tidegate_types::stored`].
 
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::time::WallMicros;
 
 /// The maximum size in bytes of one encoded [`StackDump`].
 pub const MAX_DUMP_BYTES: usize = 1 << 20;

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::SystemTime};
 
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::time::WallMicros;
 
 /// The maximum number of attempts that a node measures, because a sample must fit into one frame.
 pub const MAX_ATTEMPTS: usize = 2048;

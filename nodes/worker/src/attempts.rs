@@ -17,9 +17,9 @@ use std::{
 };
 
 use tidegate_keeper::protocol::{Cause, Lease, ToKeeper};
-use tidegate_scheduler::{
-    command::OnDisconnect,
+use tidegate_types::{
     ids::Fence,
+    job::OnDisconnect,
     message::{Assignment, End, FromWorker, StopCause, ToWorker},
     stall::StallReport,
     time::{Millis, Moment, WallMicros},

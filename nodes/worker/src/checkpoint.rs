@@ -40,12 +40,12 @@ use std::{
 
 use tidegate_os::locked;
 use tidegate_remote::RemoteError;
-use tidegate_scheduler::{
+use tidegate_store::{StoreError, TreeError, checkpoint::DamagedCheckpoint};
+use tidegate_types::{
     ids::{ContentId, Fence},
     message::{Assignment, ToWorker},
     time::WallMicros,
 };
-use tidegate_store::{StoreError, TreeError, checkpoint::DamagedCheckpoint};
 use tidegate_wire::usage::SaveTimes;
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tidegate_os::clock::boot_us;
-use tidegate_scheduler::time::{Millis, Moment, WallMicros};
+use tidegate_types::time::{Millis, Moment, WallMicros};
 
 /// The agent's source of the time since boot and of the wall-clock time.
 #[derive(Debug, Clone, Copy)]

@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tidegate_os::search_path::resolve_program;
-use tidegate_scheduler::resources::Resources;
+use tidegate_types::resources::Resources;
 
 use crate::{error::WorkerError, health::HealthCheckSettings};
 

@@ -22,7 +22,7 @@ pub(crate) use image::PreparedImage;
 pub(crate) use images::Images;
 pub(crate) use login::LoginSource;
 
-use tidegate_scheduler::message::End;
+use tidegate_types::message::End;
 
 fn cannot_start(reason: impl ToString) -> End {
     End::CannotStart { reason: reason.to_string() }

@@ -17,12 +17,12 @@ use tidegate_launch::enter::{
     protocol::{EnterRequest, FRAME_MAX_BYTES, FromParent, SOCKET, ToParent},
     stdio::{self, CommandStdio, copy_output},
 };
-use tidegate_scheduler::ids::Fence;
 use tidegate_transport::{
     bulk::{BulkRecv, BulkStream},
     error::BulkError,
     frame::{self, Decoder},
 };
+use tidegate_types::ids::Fence;
 use tidegate_wire::{
     bulk::{BlobData, LogStream},
     enter::{EnterOrder, FromCommand, INPUT_WINDOW, ToCommand},

@@ -29,8 +29,8 @@ use std::{
     time::Duration,
 };
 
-use tidegate_scheduler::message::End;
 use tidegate_spec::EnvironmentRef;
+use tidegate_types::message::End;
 use tokio::sync::{OnceCell, watch};
 
 use crate::{

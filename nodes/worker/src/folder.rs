@@ -40,7 +40,7 @@ use tidegate_os::{
     atomic_file::{self, Durability, PRIVATE},
     unix_user::{ActingThread, FileUser},
 };
-use tidegate_scheduler::ids::Fence;
+use tidegate_types::ids::Fence;
 
 mod access;
 mod change_detection;

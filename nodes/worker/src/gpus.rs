@@ -30,9 +30,9 @@ use rustix::{
     process::geteuid,
 };
 use tidegate_os::env_vars;
-use tidegate_scheduler::gpus::Devices;
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::Accelerator;
+use tidegate_types::gpus::Devices;
+use tidegate_types::sorting::CompactSort;
 
 use crate::{
     config::{MachineGpus, WorkerConfig},
@@ -294,7 +294,7 @@ pub(crate) fn open_register(register: &Path) -> io::Result<File> {
 mod tests {
     use std::fs;
 
-    use tidegate_scheduler::gpus::Gpus;
+    use tidegate_types::gpus::Gpus;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tidegate_scheduler::ids::NodeId;
+use tidegate_types::ids::NodeId;
 
 use crate::{
     folder::ResultsReserve,

@@ -9,8 +9,8 @@ use std::{
     thread,
 };
 
-use tidegate_scheduler::gpus::Gpus;
 use tidegate_spec::Accelerator;
+use tidegate_types::gpus::Gpus;
 
 use crate::gpus::{GpuProbe, GpuProbeError, smi_output::parse_listing};
 pub(crate) use gpu_list::{GpuList, KnownGpu, LIMITING, ListedGpu};

@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tidegate_keeper::strict_script::{ScriptOutcome, ScriptState};
 use tidegate_launch::{container::NOT_STARTED, ranks::RanksFiles};
 use tidegate_os::unix_user::Accounts;
-use tidegate_scheduler::message::{Assignment, End};
 use tidegate_store::Digest;
+use tidegate_types::message::{Assignment, End};
 use tidegate_wire::bulk::SecretText;
 use tidegate_wire::note::{Note, NoteKind, NoteKinds};
 

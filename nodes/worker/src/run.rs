@@ -10,7 +10,6 @@ use std::{
 
 use actix::{Actor, Addr};
 use tidegate_os::{env_vars, program, unix_user::Accounts};
-use tidegate_scheduler::time::Millis;
 use tidegate_store::FolderLock;
 use tidegate_transport::{
     config::Config,
@@ -18,6 +17,7 @@ use tidegate_transport::{
     error::EndpointBindError,
     tls::{CaCert, Identity},
 };
+use tidegate_types::time::Millis;
 use tidegate_wire::node::NodeHello;
 use tokio::{
     signal::unix::{SignalKind, signal},

@@ -31,9 +31,9 @@ use std::{
 
 use subtle::ConstantTimeEq;
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_scheduler::{ids::Fence, time::WallMicros};
 use tidegate_store::Digest;
 use tidegate_transport::link::Link;
+use tidegate_types::{ids::Fence, time::WallMicros};
 use tidegate_wire::note::Note;
 use tokio::sync::watch;
 

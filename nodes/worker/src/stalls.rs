@@ -16,7 +16,7 @@ use tidegate_keeper::{
     strict_script::{ScriptOutcome, ScriptState},
 };
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::Fence,
     stall::{StallKind, StallReport},
     stored,

@@ -10,7 +10,7 @@ use std::{
 
 use tidegate_keeper::counters::{MachineProcesses, RunCounters};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_scheduler::stored;
+use tidegate_types::stored;
 use tidegate_wire::usage::{AttemptUsage, GpuUsage, MAX_ATTEMPTS, MAX_GPUS, NodeSample};
 
 use crate::gpus::{GpuProbeError, QueriedGpu};

@@ -3,9 +3,9 @@
 use super::asset::AssetCommand;
 use super::configuration::ConfigCommand;
 use super::rental::RentalCommand;
-use super::settings::{PoolSettings, QuotaKey, RunLimits};
 use super::tree::{LoanOffer, TreeCommand};
 use super::webhook::WebhookCommand;
+use super::{PoolSettings, QuotaKey, RunLimits};
 use crate::access::{AccessReport, Act, Requester, UserChange};
 use crate::allowance::Allowance;
 use crate::authority::NewAuthority;

@@ -1,5 +1,6 @@
 //! The commands that record the planner's decisions.
 
+use crate::event::ReleaseReason;
 use crate::gpus::Devices;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RunId, Slot};
 use crate::message::StopCause;
@@ -132,28 +133,4 @@ pub enum PlanCommand {
 pub struct Place {
     pub node: NodeId,
     pub devices: Devices,
-}
-
-/// The reason why a node is released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ReleaseReason {
-    /// The node was idle for longer than the pool's `idle_time_before_scale_down`.
-    Idle,
-    Unusable,
-    /// The pool is being deleted, or `max_instances` or a quota was lowered.
-    PoolShrunk,
-    Evicted,
-    /// The node's quota went to another account.
-    Reclaimed,
-    /// The node was kept for a gang that could not get all its nodes.
-    Incomplete {
-        run: RunId,
-    },
-    /// The cluster is being drained, and the node has no run left.
-    Drained,
-    /// The cluster is being stopped at once. The node's runs are queued again.
-    Stopped,
-    /// A monthly spending limit that is a hard cap has been reached. The node's runs are stopped and held.
-    Capped,
 }

@@ -1,6 +1,6 @@
 //! Commands about VMs that are rented from a cloud.
 
-use super::settings::PoolSettings;
+use super::PoolSettings;
 use crate::ids::{ContentId, NodeId, PoolId};
 use crate::machine::Labels;
 use crate::resources::Tier;

@@ -37,8 +37,10 @@ impl Core {
         let ClientCommand::SubmitJob(job) = command else { return Err(Refusal::NotUpgraded) };
         // Two settings may be dropped: `owner` does not affect the run, and `survives_silence` only where machines have joined,
         // for which the version must be higher. What else the client asked for must not be dropped.
-        let Job { submit, settings } = *job;
-        if (JobSettings { owner: None, survives_silence: false, ..settings }) == JobSettings::default() {
+        let Job { submit, mut settings, .. } = *job;
+        settings.owner = None;
+        settings.survives_silence = false;
+        if settings == JobSettings::default() {
             Ok(ClientCommand::Submit(Box::new(submit)))
         } else {
             Err(Refusal::NotUpgraded)

@@ -17,6 +17,7 @@ use crate::plan::bookings::PlannedBooking;
 use crate::resources::Need;
 use crate::state::runs::Run;
 use crate::time::Millis;
+use crate::variants::unreachable_variant;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -87,6 +88,7 @@ fn find_period(input: &PlanInput<'_>, booking: &PlannedBooking) -> Option<Booked
     Some(BookedPeriod { from: window.from, until: window.until, starts_in_ms, ends_in_ms })
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn describe_holder(holder: &BookingHolder) -> Option<String> {
     match holder {
         BookingHolder::Nobody => None,
@@ -95,6 +97,7 @@ fn describe_holder(holder: &BookingHolder) -> Option<String> {
             Some(users.iter().map(String::as_str).collect::<Vec<_>>().join(", "))
         }
         BookingHolder::Users(users) => Some(count(users.len() as u64, "user")),
+        _ => unreachable_variant(),
     }
 }
 

@@ -8,6 +8,7 @@ use crate::gpus::{Devices, Gpus};
 use crate::ids::NodeId;
 use crate::resources::Need;
 use crate::state::State;
+use crate::variants::unreachable_variant;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -57,6 +58,7 @@ fn list_blocking_gpus(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<(N
 }
 
 /// Returns a blocker, with the cause, for each of the first few out-of-service GPUs that the run could otherwise use.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn find_gpu_outages(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<Blocker> {
     let (state, gpus) = (capacity.view.input.state, list_blocking_gpus(capacity, nodes));
     let describe = |(at, &(node, device)): (usize, &(NodeId, usize))| {
@@ -64,6 +66,7 @@ pub(super) fn find_gpu_outages(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) 
             GpuOutage::Unhealthy(why) => (GpuOutageCause::Unhealthy, why),
             GpuOutage::Drained(why) => (GpuOutageCause::Drained, why),
             GpuOutage::Foreign(process) => (GpuOutageCause::Foreign, process),
+            _ => unreachable_variant(),
         };
         Some(Blocker::GpuOutOfService {
             pool: capacity.view.pool.settings.name.clone(),

@@ -16,6 +16,7 @@ use crate::state::quota::Now;
 use crate::state::run_quota::{QuotaCause, QuotaObstacle, RunQuotas};
 use crate::state::runs::Run;
 use crate::time::Millis;
+use crate::variants::unreachable_variant;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -146,9 +147,19 @@ fn build_blocker(
 pub(super) fn build_raise_hint(key: &RunQuotaKey, allowance: Allowance) -> Hint {
     let action = match key.to_machines_key() {
         Some(key) => set_quota(key, allowance),
-        None => UserAction::SetRunQuota { key: Box::new(key.clone()), allowance },
+        None => UserAction::set_run_quota(key, allowance),
     };
     Hint::around("", action, " raises it")
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+fn name_budget_unit(unit: &QuotaUnit) -> &'static str {
+    match unit {
+        QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) => "GPU-hour",
+        QuotaUnit::Vcpus => "vCPU-hour",
+        QuotaUnit::RunningRuns | QuotaUnit::QueuedRuns | QuotaUnit::Sessions => "hour",
+        _ => unreachable_variant(),
+    }
 }
 
 /// Writes the sentence for one of the blockers that [`find_quota_blockers`] returns.
@@ -172,11 +183,7 @@ pub(super) fn write_quota_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) 
             }
         }
         Blocker::RunBudget { key, is_for_each_user, hours, period, resets_in_ms, .. } => {
-            let unit = match key.scope.unit {
-                QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) => "GPU-hour",
-                QuotaUnit::Vcpus => "vCPU-hour",
-                QuotaUnit::RunningRuns | QuotaUnit::QueuedRuns | QuotaUnit::Sessions => "hour",
-            };
+            let unit = name_budget_unit(&key.scope.unit);
             write!(
                 f,
                 "the budget for {key} is used up: {} a {period}{}; the next {period} begins in {}",

@@ -34,7 +34,7 @@ fn describe_end(on: DependsOn) -> &'static str {
 }
 
 fn format_milestones(awaited: &[AfterMilestone]) -> String {
-    let named = awaited.iter().take(3).map(|AfterMilestone { run, milestone }| match milestone {
+    let named = awaited.iter().take(3).map(|AfterMilestone { run, milestone, .. }| match milestone {
         Milestone::Started => format!("run {run} has started"),
         Milestone::ElementEnded { element, on } => {
             format!("element {element} of run {run} has {}", describe_end(*on))

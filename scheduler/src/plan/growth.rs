@@ -171,7 +171,9 @@ mod tests {
     #[test]
     fn the_smallest_worthwhile_size_is_the_one_that_a_search_finds() {
         for (min, max, step) in [(1, 8, 1), (2, 16, 2), (4, 64, 12), (2, 200, 1)] {
-            let elastic = ElasticRun::new(min, Elasticity { step, ..Elasticity::new(max) });
+            let mut range = Elasticity::new(max);
+            range.step = step;
+            let elastic = ElasticRun::new(min, range);
             let sizes = || (min..=max).step_by(step as usize);
             for (horizon, lost) in
                 [(60, 0), (120, 0), (240, 0), (600, 30), (3600, 0), (3600, 120), (86_400, 5)]

@@ -2,7 +2,6 @@
 
 mod owners;
 
-use super::names::check_name;
 use crate::asset::{AssetKey, AssetKind, KeptBlob, LATEST, Labels};
 use crate::command::{AssetChange, AssetCommand, ExpectedAsset, Outcome};
 use crate::limits::agreed;
@@ -12,6 +11,7 @@ use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tidegate_types::names::check_name;
 
 /// The assets of all workspaces. A clone is cheap, and a change copies no other asset's definitions.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -12,6 +12,7 @@ use crate::gpus::Devices;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::resources::Resources;
 use crate::time::WallMicros;
+use crate::variants::unreachable_variant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,11 +118,13 @@ impl State {
     }
 
     /// Returns whether a booking is for the team or the owner of a run.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn is_booking_holder(&self, run: RunId, booking: &Booking) -> bool {
         match &booking.holder {
             BookingHolder::Nobody => false,
             BookingHolder::Team(team) => self.charged_team(run) == team,
             BookingHolder::Users(users) => users.contains(principal::user_of(self.owner(run))),
+            _ => unreachable_variant(),
         }
     }
 

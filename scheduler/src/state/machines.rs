@@ -3,15 +3,13 @@
 
 use crate::ids::{ContentId, NodeId, PoolId};
 use crate::limits::agreed;
+pub use crate::machine::MACHINES_REGION;
 use crate::machine::{JoinToken, Labels};
 use crate::page_map::PageMap;
 use crate::resources::Resources;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The region of all pools of machines that joined: their nodes count against no quota of VMs.
-pub const MACHINES_REGION: &str = "machines";
 
 /// The machines that joined, their pools, and the join tokens.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ use crate::ids::WorkspaceId;
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
+pub use crate::resources::plain_share;
 use crate::resources::{Need, Resources};
 use crate::stall::StallRules;
 use crate::state::quota::{Account, DecayingUse};
@@ -24,14 +25,6 @@ pub const DEFAULT_POOL: &str = "default";
 pub const THIS_MACHINE: &str = "this-machine";
 /// The boot time that is assumed for a pool in which no node has booted yet.
 const DEFAULT_BOOT_TIME: Millis = Millis::seconds(60);
-
-/// Returns the share of the `tidegate up` machine that a run reserves if it specifies no `cpus`, `memory` or `gpus`.
-///
-/// The share is a quarter, which leaves capacity for an endpoint and for the run's own children. The run may still use
-/// the whole machine.
-pub fn plain_share(machine: &Resources) -> Resources {
-    Resources { vcpu: machine.vcpu / 4, memory_mib: machine.memory_mib / 4, gpu_milli: 0 }
-}
 
 /// A pool of nodes, with its settings, counters and recent history.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -229,19 +222,6 @@ impl Pool {
         self.boot_failures = 0;
         self.retry_at = Millis::default();
         self.last_failure = None;
-    }
-}
-
-impl PoolSettings {
-    /// Returns the quota account that the nodes of a pool with these settings count against.
-    pub fn account(&self) -> Account {
-        Account {
-            region: self.region.clone(),
-            family: self.size.family.clone(),
-            tier: self.tier,
-            workspace: self.workspace.clone(),
-            team: self.team.clone(),
-        }
     }
 }
 

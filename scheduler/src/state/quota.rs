@@ -21,11 +21,12 @@ use crate::command::QuotaKey;
 use crate::limits::agreed;
 use crate::refusal::Refusal;
 use crate::resources::Tier;
-use crate::state::names::check_name;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tidegate_types::names::check_name;
+pub use tidegate_types::settings::{Account, QuotaOwner};
 use tree::{GrantObstacle, QuotaTree, Scope, UNLIMITED};
 
 /// Refuses an allowance that is inconsistent or too large.
@@ -56,52 +57,6 @@ pub(super) fn check(key: &QuotaKey, allowance: Option<&Allowance>) -> Result<(),
     Ok(())
 }
 
-/// A workspace, or one of its teams.
-pub type QuotaOwner = (String, Option<String>);
-
-/// The quota account that the nodes of a pool count against.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Account {
-    pub region: String,
-    pub family: String,
-    pub tier: Tier,
-    pub workspace: String,
-    /// The team, or `None` for the workspace itself.
-    pub team: Option<String>,
-}
-
-impl Account {
-    fn scope(&self) -> Scope {
-        match &self.team {
-            Some(team) => Scope::Team(self.workspace.clone(), team.clone()),
-            None => Scope::Workspace(self.workspace.clone()),
-        }
-    }
-
-    /// Returns the keys of the two trees in which the account is charged: that of its family, then that of all
-    /// families.
-    fn trees(&self) -> impl Iterator<Item = TreeKey> + '_ {
-        [Some(self.family.clone()), None].into_iter().map(|family| TreeKey {
-            region: self.region.clone(),
-            family,
-            tier: self.tier,
-        })
-    }
-
-    /// Returns the workspace and team of the account, without its region, family and tier.
-    pub fn owner(&self) -> QuotaOwner {
-        (self.workspace.clone(), self.team.clone())
-    }
-
-    /// Returns the keys of all accounts that this account's nodes count against, from the region down.
-    pub fn keys(&self) -> Vec<QuotaKey> {
-        let scopes = self.scope().path();
-        self.trees()
-            .flat_map(|tree| scopes.iter().map(move |scope| tree.key(scope)).collect::<Vec<_>>())
-            .collect()
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct TreeKey {
     region: String,
@@ -111,6 +66,16 @@ struct TreeKey {
 }
 
 impl TreeKey {
+    /// Returns the keys of the two trees in which `account` is charged: that of its family, then that of all
+    /// families.
+    fn list_for(account: &Account) -> impl Iterator<Item = TreeKey> + '_ {
+        [Some(account.family.clone()), None].into_iter().map(|family| TreeKey {
+            region: account.region.clone(),
+            family,
+            tier: account.tier,
+        })
+    }
+
     fn key(&self, scope: &Scope) -> QuotaKey {
         let (workspace, team) = match scope {
             Scope::Region => (None, None),
@@ -244,8 +209,8 @@ impl Quota {
     /// Returns the number of further vCPUs that `account` may have, by the stricter of its two trees. The result is
     /// negative if the usage exceeds the quota.
     pub fn available(&self, account: &Account, now: Now) -> i64 {
-        let scope = account.scope();
-        let trees = account.trees().filter_map(|tree| self.trees.get(&tree));
+        let scope = Scope::from_account(account);
+        let trees = TreeKey::list_for(account).filter_map(|tree| self.trees.get(&tree));
         trees.map(|tree| tree.available(&scope, now)).min().unwrap_or(UNLIMITED)
     }
 
@@ -257,8 +222,8 @@ impl Quota {
     /// Returns the order in which `account` sheds nodes while a limit is exceeded, from 0 (first) to 2. Returns `None`
     /// if the account does not contribute to the excess.
     pub(crate) fn excess_rank(&self, account: &Account) -> Option<u8> {
-        let scope = account.scope();
-        account.trees().filter_map(|tree| self.trees.get(&tree)?.excess_rank(&scope)).min()
+        let scope = Scope::from_account(account);
+        TreeKey::list_for(account).filter_map(|tree| self.trees.get(&tree)?.excess_rank(&scope)).min()
     }
 
     /// Returns the number of further nodes, of `vcpu` vCPUs each, that fit in the quota of `account`.
@@ -278,13 +243,13 @@ impl Quota {
     /// level below their common parent.
     pub fn may_go(&self, from: &Account, to: &Account) -> bool {
         let of_workspace = Scope::Workspace(from.workspace.clone());
-        let trees = from.trees().filter_map(|key| self.trees.get(&key));
+        let trees = TreeKey::list_for(from).filter_map(|key| self.trees.get(&key));
         let mut owned = trees.filter(|tree| tree.has_owners()).peekable();
         let borrows =
             |tree: &QuotaTree, scope: &Scope| tree.branch(scope).is_some_and(|branch| branch.borrowed() > 0);
         owned.peek().is_none()
             || owned.any(|tree| {
-                let own = from.team.is_none() || borrows(tree, &from.scope());
+                let own = from.team.is_none() || borrows(tree, &Scope::from_account(from));
                 own && (from.workspace == to.workspace || borrows(tree, &of_workspace))
             })
     }
@@ -303,7 +268,7 @@ impl Quota {
 
     /// Returns all accounts whose quota blocks a grant of `vcpu` vCPUs to `account`, each with the reason.
     pub fn exhausted(&self, account: &Account, vcpu: u64, now: Now) -> Vec<Exhausted> {
-        let scope = account.scope();
+        let scope = Scope::from_account(account);
         let of_tree = |key: TreeKey| {
             let obstacles =
                 self.trees.get(&key).map(|tree| tree.obstacles(&scope, vcpu, now)).unwrap_or_default();
@@ -326,7 +291,7 @@ impl Quota {
             };
             Some(Exhausted { key, why })
         };
-        account.trees().flat_map(of_tree).filter_map(to_exhausted).collect()
+        TreeKey::list_for(account).flat_map(of_tree).filter_map(to_exhausted).collect()
     }
 
     /// Returns the time until `account` has a new budget on all levels, or `None` if no budget is used up.
@@ -350,14 +315,13 @@ impl Quota {
     }
 
     fn compute_standing(&self, account: &Account, vcpu: u64, lately: Option<Now>) -> Standing {
-        let scope = account.scope();
+        let scope = Scope::from_account(account);
         let none = (false, Ratio::NOTHING);
         // Without any allowance there is nothing to share out. Then the family's own tree decides.
-        let granted: Vec<TreeKey> = account
-            .trees()
+        let granted: Vec<TreeKey> = TreeKey::list_for(account)
             .filter(|key| self.trees.get(key).is_some_and(|tree| tree.has_allowances()))
             .collect();
-        let of_family = account.trees().next().filter(|_| granted.is_empty());
+        let of_family = TreeKey::list_for(account).next().filter(|_| granted.is_empty());
         let trees = granted.iter().chain(&of_family).filter_map(|key| self.trees.get(key));
         let worse = |one: Level, other: Level| (one.0 || other.0, one.1.max(other.1));
         trees.fold(Standing { workspace: none, own: none }, |worst, tree| {
@@ -381,16 +345,16 @@ impl Quota {
     }
 
     fn count(&mut self, account: &Account, stage: Stage, vcpu: u64, granted: bool, now: Now) {
-        let scope = account.scope();
-        for key in account.trees() {
+        let scope = Scope::from_account(account);
+        for key in TreeKey::list_for(account) {
             Arc::make_mut(self.trees.entry(key).or_default()).charge(&scope, stage, vcpu, granted, now);
         }
     }
 
     /// Refunds to `account` the `vcpu` vCPUs of a node in `stage`.
     pub fn refund(&mut self, account: &Account, stage: Stage, vcpu: u64, now: Now) {
-        let scope = account.scope();
-        for key in account.trees() {
+        let scope = Scope::from_account(account);
+        for key in TreeKey::list_for(account) {
             if let Some(tree) = self.trees.get_mut(&key) {
                 Arc::make_mut(tree).refund(&scope, stage, vcpu, now);
             }

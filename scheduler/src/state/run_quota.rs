@@ -11,12 +11,11 @@ pub(crate) use holdings::{Holding, QuotaSubject};
 pub(crate) use meter::Meter;
 
 use crate::allowance::{Allowance, Budget};
-use crate::command::{PoolSettings, QuotaKey};
+use crate::command::PoolSettings;
 use crate::ids::{PoolId, RunId};
 use crate::mutants::{self, Mutant};
 use crate::page_map::PageMap;
-use crate::run_quota::{PoolSelector, QuotaHolder, QuotaScope, QuotaUnit, RunQuotaChange, RunQuotaKey};
-use crate::state::machines::MACHINES_REGION;
+use crate::run_quota::{QuotaScope, QuotaUnit, RunQuotaChange, RunQuotaKey};
 use crate::state::quota::{Now, Spending};
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
@@ -159,7 +158,7 @@ impl RunQuotas {
             let needed = meter.measure(subject, holdings);
             meter.visit_bounds(subject, now, &mut |bound| {
                 if bound.available < needed {
-                    let key = RunQuotaKey { scope: meter.scope().clone(), holder: bound.level.name(subject) };
+                    let key = RunQuotaKey::from_scope(meter.scope().clone(), bound.level.name(subject));
                     obstacles.push(QuotaObstacle { key, cause: bound.cause, used: bound.used, needed });
                 }
             });
@@ -221,44 +220,5 @@ impl RunQuotas {
 
     fn counts_queued_runs(&self) -> bool {
         self.meters.iter().any(|meter| meter.scope().unit == QuotaUnit::QueuedRuns)
-    }
-}
-
-impl QuotaScope {
-    /// Returns whether the scope includes runs of `pool`.
-    pub fn covers(&self, pool: &PoolSettings) -> bool {
-        self.workspace.as_ref().is_none_or(|workspace| *workspace == pool.workspace)
-            && match &self.pools {
-                PoolSelector::All => true,
-                PoolSelector::Named(name) => name.eq_ignore_ascii_case(&pool.name),
-                PoolSelector::Machines { family, tier } => {
-                    pool.region == MACHINES_REGION
-                        && pool.tier == *tier
-                        && family.as_ref().is_none_or(|family| *family == pool.size.family)
-                }
-            }
-    }
-}
-
-impl RunQuotaKey {
-    /// Converts a `QuotaKey` that names the region of static pools to a run quota key. Returns `None` for any other
-    /// region.
-    ///
-    /// The nodes of static pools always exist, so such a quota can only count the vCPUs that runs hold.
-    pub fn from_machines_key(key: &QuotaKey) -> Option<RunQuotaKey> {
-        let pools = PoolSelector::Machines { family: key.family.clone(), tier: key.tier };
-        let scope =
-            QuotaScope { workspace: key.workspace.clone(), pools, class: None, unit: QuotaUnit::Vcpus };
-        let holder = key.team.clone().map_or(QuotaHolder::Everyone, QuotaHolder::Team);
-        (key.region == MACHINES_REGION).then_some(RunQuotaKey { scope, holder })
-    }
-
-    /// Returns the key that [`RunQuotaKey::from_machines_key`] translates to this one, if there is any.
-    pub fn to_machines_key(&self) -> Option<QuotaKey> {
-        let PoolSelector::Machines { family, tier } = self.scope.pools.clone() else { return None };
-        let team = if let QuotaHolder::Team(team) = &self.holder { Some(team.clone()) } else { None };
-        let workspace = self.scope.workspace.clone();
-        let key = QuotaKey { region: MACHINES_REGION.to_owned(), family, tier, workspace, team };
-        (RunQuotaKey::from_machines_key(&key).as_ref() == Some(self)).then_some(key)
     }
 }

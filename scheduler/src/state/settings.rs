@@ -92,7 +92,9 @@ mod tests {
     use crate::time::WallMicros;
 
     fn owned_by(owner: &str) -> JobSettings {
-        JobSettings { owner: Some(owner.into()), ..JobSettings::default() }
+        let mut settings = JobSettings::default();
+        settings.owner = Some(owner.into());
+        settings
     }
 
     #[test]

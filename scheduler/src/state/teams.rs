@@ -2,7 +2,6 @@
 //! issuer.
 
 use super::State;
-use super::names::check_name;
 use crate::access::{AccessRole, SERVER_USER, principal};
 use crate::command::Outcome;
 use crate::limits::agreed;
@@ -11,6 +10,7 @@ use crate::run_quota::TeamChange;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tidegate_types::names::check_name;
 
 /// A team that an operator has declared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ impl State {
     }
 
     pub(super) fn change_team(&mut self, change: &TeamChange) -> Result<Outcome, Refusal> {
-        let TeamChange { workspace, team: name, add, remove, is_closed, deletes } = change;
+        let TeamChange { workspace, team: name, add, remove, is_closed, deletes, .. } = change;
         check_name("workspace", workspace)?;
         check_name("team", name)?;
         if let Some(unknown) = add.iter().find(|user| *user != SERVER_USER && self.users.get(user).is_none())

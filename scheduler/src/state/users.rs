@@ -7,11 +7,11 @@ use crate::access::{AccessRole, NamedToken, Roles, SERVER_USER, User, UserChange
 use crate::ids::{ContentId, Fence};
 use crate::limits::agreed;
 use crate::refusal::{Refusal, check_limit};
-use crate::state::names::check_name;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tidegate_types::names::check_name;
 
 /// All users of the cluster. Forks of the state share the data, because it seldom changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,10 +1,10 @@
 //! Workspaces, which are tenants with limits on their runs and on their storage.
 
 use super::State;
-use super::names::check_name;
 use crate::command::{Outcome, RunLimits};
 use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
+use tidegate_types::names::check_name;
 
 /// A tenant of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,40 +1,13 @@
-//! Serializes structs in layouts that releases of machine version 1 can read.
-//!
-//! Those releases refuse a value with more fields than they know, and newer fields stay empty as long as such a release
-//! is in the cluster. A value is therefore written only up to its last non-empty field. A type with a single newer
-//! field can use `skip_serializing_if` instead.
+//! Serializes the structs of the state without their trailing empty fields, so that releases of machine version 1 can
+//! read them.
 
-use crate::access::User;
-use crate::job::JobSettings;
-use crate::message::{Assignment, ResumeOrder};
 use crate::state::State;
 use crate::state::elements::{Elements, Tries};
 use crate::state::failures::PastAttempts;
 use crate::state::nodes::Node;
 use crate::state::pools::Pool;
 use crate::state::runs::{Attempt, RunExtras};
-use serde::ser::{Serialize, SerializeStruct, Serializer};
-
-/// Implements `Serialize` for a struct, omitting trailing empty fields. Fields are stored by position, so an empty
-/// field is still written if a later one is. The invocation must list every field.
-macro_rules! layout {
-    ($name:ident always { $($first:ident),+ } then { $($later:ident if $is_filled:expr),+ $(,)? }) => {
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                let $name { $($first,)+ $($later),+ } = self;
-                let later = [$($is_filled),+].iter().rposition(|filled| *filled).map_or(0, |last| last + 1);
-                let count = [$(stringify!($first)),+].len() + later;
-                let mut fields = serializer.serialize_struct(stringify!($name), count)?;
-                $(fields.serialize_field(stringify!($first), $first)?;)+
-                let mut left = 0..later;
-                $(if left.next().is_some() {
-                    fields.serialize_field(stringify!($later), $later)?;
-                })+
-                fields.end()
-            }
-        }
-    };
-}
+use tidegate_types::layout;
 
 layout!(State always {
     version, now, wall, applied, refused, next_workspace, next_pool, next_node, workspaces, pools, nodes, quota, runs,
@@ -82,14 +55,6 @@ layout!(Pool always {
     people if !people.is_empty(),
 });
 
-layout!(User always { token, roles, created, requests_per_second } then {
-    expires if expires.is_some(),
-    home if !home.is_empty(),
-    last_used if last_used.is_some(),
-    tokens if !tokens.is_empty(),
-    person if person.is_some(),
-});
-
 layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain, address, attempts, incarnation } then {
     size if size.is_some(),
     drain_deadline if drain_deadline.is_some(),
@@ -125,39 +90,6 @@ layout!(Tries always { user, system, evicted, preempted } then {
     yielded if *yielded != 0,
 });
 
-layout!(JobSettings always { owner, keep_until, require, survives_silence } then {
-    starts_held if *starts_held,
-    attempts if !attempts.is_empty(),
-    tree if !tree.is_empty(),
-    locality if !locality.is_empty(),
-    spread if spread.is_some(),
-    least_machine if least_machine.is_some(),
-    other_accounts if !other_accounts.is_empty(),
-    suitable_pools if !suitable_pools.is_empty(),
-    stall_rules if stall_rules.is_some(),
-    matching_pools if !matching_pools.is_empty(),
-    class if class.is_some(),
-    is_session if *is_session,
-    stated if *stated != Default::default(),
-    gpus if !gpus.is_empty(),
-    begin if begin.is_some(),
-    crosses_bookings if crosses_bookings.is_some(),
-    is_service if *is_service,
-    elasticity if elasticity.is_some(),
-    machines if !machines.is_empty(),
-    milestones if !milestones.is_empty(),
-});
-
-layout!(Assignment always {
-    fence, slot, count, run, workspace, attempt, resources, devices, checkpoint, gang, body, on_disconnect, grace
-} then {
-    is_leased if *is_leased,
-    unix_user if unix_user.is_some(),
-    settings if !settings.is_empty(),
-    resume if *resume != ResumeOrder::default(),
-    gpu_policy if !gpu_policy.is_empty(),
-});
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,7 +97,8 @@ mod tests {
     use crate::command::AssetCommand;
     use crate::gpus::Devices;
     use crate::ids::{ContentId, Fence, NodeId, PoolId, RunId, Slot};
-    use crate::job::OnDisconnect;
+    use crate::job::{JobSettings, OnDisconnect};
+    use crate::message::Assignment;
     use crate::resources::Resources;
     use crate::stored;
     use crate::time::{Millis, WallMicros};
@@ -176,7 +109,8 @@ mod tests {
         for filled in 0..64_u8 {
             let mut state = State::new();
             if filled & 1 != 0 {
-                let settings = JobSettings { owner: Some("ann".into()), ..JobSettings::default() };
+                let mut settings = JobSettings::default();
+                settings.owner = Some("ann".into());
                 state.settings.add(RunId(1), &settings);
             }
             if filled & 2 != 0 {

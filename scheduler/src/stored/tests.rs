@@ -161,7 +161,9 @@ fn an_entry_of_a_later_release_is_read_or_refused_by_name() {
 #[test]
 fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
     let mut state = State::founded(&[1]);
-    state.settings.add(RunId(1), &JobSettings { owner: Some("ann".into()), ..JobSettings::default() });
+    let mut settings = JobSettings::default();
+    settings.owner = Some("ann".into());
+    state.settings.add(RunId(1), &settings);
     // Fields that a later machine version added are left out while they and all after them are empty.
     let before = write(&State::founded(&[1]));
     assert_eq!(write(&state)[2], before[2] + 1);

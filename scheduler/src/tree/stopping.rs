@@ -3,37 +3,10 @@
 //!
 //! Floating-point arithmetic is safe here, since only the decisions enter the log.
 
+use super::sweep::TrialScore;
 use crate::mutants::{self, Mutant};
-use serde::{Deserialize, Serialize};
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
-
-/// Whether lower or higher values of the objective are better.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Goal {
-    #[default]
-    Minimize,
-    Maximize,
-}
-
-impl Goal {
-    /// Converts a value to a loss, for which lower is always better. The conversion is its own inverse.
-    pub fn loss(self, value: f64) -> f64 {
-        if self == Goal::Minimize { value } else { -value }
-    }
-
-    /// Returns `true` if the value `one` is strictly better than `other`.
-    pub fn prefers(self, one: f64, other: f64) -> bool {
-        self.loss(one) < self.loss(other)
-    }
-
-    /// Compares two values so that better values sort first and missing values sort last.
-    pub fn order(self, one: Option<f64>, other: Option<f64>) -> Ordering {
-        let loss = |value: Option<f64>| value.map_or(f64::INFINITY, |value| self.loss(value));
-        loss(one).total_cmp(&loss(other))
-    }
-}
+pub use tidegate_types::sweep::{Goal, StoppingPolicy, StoppingRule};
 
 /// The sequence of objective values that a trial has reported. NaN and infinity count as reports without a value.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -74,31 +47,14 @@ impl Curve {
     pub fn best(&self) -> Option<f64> {
         self.0.last()?.best
     }
-}
 
-/// An early termination policy: the rule by which trials are compared, and when they are compared.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct StoppingPolicy {
-    pub rule: StoppingRule,
-    /// The number of reports between comparisons. Trials are compared whenever their report count is a multiple of this
-    /// value.
-    pub interval: u32,
-    /// The minimum number of reports before a trial is compared.
-    pub delay: u32,
-}
-
-/// The criterion by which a trial counts as poorly performing and is stopped.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum StoppingRule {
-    /// The trial's best value differs from the overall best by more than this fraction of the smaller of the two.
-    SlackFactor(f64),
-    /// The trial's best value differs from the overall best by more than this amount.
-    SlackAmount(f64),
-    /// The trial's best value is worse than the median of all trials' means.
-    Median,
-    /// The trial's last value is among the worst values, which make up this percentage of the trials.
-    Truncation(u32),
+    /// Returns the value by which the trial is ranked, or `None` if that value is not finite.
+    pub fn score(&self, score: TrialScore) -> Option<f64> {
+        match score {
+            TrialScore::Best => self.best(),
+            TrialScore::Last => self.last(),
+        }
+    }
 }
 
 /// The result of a comparison that causes a trial to be stopped.
@@ -113,74 +69,80 @@ pub struct Poor {
     pub among: usize,
 }
 
-impl StoppingPolicy {
-    /// Returns the running trials that should be stopped, each with the reason.
-    pub(super) fn poor(self, goal: Goal, curves: &[Curve], running: &[u32]) -> Vec<(u32, Poor)> {
-        // The trial with the most reports has no peer at its last report, so it is judged at the length of the second
-        // longest curve. Otherwise it could never be stopped.
-        let mut longest = 0;
-        let mut second_longest = 0;
-        for curve in curves {
-            second_longest = curve.0.len().min(longest).max(second_longest);
-            longest = curve.0.len().max(longest);
-        }
-        let best = curves.iter().map(Curve::best).min_by(|one, other| goal.order(*one, *other)).flatten();
-        let mut bars = BTreeMap::new();
-        let judge = |position: &u32| {
-            let curve = curves.get(*position as usize)?;
-            let reports = curve.0.len().min(second_longest);
-            let reports = reports - reports % self.interval.max(1) as usize;
-            if reports < self.delay.max(1) as usize
-                || (curve.best() == best && !mutants::is(Mutant::StopBestTrial))
-            {
-                return None;
-            }
-            let (bar, among) =
-                (*bars.entry(reports).or_insert_with(|| self.rule.bar(goal, curves, reports)))?;
-            let own = curve.0[reports - 1];
-            let value = if matches!(self.rule, StoppingRule::Truncation(_)) { own.last } else { own.best };
-            goal.order(value, Some(bar)).is_gt().then_some((*position, Poor { reports, value, bar, among }))
-        };
-        running.iter().filter_map(judge).collect()
+/// Returns the running trials that should be stopped, each with the reason.
+pub(super) fn find_poor_trials(
+    policy: StoppingPolicy,
+    goal: Goal,
+    curves: &[Curve],
+    running: &[u32],
+) -> Vec<(u32, Poor)> {
+    // The trial with the most reports has no peer at its last report, so it is judged at the length of the second
+    // longest curve. Otherwise it could never be stopped.
+    let mut longest = 0;
+    let mut second_longest = 0;
+    for curve in curves {
+        second_longest = curve.0.len().min(longest).max(second_longest);
+        longest = curve.0.len().max(longest);
     }
+    let best = curves.iter().map(Curve::best).min_by(|one, other| goal.order(*one, *other)).flatten();
+    let mut bars = BTreeMap::new();
+    let judge = |position: &u32| {
+        let curve = curves.get(*position as usize)?;
+        let reports = curve.0.len().min(second_longest);
+        let reports = reports - reports % policy.interval.max(1) as usize;
+        if reports < policy.delay.max(1) as usize
+            || (curve.best() == best && !mutants::is(Mutant::StopBestTrial))
+        {
+            return None;
+        }
+        let (bar, among) =
+            (*bars.entry(reports).or_insert_with(|| compute_threshold(policy.rule, goal, curves, reports)))?;
+        let own = curve.0[reports - 1];
+        let value = if matches!(policy.rule, StoppingRule::Truncation(_)) { own.last } else { own.best };
+        goal.order(value, Some(bar)).is_gt().then_some((*position, Poor { reports, value, bar, among }))
+    };
+    running.iter().filter_map(judge).collect()
 }
 
-impl StoppingRule {
-    /// Returns the worst value that passes after `reports` reports, and the number of trials that have at least that
-    /// many reports. Returns `None` if the rule yields no threshold, for example because no trial has a value.
-    fn bar(self, goal: Goal, curves: &[Curve], reports: usize) -> Option<(f64, usize)> {
-        let at = |curve: &Curve| {
-            let last = curve.0.last().filter(|_| mutants::is(Mutant::CompareUnequalReports));
-            last.or(curve.0.get(reports - 1)).copied()
-        };
-        let all: Vec<TrialStanding> = curves.iter().filter_map(at).collect();
-        let sorted = |part: fn(&TrialStanding) -> Option<f64>| {
-            let mut values: Vec<f64> = all.iter().filter_map(part).collect();
-            values.sort_by(|one, other| goal.order(Some(*one), Some(*other)));
-            values
-        };
-        let best = || sorted(|standing| standing.best).first().copied();
-        let bar = match self {
-            StoppingRule::SlackAmount(amount) => best()? + goal.loss(amount),
-            // The bar is worse than the best value also if that is negative.
-            StoppingRule::SlackFactor(factor) => match best()? {
-                best if goal.loss(best) >= 0.0 => best * (1.0 + factor),
-                best => best / (1.0 + factor),
-            },
-            StoppingRule::Median => {
-                let means = sorted(|standing| standing.mean);
-                f64::midpoint(*means.get(means.len() / 2)?, means[(means.len() - 1) / 2])
+/// Returns the worst value that passes after `reports` reports, and the number of trials that have at least that
+/// many reports. Returns `None` if the rule yields no threshold, for example because no trial has a value.
+fn compute_threshold(
+    rule: StoppingRule,
+    goal: Goal,
+    curves: &[Curve],
+    reports: usize,
+) -> Option<(f64, usize)> {
+    let at = |curve: &Curve| {
+        let last = curve.0.last().filter(|_| mutants::is(Mutant::CompareUnequalReports));
+        last.or(curve.0.get(reports - 1)).copied()
+    };
+    let all: Vec<TrialStanding> = curves.iter().filter_map(at).collect();
+    let sorted = |part: fn(&TrialStanding) -> Option<f64>| {
+        let mut values: Vec<f64> = all.iter().filter_map(part).collect();
+        values.sort_by(|one, other| goal.order(Some(*one), Some(*other)));
+        values
+    };
+    let best = || sorted(|standing| standing.best).first().copied();
+    let bar = match rule {
+        StoppingRule::SlackAmount(amount) => best()? + goal.loss(amount),
+        // The bar is worse than the best value also if that is negative.
+        StoppingRule::SlackFactor(factor) => match best()? {
+            best if goal.loss(best) >= 0.0 => best * (1.0 + factor),
+            best => best / (1.0 + factor),
+        },
+        StoppingRule::Median => {
+            let means = sorted(|standing| standing.mean);
+            f64::midpoint(*means.get(means.len() / 2)?, means[(means.len() - 1) / 2])
+        }
+        StoppingRule::Truncation(percent) => {
+            let values = sorted(|standing| standing.last);
+            let stopped = all.len() * percent.min(99) as usize / 100;
+            if stopped == 0 {
+                return None;
             }
-            StoppingRule::Truncation(percent) => {
-                let values = sorted(|standing| standing.last);
-                let stopped = all.len() * percent.min(99) as usize / 100;
-                if stopped == 0 {
-                    return None;
-                }
-                // Trials without a value are the worst, and are missing from `values`.
-                *values.get(all.len() - stopped - 1).or(values.last())?
-            }
-        };
-        Some((bar, all.len()))
-    }
+            // Trials without a value are the worst, and are missing from `values`.
+            *values.get(all.len() - stopped - 1).or(values.last())?
+        }
+    };
+    Some((bar, all.len()))
 }

@@ -1,10 +1,10 @@
 //! Decides the next action of a sweep: which trials start, which are stopped, and when the sweep ends.
 
-use super::stopping::{Curve, Goal, Poor, StoppingPolicy};
+use super::stopping::{Curve, Poor, find_poor_trials};
 use crate::job::Ending;
 use crate::mutants::{self, Mutant};
 use crate::time::Millis;
-use serde::{Deserialize, Serialize};
+pub use tidegate_types::sweep::{SweepRules, TrialScore};
 
 /// The state of the trial at one position of a sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,46 +26,6 @@ impl TrialPhase {
     pub fn is_open(self) -> bool {
         matches!(self, TrialPhase::Open | TrialPhase::Stopping)
     }
-}
-
-/// Which of a trial's reported values is used to rank the trial.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum TrialScore {
-    #[default]
-    Best,
-    Last,
-}
-
-impl TrialScore {
-    /// Returns the score of a trial with the reports in `curve`, or `None` if the trial has no finite score.
-    pub fn of(self, curve: &Curve) -> Option<f64> {
-        match self {
-            TrialScore::Best => curve.best(),
-            TrialScore::Last => curve.last(),
-        }
-    }
-
-    fn is_best(&self) -> bool {
-        *self == TrialScore::Best
-    }
-}
-
-/// The limits of a sweep, and the rules by which it ranks and stops trials. Plans store this type as JSON.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct SweepRules {
-    /// The maximum number of trials, which is at most the number of points in the search space.
-    pub trials: u32,
-    pub concurrent: u32,
-    pub timeout: Option<Millis>,
-    /// The cost limit of the sweep in millionths of a dollar, or `None` for no limit.
-    pub max_cost: Option<u64>,
-    pub goal: Goal,
-    #[serde(default, skip_serializing_if = "TrialScore::is_best")]
-    pub score: TrialScore,
-    /// The objective value that ends the sweep once a completed trial reaches it, or `None` for no target.
-    pub target: Option<f64>,
-    pub policy: Option<StoppingPolicy>,
 }
 
 /// The current state of a sweep, from which its next action is decided.
@@ -105,74 +65,73 @@ pub enum SweepAction {
 /// wrong.
 pub const SILENT_TRIALS: usize = 3;
 
-impl SweepRules {
-    /// Returns the sweep's next action, or `None` if there is nothing to do until a trial changes phase or reports a
-    /// value, or time passes.
-    pub fn next(&self, facts: &SweepFacts<'_>) -> Option<SweepAction> {
-        let phase =
-            |position: u32| facts.phases.get(position as usize).copied().unwrap_or(TrialPhase::Absent);
-        let running: Vec<u32> =
-            (0..facts.phases.len() as u32).filter(|position| phase(*position) == TrialPhase::Open).collect();
-        let open = facts.phases.iter().filter(|phase| phase.is_open()).count();
-        let due = (0..self.trials)
-            .filter(|position| matches!(phase(*position), TrialPhase::Absent | TrialPhase::Again));
-        if open == 0 && due.clone().next().is_none() {
-            return Some(SweepAction::End(None));
-        }
-        if let Some(limit) = self.limit_reached(facts) {
-            if !running.is_empty() {
-                return Some(SweepAction::StopAll(running, limit));
-            }
-            return (open == 0).then_some(SweepAction::End(Some(limit)));
-        }
-        let poor = self.policy.map(|policy| policy.poor(self.goal, facts.curves, &running));
-        if let Some(poor) = poor.filter(|poor| !poor.is_empty()) {
-            return Some(SweepAction::StopPoor(poor));
-        }
-        let taken = if mutants::is(Mutant::StoppingTrialIsFree) { running.len() } else { open };
-        let starting: Vec<u32> = due.take((self.concurrent as usize).saturating_sub(taken)).collect();
-        (!starting.is_empty()).then_some(SweepAction::Start(starting))
+/// Returns the sweep's next action, or `None` if there is nothing to do until a trial changes phase or reports a
+/// value, or time passes.
+pub fn choose_action(rules: &SweepRules, facts: &SweepFacts<'_>) -> Option<SweepAction> {
+    let phase = |position: u32| facts.phases.get(position as usize).copied().unwrap_or(TrialPhase::Absent);
+    let running: Vec<u32> =
+        (0..facts.phases.len() as u32).filter(|position| phase(*position) == TrialPhase::Open).collect();
+    let open = facts.phases.iter().filter(|phase| phase.is_open()).count();
+    let due = (0..rules.trials)
+        .filter(|position| matches!(phase(*position), TrialPhase::Absent | TrialPhase::Again));
+    if open == 0 && due.clone().next().is_none() {
+        return Some(SweepAction::End(None));
     }
+    if let Some(limit) = find_reached_limit(rules, facts) {
+        if !running.is_empty() {
+            return Some(SweepAction::StopAll(running, limit));
+        }
+        return (open == 0).then_some(SweepAction::End(Some(limit)));
+    }
+    let poor = rules.policy.map(|policy| find_poor_trials(policy, rules.goal, facts.curves, &running));
+    if let Some(poor) = poor.filter(|poor| !poor.is_empty()) {
+        return Some(SweepAction::StopPoor(poor));
+    }
+    let taken = if mutants::is(Mutant::StoppingTrialIsFree) { running.len() } else { open };
+    let starting: Vec<u32> = due.take((rules.concurrent as usize).saturating_sub(taken)).collect();
+    (!starting.is_empty()).then_some(SweepAction::Start(starting))
+}
 
-    /// Returns the first limit that the sweep has reached, in the order of the variants of `SweepLimit`, or `None` if
-    /// it has reached none.
-    pub fn limit_reached(&self, facts: &SweepFacts<'_>) -> Option<SweepLimit> {
-        let is_completed = |phase: &&TrialPhase| **phase == TrialPhase::Ended(Ending::Completed);
-        let is_on_target = |target: f64| {
-            let completed = facts.phases.iter().zip(facts.curves).filter(|(phase, _)| is_completed(phase));
-            completed
-                .filter_map(|(_, curve)| self.score.of(curve))
-                .any(|value| !self.goal.prefers(target, value))
-        };
-        if self.timeout.is_some_and(|timeout| facts.elapsed >= timeout) {
-            Some(SweepLimit::Time)
-        } else if self.max_cost.is_some_and(|max| facts.cost >= max) && !mutants::is(Mutant::SweepOverspends)
-        {
-            Some(SweepLimit::Cost)
-        } else if self.target.is_some_and(is_on_target) {
-            Some(SweepLimit::Target)
-        } else {
-            let is_hopeless =
-                facts.is_misnamed && facts.phases.iter().filter(is_completed).count() >= SILENT_TRIALS;
-            is_hopeless.then_some(SweepLimit::NoValue)
-        }
+/// Returns the first limit that the sweep has reached, in the order of the variants of `SweepLimit`, or `None` if
+/// it has reached none.
+pub fn find_reached_limit(rules: &SweepRules, facts: &SweepFacts<'_>) -> Option<SweepLimit> {
+    let is_completed = |phase: &&TrialPhase| **phase == TrialPhase::Ended(Ending::Completed);
+    let is_on_target = |target: f64| {
+        let completed = facts.phases.iter().zip(facts.curves).filter(|(phase, _)| is_completed(phase));
+        completed
+            .filter_map(|(_, curve)| curve.score(rules.score))
+            .any(|value| !rules.goal.prefers(target, value))
+    };
+    if rules.timeout.is_some_and(|timeout| facts.elapsed >= timeout) {
+        Some(SweepLimit::Time)
+    } else if rules.max_cost.is_some_and(|max| facts.cost >= max) && !mutants::is(Mutant::SweepOverspends) {
+        Some(SweepLimit::Cost)
+    } else if rules.target.is_some_and(is_on_target) {
+        Some(SweepLimit::Target)
+    } else {
+        let is_hopeless =
+            facts.is_misnamed && facts.phases.iter().filter(is_completed).count() >= SILENT_TRIALS;
+        is_hopeless.then_some(SweepLimit::NoValue)
     }
+}
 
-    /// Returns the position of the best trial, given the phase and score of each, or `None` if no trial has a score.
-    /// Completed trials are preferred because they have all their outputs, and stopped trials come next. The first
-    /// trial wins a tie.
-    pub fn best(&self, trials: impl IntoIterator<Item = (TrialPhase, Option<f64>)>) -> Option<u32> {
-        let rank = |phase: TrialPhase| -> u8 {
-            match phase {
-                TrialPhase::Ended(Ending::Completed) => 0,
-                TrialPhase::Stopped => 1,
-                _ => 2,
-            }
-        };
-        let with_value = (0..).zip(trials).filter(|(_, (_, value))| value.is_some());
-        let best = with_value.min_by(|(_, (phase, value)), (_, (other_phase, other_value))| {
-            rank(*phase).cmp(&rank(*other_phase)).then(self.goal.order(*value, *other_value))
-        });
-        best.map(|(position, _)| position)
-    }
+/// Returns the position of the best trial, given the phase and score of each, or `None` if no trial has a score.
+/// Completed trials are preferred because they have all their outputs, and stopped trials come next. The first
+/// trial wins a tie.
+pub fn find_best_trial(
+    rules: &SweepRules,
+    trials: impl IntoIterator<Item = (TrialPhase, Option<f64>)>,
+) -> Option<u32> {
+    let rank = |phase: TrialPhase| -> u8 {
+        match phase {
+            TrialPhase::Ended(Ending::Completed) => 0,
+            TrialPhase::Stopped => 1,
+            _ => 2,
+        }
+    };
+    let with_value = (0..).zip(trials).filter(|(_, (_, value))| value.is_some());
+    let best = with_value.min_by(|(_, (phase, value)), (_, (other_phase, other_value))| {
+        rank(*phase).cmp(&rank(*other_phase)).then(rules.goal.order(*value, *other_value))
+    });
+    best.map(|(position, _)| position)
 }

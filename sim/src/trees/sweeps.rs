@@ -14,7 +14,9 @@ use tidegate_scheduler::message::End;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::tree::stopping::{Curve, Goal, Poor, StoppingPolicy, StoppingRule};
-use tidegate_scheduler::tree::sweep::{SweepAction, SweepFacts, SweepRules, TrialPhase, TrialScore};
+use tidegate_scheduler::tree::sweep::{
+    SweepAction, SweepFacts, SweepRules, TrialPhase, TrialScore, choose_action,
+};
 use tidegate_sim_base::{Micros, Random};
 
 const MOVES: usize = 400;
@@ -199,7 +201,7 @@ impl SweepWorld {
             || self.rules.timeout.is_some_and(|max| elapsed >= max);
         let parent = SWEEP;
         let facts = SweepFacts { phases: &phases, curves: &curves, is_misnamed: false, elapsed, cost };
-        match self.rules.next(&facts) {
+        match choose_action(&self.rules, &facts) {
             None => {}
             Some(SweepAction::Start(positions)) => {
                 self.check(!is_over, "W4 nothing starts beyond a limit");

@@ -7,17 +7,17 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use tidegate_scheduler::{
-    ids::Fence,
-    message::{FromWorker, Phase, ToWorker},
-    time::WallMicros,
-};
 use tidegate_transport::{
     dial::{DialPolicy, Dialer},
     endpoint::Endpoint,
     error::LinkSendError,
     link::{Link, MessageClass},
     tls::PeerRole,
+};
+use tidegate_types::{
+    ids::Fence,
+    message::{FromWorker, Phase, ToWorker},
+    time::WallMicros,
 };
 use tidegate_wire::node::{FromNode, ToNode};
 use tokio::time::{MissedTickBehavior, interval};

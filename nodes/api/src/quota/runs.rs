@@ -2,7 +2,7 @@
 
 use super::{QuotaAllowance, QuotaBudget, QuotaPeriod, default_weight};
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::run_quota::QuotaUnit;
+use tidegate_types::run_quota::QuotaUnit;
 use utoipa::ToSchema;
 
 const UNITS: [(&str, QuotaUnit); 5] = [

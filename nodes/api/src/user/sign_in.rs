@@ -3,7 +3,7 @@
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tidegate_scheduler::access::Person;
+use tidegate_types::access::Person;
 use utoipa::ToSchema;
 
 /// The path to which the issuer redirects a browser, both in the portal and at the port of `tidegate login`.

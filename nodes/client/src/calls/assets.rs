@@ -8,7 +8,7 @@ use tidegate_api::{
     AssetPut, AssetView, ModelChange, Page, PutPreview, ScheduleStatus, ScheduleTriggered, WebhookStatus,
     WebhookTest,
 };
-use tidegate_scheduler::asset::AssetKind;
+use tidegate_types::asset::AssetKind;
 
 impl Client {
     /// Lists all versions of the workspace's assets of `kind`, without their definitions.

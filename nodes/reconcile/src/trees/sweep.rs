@@ -17,7 +17,9 @@ use std::time::Duration;
 use tidegate_scheduler::command::{RunResult, TreeCommand, TrialVerdict};
 use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::job::Ending;
-use tidegate_scheduler::tree::sweep::{SweepAction, SweepFacts, SweepLimit, TrialPhase};
+use tidegate_scheduler::tree::sweep::{
+    SweepAction, SweepFacts, SweepLimit, TrialPhase, choose_action, find_reached_limit,
+};
 use tidegate_spec::SweepSettings;
 use tidegate_wire::artifacts::Artifacts;
 
@@ -72,7 +74,7 @@ async fn act(
         elapsed: now.elapsed,
         cost: cost.map_or(0, |cost| (cost.total * 1e6).round() as u64),
     };
-    let command = match (sweep.rules.next(&facts), revision) {
+    let command = match (choose_action(&sweep.rules, &facts), revision) {
         // A held sweep only stops trials.
         (None, _) | (Some(SweepAction::Start(_) | SweepAction::End(_)), None) => return Ok(()),
         (Some(SweepAction::Start(positions)), Some(revision)) => {
@@ -105,7 +107,8 @@ async fn act(
         }
         (Some(SweepAction::End(limit)), Some(revision)) => {
             // A limit that has stopped the last trials has ended the sweep, too.
-            let limit = limit.or(sweep.rules.limit_reached(&facts).filter(|_| now.has_stopped_at_limit()));
+            let limit =
+                limit.or(find_reached_limit(&sweep.rules, &facts).filter(|_| now.has_stopped_at_limit()));
             TreeCommand::End { parent: id, revision, result: build_result(parent, sweep, now, limit).await? }
         }
     };

@@ -5,7 +5,7 @@ use crate::addresses::model_reference::{ModelChoice, ModelReference};
 use crate::job::{AzureStorage, RemoteStore};
 
 /// The datastore that every workspace has. Its files are in the cluster's store.
-pub const OWN_DATASTORE: &str = tidegate_scheduler::asset::WORKSPACE_DATASTORE;
+pub const OWN_DATASTORE: &str = tidegate_types::asset::WORKSPACE_DATASTORE;
 
 /// A parsed address of data. Paths have no slash at either end.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl DataAddress {
             let ModelReference { name, choice } =
                 ModelReference::parse(text).filter(|_| !text.starts_with("models:"))?;
             let version = match choice {
-                ModelChoice::Latest => tidegate_scheduler::asset::LATEST.to_owned(),
+                ModelChoice::Latest => tidegate_types::asset::LATEST.to_owned(),
                 ModelChoice::Version(selector)
                 | ModelChoice::Alias(selector)
                 | ModelChoice::Stage(selector) => selector,

@@ -1,8 +1,8 @@
 //! The range of instances of an elastic job, and the rules for it.
 
-use tidegate_scheduler::job::Elasticity;
-use tidegate_scheduler::limits::agreed;
-use tidegate_scheduler::time::Millis;
+use tidegate_types::job::Elasticity;
+use tidegate_types::limits::agreed;
+use tidegate_types::time::Millis;
 
 use super::{CommandJob, DistributionKind};
 use crate::diagnostics::error::{SpecError, SpecProblem};

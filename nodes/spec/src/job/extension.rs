@@ -8,11 +8,11 @@ pub use array::{ArrayElements, ArrayIndices};
 
 use indexmap::IndexMap;
 use serde::Serialize;
-use tidegate_scheduler::job::JobSettings;
-use tidegate_scheduler::machine::Labels;
-use tidegate_scheduler::policy::Topology;
-use tidegate_scheduler::stall::StallRules;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::job::JobSettings;
+use tidegate_types::machine::Labels;
+use tidegate_types::policy::Topology;
+use tidegate_types::stall::StallRules;
+use tidegate_types::time::WallMicros;
 use tidegate_wire::ContentAddress;
 
 use super::StallRuleSpec;

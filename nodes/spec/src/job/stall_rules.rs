@@ -1,8 +1,8 @@
 //! The keys `on_stall` and `on_idle_gpus`, which jobs and pools have in common.
 
 use serde::Serialize;
-use tidegate_scheduler::stall::{StallAction, StallRule};
-use tidegate_scheduler::time::Millis;
+use tidegate_types::stall::{StallAction, StallRule};
+use tidegate_types::time::Millis;
 
 use crate::keys::types::{DURATION, KeyType, between, keywords};
 use crate::keys::{KeyShape, job_keys};

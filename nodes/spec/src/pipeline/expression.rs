@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
-use tidegate_scheduler::limits::agreed::BODY_BYTES;
+use tidegate_types::limits::agreed::BODY_BYTES;
 
 use super::size::{self, ExpandedSize};
 use super::{StepOutput, instead, present};

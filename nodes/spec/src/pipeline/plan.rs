@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
-use tidegate_scheduler::asset::AssetKind;
+use tidegate_types::asset::AssetKind;
 
 use super::expression::expressions;
 use super::sweep::SweepSettings;

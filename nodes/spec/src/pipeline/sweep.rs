@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tidegate_sampler::{NumberSpread, Parameter, Sampler, Sampling, SearchSpace};
-use tidegate_scheduler::time::Millis;
-use tidegate_scheduler::tree::stopping::{Goal, StoppingPolicy, StoppingRule};
-use tidegate_scheduler::tree::sweep::{SweepRules, TrialScore};
+use tidegate_types::sweep::{Goal, StoppingPolicy, StoppingRule};
+use tidegate_types::sweep::{SweepRules, TrialScore};
+use tidegate_types::time::Millis;
 
 use super::keys::SWEEP_LIMITS;
 use super::present;

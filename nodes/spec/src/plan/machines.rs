@@ -1,6 +1,6 @@
 //! The machines that a pool of a scenario lists, and the bookings of such pools.
 
-use tidegate_scheduler::booking::BookingHolder;
+use tidegate_types::booking::BookingHolder;
 
 use super::amounts::{millis, read_one_or_more};
 use crate::diagnostics::error::SpecError;

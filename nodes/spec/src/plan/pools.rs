@@ -1,7 +1,7 @@
 //! Pools, their VM sizes and prices, and quotas.
 
-use tidegate_scheduler::command::QueueOrder;
-use tidegate_scheduler::policy::{PoolOptions, PoolPolicy};
+use tidegate_types::policy::{PoolOptions, PoolPolicy};
+use tidegate_types::settings::QueueOrder;
 
 use super::amounts::{millis, parse_dollars, read_one_or_more};
 use super::machines::{PlanMachines, read_machines};

@@ -1,7 +1,7 @@
 //! The quota on what runs hold, with the options of `tidegate quota set` as keys.
 
-use tidegate_scheduler::allowance::{Allowance, Budget, Period};
-use tidegate_scheduler::run_quota::QuotaHolder;
+use tidegate_types::allowance::{Allowance, Budget, Period};
+use tidegate_types::run_quota::QuotaHolder;
 
 use crate::diagnostics::error::SpecError;
 use crate::reader::fields::{Field, Fields, MapSchema};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::gpus::Gpus;
+use tidegate_types::gpus::Gpus;
 
 use crate::diagnostics::error::SpecError;
 use crate::reader::fields::{Field, MapSchema};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_scheduler::run_rules::{RunRules, RunValues};
-use tidegate_scheduler::time::Millis;
+use tidegate_types::run_rules::{RunRules, RunValues};
+use tidegate_types::time::Millis;
 
 use crate::diagnostics::error::SpecError;
 use crate::job::{StallRuleSpec, parse_memory, parse_priority, parse_vcpu};

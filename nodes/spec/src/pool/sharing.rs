@@ -1,10 +1,10 @@
 //! Tidegate's own pool settings: the pool's provider, its team, and how runs share its nodes.
 
 use indexmap::IndexMap;
-use tidegate_scheduler::command::QueueOrder;
-use tidegate_scheduler::policy::{Backfill, PoolOptions, PoolPolicy, Preemption};
-use tidegate_scheduler::stall::StallRules;
-use tidegate_scheduler::time::Millis;
+use tidegate_types::policy::{Backfill, PoolOptions, PoolPolicy, Preemption};
+use tidegate_types::settings::QueueOrder;
+use tidegate_types::stall::StallRules;
+use tidegate_types::time::Millis;
 
 use super::run_rules::{read_classes, read_values};
 use crate::diagnostics::error::SpecError;

@@ -3,7 +3,7 @@
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::reader::fields::Field;
 use crate::reader::tree::Value;
-use tidegate_scheduler::asset::AssetKind;
+use tidegate_types::asset::AssetKind;
 
 pub(crate) const COMMAND_JOB: &str = "job.command";
 pub(crate) const PIPELINE_JOB: &str = "job.pipeline";

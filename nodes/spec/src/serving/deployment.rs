@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use tidegate_scheduler::serving::ScaleRules;
+use tidegate_types::serving::ScaleRules;
 
 use super::reading::{unsupported, with_file, with_json, without_effect};
 use super::settings::{self, CollectorSpec, ProbeSpec, RequestLimits};

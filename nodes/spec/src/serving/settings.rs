@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
-use tidegate_scheduler::serving::ScaleRules;
-use tidegate_scheduler::time::Millis;
+use tidegate_types::serving::ScaleRules;
+use tidegate_types::time::Millis;
 
 use super::reading::without_effect;
 use crate::diagnostics::error::{SpecError, SpecProblem};

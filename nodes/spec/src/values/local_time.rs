@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use tidegate_os::env_vars;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::time::WallMicros;
 use time::format_description::well_known::Iso8601;
 use time::{Date, Month, OffsetDateTime};
 

@@ -1,9 +1,9 @@
 //! Local times and the windows of bookings. The expected moments are those that GNU `date` gives.
 
-use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::{
     BookingTimeKeys, BookingTimes, Document, NamedZone, parse_start, read_booking_file, read_str,
 };
+use tidegate_types::time::WallMicros;
 
 fn parse_utc(text: &str) -> WallMicros {
     WallMicros(parse_start(text).unwrap())

@@ -1,8 +1,8 @@
 //! Removes old entries of the audit log.
 
 use rusqlite::Connection;
-use tidegate_scheduler::event::What;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::event::What;
+use tidegate_types::time::WallMicros;
 
 use super::{HistoryError, RunHistory, rows};
 

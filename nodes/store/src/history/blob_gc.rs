@@ -9,10 +9,10 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use tidegate_scheduler::command::Submit;
-use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::job::Ending;
-use tidegate_scheduler::message::Report;
+use tidegate_types::ids::RunId;
+use tidegate_types::job::Ending;
+use tidegate_types::job::Submit;
+use tidegate_types::message::Report;
 
 use super::holdings::Holdings;
 use super::{HistoryError, RunHistory, RunRow, rows};

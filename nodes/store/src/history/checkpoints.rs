@@ -1,8 +1,8 @@
 //! Queries of the newest checkpoint of each element.
 
 use rusqlite::OptionalExtension;
-use tidegate_scheduler::ids::{RunId, Slot};
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::ids::{RunId, Slot};
+use tidegate_types::time::WallMicros;
 
 use super::{HistoryError, RunHistory};
 use crate::Digest;

@@ -2,8 +2,8 @@
 //! this, and are indexed as rows among the tags.
 
 use rusqlite::{OptionalExtension, params};
-use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::ids::RunId;
+use tidegate_types::time::WallMicros;
 
 use super::{HistoryError, RunHistory};
 

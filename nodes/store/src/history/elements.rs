@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use rusqlite::{Connection, OptionalExtension};
-use tidegate_scheduler::event::Ending;
-use tidegate_scheduler::ids::{RunId, Slot};
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::event::Ending;
+use tidegate_types::ids::{RunId, Slot};
+use tidegate_types::time::WallMicros;
 
 use super::query::{HistoryCursor, HistoryPage, PAGE, integer, page};
 use super::rows::{self, ElementRow, ending_name};

@@ -5,7 +5,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{MutexGuard, PoisonError};
 
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
 use tidegate_wire::artifacts::Artifacts;
 
 use super::{HistoryError, RunHistory, rows};

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use rusqlite::Connection;
 use serde_json::value::RawValue;
-use tidegate_scheduler::command::Submit;
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
+use tidegate_types::job::Submit;
 
 use super::labels;
 use super::rows::unpack;

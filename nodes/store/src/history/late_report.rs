@@ -1,6 +1,6 @@
 //! Adds the logs and the start time of a late report to what history has recorded of an attempt.
 
-use tidegate_scheduler::message::{End, Report};
+use tidegate_types::message::{End, Report};
 use tidegate_wire::artifacts::{Artifacts, StoredLog};
 use tidegate_wire::log_copy::LOG_MAY_BE_TRUNCATED;
 
@@ -50,8 +50,8 @@ pub(super) fn merge(attempt: &AttemptRow, late: &Report) -> Option<Report> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
-    use tidegate_scheduler::time::WallMicros;
+    use tidegate_types::ids::{Fence, NodeId, RunId, Slot};
+    use tidegate_types::time::WallMicros;
 
     use super::*;
     use crate::Digest;

@@ -6,10 +6,10 @@
 //! transaction here, so the frequent statements use `OR FAIL` or `OR IGNORE`, which need no copy.
 
 use rusqlite::{Connection, OptionalExtension, params};
-use tidegate_scheduler::command::Submit;
-use tidegate_scheduler::event::{Ending, Event, What};
-use tidegate_scheduler::ids::{ContentId, Fence, NodeId, RunId, Slot};
-use tidegate_scheduler::message::Report;
+use tidegate_types::event::{Ending, Event, What};
+use tidegate_types::ids::{ContentId, Fence, NodeId, RunId, Slot};
+use tidegate_types::job::Submit;
+use tidegate_types::message::Report;
 
 use super::checkpoints::OF_DEPARTED_RANKS;
 use super::query::integer;

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use rusqlite::types::Value;
 use rusqlite::{OptionalExtension, params_from_iter};
-use tidegate_scheduler::event::Event;
-use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
+use tidegate_types::event::Event;
+use tidegate_types::ids::{Fence, NodeId, RunId, Slot};
 use tidegate_wire::note::NoteKind;
 
 use super::rows::{self, AttemptRow, RunRow};

@@ -4,12 +4,12 @@ use rusqlite::types::{FromSqlError, Type};
 use rusqlite::{Row, ToSql};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tidegate_scheduler::command::Submit;
-use tidegate_scheduler::event::{Ending, Event};
-use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
-use tidegate_scheduler::message::Report;
-use tidegate_scheduler::stored;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::event::{Ending, Event};
+use tidegate_types::ids::{Fence, NodeId, RunId, Slot};
+use tidegate_types::job::Submit;
+use tidegate_types::message::Report;
+use tidegate_types::stored;
+use tidegate_types::time::WallMicros;
 
 /// A run or an array of runs.
 #[derive(Debug, Clone, PartialEq)]

@@ -7,9 +7,9 @@ use std::collections::HashMap;
 
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, params_from_iter};
-use tidegate_scheduler::event::Ending;
-use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::event::Ending;
+use tidegate_types::ids::RunId;
+use tidegate_types::time::WallMicros;
 
 use super::query::{HistoryCursor, HistoryPage, PAGE, QueryConditions, integer, page};
 use super::rows::{self, RunRow, ending_name};

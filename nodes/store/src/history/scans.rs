@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use rusqlite::params_from_iter;
-use tidegate_scheduler::event::Event;
-use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::event::Event;
+use tidegate_types::ids::RunId;
+use tidegate_types::time::WallMicros;
 
 use super::query::{EventFilter, HistoryCursor, QueryConditions, integer};
 use super::rows::{self, AttemptRow};

@@ -22,11 +22,11 @@ use tidegate_scheduler::command::{
     ClientCommand, Command, Entry, Observation, OnDisconnect, PlanCommand, PoolSettings, QueueOrder,
     RunSelector, Scheduling, Submit,
 };
-use tidegate_scheduler::event::Event;
-use tidegate_scheduler::ids::{ContentId, Fence, NodeId, PoolId, RunId, Slot};
-use tidegate_scheduler::message::{End, Report};
-use tidegate_scheduler::resources::{Need, Resources, Tier, VmSize};
-use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_types::event::Event;
+use tidegate_types::ids::{ContentId, Fence, NodeId, PoolId, RunId, Slot};
+use tidegate_types::message::{End, Report};
+use tidegate_types::resources::{Need, Resources, Tier, VmSize};
+use tidegate_types::time::{Millis, WallMicros};
 
 use super::RunHistory;
 use crate::{BlobStore, Digest, StoreOptions};
@@ -67,7 +67,7 @@ impl HistoryFixture {
             max_instances: 1,
             idle_time_before_scale_down: Millis::seconds(120),
             order: QueueOrder::Fair,
-            policy: tidegate_scheduler::policy::PoolPolicy::default(),
+            policy: tidegate_types::policy::PoolPolicy::default(),
             provider: Vec::new(),
         };
         fixture.apply(vec![client(ClientCommand::ApplyPool(Box::new(pool)))]);

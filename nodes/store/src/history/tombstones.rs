@@ -1,7 +1,7 @@
 //! Records of removed rows in the table `gone`, so that copies of this history can remove them too.
 
 use rusqlite::{Connection, OptionalExtension};
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
 
 /// The maximum number of removal records to keep. A controller that would need older ones must copy the whole history.
 pub(super) const MAX_RECORDS: u64 = 1_000_000;

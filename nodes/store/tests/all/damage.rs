@@ -5,11 +5,11 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
-use tidegate_scheduler::event::{Event, What};
-use tidegate_scheduler::time::WallMicros;
 use tidegate_store::{
     BlobPart, BlobStore, EventFilter, HistoryError, RunHistory, Scrub, StoreError, StoreOptions,
 };
+use tidegate_types::event::{Event, What};
+use tidegate_types::time::WallMicros;
 
 const PAGE_BYTES: u64 = 4096;
 

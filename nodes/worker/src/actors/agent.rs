@@ -8,7 +8,7 @@ use std::{
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, MessageResult};
 use tidegate_keeper::protocol::{AttemptStatus, FromKeeper, ToKeeper};
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::{ContentId, Fence},
     message::{FromWorker, Progress, StopCause, ToWorker},
     stall::StallReport,

@@ -7,7 +7,6 @@ use std::{
 };
 
 use actix::Addr;
-use tidegate_scheduler::{ids::Fence, time::Millis};
 use tidegate_transport::{
     bulk::BulkStream,
     close::{CloseCode, CloseReason},
@@ -17,6 +16,7 @@ use tidegate_transport::{
     link::{Link, MessageClass},
     tls::PeerRole,
 };
+use tidegate_types::{ids::Fence, time::Millis};
 use tidegate_wire::{
     bulk::{BulkRefusal, BulkReply, BulkRequest},
     node::ToNode,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use actix::Addr;
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::Fence,
     message::{Assignment, End, FromWorker},
     time::WallMicros,

@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, MessageResult};
-use tidegate_scheduler::message::FromWorker;
 use tidegate_transport::{close::CloseCode, endpoint::Endpoint, link::Link};
+use tidegate_types::message::FromWorker;
 use tidegate_wire::gpu_faults::GpuFaultFallback;
 use tidegate_wire::node::{CONFIGURE_PROTOCOL, FromNode, GPU_RECORDS_PROTOCOL, STALLS_PROTOCOL};
 use tokio::sync::watch;

@@ -7,7 +7,7 @@ use std::{io, sync::Arc};
 
 use actix::Addr;
 use tidegate_os::closed_folders::remove_folder;
-use tidegate_scheduler::{limits::agreed, message::End};
+use tidegate_types::{limits::agreed, message::End};
 
 use super::{
     agent::{AgentActor, AgentEvent},

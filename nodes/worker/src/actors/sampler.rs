@@ -11,8 +11,8 @@ use std::{
 };
 
 use actix::{Addr, Context, Handler, Message, MessageResult};
-use tidegate_scheduler::message::Assignment;
 use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link, tls::Identity};
+use tidegate_types::message::Assignment;
 use tidegate_wire::node::{GPU_RECORDS_PROTOCOL, STALLS_PROTOCOL};
 use tidegate_wire::usage::{AttemptUsage, NodeSample, NodeVitals, unix_seconds};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};

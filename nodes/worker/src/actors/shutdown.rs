@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tidegate_scheduler::time::{Millis, Moment};
+use tidegate_types::time::{Millis, Moment};
 
 use super::agent::AgentActor;
 use crate::shutdown::{SHUTDOWN_TIMEOUT, ShutdownRequest};

@@ -6,7 +6,7 @@ use std::{
 };
 
 use actix::Addr;
-use tidegate_scheduler::{ids::Fence, message::Progress};
+use tidegate_types::{ids::Fence, message::Progress};
 use tokio::{sync::oneshot, time};
 use tracing::Instrument;
 

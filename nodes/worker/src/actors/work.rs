@@ -12,7 +12,7 @@ use actix::Addr;
 use futures_util::FutureExt;
 use tidegate_keeper::protocol::ToKeeper;
 use tidegate_launch::ranks::RanksFiles;
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::Fence,
     message::{Assignment, End},
 };

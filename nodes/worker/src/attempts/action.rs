@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tidegate_keeper::protocol::ToKeeper;
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::Fence,
     message::{Assignment, End, FromWorker, Report},
     time::{Millis, WallMicros},

@@ -130,7 +130,7 @@ fn only_a_named_attempt_is_left_to_a_keeper_that_can_freeze() {
 
 #[test]
 fn a_gang_that_fails_soon_after_a_thaw_has_failed_by_the_system() {
-    let gang = Some(tidegate_scheduler::message::Rendezvous { addresses: Vec::new(), port: 1 });
+    let gang = Some(tidegate_types::message::Rendezvous { addresses: Vec::new(), port: 1 });
     for (gang, thawed_for_ms, is_excused) in
         [(gang.clone(), 5000, true), (gang, 9_000_000, false), (None, 5000, false)]
     {

@@ -1,7 +1,7 @@
 //! Reports the progress and the checkpoints of running attempts. They are sent to the leader at once, and again to each
 //! new leader.
 
-use tidegate_scheduler::{
+use tidegate_types::{
     gpus::Devices,
     ids::ContentId,
     message::{Assignment, Progress},

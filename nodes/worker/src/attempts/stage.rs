@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tidegate_keeper::protocol::FrozenTime;
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::ContentId,
     message::{Assignment, End, Phase, Progress, StopCause},
     time::{Millis, WallMicros},

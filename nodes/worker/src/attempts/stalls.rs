@@ -1,7 +1,7 @@
 //! Selects the commands that are watched for stalls, and notifies the leader when a stall starts or ends.
 
-use tidegate_scheduler::stall::StallReport;
 use tidegate_spec::RunPurpose;
+use tidegate_types::stall::StallReport;
 
 use super::{AttemptStage, Attempts, Fence, FromWorker, Millis, stage::AgentAttempt};
 use crate::stalls::WatchedCommand;

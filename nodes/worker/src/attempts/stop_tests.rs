@@ -1,6 +1,6 @@
 //! Tests of evictions, stops and checkpoints.
 
-use tidegate_scheduler::message::Progress;
+use tidegate_types::message::Progress;
 
 use super::*;
 

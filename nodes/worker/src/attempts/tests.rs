@@ -3,8 +3,8 @@
 use tidegate_keeper::protocol::{
     AttemptStatus, CgroupLimits, CommandOutcome, Exit, FromKeeper, KeeperPhase, StartRequest,
 };
-use tidegate_scheduler::gpus::Devices;
-use tidegate_scheduler::{
+use tidegate_types::gpus::Devices;
+use tidegate_types::{
     ids::{ContentId, RunId, Slot},
     message::Report,
     resources::Resources,

@@ -15,15 +15,15 @@ use serde::{Deserialize, Serialize};
 use tidegate_os::parallel::map_files;
 use tidegate_os::unix_user::RunUser;
 use tidegate_remote::{ListDepth, ListedFile, Remote, RemoteAccess, RemoteFault, RemoteListing};
-use tidegate_scheduler::{
-    ids::Fence,
-    message::{Assignment, End},
-};
 use tidegate_spec::{AllowedPlaces, CommandJob, RemotePath};
 use tidegate_store::{
     Digest,
     checkpoint::{CheckpointRecord, CheckpointSave},
     hash_reader,
+};
+use tidegate_types::{
+    ids::Fence,
+    message::{Assignment, End},
 };
 
 use super::{CheckpointError, rank, snapshot::ScratchDirectory, stable_name};

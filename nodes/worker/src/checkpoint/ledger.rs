@@ -5,11 +5,11 @@ use std::{fs, io, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_scheduler::{ids::ContentId, message::Assignment};
 use tidegate_store::{
     Digest,
     checkpoint::{CheckpointRecord, DamagedCheckpoint, EntryOrigin},
 };
+use tidegate_types::{ids::ContentId, message::Assignment};
 use tidegate_wire::usage::SaveTimes;
 
 use super::{datastore::CheckpointDatastore, listing::FileStamps, rank, working_copy::WorkingCopy};

@@ -25,7 +25,7 @@ use tidegate_launch::container::{CheckpointMount, ContainerFiles, ContainerPlan}
 use tidegate_os::{
     closed_folders::remove_folder, env_vars, search_path::shell_program, unix_user::UnixAccount,
 };
-use tidegate_scheduler::message::{Assignment, End};
+use tidegate_types::message::{Assignment, End};
 
 use super::{idle_directories::IdleDirectories, rank, stable_name};
 use crate::{

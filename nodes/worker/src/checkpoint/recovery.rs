@@ -4,8 +4,8 @@
 //! and is then given back, which costs no retry.
 
 use tidegate_keeper::strict_script::{ScriptOutcome, ScriptState};
-use tidegate_scheduler::message::End;
 use tidegate_store::checkpoint::CheckpointRecord;
+use tidegate_types::message::End;
 use tidegate_wire::note::Note;
 
 use super::saver::CheckpointSaver;

@@ -11,14 +11,14 @@ use std::{
 use futures_util::future::try_join_all;
 use tidegate_os::{locked, unix_user::UnixAccount};
 use tidegate_remote::RemoteFault;
-use tidegate_scheduler::{
-    job::ResumeFrom,
-    message::{Assignment, End},
-};
 use tidegate_spec::{OutputMode, RemoteStore};
 use tidegate_store::{
     BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, StoreError, TreeEntry, TreeKind,
     checkpoint::{CheckpointRecord, CheckpointSave, EntryOrigin, OTHER_RUN, SavedRole, resumable},
+};
+use tidegate_types::{
+    job::ResumeFrom,
+    message::{Assignment, End},
 };
 use tidegate_wire::note::Note;
 

@@ -9,8 +9,8 @@ use std::{
 };
 
 use tidegate_remote::some_names;
-use tidegate_scheduler::message::End;
 use tidegate_store::checkpoint::{SaveStatus, SavedRole};
+use tidegate_types::message::End;
 use tidegate_wire::note::Note;
 
 use super::{

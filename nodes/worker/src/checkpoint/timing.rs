@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf, time::UNIX_EPOCH};
 
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::time::WallMicros;
 use tidegate_wire::usage::SaveTimes;
 
 use super::listing::{FileStamp, FileStamps};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use tidegate_os::locked;
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::{ContentId, Fence},
     message::End,
 };

@@ -5,11 +5,11 @@ use std::{fs, io, path::Path};
 
 use serde::{Deserialize, Serialize};
 use tidegate_os::closed_folders::remove_folder;
-use tidegate_scheduler::message::Assignment;
 use tidegate_store::{
     CodeFiles, FolderTree, TreeKind,
     checkpoint::{CheckpointSave, WORKING_COPY},
 };
+use tidegate_types::message::Assignment;
 
 use super::listing::{FileStamp, FileStamps, StampKind, add_entries};
 use crate::{

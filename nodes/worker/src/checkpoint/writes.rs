@@ -7,8 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tidegate_scheduler::message::End;
 use tidegate_store::checkpoint::{CheckpointRecord, SavedRole, WORKING_COPY, step_directory};
+use tidegate_types::message::End;
 
 use super::{
     formats::{ends_with_line, has_tensor_extension, is_sqlite, is_whole},

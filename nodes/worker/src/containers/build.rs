@@ -7,8 +7,8 @@ use std::{
     sync::Mutex,
 };
 
-use tidegate_scheduler::{ids::RunId, message::End};
 use tidegate_spec::{Build, DataPath, ImageName, OutsideAccess};
+use tidegate_types::{ids::RunId, message::End};
 
 use super::{
     cannot_start,

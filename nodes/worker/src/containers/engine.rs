@@ -11,8 +11,8 @@ use tidegate_os::{
     env_vars,
     search_path::{CONTAINER_PROGRAMS, find_program},
 };
-use tidegate_scheduler::message::End;
 use tidegate_spec::hide_passwords;
+use tidegate_types::message::End;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, BufReader},
     process::{Child, Command},

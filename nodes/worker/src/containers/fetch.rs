@@ -9,8 +9,8 @@ use std::{
 
 use rustix::fs::{FlockOperation, flock};
 use tidegate_os::atomic_file::DraftFile;
-use tidegate_scheduler::message::End;
 use tidegate_spec::ImageName;
+use tidegate_types::message::End;
 
 use super::{
     cannot_start,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use tidegate_launch::container::{PROGRAM_FOLDER, shell_in};
 use tidegate_os::{env_vars, unix_user::UnixAccount};
-use tidegate_scheduler::message::End;
+use tidegate_types::message::End;
 
 use super::user::ImageUser;
 

@@ -10,8 +10,8 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use tidegate_scheduler::message::End;
 use tidegate_spec::{ImageName, InlineEnvironment};
+use tidegate_types::message::End;
 
 use super::{
     PreparedImage,

@@ -9,11 +9,11 @@ use std::{
 
 use serde_json::{Map, Value, json};
 use tidegate_os::env_vars;
-use tidegate_scheduler::{
+use tidegate_spec::ImageName;
+use tidegate_types::{
     ids::{Fence, RunId},
     message::End,
 };
-use tidegate_spec::ImageName;
 use tidegate_wire::bulk::SecretText;
 
 use crate::link::LeaderClient;

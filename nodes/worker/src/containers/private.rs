@@ -10,8 +10,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use tidegate_scheduler::message::End;
 use tidegate_spec::ImageName;
+use tidegate_types::message::End;
 
 use super::{cannot_start, engine::ImageEngine, login::LoginFile, pull::pull};
 use crate::environments::EnvironmentUser;

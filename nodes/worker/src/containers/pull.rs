@@ -2,8 +2,8 @@
 
 use std::{path::Path, time::Duration};
 
-use tidegate_scheduler::message::End;
 use tidegate_spec::ImageName;
+use tidegate_types::message::End;
 
 use super::{
     cannot_start,

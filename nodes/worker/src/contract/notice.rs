@@ -7,7 +7,7 @@ use std::{
 };
 
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_scheduler::{message::StopCause, time::Millis};
+use tidegate_types::{message::StopCause, time::Millis};
 
 /// Why a command must stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::{
 
 use rustix::fs::OFlags;
 use tidegate_os::atomic_file::{self, Durability, SHARED};
-use tidegate_scheduler::message::Progress;
+use tidegate_types::message::Progress;
 
 /// The maximum number of bytes that are read from the progress file.
 const MAX_BYTES: u64 = 4096;

@@ -18,9 +18,9 @@ use std::{
 use rustix::mount::{MountFlags, mount};
 use tidegate_os::closed_folders::remove_folder;
 use tidegate_remote::{ListedFile, Moved, Remote, RemoteListing, some_names};
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::RemoteStore;
 use tidegate_store::Digest;
+use tidegate_types::sorting::CompactSort;
 
 use super::{
     activity::TransferActivity,

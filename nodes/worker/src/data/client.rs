@@ -13,12 +13,12 @@ use std::{
 use rustix::fs::{CWD, Mode, OFlags, fcntl_setfl, mkfifoat};
 use tidegate_os::closed_folders::remove_folder;
 use tidegate_remote::{RCLONE_VERSION, RemoteAccess, find_rclone};
-use tidegate_scheduler::{
+use tidegate_spec::{CommandJob, DataKind, InputMode, OutputMode, RemoteData, RemotePath};
+use tidegate_store::Digest;
+use tidegate_types::{
     ids::{ContentId, Fence},
     message::{Assignment, End},
 };
-use tidegate_spec::{CommandJob, DataKind, InputMode, OutputMode, RemoteData, RemotePath};
-use tidegate_store::Digest;
 use tidegate_wire::note::Note;
 use tokio::time::sleep;
 

@@ -11,10 +11,10 @@ use tidegate_os::{
     atomic_file::{self, Durability, PRIVATE},
     env_vars,
 };
-use tidegate_scheduler::message::End;
 use tidegate_spec::{
     CondaFile, EnvironmentRef, InlineEnvironment, OutsideForbidden, PythonProject, azure_environment,
 };
+use tidegate_types::message::End;
 
 use super::{
     BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments, activation,

@@ -1,7 +1,7 @@
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use super::*;
-use tidegate_scheduler::resources::Resources;
+use tidegate_types::resources::Resources;
 
 /// A node whose programs are scripts or those of this machine.
 struct TestNode {

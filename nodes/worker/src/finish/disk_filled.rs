@@ -6,7 +6,7 @@
 
 use std::{fs, io};
 
-use tidegate_scheduler::message::End;
+use tidegate_types::message::End;
 use tidegate_wire::artifacts::Artifacts;
 use tidegate_wire::note::Note;
 
@@ -122,7 +122,7 @@ pub(super) fn keep_ends_of_logs(found: &mut CollectedResults, folder: &AttemptFo
 mod tests {
     use std::sync::Arc;
 
-    use tidegate_scheduler::{ids::Fence, time::WallMicros};
+    use tidegate_types::{ids::Fence, time::WallMicros};
 
     use super::*;
     use crate::{

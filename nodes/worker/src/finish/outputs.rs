@@ -131,7 +131,7 @@ mod tests {
         net::UnixListener,
     };
 
-    use tidegate_scheduler::ids::Fence;
+    use tidegate_types::ids::Fence;
 
     use super::*;
     use crate::folder::WorkerFolder;

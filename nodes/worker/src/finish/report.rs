@@ -2,8 +2,8 @@
 
 use std::{io, path::PathBuf, sync::Arc};
 
-use tidegate_scheduler::message::{Assignment, End, Report};
 use tidegate_store::CodeFiles;
+use tidegate_types::message::{Assignment, End, Report};
 use tidegate_wire::note::{Note, NoteKind};
 use tidegate_wire::{
     artifacts::{Artifacts, InputCheck, ObservedInput},

@@ -10,8 +10,8 @@ use std::{
     path::Path,
 };
 
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_store::{CodeFiles, is_recreated};
+use tidegate_types::sorting::CompactSort;
 
 use crate::folder::{KEPT_FOLDERS, ignore_absent};
 

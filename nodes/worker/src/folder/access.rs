@@ -96,7 +96,7 @@ pub(crate) fn find_closed_folder(path: &Path, user: &FileUser) -> io::Result<Opt
 
 #[cfg(test)]
 mod tests {
-    use tidegate_scheduler::ids::Fence;
+    use tidegate_types::ids::Fence;
 
     use super::*;
 

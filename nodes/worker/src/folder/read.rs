@@ -9,8 +9,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_scheduler::{ids::Fence, message::Assignment};
 use tidegate_store::CodeFiles;
+use tidegate_types::{ids::Fence, message::Assignment};
 
 use super::{AttemptFolder, WorkerFolder};
 use crate::attempts::{AttemptRecord, Parcel, RecoveredAttempt};

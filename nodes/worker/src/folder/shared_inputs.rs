@@ -116,8 +116,8 @@ fn has_changed(link: &Path, inode: u64, version: (u64, i64, i64)) -> io::Result<
 
 #[cfg(test)]
 mod tests {
-    use tidegate_scheduler::ids::Fence;
     use tidegate_store::{TreeEntry, TreeKind};
+    use tidegate_types::ids::Fence;
 
     use super::*;
     use crate::folder::WorkerFolder;

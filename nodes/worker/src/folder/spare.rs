@@ -205,7 +205,7 @@ mod tests {
         os::unix::fs::{MetadataExt, PermissionsExt, symlink},
     };
 
-    use tidegate_scheduler::ids::Fence;
+    use tidegate_types::ids::Fence;
 
     use super::*;
     use crate::{

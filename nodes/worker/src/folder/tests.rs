@@ -1,9 +1,9 @@
 use std::os::unix::fs::PermissionsExt;
 
-use tidegate_scheduler::gpus::Devices;
-use tidegate_scheduler::{
-    command::OnDisconnect,
+use tidegate_types::gpus::Devices;
+use tidegate_types::{
     ids::{ContentId, RunId, Slot},
+    job::OnDisconnect,
     message::{Assignment, End, Report},
     resources::Resources,
     time::{Millis, WallMicros},

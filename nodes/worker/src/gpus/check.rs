@@ -8,8 +8,8 @@ use std::{
 };
 
 use rustix::fs::{Access, access};
-use tidegate_scheduler::gpu_record::{GpuHealth, GpuRecord};
 use tidegate_spec::Accelerator;
+use tidegate_types::gpu_record::{GpuHealth, GpuRecord};
 use tidegate_wire::gpu_faults::describe_gpu_fault;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use tidegate_scheduler::gpu_record::GpuRecord;
+use tidegate_types::gpu_record::GpuRecord;
 
 use super::{GpuLimits, NodeGpus, check::fill_identity, inventory::NodeGpuInventory};
 use crate::machine::{LIMITING, Machine};

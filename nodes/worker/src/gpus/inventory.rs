@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs, io, path::Path, sync::MutexGuard, time::Instant};
 
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_scheduler::{gpu_record::GpuRecord, gpus::Devices, message::Assignment};
+use tidegate_types::{gpu_record::GpuRecord, gpus::Devices, message::Assignment};
 use tidegate_wire::{
     note::{Note, NoteKind},
     usage::AttemptUsage,

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tidegate_scheduler::gpus::Devices;
+use tidegate_types::gpus::Devices;
 
 use super::NodeGpus;
 use crate::machine::{GpuList, ListedGpu, gpu_files};

@@ -3,7 +3,7 @@
 use std::{os::unix::fs::PermissionsExt, time::Duration};
 
 use tempfile::TempDir;
-use tidegate_scheduler::gpu_record::GpuHealth;
+use tidegate_types::gpu_record::GpuHealth;
 
 use super::{
     check::ADVICE,

@@ -10,7 +10,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tidegate_os::{command::exchange, env_vars};
-use tidegate_scheduler::{ids::NodeId, message::Assignment};
+use tidegate_types::{ids::NodeId, message::Assignment};
 use tokio::sync::Notify;
 
 use crate::threads::run_detached;

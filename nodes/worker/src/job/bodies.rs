@@ -5,8 +5,8 @@ use std::{
     sync::Arc,
 };
 
-use tidegate_scheduler::ids::ContentId;
 use tidegate_store::Digest;
+use tidegate_types::ids::ContentId;
 
 use super::{JobPlan, plan::JobPlanError};
 

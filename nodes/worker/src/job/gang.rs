@@ -1,8 +1,8 @@
 //! The variables by which the members of a gang find each other, as PyTorch, TensorFlow and Azure ML's launchers read them.
 
 use tidegate_os::env_vars;
-use tidegate_scheduler::message::Rendezvous;
 use tidegate_spec::{Distribution, DistributionKind};
+use tidegate_types::message::Rendezvous;
 
 /// Returns the variables for the gang member `rank`. If the member has several processes, their launcher replaces some
 /// of the variables.

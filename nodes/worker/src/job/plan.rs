@@ -1,10 +1,10 @@
 //! The body of a job, parsed once for all attempts that share it.
 
-use tidegate_scheduler::message::Assignment;
 use tidegate_spec::{
     CommandJob, CommandReference, DataKind, DataPath, InputMode, JobInput, SpecError, Template,
 };
 use tidegate_store::{ContentAddress, Digest};
+use tidegate_types::message::Assignment;
 
 use crate::{data::output_key, folder::AttemptFolder};
 
@@ -198,7 +198,7 @@ fn plan_input(name: &str, input: &JobInput) -> Option<Result<InputPlan, JobPlanE
 mod tests {
     use super::*;
     use crate::folder::WorkerFolder;
-    use tidegate_scheduler::ids::Fence;
+    use tidegate_types::ids::Fence;
 
     fn read(inputs: &str, outputs: &str, command: &str) -> Result<JobPlan, JobPlanError> {
         let command = serde_json::Value::from(command);

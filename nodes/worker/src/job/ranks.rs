@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use tidegate_launch::ranks::{ClusterKind, RankStarter, RanksPlan, RayOptions, RunClusterOptions};
-use tidegate_scheduler::{message::Assignment, resources::Resources};
 use tidegate_spec::{Distribution, DistributionKind};
+use tidegate_types::{message::Assignment, resources::Resources};
 
 use super::JobPlan;
 
@@ -80,7 +80,7 @@ fn framework(distribution: Option<&Distribution>, share: &Resources) -> RankStar
 
 #[cfg(test)]
 mod tests {
-    use tidegate_scheduler::message::Rendezvous;
+    use tidegate_types::message::Rendezvous;
 
     use super::*;
     use crate::folder::assignment;

@@ -2,8 +2,8 @@
 
 use tidegate_launch::ranks::SlurmPlan;
 use tidegate_os::env_vars::{SLURM_ARRAY_JOB_ID, SLURM_JOB_ID};
-use tidegate_scheduler::message::Assignment;
 use tidegate_spec::{ArrayElements, CommandJob};
+use tidegate_types::message::Assignment;
 
 use super::JobPlan;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 use tidegate_keeper::variables::CommandVariables;
 use tidegate_os::env_vars;
-use tidegate_scheduler::message::Assignment;
 use tidegate_spec::Distribution;
+use tidegate_types::message::Assignment;
 
 use super::{JobPlan, defaults, gang, ranks};
 use crate::{
@@ -259,7 +259,7 @@ fn set_with_previous(all: &mut CommandVariables, name: &str, value: &str) {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_scheduler::{gpus::Gpus, ids::Fence, message::Rendezvous};
+    use tidegate_types::{gpus::Gpus, ids::Fence, message::Rendezvous};
 
     use super::*;
     use crate::folder::{WorkerFolder, assignment};

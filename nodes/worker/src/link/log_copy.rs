@@ -12,8 +12,8 @@ use std::{
 };
 
 use rustix::fs::{SeekFrom, seek};
-use tidegate_scheduler::{ids::Fence, time::WallMicros};
 use tidegate_transport::{bulk::BulkStream, error::BulkError};
+use tidegate_types::{ids::Fence, time::WallMicros};
 use tidegate_wire::{
     bulk::{BlobData, LogStream, MAX_DATA},
     log_copy::{ChunksAccepted, CopiedChunk, LogChunks},

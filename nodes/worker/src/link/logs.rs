@@ -7,8 +7,8 @@
 use std::{fs::File, future::Future, io, os::unix::fs::FileExt, time::Duration};
 
 use rustix::fs::{SeekFrom, seek};
-use tidegate_scheduler::ids::Fence;
 use tidegate_transport::{bulk::BulkStream, error::BulkError};
+use tidegate_types::ids::Fence;
 use tidegate_wire::{
     bulk::{BlobData, BulkRefusal, BulkReply, LogStream, MAX_DATA},
     log_copy::hole_text,

@@ -2,9 +2,9 @@
 
 use std::{future::Future, io, path::PathBuf, time::Duration};
 
-use tidegate_scheduler::message::End;
 use tidegate_store::{Digest, NearbyStore, ScanError, StoreError};
 use tidegate_transport::{error::BulkError, link::Link};
+use tidegate_types::message::End;
 use tidegate_wire::bulk::{BulkRefusal, BulkReply, BulkRequest, PARTS_PROTOCOL};
 use tokio::{runtime::Handle, sync::watch, task::JoinError, time};
 

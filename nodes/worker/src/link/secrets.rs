@@ -1,7 +1,7 @@
 //! Requests the secrets of an attempt from the leader.
 
-use tidegate_scheduler::ids::Fence;
 use tidegate_transport::link::Link;
+use tidegate_types::ids::Fence;
 use tidegate_wire::bulk::{BulkReply, BulkRequest, SecretText};
 
 use super::{

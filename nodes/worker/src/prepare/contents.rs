@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, io::Read, path::Path};
 
 use tidegate_os::is_disk_full;
-use tidegate_scheduler::message::{Assignment, End};
 use tidegate_spec::{FILE_LIMIT, TABLE_FILE, TableError, select_table_files};
 use tidegate_store::{
     BlobStore, CodeFiles, ContentAddress, Digest, FileMode, FileTimes, FolderTree, MAX_TREE_BYTES,
     MaterializeError, StoreError, TreeEntry, TreeError, TreeKind, materialize,
 };
+use tidegate_types::message::{Assignment, End};
 
 use super::Preparer;
 use crate::{

@@ -6,8 +6,8 @@ use std::{
 };
 
 use tidegate_os::locked;
-use tidegate_scheduler::ids::Fence;
 use tidegate_store::{BlobStore, Digest, StoreError};
+use tidegate_types::ids::Fence;
 
 use super::Preparer;
 use crate::{

@@ -2,9 +2,9 @@
 
 use std::{fmt::Display, path::Path};
 
-use tidegate_scheduler::message::{Assignment, End};
 use tidegate_spec::{CommandJob, DataPath, EnvironmentRef, MissingSecret, hide_passwords};
 use tidegate_store::ContentAddress;
+use tidegate_types::message::{Assignment, End};
 
 use super::{Preparer, contents};
 use crate::{

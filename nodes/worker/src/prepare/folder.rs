@@ -9,12 +9,12 @@ use tidegate_keeper::{
 };
 use tidegate_launch::ranks::{RanksFiles, RanksPlan};
 use tidegate_os::{env_vars, program::IN_CONTAINER, unix_user::UnixAccount};
-use tidegate_scheduler::{
+use tidegate_spec::{ContainerOptions, UnknownContainerOption, recorded};
+use tidegate_types::{
     message::{Assignment, End},
     resources::Resources,
-    state::pools::plain_share,
+    resources::plain_share,
 };
-use tidegate_spec::{ContainerOptions, UnknownContainerOption, recorded};
 use tidegate_wire::bulk::SecretText;
 use tidegate_wire::note::Note;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use tidegate_keeper::protocol::{StartRequest, ToKeeper};
 use tidegate_launch::container::{ContainerPlan, hold_variables};
 use tidegate_os::{search_path::shell_program, unix_user::UnixAccount};
-use tidegate_scheduler::message::End;
+use tidegate_types::message::End;
 
 use super::{
     Preparer,

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, fmt};
 
 use tidegate_keeper::{masking::mask_values, protocol::ToKeeper};
-use tidegate_scheduler::message::{Assignment, End};
 use tidegate_spec::{CommandJob, MissingSecret, SpecError, fill_secrets, passwords_of, split_at_secrets};
+use tidegate_types::message::{Assignment, End};
 use tidegate_wire::bulk::{GANG_KEY, SecretText};
 
 use crate::link::LeaderClient;

@@ -9,9 +9,9 @@ use std::{
 
 use tidegate_os::env_vars::{HOME, PATH, PREFIX, TIDEGATE_SHELL};
 use tidegate_os::locked;
-use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::message::{Assignment, End};
 use tidegate_spec::CommandJob;
+use tidegate_types::ids::RunId;
+use tidegate_types::message::{Assignment, End};
 use tidegate_wire::bulk::{SHELL_PREFIX, SecretText};
 
 use crate::link::LeaderClient;

@@ -7,7 +7,7 @@ use tidegate_os::{
     env_vars,
     unix_user::{FileUser, UnixAccount},
 };
-use tidegate_scheduler::message::{Assignment, End};
+use tidegate_types::message::{Assignment, End};
 
 use super::{
     Preparer,

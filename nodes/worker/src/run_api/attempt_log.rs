@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use tidegate_scheduler::ids::Fence;
 use tidegate_store::Digest;
+use tidegate_types::ids::Fence;
 use tokio::{sync::watch, time};
 
 use super::{

@@ -12,8 +12,8 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use tidegate_scheduler::ids::Fence;
 use tidegate_store::event_files::{EventFile, EventScalar, find_event_files};
+use tidegate_types::ids::Fence;
 use tidegate_wire::note::Note;
 use tokio::{sync::Mutex, time};
 

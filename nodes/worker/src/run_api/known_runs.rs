@@ -10,8 +10,8 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use tidegate_scheduler::message::Assignment;
 use tidegate_store::{Digest, tracking::job_run_id};
+use tidegate_types::message::Assignment;
 
 use super::spool::LoggingCall;
 use crate::folder::AttemptFolder;

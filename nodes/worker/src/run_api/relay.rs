@@ -5,12 +5,12 @@ use std::{convert::Infallible, fmt::Display, io, pin::pin};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use serde_json::Value;
-use tidegate_scheduler::ids::Fence;
 use tidegate_transport::{
     bulk::{BulkRecv, BulkSend, BulkStream},
     error::BulkError,
     link::Link,
 };
+use tidegate_types::ids::Fence;
 use tidegate_wire::{
     bulk::{API_PROTOCOL, BlobData, BulkRequest, MAX_DATA},
     peer::{HttpPart, HttpRequest, HttpResponse, PeerReply},

@@ -16,7 +16,7 @@ use tidegate_os::{
         NO_PROXY, PYTHONPATH, TIDEGATE_MLFLOW_RUN_ID, TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN,
     },
 };
-use tidegate_scheduler::message::Assignment;
+use tidegate_types::message::Assignment;
 
 use super::{RunApi, known_runs::own_run_id};
 

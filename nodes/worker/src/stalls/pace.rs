@@ -1,7 +1,7 @@
 //! Judges from a series of readings whether a command has stalled. It reads no clock and no file.
 
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::{stall::StallKind, time::Millis};
+use tidegate_types::{stall::StallKind, time::Millis};
 
 /// A pause becomes a stall only when it is this many times as long as the longest earlier pause.
 const PAUSE_FACTOR: u64 = 10;

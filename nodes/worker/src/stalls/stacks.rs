@@ -21,8 +21,8 @@ use tidegate_os::{
     env_vars, locked,
     search_path::{find_py_spy, is_installer},
 };
-use tidegate_scheduler::stored;
 use tidegate_transport::{bulk::BulkStream, error::BulkError};
+use tidegate_types::stored;
 use tidegate_wire::{
     bulk::{BlobData, BulkRefusal, BulkReply, MAX_DATA},
     stacks::{DumpedProcess, DumpedThread, MAX_DUMP_BYTES, StackDump},

@@ -91,10 +91,11 @@ mod tests {
             gpus in prop::collection::vec((any::<bool>(), any::<bool>()), 8),
             count in 1usize..5,
         ) {
-            let records: Vec<GpuRecord> = (0..8).map(|device: usize| GpuRecord {
-                links: [device ^ 1].into_iter().collect(),
-                foreign_use: gpus[device].1.then(String::new),
-                ..GpuRecord::default()
+            let records: Vec<GpuRecord> = (0..8).map(|device: usize| {
+                let mut record = GpuRecord::default();
+                record.links = [device ^ 1].into_iter().collect();
+                record.foreign_use = gpus[device].1.then(String::new);
+                record
             }).collect();
             let free: Devices = (0..8).filter(|device| gpus[*device].0).collect();
             prop_assume!(free.count() >= count);

@@ -10,9 +10,10 @@ use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{Refusal, check_limit};
 use crate::run_quota::{PoolSelector, QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
-use crate::state::names::check_name;
 use crate::state::runs::Attempt;
+use crate::variants::unreachable_variant;
 use std::collections::BTreeMap;
+use tidegate_types::names::check_name;
 
 impl State {
     /// Adds the resources that `attempt` holds to the usage of its team and its owner.
@@ -166,12 +167,14 @@ impl State {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn check_key(key: &RunQuotaKey) -> Result<(), Refusal> {
     let bad = |reason: &str| Err(Refusal::BadQuota { key: key.to_string(), reason: reason.into() });
     match &key.holder {
         QuotaHolder::Team(team) => check_name("team", team)?,
         QuotaHolder::User(user) => check_name("name of a user", user)?,
         QuotaHolder::Everyone | QuotaHolder::EachUser => {}
+        _ => unreachable_variant(),
     }
     key.scope.class.iter().try_for_each(|class| check_name("class", class))?;
     if let PoolSelector::Named(pool) = &key.scope.pools {

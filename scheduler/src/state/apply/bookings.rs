@@ -12,8 +12,9 @@ use crate::ids::{NodeId, PoolId};
 use crate::limits::agreed;
 use crate::refusal::{Refusal, check_limit};
 use crate::state::bookings::StoredBooking;
-use crate::state::names::check_name;
+use crate::variants::unreachable_variant;
 use std::collections::BTreeMap;
+use tidegate_types::names::check_name;
 
 impl State {
     pub(super) fn change_booking(
@@ -86,6 +87,7 @@ impl State {
         Ok(stored)
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn check_booking_holder(&self, booking: &Booking) -> Result<(), Refusal> {
         match &booking.holder {
             BookingHolder::Nobody => Ok(()),
@@ -96,6 +98,7 @@ impl State {
                     users.iter().find(|user| *user != SERVER_USER && self.users.get(user).is_none());
                 unknown.map_or(Ok(()), |user| Err(Refusal::UnknownUser(user.chars().take(300).collect())))
             }
+            _ => unreachable_variant(),
         }
     }
 

@@ -13,13 +13,13 @@ use crate::refusal::{BrokenRule, Refusal};
 use crate::resources::VmSize;
 use crate::run_quota::{RunQuotaChange, RunQuotaKey};
 use crate::state::elements::{ElementState, Tries};
-use crate::state::names::check_name;
 use crate::state::pools::{self, Pool};
 use crate::state::quota::{self, Account, Allowance};
 use crate::state::runs::Run;
 use crate::time::WallMicros;
 use crate::version;
 use ClientCommand as Cmd;
+use tidegate_types::names::check_name;
 
 pub(super) type CommandReply = Result<Outcome, Refusal>;
 

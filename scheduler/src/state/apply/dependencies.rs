@@ -35,7 +35,7 @@ impl State {
     ) -> Result<(), Refusal> {
         let limit = agreed::PREREQUISITES as u64;
         check_limit(BrokenRule::TooManyPrerequisites.text(), milestones.len() as u64, limit)?;
-        for AfterMilestone { run, milestone } in milestones {
+        for AfterMilestone { run, milestone, .. } in milestones {
             let unknown = || Refusal::UnknownRun(run.chars().take(300).collect());
             let (_, first) = self.runs.find(workspace, run).ok_or_else(unknown)?;
             if let Milestone::ElementEnded { element, .. } = *milestone

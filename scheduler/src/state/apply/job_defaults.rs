@@ -7,37 +7,31 @@ use crate::run_rules::{RunRules, RunValues};
 /// The priority of a job that states none.
 const DEFAULT_PRIORITY: u8 = 50;
 
-impl RunRules {
-    /// Fills in the settings that a job does not state, and checks the limits unless the job `is_exempt`.
-    ///
-    /// Returns [a description](RunValues::describe_violation) of the first limit that the job exceeds, if any.
-    #[must_use]
-    pub(super) fn apply(
-        &self,
-        submit: &mut Submit,
-        settings: &mut JobSettings,
-        is_exempt: bool,
-    ) -> Option<String> {
-        let limits = if is_exempt { RunValues::default() } else { self.limits };
-        // These limits would refuse every job that is silent on them, so they are also defaults.
-        let implied = RunValues {
-            time: limits.time,
-            priority: Some(DEFAULT_PRIORITY),
-            on_idle_gpus: limits.on_idle_gpus,
-            ..RunValues::default()
-        };
-        apply_defaults(self.defaults.or(implied.clamp_to(limits)), submit, settings);
-        let values = RunValues {
-            on_idle_gpus: settings.stall_rules.as_ref().and_then(|rules| rules.idle_gpus),
-            ..RunValues::of_run(
-                submit.need,
-                submit.priority,
-                submit.scheduling.protected,
-                settings.find_time_limit(),
-            )
-        };
-        limits.describe_violation(values)
-    }
+/// Fills in the settings that a job does not state, and checks the limits unless the job `is_exempt`.
+///
+/// Returns [a description](RunValues::describe_violation) of the first limit that the job exceeds, if any.
+#[must_use]
+pub(super) fn apply_rules(
+    rules: &RunRules,
+    submit: &mut Submit,
+    settings: &mut JobSettings,
+    is_exempt: bool,
+) -> Option<String> {
+    let limits = if is_exempt { RunValues::default() } else { rules.limits };
+    // These limits would refuse every job that is silent on them, so they are also defaults.
+    let mut implied = RunValues::default();
+    implied.time = limits.time;
+    implied.priority = Some(DEFAULT_PRIORITY);
+    implied.on_idle_gpus = limits.on_idle_gpus;
+    apply_defaults(rules.defaults.or(implied.clamp_to(limits)), submit, settings);
+    let mut values = RunValues::of_run(
+        submit.need,
+        submit.priority,
+        submit.scheduling.protected,
+        settings.find_time_limit(),
+    );
+    values.on_idle_gpus = settings.stall_rules.as_ref().and_then(|rules| rules.idle_gpus);
+    limits.describe_violation(values)
 }
 
 fn apply_defaults(defaults: RunValues, submit: &mut Submit, settings: &mut JobSettings) {

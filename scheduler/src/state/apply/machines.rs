@@ -12,13 +12,13 @@ use crate::message::{StopCause, ToWorker};
 use crate::refusal::{Refusal, check_limit};
 use crate::resources::{Resources, VmSize};
 use crate::state::machines::{MACHINES_REGION, MachineNode, nodes_on};
-use crate::state::names::check_name;
 use crate::state::nodes::{Node, NodePhase};
 use crate::state::pools;
 use crate::state::quota::Stage;
 use crate::version;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tidegate_types::names::check_name;
 
 /// The reason shown for the node of a machine that has joined, until its agent attaches.
 const NOT_CONNECTED: &str = "its agent has not connected yet";

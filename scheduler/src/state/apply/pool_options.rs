@@ -1,18 +1,17 @@
 //! Applies changes to the options of a pool, and the pool's defaults and limits to its runs.
 
 use super::client::CommandReply;
+use super::job_defaults::apply_rules;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::access::{AccessRole, SERVER_USER, principal};
 use crate::command::{Outcome, Submit};
 use crate::ids::{PoolId, RunId};
 use crate::job::{JobSettings, RunSetting, StatedSettings};
-use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::policy::PoolOptions;
-use crate::refusal::{Refusal, check_limit};
+use crate::refusal::Refusal;
 use crate::resources::{Need, Resources};
 use crate::run_rules::{RunRules, RunValues, find_spare_capacity};
-use crate::state::names::check_name;
 use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, QuotaCause, QuotaSubject};
 use crate::time::Millis;
@@ -97,7 +96,7 @@ impl State {
         }
         let is_exempt = self.is_exempt(settings.owner.as_deref().unwrap_or(SERVER_USER), &submit.workspace);
         let rules = self.find_run_rules(id, settings.class.as_deref());
-        if let Some(reason) = rules.apply(submit, settings, is_exempt) {
+        if let Some(reason) = apply_rules(&rules, submit, settings, is_exempt) {
             return Err(refuse(settings.class.as_deref(), reason));
         }
         self.describe_stranding(id, pool, submit.need).map_or(Ok(()), |reason| Err(refuse(None, reason)))
@@ -219,42 +218,13 @@ impl State {
     /// run may move, and which of them `run explain` may suggest.
     pub(super) fn keep_stated(&self, pool: PoolId, stated: StatedSettings) -> StatedSettings {
         let may_move = self.pool(pool).is_some_and(|pool| !pool.settings.policy.fallbacks.is_empty());
-        let time_limit = stated.time_limit.filter(|_| may_move || !self.pool_options.is_empty());
-        StatedSettings { time_limit, ..StatedSettings::default() }
+        let mut kept = StatedSettings::default();
+        kept.time_limit = stated.time_limit.filter(|_| may_move || !self.pool_options.is_empty());
+        kept
     }
 }
 
 fn describe_place(pool: &Pool, class: Option<&str>) -> String {
     let pool = &pool.settings.name;
     class.map_or_else(|| format!("pool {pool}"), |class| format!("class {class} of pool {pool}"))
-}
-
-impl PoolOptions {
-    /// Refuses options of the pool `pool` that contradict each other.
-    ///
-    /// # Errors
-    /// A class has an invalid name, or a default exceeds its own limit.
-    pub fn check(&self, pool: &str) -> Result<(), Refusal> {
-        check_limit("the number of classes", self.classes.len() as u64, agreed::CLASSES)?;
-        self.classes.keys().try_for_each(|class| check_name("class", class))?;
-        self.gpus.variable.iter().try_for_each(|variable| check_name("name of a variable", variable))?;
-        if self.yield_after == Some(Millis(0)) {
-            let reason = "`yield_after` is 0; give a longer time, or leave it out".to_owned();
-            return Err(Refusal::BadPool { pool: pool.to_owned(), reason });
-        }
-        let classes = self.classes.iter().map(|(name, rules)| (format!("class {name}"), rules));
-        for (place, RunRules { defaults, limits }) in
-            [("the pool".to_owned(), &self.rules)].into_iter().chain(classes)
-        {
-            let reason = if limits.describe_violation(*defaults).is_some() {
-                format!("a default of {place} exceeds its limit; lower the default, or raise the limit")
-            } else if [defaults.time, limits.time].contains(&Some(Millis(0))) {
-                format!("a run time of {place} is 0; give a longer one, or leave it out")
-            } else {
-                continue;
-            };
-            return Err(Refusal::BadPool { pool: pool.to_owned(), reason });
-        }
-        Ok(())
-    }
 }

@@ -11,12 +11,12 @@ use crate::machine::Labels;
 use crate::refusal::Refusal;
 use crate::state::costs::SpendingMeter;
 use crate::state::machines::MachineNode;
-use crate::state::names::check_name;
 use crate::state::quota;
 use crate::state::rentals::{RentedPool, RentedVm};
 use crate::time::Millis;
 use crate::version;
 use std::sync::Arc;
+use tidegate_types::names::check_name;
 
 /// The number of consecutive rounds in which VMs were billed but did not join, after which a pool backs off for longer.
 const FAILED_BOOTS: u32 = 3;

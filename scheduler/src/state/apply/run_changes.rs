@@ -7,9 +7,9 @@ use crate::event::What;
 use crate::job::{Ending, RunSetting};
 use crate::message::ToWorker;
 use crate::refusal::{BrokenRule, Refusal};
-use crate::state::names::check_name;
 use crate::state::runs::{Band, Run, RunExtras};
 use std::collections::BTreeSet;
+use tidegate_types::names::check_name;
 
 impl State {
     pub(super) fn hold(

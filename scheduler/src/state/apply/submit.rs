@@ -14,10 +14,10 @@ use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::resources::Need;
 use crate::state::elastic::ElasticRun;
 use crate::state::elements::Elements;
-use crate::state::names::check_name;
 use crate::state::pools::Pool;
 use crate::state::runs::{Band, Run, RunExtras};
 use std::borrow::Cow;
+use tidegate_types::names::check_name;
 
 /// The role in which a run is submitted. Steps were accepted together with their parent, so the limit on open runs does
 /// not refuse them.
@@ -316,7 +316,11 @@ fn select_stored(
     {
         return Cow::Borrowed(settings);
     }
-    Cow::Owned(JobSettings { other_accounts: Vec::new(), suitable_pools, stated, ..settings.clone() })
+    let mut kept = settings.clone();
+    kept.other_accounts = Vec::new();
+    kept.suitable_pools = suitable_pools;
+    kept.stated = stated;
+    Cow::Owned(kept)
 }
 
 fn new_run(

@@ -13,13 +13,13 @@ use crate::message::{End, Report};
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::state::elements::Tries;
-use crate::state::names::check_name;
 use std::collections::BTreeSet;
+use tidegate_types::names::check_name;
 
 impl State {
     /// Submits a run, as a child if it names a parent.
     pub(super) fn submit_job(&mut self, job: &Job, context: &mut ApplyContext<'_>) -> CommandReply {
-        let Job { submit, settings } = job;
+        let Job { submit, settings, .. } = job;
         let Some(name) = &settings.tree.parent else { return self.submit(submit, settings, context) };
         let parent = self.resolve_run(&submit.workspace, name)?;
         match self.find_run(&submit.workspace, &submit.name) {
@@ -76,7 +76,7 @@ impl State {
         let depth = self.trees.ancestors(parent).count() as u64 + 1;
         check_limit("the number of parents above the run", depth, agreed::TREE_DEPTH)?;
         let above = self.runs.get(parent).ok_or_else(|| Refusal::UnknownRun(parent.to_string()))?;
-        let Job { mut submit, mut settings } = job.clone();
+        let Job { mut submit, mut settings, .. } = job.clone();
         check_name(BrokenRule::RunName.text(), &submit.name)?;
         if let Some((run, _)) = self.runs.find(above.workspace, &submit.name) {
             return Err(Refusal::NameConflict { name: submit.name, run });

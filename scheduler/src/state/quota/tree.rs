@@ -3,6 +3,7 @@
 //! The arithmetic is that of Kueue's cohorts (KEP-79, KEP-1224): usage beyond what an account never lends is passed on
 //! to its parent. So every query and every charge is one walk between a leaf and the root.
 
+use super::Account;
 use super::budget::{BudgetUse, Now};
 use super::fair::{Ratio, Standing};
 use super::history::DecayingUse;
@@ -24,6 +25,13 @@ pub(super) enum Scope {
 }
 
 impl Scope {
+    pub(super) fn from_account(account: &Account) -> Scope {
+        match &account.team {
+            Some(team) => Scope::Team(account.workspace.clone(), team.clone()),
+            None => Scope::Workspace(account.workspace.clone()),
+        }
+    }
+
     fn parent(&self) -> Option<Scope> {
         match self {
             Scope::Region => None,

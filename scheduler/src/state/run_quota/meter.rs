@@ -7,6 +7,7 @@ use crate::gpus::Gpus;
 use crate::run_quota::{PoolSelector, QuotaHolder, QuotaScope, QuotaUnit, RunQuotaChange, RunQuotaKey};
 use crate::state::machines::MACHINES_REGION;
 use crate::state::quota::{BudgetUse, Now, Spending};
+use crate::variants::unreachable_variant;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -114,6 +115,7 @@ impl Meter {
     }
 
     /// Returns how much of this meter a subject uses with `holdings`, which is 0 if the subject is outside its scope.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn measure(&self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>]) -> u64 {
         if !self.scope.covers(subject.pool)
             || self.scope.class.as_ref().is_some_and(|class| class != subject.class)
@@ -129,6 +131,7 @@ impl Meter {
             QuotaUnit::RunningRuns => holding.running,
             QuotaUnit::Sessions => holding.running * u64::from(subject.is_session),
             QuotaUnit::QueuedRuns => holding.queued,
+            _ => unreachable_variant(),
         };
         holdings.iter().map(measure).sum()
     }
@@ -255,6 +258,7 @@ impl Meter {
         }
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn set(&mut self, change: &RunQuotaChange, now: Now) {
         // A budget with another period starts at zero, as that of VMs does.
         let period = |budget: Option<Budget>| budget.map(|budget| budget.period);
@@ -279,18 +283,21 @@ impl Meter {
                     .filter(|_| before != after)
                     .for_each(|account| account.spent = BudgetUse::default());
             }
+            _ => unreachable_variant(),
         }
         self.vm_sizes.extend(change.vm_sizes.iter().cloned());
         self.has_owners = self.teams.keys().any(|team| self.nominal(team) > 0);
         self.clear_use(now);
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn allowance(&self, holder: &QuotaHolder) -> Option<Allowance> {
         match holder {
             QuotaHolder::Everyone => self.everyone.allowance,
             QuotaHolder::Team(team) => self.teams.get(team.as_str())?.allowance,
             QuotaHolder::User(user) => self.users.get(user.as_str())?.allowance,
             QuotaHolder::EachUser => self.each_user,
+            _ => unreachable_variant(),
         }
     }
 
@@ -310,7 +317,7 @@ impl Meter {
     pub(super) fn list_accounts(&self, now: Now) -> Vec<RunQuotaAccount> {
         let describe =
             |holder: QuotaHolder, account: &MeterAccount, inherited: Option<&Allowance>| RunQuotaAccount {
-                key: RunQuotaKey { scope: self.scope.clone(), holder },
+                key: RunQuotaKey::from_scope(self.scope.clone(), holder),
                 allowance: account.allowance,
                 limit: account.find_limit(inherited).map(|limit| limit * self.scope.unit.scale()),
                 used: account.used,

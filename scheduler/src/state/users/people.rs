@@ -6,24 +6,12 @@ use crate::access::{
     SignIn, User, principal,
 };
 use crate::ids::ContentId;
-use crate::limits::agreed;
 use crate::refusal::Refusal;
-use crate::state::names::check_name;
 use crate::time::{Millis, WallMicros};
+use tidegate_types::names::check_name;
 
 /// The placeholder digest that is stored as a person's default token.
 const NO_TOKEN: ContentId = ContentId([0; 32]);
-
-impl GroupRights {
-    /// Checks that all workspace and team names in the rights are valid.
-    ///
-    /// # Errors
-    /// The first name that no workspace or team can have.
-    pub fn check_names(&self) -> Result<(), Refusal> {
-        self.roles.workspaces.keys().try_for_each(|workspace| check_name("workspace", workspace))?;
-        self.teams.values().flatten().try_for_each(|team| check_name("team", team))
-    }
-}
 
 impl Users {
     /// Returns the name and user record of the person `id`, or `None` if that person has not signed in before.
@@ -150,43 +138,5 @@ impl Users {
             *expires = Some(wall.after(lifetime).min(sign_in.ends));
         }
         Ok(())
-    }
-}
-
-impl User {
-    /// Keeps the revoked sign-in `revoked` as a signed-out token if it can be renewed and no other signed-out token
-    /// lasts longer. Keeping one such sign-in lets the person's groups still be checked at the issuer.
-    pub(super) fn keep_for_renewals(&mut self, token_name: &str, mut revoked: NamedToken) {
-        let Some(sign_in) = &mut revoked.sign_in else { return };
-        let ends = sign_in.ends;
-        let has_longer = self
-            .tokens
-            .values()
-            .filter_map(|token| token.sign_in.as_ref())
-            .any(|kept| kept.signed_out && kept.ends > ends);
-        if sign_in.refresh_token.is_empty() || has_longer {
-            return;
-        }
-        sign_in.signed_out = true;
-        self.tokens.retain(|_, token| !token.is_signed_out());
-        self.tokens.insert(token_name.to_owned(), revoked);
-    }
-
-    /// Removes the least recently used sign-in if the person has reached the limit on sign-ins. Refusing the new
-    /// sign-in instead could lock the person out.
-    fn evict_oldest_sign_in(&mut self) {
-        let sign_ins =
-            || self.tokens().filter(|(_, token)| token.sign_in.is_some() && !token.is_signed_out());
-        debug_assert!(
-            sign_ins().count() <= agreed::SIGN_INS_OF_PERSON,
-            "dropping one sign-in must make room"
-        );
-        if sign_ins().count() < agreed::SIGN_INS_OF_PERSON {
-            return;
-        }
-        let idlest = sign_ins().min_by_key(|(_, token)| token.last_used.unwrap_or(token.created));
-        if let Some(name) = idlest.map(|(name, _)| name.to_owned()) {
-            self.tokens.remove(&name);
-        }
     }
 }

@@ -5,8 +5,8 @@ use crate::access::{DEFAULT_TOKEN, NamedToken, User};
 use crate::ids::ContentId;
 use crate::limits::agreed;
 use crate::refusal::{Refusal, check_limit};
-use crate::state::names::check_name;
 use crate::time::{Millis, WallMicros};
+use tidegate_types::names::check_name;
 
 impl Users {
     /// Returns the name and record of the user who has a token with this digest, or `None` if no user has one. The
@@ -76,17 +76,5 @@ impl Users {
         } else if let Some(token) = user.tokens.values_mut().find(|token| token.digest == *digest) {
             token.last_used = Some(wall);
         }
-    }
-}
-
-impl User {
-    pub(super) fn drop_expired_tokens(&mut self, wall: WallMicros) {
-        let mut tokens = std::mem::take(&mut self.tokens);
-        tokens.retain(|_, token| match &token.sign_in {
-            // A sign-in that has expired during an outage of the issuer can still be renewed.
-            Some(sign_in) => sign_in.ends > wall,
-            None => self.expiry_of(token).is_none_or(|expires| expires > wall),
-        });
-        self.tokens = tokens;
     }
 }

@@ -14,7 +14,7 @@ use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::tree::stopping::{Curve, Goal};
-use tidegate_scheduler::tree::sweep::{SILENT_TRIALS, TrialPhase, TrialScore};
+use tidegate_scheduler::tree::sweep::{SILENT_TRIALS, TrialPhase, TrialScore, find_best_trial};
 use tidegate_spec::{SweepSettings, hide_passwords};
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{ItemKind, LoggedPoint, PointSummary, job_run_id};
@@ -152,11 +152,14 @@ impl SweepSnapshot {
     /// A failed trial is never the best. A trial that is still running ranks with the stopped ones, because otherwise
     /// the worst would lead for having been stopped first.
     pub fn best(&self, sweep: &SweepSettings, values: &[TrialValue]) -> Option<u32> {
-        sweep.rules.best(self.phases.iter().zip(values).map(|(phase, value)| match *phase {
-            TrialPhase::Ended(Ending::Failed) => (*phase, None),
-            phase if phase.is_open() => (TrialPhase::Stopped, value.score),
-            phase => (phase, value.score),
-        }))
+        find_best_trial(
+            &sweep.rules,
+            self.phases.iter().zip(values).map(|(phase, value)| match *phase {
+                TrialPhase::Ended(Ending::Failed) => (*phase, None),
+                phase if phase.is_open() => (TrialPhase::Stopped, value.score),
+                phase => (phase, value.score),
+            }),
+        )
     }
 
     fn completed(&self) -> impl Iterator<Item = RunId> + '_ {

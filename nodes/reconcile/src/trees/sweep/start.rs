@@ -102,7 +102,8 @@ impl TrialStarter {
 fn outcomes(sweep: &SweepSettings, now: &SweepSnapshot, curves: &[Curve]) -> Vec<TrialOutcome> {
     let outcome = |(at, (phase, curve)): (u32, (&TrialPhase, &Curve))| {
         let is_final = matches!(phase, TrialPhase::Ended(Ending::Completed) | TrialPhase::Stopped);
-        let loss = sweep.rules.score.of(curve).filter(|_| is_final).map(|value| sweep.rules.goal.loss(value));
+        let loss =
+            curve.score(sweep.rules.score).filter(|_| is_final).map(|value| sweep.rules.goal.loss(value));
         Some((now.record(at)?.values.parse().ok()?, loss))
     };
     (0..).zip(now.phases.iter().zip(curves)).filter_map(outcome).collect()

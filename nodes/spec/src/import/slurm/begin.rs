@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use tidegate_scheduler::time::WallMicros;
+use tidegate_types::time::WallMicros;
 
 use crate::values::local_time::{
     LocalTimeError, NamedZone, format_clock, parse_with_offset, to_calendar, to_seconds,

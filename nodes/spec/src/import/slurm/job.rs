@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use tidegate_scheduler::sorting::CompactSort;
+use tidegate_types::sorting::CompactSort;
 
 use super::begin::resolve_slurm_begin;
 use super::dependency::SlurmDependency;

@@ -1,7 +1,7 @@
 //! The elements of an array: ranges of indices, or a list of values.
 
 use serde::Serialize;
-use tidegate_scheduler::sorting::CompactSort;
+use tidegate_types::sorting::CompactSort;
 
 use crate::diagnostics::error::SpecError;
 use crate::reader::fields::Field;

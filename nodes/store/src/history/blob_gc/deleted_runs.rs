@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
 
 use super::{HistoryError, ReferencedBlobs, RunHistory};
 use crate::Digest;

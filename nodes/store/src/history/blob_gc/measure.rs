@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use rusqlite::Connection;
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
 
 use super::{PAGE, ReferencedBlobs, digests_in};
 use crate::history::{ContentOfJob, HeldContent, HistoryError, RunHistory, rows};

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
 
 use super::{PAGE, ReferencedBlobs, digests_in};
 use crate::history::{ContentOfJob, HeldContent, HistoryError, RunHistory, rows};

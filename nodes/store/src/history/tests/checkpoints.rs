@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tidegate_scheduler::command::Place;
-use tidegate_scheduler::job::{Elasticity, Job};
-use tidegate_scheduler::policy::Gang;
-use tidegate_scheduler::version::ELASTIC_RUNS;
+use tidegate_types::job::{Elasticity, Job};
+use tidegate_types::policy::Gang;
+use tidegate_types::version::ELASTIC_RUNS;
 
 use super::copy::{HistoryReplica, copy, rows};
 use super::*;

@@ -1,6 +1,6 @@
 //! Tests of the rows and events of runs and arrays.
 
-use tidegate_scheduler::event::{Ending, What};
+use tidegate_types::event::{Ending, What};
 
 use super::*;
 use crate::history::{EventFilter, HistoryError};

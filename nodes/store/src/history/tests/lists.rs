@@ -1,6 +1,6 @@
 //! Tests of listing runs with filters and cursors.
 
-use tidegate_scheduler::event::Ending;
+use tidegate_types::event::Ending;
 
 use super::*;
 use crate::history::run_list::list_query;

@@ -1,8 +1,8 @@
 //! The search for attempts whose notes concern the whole run.
 
 use tidegate_scheduler::command::{Command, Observation};
-use tidegate_scheduler::ids::NodeId;
-use tidegate_scheduler::message::{End, Report};
+use tidegate_types::ids::NodeId;
+use tidegate_types::message::{End, Report};
 use tidegate_wire::artifacts::Artifacts;
 use tidegate_wire::note::Note;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tidegate_scheduler::event::Ending;
+use tidegate_types::event::Ending;
 
 use super::*;
 use crate::{BlobRoot, FolderTree, HeldContent, StorageMeter, TreeEntry, TreeKind};

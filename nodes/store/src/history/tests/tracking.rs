@@ -1,6 +1,6 @@
 //! Tests of metrics, parameters and files of tracked runs.
 
-use tidegate_scheduler::version::LASTING_RESULTS;
+use tidegate_types::version::LASTING_RESULTS;
 
 use super::*;
 use crate::tracking::{

@@ -1,7 +1,7 @@
 //! Records in the audit log who has deleted, restored or moved a tracked item. Values that runs log are not recorded.
 
 use rusqlite::Connection;
-use tidegate_scheduler::event::{Event, What};
+use tidegate_types::event::{Event, What};
 
 use super::{ItemKind, TrackedItem, TrackingChange, TrackingRequest};
 use crate::history::rows::pack;

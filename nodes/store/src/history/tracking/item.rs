@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use rusqlite::{Connection, OptionalExtension, Params, Row};
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::ids::{Fence, RunId};
+use tidegate_types::ids::{Fence, RunId};
 
 use crate::history::query::integer;
 
@@ -257,7 +257,7 @@ pub(super) fn find_own_element(
     element: u32,
 ) -> rusqlite::Result<Option<Option<u32>>> {
     let mut query = db.prepare_cached("SELECT submit FROM runs WHERE run = ?1 AND ?2 < elements")?;
-    let submit: Option<tidegate_scheduler::command::Submit> =
+    let submit: Option<tidegate_types::job::Submit> =
         query.query_row((integer(run.0), element), |row| crate::history::rows::unpack(row, 0)).optional()?;
     Ok(submit.map(|submit| (submit.count > 1 && submit.scheduling.gang.is_none()).then_some(element)))
 }

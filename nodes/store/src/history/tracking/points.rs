@@ -6,8 +6,8 @@ use std::collections::HashSet;
 
 use rusqlite::{Connection, OptionalExtension};
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::stored;
+use tidegate_types::ids::RunId;
+use tidegate_types::stored;
 
 use super::values::ValueStamp;
 use super::{ValueKind, values};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use rusqlite::{Connection, OptionalExtension};
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
 
 use super::item::{self, STORED};
 use super::{

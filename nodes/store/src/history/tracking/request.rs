@@ -1,10 +1,10 @@
 //! Requests that change tracked items, as the log stores them, and the reasons for refusing one.
 //!
-//! These types follow the rules of [`tidegate_scheduler::stored`].
+//! These types follow the rules of [`tidegate_types::stored`].
 
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::ids::Fence;
-use tidegate_scheduler::version::LASTING_RESULTS;
+use tidegate_types::ids::Fence;
+use tidegate_types::version::LASTING_RESULTS;
 
 use super::{ItemKind, LoggedPoint, StoredFile, ValueKind};
 
@@ -28,7 +28,7 @@ pub struct TrackingRequest {
 impl TrackingRequest {
     /// Serialises the request for inclusion in a batch.
     pub fn encode(&self) -> Vec<u8> {
-        tidegate_scheduler::stored::write(self)
+        tidegate_types::stored::write(self)
     }
 
     pub(super) fn has_lasting_results(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use tidegate_scheduler::ids::Fence;
+use tidegate_types::ids::Fence;
 
 use super::write::find_attempt;
 use crate::history::{HistoryError, RunHistory};

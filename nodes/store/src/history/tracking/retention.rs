@@ -1,7 +1,7 @@
 //! Removes or detaches the tracked runs and logged models of a job when the job is forgotten.
 
 use rusqlite::Connection;
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
 
 use super::values::ValueStamp;
 use super::{ItemKind, ItemValues, ValueKind, item, values};

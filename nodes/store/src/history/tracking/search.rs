@@ -3,7 +3,7 @@
 
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
 
 use super::item::{self, JOBS};
 use super::{

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rusqlite::{Connection, OptionalExtension, Row};
 use serde::{Deserialize, Serialize};
-use tidegate_scheduler::ids::RunId;
+use tidegate_types::ids::RunId;
 
 use super::{ItemKind, PointSummary, TrackedItem};
 use crate::Digest;

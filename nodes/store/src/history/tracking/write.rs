@@ -4,10 +4,10 @@
 use rusqlite::{Connection, OptionalExtension, params};
 use serde::Deserialize;
 use serde_json::Value;
-use tidegate_scheduler::access::principal;
-use tidegate_scheduler::event::Event;
-use tidegate_scheduler::ids::{Fence, RunId};
-use tidegate_scheduler::stored;
+use tidegate_types::access::principal;
+use tidegate_types::event::Event;
+use tidegate_types::ids::{Fence, RunId};
+use tidegate_types::stored;
 
 use super::item::{self, job_location};
 use super::retention::{KEPT, purge};

@@ -1,11 +1,11 @@
 //! Checkpoints are stored while a command runs and when it is stopped, and the next attempt gets them.
 
-use tidegate_scheduler::{
+use tidegate_store::{Digest, FolderTree};
+use tidegate_types::{
     ids::{ContentId, Fence},
     message::{End, FromWorker, Phase, StopCause, ToWorker},
     time::Millis,
 };
-use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::node::FromNode;
 
 use crate::agent::{

@@ -9,11 +9,6 @@ use std::{
 };
 
 use tempfile::TempDir;
-use tidegate_scheduler::{
-    ids::{ContentId, Fence},
-    message::{Assignment, End, FromWorker, Phase, Progress, Report, ToWorker},
-    time::Millis,
-};
 use tidegate_store::{BlobStore, Digest, FolderTree, StoreOptions, TreeKind};
 use tidegate_transport::{
     bulk::BulkStream,
@@ -22,6 +17,11 @@ use tidegate_transport::{
     endpoint::Endpoint,
     link::{Link, MessageClass},
     tls::{ClusterCa, PeerRole},
+};
+use tidegate_types::{
+    ids::{ContentId, Fence},
+    message::{Assignment, End, FromWorker, Phase, Progress, Report, ToWorker},
+    time::Millis,
 };
 use tidegate_wire::{
     artifacts::Artifacts,

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::Fence,
     message::{End, Phase, StopCause, ToWorker},
 };
@@ -126,7 +126,7 @@ async fn a_node_without_a_controller_stops_runs_that_ask_for_it_and_leaves() {
     let mut node = AgentNode::with(|config| config.leave_after = 6).await;
     let body = job("trap 'exit 0' TERM; while :; do sleep 0.01; done", "");
     let mut stops = crate::agent::node::assignment(1, &body);
-    stops.on_disconnect = tidegate_scheduler::command::OnDisconnect::Stop;
+    stops.on_disconnect = tidegate_types::job::OnDisconnect::Stop;
     node.run_assignment(stops, Some(&body)).await;
     node.controller.phase(1, Phase::Running).await;
     node.controller.vanish().await;

@@ -4,7 +4,7 @@ mod clients;
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use tidegate_scheduler::message::End;
+use tidegate_types::message::End;
 use tidegate_wire::bulk::{BulkReply, LogStream};
 
 use crate::agent::node::{AgentNode, lines, until};

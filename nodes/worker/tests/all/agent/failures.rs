@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::Fence,
     message::{End, Phase, StopCause, ToWorker},
 };

@@ -2,7 +2,7 @@
 
 use std::{fs, sync::atomic::Ordering};
 
-use tidegate_scheduler::message::End;
+use tidegate_types::message::End;
 
 use crate::agent::node::{AgentNode, assignment, job};
 

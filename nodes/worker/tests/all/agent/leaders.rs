@@ -2,9 +2,9 @@
 
 use std::{fs, path::Path, sync::atomic::Ordering};
 
-use tidegate_scheduler::{
-    command::OnDisconnect,
+use tidegate_types::{
     ids::Fence,
+    job::OnDisconnect,
     message::{End, FromWorker, Phase, StopCause, ToWorker},
 };
 use tidegate_wire::{bulk::LogStream, node::FromNode};

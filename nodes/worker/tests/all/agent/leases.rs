@@ -3,7 +3,7 @@
 use std::fs;
 
 use rustix::process::{Pid, Signal, test_kill_process};
-use tidegate_scheduler::{
+use tidegate_types::{
     message::{Assignment, End, Phase, ToWorker},
     time::Millis,
 };

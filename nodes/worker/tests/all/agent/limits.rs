@@ -3,7 +3,7 @@
 use std::{fs, path::Path, process::Command};
 
 use tempfile::TempDir;
-use tidegate_scheduler::message::{End, FromWorker};
+use tidegate_types::message::{End, FromWorker};
 use tidegate_wire::node::FromNode;
 
 use crate::agent::node::{AgentNode, job, until};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use tidegate_scheduler::message::{End, Phase};
+use tidegate_types::message::{End, Phase};
 use tidegate_wire::bulk::{BulkReply, LogStream};
 
 use crate::agent::node::{AgentNode, until};

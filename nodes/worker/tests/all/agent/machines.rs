@@ -1,7 +1,7 @@
 //! Machines that joined by themselves.
 
-use tidegate_scheduler::message::{FromWorker, Phase};
 use tidegate_transport::close::CloseCode;
+use tidegate_types::message::{FromWorker, Phase};
 use tidegate_wire::node::{FromNode, ToNode};
 
 use crate::agent::node::{AgentNode, until};

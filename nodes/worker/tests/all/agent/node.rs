@@ -9,16 +9,16 @@ use std::{
 };
 
 use tempfile::TempDir;
-use tidegate_scheduler::gpus::Devices;
-use tidegate_scheduler::{
-    command::OnDisconnect,
+use tidegate_store::Digest;
+use tidegate_transport::tls::PeerRole;
+use tidegate_types::gpus::Devices;
+use tidegate_types::{
     ids::{ContentId, Fence, RunId, Slot},
+    job::OnDisconnect,
     message::Assignment,
     resources::Resources,
     time::Millis,
 };
-use tidegate_store::Digest;
-use tidegate_transport::tls::PeerRole;
 use tidegate_worker::WorkerConfig;
 
 use crate::agent::controller::{TIMEOUT, TestController};

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, sync::atomic::Ordering};
 
-use tidegate_scheduler::{
+use tidegate_types::{
     ids::RunId,
     message::{End, Phase},
 };

@@ -3,7 +3,7 @@
 use std::fs;
 
 use rustix::process::Signal;
-use tidegate_scheduler::message::End;
+use tidegate_types::message::End;
 
 use crate::agent::node::{AgentNode, until};
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
-use tidegate_scheduler::{
-    ids::{ContentId, Fence},
-    message::FromWorker,
-};
 use tidegate_store::{
     FolderTree,
     checkpoint::{CheckpointRecord, CheckpointSave, SaveStatus, resumable},
+};
+use tidegate_types::{
+    ids::{ContentId, Fence},
+    message::FromWorker,
 };
 use tidegate_wire::node::FromNode;
 

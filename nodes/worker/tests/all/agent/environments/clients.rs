@@ -6,8 +6,8 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use tidegate_scheduler::message::End;
 use tidegate_tests::make_packages;
+use tidegate_types::message::End;
 use tidegate_worker::MappedEnvironment;
 
 use super::{ONE_PACKAGE, job_with};

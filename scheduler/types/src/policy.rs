@@ -1,0 +1,190 @@
+//! Scheduling settings of pools and runs, as clients set them.
+
+use crate::gpu_record::GpuPolicy;
+use crate::limits::agreed;
+use crate::names::check_name;
+use crate::refusal::{Refusal, check_limit};
+use crate::resources::{Tier, VmSize};
+use crate::run_rules::RunRules;
+use crate::time::Millis;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The policy by which a pool shares its nodes between runs. By default short runs are backfilled, and no run is
+/// stopped for another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolPolicy {
+    pub backfill: Backfill,
+    pub preemption: Preemption,
+    /// The time for which a run must have been running before it can be stopped for another run.
+    pub min_run_time: Millis,
+    /// The number of nodes to keep in addition to those in use, within `max_instances`.
+    pub headroom: u32,
+    /// Pools of the workspace that take waiting runs when this pool can get no node, in order of preference.
+    pub fallbacks: Vec<String>,
+}
+
+/// The settings of a pool that `PoolSettings` has no field for. Start from the default,
+/// since later releases add fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PoolOptions {
+    /// The time that a run waits before it may move to one of the pool's [fallbacks](PoolPolicy::fallbacks).
+    #[serde(default)]
+    pub fallback_after: Millis,
+    /// The defaults and limits for runs. A change affects later submissions, and not the runs that are queued already.
+    #[serde(default)]
+    pub rules: RunRules,
+    /// Named sets of defaults and limits that a job can [choose](crate::job::JobSettings::class) instead.
+    #[serde(default)]
+    pub classes: BTreeMap<String, RunRules>,
+    #[serde(default)]
+    pub gpus: GpuPolicy,
+    /// The time that an attempt runs before it yields, just after a checkpoint, to runs that have had less execution
+    /// time. If this is `None`, no run yields.
+    #[serde(default)]
+    pub yield_after: Option<Millis>,
+    /// Whether runs that have a checkpoint are moved to other nodes if that lets a waiting run start.
+    #[serde(default)]
+    pub defragments: bool,
+}
+
+impl PoolOptions {
+    /// Returns `true` if every option has its default value.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        *self == PoolOptions::default()
+    }
+}
+
+/// The policy for which runs may start before an earlier run that waits for nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Backfill {
+    /// No backfill: runs start in queue order.
+    None,
+    /// A run may start early if it does not delay the first waiting run (Lifka, "The ANL/IBM SP scheduling system",
+    /// JSSPP'95).
+    #[default]
+    Easy,
+    /// A run may start early if it delays no earlier run.
+    Conservative,
+    /// Like `Easy`, but run times are predicted from each owner's recent runs, and the shortest runs are backfilled
+    /// first.
+    Predicted,
+}
+
+/// The policy for which runs may be stopped for a more entitled run. Stopped runs are queued again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Preemption {
+    #[default]
+    None,
+    /// Runs of a lower band may be stopped. A run that was promoted to a higher band before it started belongs to that
+    /// band.
+    Bands,
+    /// Like `Bands`, but runs of the same band may also be stopped if their team has more than its share.
+    Shares,
+}
+
+/// The settings of a gang: a run whose elements all start at once, or not at all. When one element is lost, all start
+/// again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Gang {
+    pub topology: Topology,
+}
+
+/// The requirement on how near to each other the nodes of a gang must be. The provider reports the domain of each node,
+/// for example its rack.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Topology {
+    /// The nodes may be anywhere. Small gaps are filled first, so that large ones stay whole.
+    #[default]
+    Any,
+    /// The nodes are in one domain if one has enough free capacity, and otherwise in as few domains as possible.
+    Preferred,
+    /// The nodes must be in one domain, or the gang does not start.
+    Required,
+}
+
+/// The VM sizes that a run that names no pool may use. The run gets the cheapest size that quota allows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Serverless {
+    pub tier: Tier,
+    pub region: String,
+    /// Allowed VM sizes, the cheapest first.
+    pub sizes: Vec<VmSize>,
+    /// Settings for the provider of the pools that are created.
+    #[serde(with = "serde_bytes")]
+    pub provider: Vec<u8>,
+}
+
+/// The kind of shortage because of which a provider refuses a VM. It determines which other requests must wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scarcity {
+    /// The VM size is out of stock, so only this pool backs off.
+    Stock,
+    /// The provider's quota is exhausted, so all pools of the same family, tier and region back off.
+    Family,
+    /// The provider got too many requests: all pools in the region wait.
+    Throttled,
+}
+
+/// Priority band. A higher band comes first, across all teams.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Band {
+    Low,
+    Medium,
+    High,
+}
+
+impl Band {
+    /// Returns the band of `priority`. Azure ML's `low`, `medium` and `high` are the priorities 25, 50 and 75.
+    pub fn of(priority: u8) -> Band {
+        match priority {
+            0..=37 => Band::Low,
+            38..=62 => Band::Medium,
+            _ => Band::High,
+        }
+    }
+
+    /// Returns the next higher band, or `High` if the band is already `High`.
+    pub fn higher(self) -> Band {
+        match self {
+            Band::Low => Band::Medium,
+            Band::Medium | Band::High => Band::High,
+        }
+    }
+}
+
+impl PoolOptions {
+    /// Refuses options of the pool `pool` that contradict each other.
+    ///
+    /// # Errors
+    /// A class has an invalid name, or a default exceeds its own limit.
+    pub fn check(&self, pool: &str) -> Result<(), Refusal> {
+        check_limit("the number of classes", self.classes.len() as u64, agreed::CLASSES)?;
+        self.classes.keys().try_for_each(|class| check_name("class", class))?;
+        self.gpus.variable.iter().try_for_each(|variable| check_name("name of a variable", variable))?;
+        if self.yield_after == Some(Millis(0)) {
+            let reason = "`yield_after` is 0; give a longer time, or leave it out".to_owned();
+            return Err(Refusal::BadPool { pool: pool.to_owned(), reason });
+        }
+        let classes = self.classes.iter().map(|(name, rules)| (format!("class {name}"), rules));
+        for (place, RunRules { defaults, limits }) in
+            [("the pool".to_owned(), &self.rules)].into_iter().chain(classes)
+        {
+            let reason = if limits.describe_violation(*defaults).is_some() {
+                format!("a default of {place} exceeds its limit; lower the default, or raise the limit")
+            } else if [defaults.time, limits.time].contains(&Some(Millis(0))) {
+                format!("a run time of {place} is 0; give a longer one, or leave it out")
+            } else {
+                continue;
+            };
+            return Err(Refusal::BadPool { pool: pool.to_owned(), reason });
+        }
+        Ok(())
+    }
+}

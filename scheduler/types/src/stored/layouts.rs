@@ -1,0 +1,74 @@
+//! Serializes structs in layouts that releases of machine version 1 can read.
+//!
+//! Those releases refuse a value with more fields than they know, and newer fields stay empty as long as such a release
+//! is in the cluster. A value is therefore written only up to its last non-empty field. A type with a single newer
+//! field can use `skip_serializing_if` instead.
+
+use crate::access::User;
+use crate::job::JobSettings;
+use crate::message::{Assignment, ResumeOrder};
+
+/// Implements `Serialize` for a struct, omitting trailing empty fields. Fields are stored by position, so an empty
+/// field is still written if a later one is. The invocation must list every field.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! layout {
+    ($name:ident always { $($first:ident),+ } then { $($later:ident if $is_filled:expr),+ $(,)? }) => {
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                use serde::ser::SerializeStruct;
+                let $name { $($first,)+ $($later),+ } = self;
+                let later = [$($is_filled),+].iter().rposition(|filled| *filled).map_or(0, |last| last + 1);
+                let count = [$(stringify!($first)),+].len() + later;
+                let mut fields = serializer.serialize_struct(stringify!($name), count)?;
+                $(fields.serialize_field(stringify!($first), $first)?;)+
+                let mut left = 0..later;
+                $(if left.next().is_some() {
+                    fields.serialize_field(stringify!($later), $later)?;
+                })+
+                fields.end()
+            }
+        }
+    };
+}
+
+layout!(User always { token, roles, created, requests_per_second } then {
+    expires if expires.is_some(),
+    home if !home.is_empty(),
+    last_used if last_used.is_some(),
+    tokens if !tokens.is_empty(),
+    person if person.is_some(),
+});
+
+layout!(JobSettings always { owner, keep_until, require, survives_silence } then {
+    starts_held if *starts_held,
+    attempts if !attempts.is_empty(),
+    tree if !tree.is_empty(),
+    locality if !locality.is_empty(),
+    spread if spread.is_some(),
+    least_machine if least_machine.is_some(),
+    other_accounts if !other_accounts.is_empty(),
+    suitable_pools if !suitable_pools.is_empty(),
+    stall_rules if stall_rules.is_some(),
+    matching_pools if !matching_pools.is_empty(),
+    class if class.is_some(),
+    is_session if *is_session,
+    stated if *stated != Default::default(),
+    gpus if !gpus.is_empty(),
+    begin if begin.is_some(),
+    crosses_bookings if crosses_bookings.is_some(),
+    is_service if *is_service,
+    elasticity if elasticity.is_some(),
+    machines if !machines.is_empty(),
+    milestones if !milestones.is_empty(),
+});
+
+layout!(Assignment always {
+    fence, slot, count, run, workspace, attempt, resources, devices, checkpoint, gang, body, on_disconnect, grace
+} then {
+    is_leased if *is_leased,
+    unix_user if unix_user.is_some(),
+    settings if !settings.is_empty(),
+    resume if *resume != ResumeOrder::default(),
+    gpu_policy if !gpu_policy.is_empty(),
+});
