@@ -2,7 +2,7 @@
 
 #![no_main]
 
-// The module needs nothing else of its crate, which takes long to compile.
+// The module is self-contained, so it is included by path: its whole crate would take long to compile.
 #[path = "../../nodes/cloud/src/boot_log.rs"]
 mod boot_log;
 

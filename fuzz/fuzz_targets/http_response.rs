@@ -22,6 +22,6 @@ async fn read_whole(response: &[u8]) -> std::io::Result<()> {
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    // All bytes have arrived, so the reader has nothing to wait for.
+    // The whole input is in memory, so the future must be ready at the first poll.
     assert!(pin!(read_whole(bytes)).poll(&mut Context::from_waker(Waker::noop())).is_ready());
 });

@@ -26,12 +26,13 @@ fn read_packaged_commit() -> Option<String> {
 }
 
 fn read_git_commit() -> Option<String> {
-    // Sources without git may lie in a folder of some other repository.
+    // Check that git tracks these sources, since an unpacked source archive may lie inside an unrelated repository.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
     for name in ["HEAD"].into_iter().chain(branch.as_deref()) {
         let file = git(&["rev-parse", "--git-path", name])?;
-        // A packed branch has no file until its next commit, and cargo takes a missing file for a changed one.
+        // A packed branch has no ref file until its next commit, and cargo treats a missing file as changed. Watch the
+        // nearest existing ancestor instead.
         let watched = Path::new(&file).ancestors().find(|path| path.exists())?;
         println!("cargo::rerun-if-changed={}", watched.display());
     }

@@ -184,8 +184,8 @@ impl Core {
         let Some(leading) = self.leading.as_ref() else {
             return [tick, self.reads.resend_at()].into_iter().flatten().min();
         };
-        // Nothing is planned while one of our entries is in flight or leadership is being transferred. What follows
-        // from them triggers the next plan.
+        // Planning pauses while one of our entries is in flight or leadership is being transferred. The end of either
+        // triggers the next plan, so no timer is needed.
         let plans = self.in_flight.is_empty() && !self.consensus.is_transferring();
         let planned = self.replan_at.filter(|_| plans);
         let planned = planned.map(|at| leading.elapsed.after(at.since(leading.cluster)));
@@ -317,7 +317,7 @@ impl Core {
             let output = self.consensus.drain();
             let moved = self.handle_output(output);
             self.update_leadership();
-            // What these calls give to Raft comes out in this same step.
+            // These calls may give Raft more work, whose output the loop handles in this same step.
             let requested = self.request_reads();
             self.propose_version();
             self.propose_end_of_renewal();

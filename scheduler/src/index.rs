@@ -88,7 +88,7 @@ impl Index {
             IndexUpdate::Node(id) => self.dirty.extend(self.nodes.refresh(id, state)),
             IndexUpdate::End { pool, fence, before } => self.nodes.refresh_end(pool, fence, before, state),
             IndexUpdate::Packing(pool) => self.nodes.repack(pool, state),
-            // The same entry has deleted the run, so its place in the queue is unknown.
+            // The same log entry deleted the run, so its queue position is unknown and the whole queue must be rebuilt.
             IndexUpdate::Moved(run, from) if state.run(run).is_none() => {
                 self.refresh(IndexUpdate::Order(from), state)
             }
@@ -97,7 +97,7 @@ impl Index {
                 self.refresh(IndexUpdate::Run(run), state);
             }
             IndexUpdate::Settings(run, previous) => {
-                // The same entry may have moved the run, so it can be in any queue.
+                // The same log entry may have moved the run, so remove it from every queue.
                 self.queues.values_mut().for_each(|queue| queue.remove_by_demand(run, previous));
                 self.queues.retain(|_, queue| !queue.is_empty());
                 self.refresh(IndexUpdate::Run(run), state);
@@ -207,7 +207,8 @@ impl Index {
     pub(crate) fn waiting_guests(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
         let guests = &self.waiting_guests;
         let [min, max] = [guests.iter().next(), guests.last()].map(|run| run.map_or(0, |(run, ())| run.0));
-        // Passes often come at round times, which must not all give the same point.
+        // Hash the time, because passes often run at round times, which would otherwise all give the same starting
+        // point.
         let first = RunId(min + fnv1a(FNV_OFFSET, &now.0.to_le_bytes()) % (max - min + 1));
         guests.range(first..).chain(guests.range(..first)).map(|(run, ())| run)
     }

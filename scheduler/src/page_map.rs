@@ -150,7 +150,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
             }
             Err(at) if at == PAGE_SIZE && last_page => {
                 table.first_keys.push(key.clone());
-                // More keys will follow, so the page gets its full size at once.
+                // More keys are likely to be appended, so allocate the full page at once.
                 let mut page = Vec::with_capacity(PAGE_SIZE);
                 page.push((key, value));
                 table.pages.push(Arc::new(page));

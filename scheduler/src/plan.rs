@@ -96,7 +96,7 @@ pub(crate) fn plan_ahead(
         let elastic = index.list_running_elastic(*id);
         let (queues, nodes) = index.parts_mut();
         let mut unplaced = Unplaced::default();
-        // Elastic runs may want more even if nothing waits.
+        // Elastic runs may be able to grow even if the queue is empty.
         let queue = queues.get(id).or((!elastic.is_empty()).then_some(&empty_queue));
         if let Some(queue) = queue.filter(|_| !pool.deleting) {
             queue::band_promotion::promote(input, queue, &mut plan);

@@ -102,7 +102,7 @@ impl DeploymentFacts {
             .enumerate()
             .filter(|(_, instance)| instance.phase != InstancePhase::Stopping)
             .collect();
-        // The load has no part in this order: a repeated decision must name the same instances.
+        // The order ignores load, so that repeating the decision selects the same instances.
         live.compact_sort_by_key(|(at, instance)| (std::cmp::Reverse(instance.phase), *at));
         let (mut current, mut outdated): (Vec<_>, Vec<_>) =
             live.into_iter().partition(|(_, instance)| instance.build == build && !instance.must_move);
@@ -111,12 +111,13 @@ impl DeploymentFacts {
             all.iter().filter(|(_, instance)| instance.phase >= min).count()
         };
         let missing = wanted as usize - count(&current, InstancePhase::Ready);
-        // An update keeps no instance beyond its idle time: it may hold the capacity for which its successor waits.
+        // An update does not keep an outdated instance past its idle time, because it may hold the capacity that its
+        // replacement needs.
         let is_idle = self.rules.min == 0 && now > recent.used_at.after(self.rules.idle);
         let kept = if is_idle {
             0
         } else if self.rules.surge == 0 {
-            // One old instance must stop to make room for its successor.
+            // Without surge, one outdated instance must stop to free capacity for its replacement.
             missing.saturating_sub(1)
         } else {
             missing
@@ -143,7 +144,7 @@ impl DeploymentFacts {
         if load > 0 || self.is_woken || is_starting {
             recent.used_at = now;
         }
-        // A new build starts once even without requests, so that its faults show at once.
+        // Start a new build once even without requests, so that a broken build is detected immediately.
         let is_untried = self.proven != Some(self.latest) && !self.is_rejected;
         let minimum = u64::from(self.is_woken || is_starting || is_untried);
         let need = load.div_ceil(target_load.max(1)).max(minimum).min(max.into());

@@ -283,7 +283,7 @@ impl State {
 
     /// Finds a pool by its name or alias, ignoring case.
     pub fn find_pool(&self, workspace: WorkspaceId, name: &str) -> Option<(PoolId, &Pool)> {
-        // Like Azure ML, names of pools ignore case.
+        // Pool names are case-insensitive, as in Azure ML.
         let same = |pool: &Pool| pool.workspace == workspace && pool.settings.name.eq_ignore_ascii_case(name);
         let has_alias = self.version >= version::MACHINE_ALIAS;
         let is_alias = |pool: &Pool| has_alias && pool.workspace == workspace && pool.has_alias(name);

@@ -195,9 +195,10 @@ impl SimulatedAgent {
                 Vec::new()
             }
             ToWorker::Start(assignment) => self.start(now, *assignment, script),
-            // Each attempt gets a stop message of its own.
+            // No action is needed, because each attempt gets its own stop message.
             ToWorker::Evicted { .. } => Vec::new(),
-            // Simulated commands have no time limit and no stacks, and their stalls are reported before any rule is due.
+            // Ignore these messages: simulated commands have no time limit and no stacks to dump, and report their
+            // stalls before any rule is due.
             ToWorker::TimeLimit { .. } | ToWorker::StallTimes { .. } | ToWorker::Stalled { .. } => Vec::new(),
             ToWorker::CheckpointKept { fence, content: kept } => {
                 let saved = self.attempts.get_mut(&fence).and_then(|attempt| attempt.saved.as_mut());
@@ -285,7 +286,7 @@ impl SimulatedAgent {
             return actions;
         }
         actions.push(AgentAction::Wake { at: due, fence });
-        // Without another renewal it ends with this lease.
+        // Unless the lease is renewed, the attempt ends when the lease expires.
         actions.extend(self.lease.map(|lease| AgentAction::Wake { at: lease.end, fence }));
         actions
     }

@@ -273,7 +273,8 @@ impl Cloud {
                 .checked_rem(self.settings.racks)
                 .map(|rack| format!("rack-{rack}"))
                 .unwrap_or_default(),
-            // An agent derives its address from its node. Until one has joined, no VM shows an address.
+            // An agent derives its address from its node. Until one of a node's VMs has joined, none of them shows an
+            // address.
             address: match (has_joined, self.joined.contains(&node)) {
                 (true, _) => format!("{node}.nodes"),
                 (false, true) => format!("{id}.doubles"),
@@ -328,7 +329,7 @@ impl Cloud {
                 events.push(CloudEvent::Gone { vm: *id });
             } else if vm.boots_at.take_if(|boots_at| *boots_at <= now).is_some() {
                 vm.has_joined = self.joined.insert(vm.node);
-                // A double that cannot join powers off, unless it hangs.
+                // A duplicate VM that cannot join powers off, unless it hangs.
                 vm.is_stopped = !vm.has_joined && self.random.flip();
                 events.extend(vm.has_joined.then_some(CloudEvent::Booted { vm: *id, node: vm.node }));
             }

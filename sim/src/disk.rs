@@ -129,7 +129,7 @@ impl Disk {
     }
 
     fn begin(&mut self, random: &mut Random) -> Option<Micros> {
-        // A write that only moves the commit index waits for the next one: it may be lost.
+        // A write that only advances the commit index needs no sync, so it waits for the next write and may be lost.
         if !self.batch.is_empty() || !self.waiting.iter().any(|persist| persist.must_sync) {
             return None;
         }
@@ -331,8 +331,8 @@ impl Disk {
         let fell_back = std::mem::take(&mut self.snapshot_taken);
         let newest = self.snapshots.newest().cloned();
         let point = newest.as_ref().map(|saved| saved.point.clone()).unwrap_or_default();
-        // A snapshot of another member may be ahead of the log, or on another branch, if a crash came before
-        // the log was replaced. The log is then restarted after the snapshot.
+        // After a crash between saving another member's snapshot and replacing the log, the snapshot may be ahead of
+        // the log or diverge from it. The log then restarts after the snapshot.
         let log_reaches_snapshot = point.index < self.dropped || self.term(point.index) == Some(point.term);
         if !log_reaches_snapshot {
             self.restart_log(point.index, point.term);

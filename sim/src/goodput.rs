@@ -106,7 +106,7 @@ pub fn simulate_goodput(seed: u64, handling: StallHandling) -> GoodputWeek {
         world.take_step(run, step);
         world.follow_core();
     }
-    // Nothing interrupts the attempts that still work, so their work is kept.
+    // Attempts that are still working at the end of the week were not interrupted, so their work counts.
     world.cluster.now = WEEK;
     for (run, attempt) in std::mem::take(&mut world.attempts) {
         world.count(run, &attempt, attempt.works_until >= WEEK);

@@ -62,7 +62,7 @@ impl ProviderLoop {
         for response in std::mem::take(&mut self.responses) {
             self.reconciler.answer(core.cluster_now(), response);
         }
-        // In every other pool, the reconciler gives up a booting node before the core does.
+        // In odd-numbered pools, the reconciler times out a booting node before the core does.
         let pool = |number: u32| RentingPool {
             zones: ZONES.map(str::to_owned).into(),
             boot_timeout: Millis(core.limits().boot_timeout.0 - 5_000 * u64::from(number % 2)),

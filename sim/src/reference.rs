@@ -127,7 +127,7 @@ impl ReferenceReplica {
             },
         };
         self.state.skip(index);
-        // No leader planned this entry: consensus made it.
+        // Raft created this entry itself, so no planner pass belongs to it.
         self.silent.remove(&(index, term));
         self.record(index, term, &commands, Changes::default(), &before, coverage, problems);
     }
@@ -238,7 +238,8 @@ fn is_same(
     let last = known.iter().rev().find_map(|(_, earlier)| submitted(earlier));
     match (last, later) {
         (Some(last), Ok(Outcome::Submitted { run, known: true })) if *run == last => true,
-        // Another key may have used the name since. The same entry may have deleted the run before it was submitted again.
+        // A different response is valid once the earlier run is gone: another request may have reused the name, or this
+        // entry may have deleted the run before the resubmission.
         (Some(last), _) => around.iter().any(|state| state.run(last).is_none()),
         (None, _) => true,
     }

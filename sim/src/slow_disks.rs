@@ -164,7 +164,7 @@ impl DiskWorld {
             match effect {
                 Effect::Persist(persist) if persist.must_sync => controller.waiting = Some(persist.number),
                 Effect::SendPeer { message, .. } => self.messages.push_back(*message),
-                // These disks are judged by who leads, so the other effects need no response.
+                // This scenario checks only which controller leads, so the other effects need no response.
                 Effect::Persist(_)
                 | Effect::SendSnapshot { .. }
                 | Effect::Lead { .. }

@@ -45,7 +45,7 @@ impl Swarm {
         let mut random = Random::stream(seed, "swarm");
         let founders = [1, 3, 3, 3, 3, 5, 5][random.below(7) as usize];
         let safety = Micros::seconds(random.between(600..=720));
-        // The share of fault kinds that a simulation has: some simulations are calm, some are not.
+        // The fraction of fault kinds to enable, so that some simulations have few faults and others many.
         let share = [100_000, 250_000, 400_000, 600_000][random.below(4) as usize];
         let mut on: BTreeSet<FaultKind> = BTreeSet::new();
         let mut gaps = BTreeMap::new();
@@ -151,7 +151,8 @@ fn draw_cloud(random: &mut Random, on: &BTreeSet<FaultKind>) -> CloudSettings {
         create_times_out: part(FaultKind::CreateTimesOut, 300_000),
         creates_twice: part(FaultKind::CreatesTwice, 200_000),
         delete_ignored: part(FaultKind::DeleteIgnored, 300_000),
-        // No reconciler can see through a false confirmation that an empty listing backs, so `ledger.rs` plays those.
+        // No reconciler can detect a false delete confirmation that an empty listing backs up, so `ledger.rs` tests
+        // those separately.
         confirms_falsely: 0,
         shutdown: if lists_gone { delete } else { Micros(0) },
         refuses: part(FaultKind::Partial, 300_000),

@@ -105,7 +105,7 @@ impl TreeWorld {
     }
 
     fn make_move(&mut self) {
-        // Recent runs are those in which something is going on.
+        // Pick among recent runs, which are the most likely to be active.
         let recent: Vec<_> =
             self.state.runs().iter().rev().take(12).map(|(id, run)| (id, run.name.to_string())).collect();
         let (id, run) = self.random.pick(&recent).cloned().unwrap_or_default();
@@ -122,7 +122,7 @@ impl TreeWorld {
             draw @ 22..26 => self.request(ClientCommand::Hold { workspace, run, held: draw == 22 }),
             26 => self.apply(Command::Plan(PlanCommand::Forget { runs: vec![id] })),
             27 => {
-                // A new leader starts from a snapshot. Some decisions of the former one still arrive.
+                // A new leader starts from a snapshot. Some decisions of the previous leader still arrive.
                 self.state = State::decode(&self.state.encode()).expect("a snapshot can be read");
                 self.decided.retain(|_| self.random.flip());
                 self.seen.clear();

@@ -130,7 +130,7 @@ impl WorkloadMix {
         let [gangs, timed, protected] = [600_000, 1_000_000, 200_000].map(&mut sometimes);
         let [saves, policies] = [1_000_000, 1_000_000].map(&mut sometimes);
         let [gpu_pools, low_priority_pools] = [8, 8].map(&mut sometimes).map(u64::from);
-        // Drawn from a copy of the generator, so that the draws below do not shift.
+        // Draw these values from a copy of the generator, so that the draws below do not shift.
         let mut apart = Random::new(random.clone().next_u64());
         let serverless = if apart.flip() { apart.between(0..=1_000_000) as u32 } else { 0 };
         let controls = if apart.flip() { apart.between(20_000..=300_000) as u32 } else { 0 };
@@ -204,7 +204,7 @@ impl WorkloadMix {
         let saves = random.chance(self.saves).then(|| Micros::millis(random.scale(500..=20_000)));
         let interval = draw::lab_features::draw_save_interval(assignment, &mut random);
         let interval = draw::elastic::find_save_interval(assignment).or(interval);
-        // A run that saves regularly has less left to do each time that it resumes.
+        // A run that checkpoints regularly has less work left each time that it resumes.
         let run = if interval.is_some() && assignment.checkpoint.is_some() {
             Micros(run.0 / u64::from(assignment.attempt.max(1)))
         } else {

@@ -216,7 +216,8 @@ impl SimulatedWorld {
     /// Checks that a leader that has led for longer than `STEADY` leaves no possible work undone, whatever else fails.
     fn check_possible_work(&mut self, leader: Option<(u64, u32)>) {
         let now = self.now();
-        // A leader stays for a while although the disks of its majority hang.
+        // A leader stays in office for a while even if a majority's disks hang, so it counts as steady only while all
+        // disks can write.
         let can_write = self.healed || self.controllers.values().all(SimulatedController::can_write);
         self.steady = leader.filter(|_| can_write).map(|(id, life)| match self.steady {
             Some((known, lived, since)) if (known, lived) == (id, life) => (id, life, since),

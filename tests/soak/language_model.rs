@@ -14,7 +14,7 @@ fn a_language_model_is_fine_tuned_on_nodes_that_are_taken_away() -> Result<()> {
     if !has_programs(test, &["micromamba"], "and micromamba")? {
         return Ok(());
     }
-    // These say how this machine reaches the model.
+    // These environment variables configure how this machine downloads the model.
     let is_passed = |name: &String| name.starts_with("HF_HUB_") || name.starts_with("SSL_CERT_");
     let passed: Vec<String> = env::vars().map(|(name, _)| name).filter(is_passed).collect();
     let folder = TestHome::new()?;

@@ -65,7 +65,7 @@ fn send_all(
 ) -> Result<()> {
     let started = Instant::now();
     let body = &body;
-    // A server that refuses may close the connection while the body is still sent.
+    // A server that rejects the request may close the connection while the body is still being sent.
     let send = |at| request(cluster, line, &body(at)).map_or(0, |response| response.status);
     let mut statuses: Vec<u16> = thread::scope(|scope| {
         let senders: Vec<_> = (0..AT_ONCE).map(|at| scope.spawn(move || send(at))).collect();
@@ -97,7 +97,8 @@ fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
     let run = |at, n| format!(r#"{{"job":{{"compute":"none","command":"echo {at} {n:06600}"}}}}"#);
     send_all(&cluster, "10,000 runs", batches, |at| batch((0..10_000).map(|n| run(at, n))))?;
 
-    // Up to 200,000 runs are queued now, as many as the machine has managed. Their memory is not that of requests.
+    // Up to 200,000 runs are queued at this point, depending on the machine's speed. A new server is started, so that
+    // their memory is not attributed to requests.
     drop(cluster);
     let cluster = TestCluster::up()?;
     cluster.apply("{name: none, type: amlcompute, max_instances: 0}")?;
@@ -127,15 +128,15 @@ fn large_folders_in_turn_leave_no_memory_behind() -> Result<()> {
     let clear_refs = format!("/proc/{}/clear_refs", cluster.server_pid().context("no server")?);
     let mut peaks = Vec::new();
     for _ in 0..12 {
-        // These keep many threads of the server alive.
+        // These concurrent requests keep many server threads alive.
         send_all(&cluster, "empty directories", "POST /api/v1/folders", |_| vec![0; 10_240])?;
-        // 5 resets the peak, so each folder has its own.
+        // Writing 5 to `clear_refs` resets the peak memory, so that each upload is measured separately.
         fs::write(&clear_refs, "5")?;
         ensure!(request(&cluster, "POST /api/v1/folders", &archive)?.status == 201);
         peaks.push(peak_kib(&cluster)?);
     }
     println!("peaks: {peaks:?} KiB");
-    // The allocator returns pages late, which raises single peaks by up to half. Memory that stays raises all later ones.
+    // The allocator releases pages late, which raises single peaks by up to 50%. A leak would raise all later peaks.
     ensure!(peaks[8..].iter().any(|peak| *peak < peaks[0] * 7 / 5), "the peak grows with each directory");
     Ok(())
 }

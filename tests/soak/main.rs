@@ -106,7 +106,7 @@ fn run_round(replicas: &mut Replicas, chance: &mut StdRng, round: usize) -> Resu
     })?;
     let caller = replicas.caller(replicas.leader()?.at);
     model.wait_for_all(&caller, wait::DEADLINE * 3)?;
-    // No node is cut off long enough to be given up, so each run is executed once.
+    // No node is cut off long enough to be considered lost, so each run must be executed exactly once.
     let verdict = model.verdict(&caller, ExpectedExecutions::Once)?;
     verdict.holds(MAX_WAIT)?;
     ensure!(verdict.submitted == verdict.acknowledged, "some submissions were given up: {verdict:?}");

@@ -50,7 +50,7 @@ fn install(to: &Path, ray: &Path) -> Result<()> {
     fs::create_dir_all(&programs)?;
     fs::write(programs.join("ray"), "#!/bin/sh\nexec /usr/bin/python3 -m ray.scripts.scripts \"$@\"\n")?;
     fs::set_permissions(programs.join("ray"), fs::Permissions::from_mode(0o755))?;
-    // Without this file in its home, Ray asks the metadata addresses of clouds where it runs.
+    // Without this file in its home directory, Ray queries the clouds' metadata services to detect where it is running.
     fs::write(to.join("ray_bootstrap_config.yaml"), "{}")?;
     let environment = ray.ancestors().nth(2).context("the program is in no environment")?;
     let line =

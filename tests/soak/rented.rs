@@ -33,7 +33,7 @@ fn a_hundred_runs_on_a_spot_pool_complete_and_cost_what_the_cloud_has_seen() -> 
         let nodes = cluster.json(["node", "list"])?;
         let busy = nodes["items"].as_array().into_iter().flatten().find(|node| node["state"] == "running");
         if let Some(node) = busy.filter(|_| last.elapsed() > Duration::from_secs(15)) {
-            // Every third one goes without notice.
+            // Every third VM is evicted without notice.
             cloud.set(json!({"evict": node["vm"], "notice_s": if evictions % 3 == 2 { 0 } else { 10 }}))?;
             evictions += 1;
             last = Instant::now();
@@ -58,7 +58,7 @@ fn a_hundred_runs_on_a_spot_pool_complete_and_cost_what_the_cloud_has_seen() -> 
         "{} VMs, {evictions} evictions, {resumed} runs resumed; the cloud saw {seen:.1} s; {total}",
         ours.len()
     );
-    // The end of a VM is noticed with the next listing.
+    // The controller notices a terminated VM only when it next lists the VMs, so each VM gets a tolerance of 2 seconds.
     ensure!((seconds - seen).abs() <= 2.0 * ours.len() as f64, "the cloud saw {seen} s: {total}");
     ensure!((dollars - seconds / 3600.0 * 0.055027).abs() < 1e-5, "$0.036, 128 GB and an address: {total}");
     Ok(())

@@ -140,7 +140,7 @@ fn a_pipeline_of_azure_ml_samples_and_counts_words() -> Result<()> {
     ] {
         fs::write(lab.machines().shared().join("job").join(file), format!("{start}{rest}"))?;
     }
-    // The second step asks for four executors, and there are two machines.
+    // The second step requests four executors but the lab has only two machines, so `sed` lowers the count.
     lab.client()?.run(&format!(
         "cd /shared/job && mkdir data && seq 100000 > data/shakespeare.txt && \
          sed -i 's/instances: 4/instances: 2/' word_count/component.yml && tidegate submit pipeline.yml --name p --pool {POOL} --stream"

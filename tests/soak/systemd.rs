@@ -35,7 +35,7 @@ fn the_units_limit_runs_without_root_and_outlive_restarts_and_a_power_cut() -> R
     let mut follower = laptop.spawn("tidegate run logs -f long > /root/log 2>&1")?;
     wait::until("the log", || laptop.run("grep 'attempt 1' /root/log").map(Some))?;
     guest.run("sync")?;
-    // Cut off first, so that nothing tells the laptop of the end.
+    // The network is cut first, so that no packet tells the laptop that its connection has closed.
     machines.cut_off("vm")?;
     guest.lose_power()?;
     machine.boot()?;

@@ -41,7 +41,7 @@ impl AttemptJournal {
     /// Creates the folder `folder`, which the attempts see at `seen_at`.
     pub fn new(folder: &Path, seen_at: &Path) -> Result<AttemptJournal> {
         fs::create_dir(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        // Agents and their runs have a user of their own.
+        // The directory must be world-writable, because agents and their runs use a different Unix user.
         fs::set_permissions(folder, fs::Permissions::from_mode(0o777))?;
         Ok(AttemptJournal { folder: folder.to_owned(), seen_at: seen_at.to_owned() })
     }
@@ -108,7 +108,7 @@ impl ElementJournal {
     fn read(text: &str) -> Result<ElementJournal> {
         let mut journal = ElementJournal::default();
         let mut numbers: BTreeMap<u32, usize> = BTreeMap::new();
-        // The last line may still be being written.
+        // The last line is skipped if it has no newline, because an attempt may still be writing it.
         for line in text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
             let fields: Vec<&str> = line.split(' ').collect();
             let [keyword, number, machine, time] = fields[..] else {
@@ -168,7 +168,7 @@ mod tests {
         wait::until("the second attempt", || Ok((journal.attempts("r", 0)?.len() == 2).then_some(())))?;
         killed.kill()?;
         killed.wait()?;
-        // Its `sleep` may live for a moment longer, and counts as the attempt.
+        // The killed attempt's `sleep` may live a moment longer, and until it exits the attempt counts as running.
         wait::until("its processes to end", || {
             let free = Command::new("flock").arg("--nonblock").arg(path.join("r.0")).arg("true").status()?;
             Ok(free.success().then_some(()))

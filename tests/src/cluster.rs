@@ -72,7 +72,7 @@ impl TestCluster {
                 return Ok(None);
             }
             let response = self.request("GET /readyz", &[("Host", &self.address.to_string())], b"")?;
-            // A server with HTTPS refuses this request, and is up.
+            // An HTTPS server rejects this plain HTTP request, which also proves that it is up.
             let is_up = response.status == 200 || response.body.contains("problem:plain-http");
             Ok(is_up.then_some(Ok(())))
         })
@@ -98,7 +98,7 @@ impl TestCluster {
             .stdin(Stdio::null())
             .stdout(stdout)
             .stderr(log);
-        // With the machine's `uv`, nodes would download the packages that jobs name.
+        // The default configuration hides the host's `uv`, with which nodes would download the packages that jobs name.
         if !self.options.arguments.iter().any(|arg| arg.to_string_lossy().starts_with("--config")) {
             command.arg("--config").arg(self.home.write(".without-uv.toml", "workers.uv = '/no/such/uv'\n")?);
         }

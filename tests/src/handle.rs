@@ -57,7 +57,8 @@ impl ProcessHandle {
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         let Some(pid) = Pid::from_raw(self.pid) else { return Ok(()) };
         let sent = match pidfd_open(pid, PidfdFlags::empty()) {
-            // Checked after opening: if the process is still the same, so is the one behind the descriptor.
+            // Checking after the pidfd is open guards against PID reuse: if the process is still alive, the pidfd
+            // refers to it.
             Ok(process) if self.is_alive() => pidfd_send_signal(process, signal),
             Ok(_) => Ok(()),
             Err(error) => Err(error),

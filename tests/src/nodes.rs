@@ -24,7 +24,7 @@ pub(crate) fn end(data: &Path) -> Result<Vec<(String, PathBuf)>> {
     let folders = processes::node_folders(data)?;
     wait::until("all processes of the nodes to end", || {
         let left = processes::find_for_nodes(&folders)?;
-        // Sorted with agents and keepers first, because these would start others.
+        // Agents and keepers come first in the list, because they would otherwise start new processes.
         left.iter().try_for_each(|process| process.signal(Signal::KILL))?;
         Ok(left.is_empty().then_some(()))
     })?;
@@ -47,7 +47,7 @@ fn make_accessible(folder: &Path) {
     let Ok(entries) = fs::read_dir(folder) else { return };
     for entry in entries.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            // An error here shows up when the whole folder is removed.
+            // An error can be ignored here, because removing the whole directory will then fail and report it.
             drop(fs::set_permissions(entry.path(), fs::Permissions::from_mode(0o700)));
             make_accessible(&entry.path());
         }

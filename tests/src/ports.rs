@@ -16,7 +16,8 @@ const PORTS: Range<u16> = 30_000..32_768;
 
 /// Returns an unused loopback port, which no other test gets until this process exits.
 pub fn reserve_port() -> Result<u16> {
-    // Each process starts elsewhere, so that a leftover client of one test does not reach the server of the next.
+    // Each process starts at a different port, so that a leftover client of one test does not reach the server of the
+    // next test.
     let offset = std::process::id() as usize % PORTS.len();
     for port in PORTS.cycle().skip(offset).take(PORTS.len()) {
         if let Ok(lock) = lock(port)

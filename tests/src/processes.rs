@@ -65,7 +65,7 @@ pub(crate) fn node_folders(data: &Path) -> Result<Vec<(String, PathBuf)>> {
     let mut found = Vec::new();
     for pool in folders_in(&data.join("nodes"))? {
         for node in folders_in(&pool)? {
-            // The folder may be removed at this moment.
+            // The node's directory may be removed concurrently.
             let Ok(metadata) = fs::metadata(&node) else { continue };
             found.push((format!("{:x}-{:x}", metadata.dev(), metadata.ino()), node));
         }
@@ -99,7 +99,7 @@ fn find_process(pid: i32, folders: &[(String, PathBuf)]) -> Option<NodeProcess> 
     if pid.cast_unsigned() == std::process::id() {
         return None;
     }
-    // Processes whose environment cannot be read belong to other users, so not to our nodes.
+    // A process whose environment is unreadable belongs to another user, and therefore not to this test's nodes.
     let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
     let variable = |name: &str| {

@@ -77,7 +77,7 @@ impl TestRegistry {
 
 impl Drop for TestRegistry {
     fn drop(&mut self) {
-        // It may have ended already.
+        // Errors are ignored, because the registry may have exited already.
         let _killed = self.server.kill();
         let _reaped = self.server.wait();
     }

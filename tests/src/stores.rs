@@ -69,7 +69,7 @@ impl Seaweed {
         let all = ["Admin", "Read", "Write", "List"];
         let users = [user("one", &all), user("two", &all), user("reader", &["Read", "List"])];
         fs::write(folder.path().join("s3.json"), json!({"identities": users}).to_string())?;
-        // An empty volume of format 3. The server makes none in its first 15 seconds.
+        // Creates an empty volume in format version 3, because SeaweedFS creates no volume in its first 15 seconds.
         fs::write(folder.path().join("lab_1.dat"), [3, 0, 0, 0, 0, 0, 0, 0])?;
         fs::write(folder.path().join("lab_1.idx"), [])?;
         let mut command = Command::new("weed");

@@ -191,7 +191,7 @@ impl Original {
         ensure!(model.len() as u64 == MODEL_BYTES && model == fs::read(self.path("before/outputs/model"))?);
 
         new.tidegate(["run", "release", "held"])?.succeeded()?;
-        // It stays in standby, and its runs do not delay its end.
+        // The restored server stays in standby across a restart, and its runs do not delay its shutdown.
         ensure!(new.stop()?.success());
         new.restart()?;
         ensure!(new.log().contains("next  no run starts in standby"), "{}", new.log());
@@ -222,7 +222,8 @@ impl Original {
 fn a_backup_under_load_and_a_surviving_folder_have_all_that_was_acknowledged() -> Result<()> {
     let mut original = Original { replicas: Replicas::create(3)? };
     original.replicas.start_all()?;
-    // This one lacks the files of the first run when it is asked for the backup.
+    // This follower is down during the first run, so it is missing that run's files when the backup is requested from
+    // it.
     let follower = (original.replicas.leader()?.at + 1) % 3;
     original.replicas.kill(follower)?;
     original.fill()?;

@@ -67,7 +67,8 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
     assert_has_lines(&listed[..2], &["NAME params.lr max(metrics.loss) STATE", "rates[9] 9e-2 9 Completed"]);
     assert_eq!(run("list|-q|--tracked|--state|running|--mine|--since|1d|--name|MINE")?, [&*id]);
     assert_eq!(run("list|-q|--tag|by=o'k|--where|params.lr < 0.03 OR params.lr IS NULL")?, ["one"]);
-    // A page ends where its last match is, also if the command and not the server applies the condition.
+    // The cursor must continue right after the page's last match, even if the CLI applies the filter instead of the
+    // server.
     let page = "list|--sort|metrics.loss|--pool|default|--limit|2";
     let first = cluster.json(page.split('|'))?;
     let rest = cluster
@@ -105,7 +106,7 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
     assert!(
         cluster.tidegate(["list", "--experiment", "best"])?.succeeded()?.stderr.contains("--tracked lists")
     );
-    // A script must give the whole id of what it deletes.
+    // Without a terminal, `run delete` requires the full ID of the run.
     cluster.tidegate(["run", "delete", "it's mine"])?.ended_with(2)?;
     run(&format!("run|delete|{id}|rates[9]"))?;
     assert_eq!(run("list|-q|--sort|params.lr|--experiment|best")?, ["rates[2]", "rates[10]"]);

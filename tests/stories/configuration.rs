@@ -42,7 +42,7 @@ fn a_controller_that_joined_has_the_configuration_of_the_cluster() -> Result<()>
     ensure!(output.contains("config set") && output.contains(difference), "{output}");
     assert_eq!(key(&cluster, 0, "retention.days")?, json!([7, "set", null]));
 
-    // Of an edited file, only the edit counts.
+    // After a configuration file is edited, only the edited keys take effect.
     restart_with(&mut cluster, 0, |file| {
         file.replace("lost_after = 20", "lost_after = 30") + "outside = false\n"
     })?;
@@ -99,7 +99,7 @@ fn a_change_reaches_a_node_that_exists_and_a_wrong_one_is_refused() -> Result<()
         ensure!(output.contains(expected), "{key}: {output}");
     }
 
-    // The first client after a restart sees an edit.
+    // An edit of the configuration file is already visible to the first request after a restart.
     fs::write(&file, "retention.days = 10\n")?;
     cluster.kill_controller()?;
     cluster.restart()?;

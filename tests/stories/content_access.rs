@@ -29,7 +29,7 @@ fn outputs_are_read_through_their_workspace_also_after_a_restart() -> Result<()>
         }
     }
     cluster.tidegate(["--token", &ann, "run", "download", "r"])?.succeeded()?;
-    // The plan of a pipeline is not readable, so no command may need it.
+    // Users cannot read the blob with a pipeline's plan, so no command may depend on it.
     let pipeline =
         cluster.job("{type: pipeline, jobs: {a: {command: 'mkdir -p outputs; echo a > outputs/a'}}}")?;
     cluster.tidegate(["--token", &ann, "submit", &pipeline, "--name", "p", "--wait"])?.succeeded()?;

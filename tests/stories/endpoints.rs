@@ -42,7 +42,8 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     assert_eq!(cluster.state(idle["last_run"].as_str().unwrap_or_default())?, "Completed");
     let wrong = request(&curl.replace("tgk_", "tgk_0"))?.stdout;
     assert!(wrong.contains("the key is wrong") && shown()?["instances"] == json!([]), "{wrong}");
-    // The alias moves, and a later instance still has the model that was deployed.
+    // Registering a new version moves the alias, but an instance that starts later must still load the deployed
+    // version.
     register("two")?;
     assert_eq!(request(&curl)?.stdout.trim(), "\"one\"");
     assert!(run("endpoint logs m")?.stderr.contains("the instance is ready"));
@@ -132,7 +133,7 @@ fn a_late_request_keeps_its_slot_and_is_not_repeated() -> Result<()> {
     let cluster = TestCluster::up()?;
     let caller = deploy(&cluster, "request_settings: {request_timeout_ms: 1000, max_queue_wait_ms: 200}")?;
     let gate = cluster.home().path().join("gate");
-    // On a busy machine even a free slot may take longer than the wait allows.
+    // On a busy machine, even a free slot may not be granted within the queue timeout, so a 429 is retried.
     let late = wait::until_value(
         "a slot",
         || caller.call(json!({"until": gate})),
@@ -158,7 +159,7 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
     let gate = cluster.home().path().join("gate");
     let mut lines = BufReader::new(caller.send(&json!({"stream": gate}))?.into_body().into_reader());
     let mut text = String::new();
-    // The script goes on only when its first line has arrived.
+    // The script blocks until the client has received its first line, which proves that the response is streamed.
     lines.read_line(&mut text)?;
     std::fs::write(&gate, "")?;
     lines.read_to_string(&mut text)?;
@@ -168,7 +169,7 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
     let green =
         deployment(cluster.home(), "green", "green", "request_settings: {request_timeout_ms: 180000}")?;
     cluster.tidegate(["deployment", "apply", &green])?.succeeded()?;
-    // A client repeats a change whose answer it has not got.
+    // A client that has lost the response retries the change with the same idempotency key.
     let headers = [("Idempotency-Key", "once"), ("Content-Type", "application/json")];
     for _ in 0..2 {
         let change = br#"{"mirror_traffic": {"green": 100}}"#;
@@ -196,7 +197,7 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
         (&json!(7), &json!("blue"))
     );
 
-    // This stream does not end, and neither would its copy.
+    // This stream never ends by itself, so its mirrored copy must be cancelled when the client disconnects.
     let endless = caller.send(&json!({"stream": cluster.home().path().join("never")}))?;
     BufReader::new(endless.into_body().into_reader()).read_line(&mut text)?;
     wait::until_value("the copy to end with its original", copies, |count| count == 3).map(drop)
@@ -214,7 +215,7 @@ fn instances_follow_the_load() -> Result<()> {
     let shown = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][0]["instances"].take());
     std::thread::scope(|scope| {
         let held = scope.spawn(|| caller.call(json!({"until": gate})));
-        // It first waits for the busy instance, and is taken by the new one.
+        // The second request first queues for the busy instance, and is then served by the newly started instance.
         let second = wait::until_value("a busy instance", shown, |all| all[0]["open_requests"] == 1)
             .and_then(|_| caller.call(json!({})));
         std::fs::write(&gate, "")?;

@@ -22,7 +22,7 @@ type RunStates = BTreeMap<String, String>;
 fn everyday_commands_change_only_the_runs_and_nodes_that_they_name() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    // Its runs start one after another.
+    // This pool has a single node, so its runs start one after another.
     cluster.apply("{name: later, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}")?;
     cluster.tidegate(["pool", "drain", "later", "--reason", "new disks"])?.succeeded()?;
     submit_312_runs(&cluster)?;

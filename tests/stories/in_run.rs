@@ -106,7 +106,7 @@ fn a_run_logs_while_its_controller_is_away_and_after_its_agent_was_killed() -> R
     let second = &*create()?;
     let third = create()?;
     assert_ne!(second[..8], third[..8]);
-    // `serde_json` reads this number wrongly.
+    // `serde_json` does not parse this number exactly, so it detects a loss of precision.
     let exact = 0.9856906946328695;
     for (id, key, value, step) in [
         (&*run.id, "loss", 3.0, 0),
@@ -222,7 +222,7 @@ fn mlflow_variables_do_not_override_those_of_the_job() -> Result<()> {
         printed("echo $NO_PROXY", json!({"http_proxy": "http://localhost:1", "NO_PROXY": "a"}))?,
         "a,127.0.0.1\n"
     );
-    // The empty entry that the command makes stands for the current folder.
+    // The command creates an empty entry in `PYTHONPATH`, which Python treats as the current directory.
     let customised = "echo 'print(7)' > sitecustomize.py; mkdir src; touch src/a.py; PYTHONPATH=$PYTHONPATH:src python3 src/a.py";
     assert_eq!(printed(customised, json!({}))?, "7\n");
     Ok(())
@@ -236,7 +236,7 @@ fn all_event_files_are_read_while_they_grow() -> Result<()> {
     let first = "logs/events.out.tfevents.1";
     let second = "logs/events.out.tfevents.2";
     let half = scalar("loss", 1, 2.0);
-    // The three charts that come first lose their names later.
+    // These three metrics are renamed later, when other metrics claim the same names.
     run.append("runs/b/events.out.tfevents.3", &[scalar("loss", 0, 5.0), scalar("late", 7, 8.0)].concat())?;
     run.append(second, &scalar("top (%)", 0, f64::NAN))?;
     let caller = cluster.caller()?;
@@ -257,7 +257,7 @@ fn all_event_files_are_read_while_they_grow() -> Result<()> {
         &(0..2500).flat_map(|step| scalar("loss", step, 0.1)).collect::<Vec<_>>(),
     )?;
     run.append("outputs/mlruns/0/1f/meta.yaml", b"")?;
-    // The next agent reads all files again, and must know which names are taken.
+    // The restarted agent reads all event files again, and must know which metric names are already taken.
     cluster.agents()?[0].kill()?;
     run.end_with("")?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Completed");

@@ -29,7 +29,7 @@ fn make_install_fills_an_empty_folder_and_uninstall_empties_it() -> Result<()> {
     let folder = home.path().join("installed");
     let make = |target: &str| {
         let mut make = home.command("make".as_ref());
-        // `make test` passes its options on to this test.
+        // `MAKEFLAGS` is removed, because `make test` passes its own options to this test through it.
         make.current_dir(repository()?).env_remove("MAKEFLAGS").args([target, "PREFIX=/opt/tidegate"]);
         make.arg(format!("DESTDIR={}", folder.display()));
         output(make.arg(format!("PROGRAM={}", tidegate_binary()?.display())))
@@ -57,7 +57,7 @@ fn make_install_fills_an_empty_folder_and_uninstall_empties_it() -> Result<()> {
         assert!(read(file)?.contains(part), "{file} has no `{part}`");
     }
 
-    // Each command that a page lists has a page of its own.
+    // Each command that a man page lists must have its own man page.
     for page in files.iter().filter(|file| file.starts_with("share/man/")) {
         let text = read(page)?.replace("\\-", "-");
         for listed in text.lines().filter_map(|line| line.strip_suffix("(1)")) {

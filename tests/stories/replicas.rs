@@ -60,7 +60,7 @@ fn a_controller_hashes_its_program_before_any_join_token_is_requested() -> Resul
     let mut replicas = Replicas::create(1)?;
     replicas.start_all()?;
     let counters = format!("/proc/{}/io", replicas.pid(0)?);
-    // An idle controller reads nothing else of this size.
+    // An idle controller reads nothing else that is as large as its own binary.
     wait::until("the controller to read its whole program", || {
         let text = std::fs::read_to_string(&counters)?;
         let read = text.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse::<u64>().ok());

@@ -64,7 +64,7 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     assert_eq!(cluster.wait_for_end_of(&run)?, "Completed");
     assert_eq!(run_ok(&format!("run logs {run}"))?.stdout, format!("code\ntwo\n{run}\n"));
 
-    // The times of a pause are neither submitted nor missed.
+    // Trigger times that pass while the schedule is paused neither submit a run nor count as missed.
     by(&ann, "schedule pause s")?.succeeded()?;
     clock.set(5.0 * HOUR)?;
     by(&ann, "schedule resume s")?.succeeded()?;
@@ -116,7 +116,7 @@ fn a_schedule_fires_once_per_time_across_failovers_and_an_outage() -> Result<()>
         "name: s\n{HOURLY}tidegate: {{overlap: true}}\ncreate_job: {{job: 'azureml:p', tidegate: {{hold: true}}}}\n"
     );
     json(&replicas, &format!("schedule apply {}", replicas.home().write("s.yml", schedule)?.display()))?;
-    // The leader dies before the first time, and after the second.
+    // The leader is killed once before it has handled the first trigger time, and once after it has handled the second.
     for hour in 1..=2 {
         let leader = replicas.leader()?.at;
         set(&replicas, hour as f64)?;
@@ -134,7 +134,7 @@ fn a_schedule_fires_once_per_time_across_failovers_and_an_outage() -> Result<()>
     assert_eq!([&last[0]["missed"], &last[1]["missed"], &last[2]["missed"]], [23, 0, 0]);
     let runs = json(&replicas, "run list --tag tidegate.schedule=s")?["items"].take();
     assert_eq!(runs.as_array().map(Vec::len), Some(3), "{runs}");
-    // The fourth entry is null in both lists.
+    // Index 3 is null in both lists, which checks that neither has a fourth entry.
     for at in 0..4 {
         assert_eq!(runs[at]["name"], last[at]["run"], "{runs} {last}");
     }

@@ -140,7 +140,7 @@ fn the_work_after_the_checkpoint_is_lost_although_its_log_was_stored_later() -> 
     for (key, expected) in
         [("kept_seconds", kept), ("lost_seconds", lost), ("total_seconds", total), ("goodput", kept / total)]
     {
-        // The API cuts times to milliseconds.
+        // The API truncates times to milliseconds.
         assert!(
             time[key].as_f64().is_some_and(|found| (found - expected).abs() < 0.01),
             "{key}: {expected}, {time}"

@@ -28,14 +28,15 @@ fn the_results_of_a_sweep_are_those_of_its_trials() -> Result<()> {
 
     assert_eq!(read_lines(&cluster, "list -q --job s --sort params.rate")?, ["s-2", "s-3", "s-1"]);
     assert_eq!(read_lines(&cluster, "list -q --where params.rate>2")?, ["s-1"]);
-    // The sweep has logged nothing, and its trials have logged another value.
+    // The filter must match the sweep by its input `size`. The sweep has logged no parameter, and its trials have
+    // logged a different value.
     assert_eq!(read_lines(&cluster, "list -q --where params.size=7")?, ["s"]);
     let csv = read_lines(&cluster, "list --job s --sort start_time --csv")?;
     ensure!(csv[0].ends_with(",params.size,metrics.loss,params.rate"), "{csv:#?}");
     let compared = read_lines(&cluster, "compare s --csv")?;
     assert_eq!([&compared[0], &compared[compared.len() - 1]], ["run,s-1,s-2,s-3", "params.rate,3,1,2"]);
     assert_eq!(read_lines(&cluster, "run metrics s --csv")?.len(), 1 + 3 * 2);
-    // A client of an earlier release takes this list for the sweep's own run.
+    // Clients of earlier releases expect this query to return the sweep's own run.
     let caller = cluster.caller()?;
     assert_eq!(caller.list("/tracked-runs?job=s")?[0]["job"], "s");
     let points: Value = caller.get("/tracked-runs/s/metrics")?.json()?;
@@ -50,7 +51,7 @@ fn the_results_of_a_sweep_are_those_of_its_trials() -> Result<()> {
     run_line(&cluster, "download s")?.succeeded()?;
     assert_eq!(fs::read_to_string(cluster.home().path().join("work/s/artifacts/logged/weights"))?, "best");
 
-    // Without the metrics of the best trial, another one leads. The sweep keeps its outputs.
+    // Deleting the best trial's metrics makes another trial rank first, but the sweep's outputs must stay the same.
     assert_eq!(caller.send("DELETE /api/v1/tracked-runs/s-2", b"")?.status, 204);
     run_line(&cluster, "model register later outputs --run s")?.succeeded()?;
     let path = |model| anyhow::Ok(cluster.json(["model", "show", model])?["definition"]["path"].take());

@@ -172,7 +172,7 @@ fn a_step_that_is_refused_later_fails_its_pipeline_which_cancels_the_others() ->
 fn a_cancel_reaches_the_child_that_the_command_of_a_step_has_submitted() -> Result<()> {
     let cluster = server()?;
     let child = cluster.job("command: sleep 600\ncompute: four\nresources: {cpus: 1}\n")?;
-    // Without a login it has the token of its run, which does nothing beside or above that run.
+    // Without a login, the CLI uses the run's token, which has no rights over siblings or ancestors of that run.
     let command = format!(
         "t() {{ env -u XDG_CONFIG_HOME HOME=$PWD {} \"$@\"; }}; below=parent_job_name=$TIDEGATE_RUN; \
          ! t submit {child} && ! t submit {child} --set parent_job_name=other && ! t run cancel other && ! t run cancel p && \

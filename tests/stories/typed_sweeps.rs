@@ -92,7 +92,8 @@ fn spec_converts_automl_as_the_azure_ml_client_does() -> Result<()> {
         let recorded: Value = serde_json::from_slice(&fs::read(shared.join(format!("golden/{file}.json")))?)?;
         let request = recorded["requests"].as_array().and_then(|all| all.last()).context("no request")?;
         let bodies = [serde_json::from_str::<Value>(&ran.stdout)?, request["body"].clone()];
-        // Only the service knows the addresses of uploads and of compute, and the client makes up a name.
+        // Normalizes the fields that must differ: only the service knows the URIs of uploads and of the compute, and
+        // Azure's client invents a display name.
         let [ours, theirs] = bodies.map(|mut body| {
             let mut job = body["properties"].take();
             job["computeId"] = json!(job["computeId"].is_string());
@@ -189,7 +190,8 @@ fn a_trial_that_has_diverged_is_named_and_loses_by_its_last_value() -> Result<()
     for output in [sweep("-n s")?, run_line(&cluster, "run best s")?, run_line(&cluster, "run download s")?] {
         ensure!(output.stderr.contains("s-1 has diverged: its last loss is NaN"), "{output}");
     }
-    // With a policy the leader reads whole curves, in which the first trial has passed the target.
+    // With a stopping policy the leader reads whole metric curves. The first trial passed the target before it
+    // diverged, and must still lose.
     let ran = sweep("-n t --score last --stop median --good-enough 0.15 --max-concurrent 1")?;
     ensure!(ran.stderr.contains("the best trial is t-2 with loss 0.3; trials: 2 completed"), "{ran}");
     assert_eq!(cluster.json(["run", "best", "t", "--no-download"])?["step"], 2);

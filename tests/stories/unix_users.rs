@@ -74,14 +74,14 @@ fn two_people_share_a_node_as_their_own_unix_users() -> Result<()> {
         assert_eq!(person.output(&cluster, name, LOGIN)?, expected);
         assert!(expected.contains("(users)") && expected.contains(person.unix.name()), "{expected}");
     }
-    // `/root` may be on the server's `PATH`.
+    // The server's `PATH` may contain directories under `/root`, which must not be on the `PATH` of another user's run.
     let absent = ann.output(
         &cluster,
         "absent",
         "no-such-program; echo $?; case $PATH in */root/*) echo closed;; esac",
     )?;
     assert_eq!(absent, "127\n");
-    // A user without a Unix user has that of the agent.
+    // The runs of a user without a mapped Unix user execute as the agent's Unix user.
     let file = cluster.job(&job("id -u", ""))?;
     assert_eq!(cluster.tidegate(["submit", &file, "--stream"])?.succeeded()?.stdout, "0\n");
 

@@ -96,7 +96,7 @@ fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
     assert!(number(&usage("train")?["memory_mib"]["peak"]) >= 64.0);
     assert_eq!(cluster.wait_for_end_of("plain")?, "Completed");
 
-    // What was not measured is not called idle.
+    // GPUs whose load could not be measured must not be reported as idle.
     fs::remove_file(file("go"))?;
     fs::write(file("broken"), "")?;
     submit("blind", &hold, "resources: {gpus: 3}\n")?;

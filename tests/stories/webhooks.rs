@@ -36,7 +36,7 @@ impl WebhookReceiver {
         let receiver =
             WebhookReceiver { address: listener.local_addr()?, status: response, received: Arc::default() };
         let serving = receiver.clone();
-        // A sender that is killed breaks its request off.
+        // Errors are ignored, because a sender that is killed leaves its request incomplete.
         std::thread::spawn(move || {
             listener.incoming().flatten().for_each(|stream| drop(serving.serve(&stream)))
         });
@@ -175,7 +175,7 @@ fn webhooks_are_told_what_happens_in_their_workspace() -> Result<()> {
 }
 
 fn slack_mentions_are_escaped(cluster: &TestCluster, receiver: &WebhookReceiver) -> Result<()> {
-    // What a job names comes back in the reason of its failure.
+    // The failure reason quotes the job's image name, which lets the job put a Slack mention into the message.
     let job = cluster.job("command: 'true'\nenvironment: {image: '<!channel>'}\n")?;
     cluster
         .tidegate(["config", "set", "environments.<!channel>", "{ venv = '/nonexistent' }"])?

@@ -34,7 +34,8 @@ fn a_yield_is_explained_and_stops_counting_once_the_steps_go_on() -> Result<()> 
     yield_once(&cluster, "loads", "$(cat step || echo 0)")?;
     let fetch_count = |name| Ok(cluster.run(name)?["unconfirmed_yields"].as_u64().unwrap_or(0));
     wait::until_value("the confirmation", || fetch_count("loads"), |count| *count == 0)?;
-    // The round that confirmed one run has read the steps of the other.
+    // The check that confirmed the yield of `loads` has also read the steps of `forgets`, so that yield is known to
+    // stay unconfirmed.
     assert_eq!(fetch_count("forgets")?, 1);
     let note = "the run yielded at a checkpoint to run before-forgets, which had run for less time";
     prints(&cluster, &["run", "show", "forgets"], &[note, "once by a yield or move"])

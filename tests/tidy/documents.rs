@@ -58,7 +58,7 @@ fn the_architecture_is_a_map() {
 fn every_module_begins_with_its_purpose() {
     let mut offenders = Vec::new();
     for file in tree::files(".rs") {
-        // The names of test files say what they test.
+        // Test files are exempt, because their names say what they test.
         let tests = !file.is_production() || file.path.ends_with("tests.rs");
         if !tests && !file.text.starts_with("//!") {
             offenders.push(file.path);

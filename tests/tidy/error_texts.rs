@@ -11,16 +11,16 @@ const SEARCHES: &str = ".contains( .starts_with( .ends_with( .strip_prefix( .str
 
 /// The files that give a type to what arrives as nothing but text.
 const BOUNDARIES: &[&str] = &[
-    // What other programs say.
+    // These files parse the error messages of other programs.
     "nodes/programs/python/tidegate_mlflow.py",
     "nodes/cloud/src/azure/api.rs",
     "nodes/cloud/src/kubernetes/api.rs",
     "nodes/remote/src/rclone.rs",
     "nodes/worker/src/containers/fetch_failure.rs",
     "nodes/worker/src/environments/programs.rs",
-    // The reports of the simulator's checkers, each of which begins with the checker's title.
+    // This file parses the reports of the simulator's checkers, each of which starts with the checker's title.
     "sim/src/single_checker.rs",
-    // What releases have stored or sent as text.
+    // These files parse errors that earlier releases stored or sent as text.
     "nodes/api/src/asset/schedule.rs",
     "nodes/api/src/problem.rs",
     "nodes/wire/src/note.rs",

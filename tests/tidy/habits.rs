@@ -27,7 +27,8 @@ fn errors_have_types() {
     assert!(has_text_as_error("fn f() -> Option<Result<(u8, u8), String>> {"));
     assert!(!has_text_as_error("fn f() -> Result<BTreeMap<u8, String>, Fault> {"));
     let mut offenders = Vec::new();
-    // The error type of `AccessRole::from_str` is a released name. A checker's text describes a broken guarantee for people.
+    // Two places are exempt: the error type of `AccessRole::from_str` is released API, and the simulator's checkers
+    // describe violations for human readers.
     let is_exempt =
         |path: &str| path == "scheduler/types/src/access.rs" || path.starts_with("sim/src/checkers/");
     for file in tree::files(".rs")
@@ -54,11 +55,11 @@ fn a_crate_whose_tests_pause_time_asks_for_that_feature() {
     for file in
         tree::files(".rs").iter().filter(|file| markers.iter().any(|marker| file.text.contains(marker)))
     {
-        let above = manifests
+        let enclosing = manifests
             .iter()
             .filter(|manifest| file.path.starts_with(manifest.path.trim_end_matches("Cargo.toml")));
-        let own = above.max_by_key(|manifest| manifest.path.len());
-        if own.is_none_or(|manifest| !manifest.text.contains("test-util")) {
+        let crate_manifest = enclosing.max_by_key(|manifest| manifest.path.len());
+        if crate_manifest.is_none_or(|manifest| !manifest.text.contains("test-util")) {
             offenders.push(file.path.clone());
         }
     }
@@ -68,7 +69,7 @@ fn a_crate_whose_tests_pause_time_asks_for_that_feature() {
 #[test]
 fn no_folder_has_35_modules_side_by_side() {
     let mut counts = BTreeMap::<String, usize>::new();
-    // A module with a folder of its own is a subject already.
+    // A module with its own directory is not counted, because it already groups a subject.
     for file in
         tree::files(".rs").iter().filter(|file| !tree::root().join(&file.path).with_extension("").is_dir())
     {

@@ -37,7 +37,8 @@ fn the_core_is_pure() {
     for file in files {
         seen += 1;
         for (line, text) in file.code() {
-            // Only builds with mutants use it: each thread chooses the bug that is switched on.
+            // `thread_local!` is allowed in `mutants.rs`: only builds with mutants use it, so that each thread can
+            // enable its own bug.
             let allowed = |pattern: &str| pattern == "thread_local!" && file.path.ends_with("src/mutants.rs");
             let found = FORBIDDEN.iter().filter(|(pattern, _)| text.contains(pattern) && !allowed(pattern));
             offenders.extend(found.map(|(pattern, why)| format!("{}:{line}: {pattern}: {why}", file.path)));

@@ -20,7 +20,7 @@ fn the_reference_has_every_variable() {
         let (meaning, names) = entry.split_once('\n').unwrap();
         let names: Vec<&str> =
             names.split_whitespace().map(|name| name.trim_end_matches([',', ';'])).collect();
-        // Leave out the variables of a run that the written part of the page describes.
+        // Skips the variables of a run that the manually written part of the page already describes.
         let is_written = |name: &&str| written.contains(&format!("`{name}`"));
         if !(meaning.starts_with("Set for a") && names.iter().all(is_written)) {
             page += &format!("| `{}` | {meaning} |\n", names.join("`, `"));

@@ -50,7 +50,7 @@ const LITERALS: &[(&str, &[&str])] = &[
             "unknown-run",
         ],
     ),
-    // `why` in the notice file.
+    // The values of `why` in the notice file.
     (
         "nodes/worker/src/contract/notice.rs",
         &["evicted", "preempted", "gang", "canceled", "superseded", "leaving", "disconnected"],

@@ -6,14 +6,15 @@ use crate::{refuse, tree};
 
 /// The names that several types may have, by the reason.
 const SHARED: [&[&str]; 5] = [
-    // The same thing in a file, in the REST API, in a message, or as replicas store it. OpenAPI's names are a promise.
+    // These names denote the same concept in a file, in the REST API, in a message, or in the replicated state.
+    // OpenAPI's names must stay stable.
     &["After", "DependsOn", "Job"],
     &["OnDisconnect", "TerminalSize", "Tier"],
-    // One for each kind of cgroup, in a module of that name.
+    // Each kind of cgroup defines these types in its own module.
     &["Cgroup", "CgroupRoot"],
-    // The scheduler library has them, and does not rename what programs may use.
+    // These names are public API of the scheduler library, so they cannot be renamed.
     &["Controller", "LeaderView", "Progress"],
-    // What a program embeds, and what the capacity planner simulates in its place.
+    // One type is the embeddable scheduler, and the other is the capacity planner's simulation of it.
     &["Scheduler"],
 ];
 

@@ -134,7 +134,7 @@ impl BulkSend {
 impl Drop for BulkSend {
     fn drop(&mut self) {
         if !self.finished {
-            // Fails only if the stream has already ended.
+            // Resetting fails only if the stream has already ended.
             let _ended = self.stream.reset(ABANDONED);
         }
     }
@@ -204,7 +204,8 @@ async fn read_body(stream: &mut RecvStream, max: usize) -> Result<Vec<u8>, BulkE
     let mut body = Vec::new();
     while body.len() < len {
         let have = body.len();
-        // Each step copies what has arrived, so a piece of a blob must not take many.
+        // Grow the buffer eightfold, because each resize copies the received bytes and a blob chunk should need only a
+        // few.
         body.resize(len.min(KEEP_BYTES.max(have * 8)), 0);
         stream.read_exact(&mut body[have..]).await.map_err(BulkError::read)?;
     }
@@ -252,7 +253,7 @@ pub(crate) async fn accept_all(
                 Ok(Err(error)) => Err(error),
                 Err(_) => Err(BulkError::Deadline { after: deadline }),
             };
-            // Fails only if the link was dropped, which also closes the connection.
+            // Sending fails only if the link was dropped, which also closes the connection.
             let _dropped = arrived.send(incoming).await;
         });
     }

@@ -116,7 +116,7 @@ where
             if lasted >= STABLE_AFTER {
                 self.backoff.reset();
             }
-            // A link that is lost at once counts like a failed attempt.
+            // A link that is lost immediately counts as a failed attempt for the backoff.
             self.pause = Some(self.backoff.pause());
         }
         if let Some(pause) = self.pause {
@@ -142,8 +142,8 @@ where
             match self.next().await {
                 DialOutcome::Up(link) => return link,
                 DialOutcome::Failed(DialFailure { tries, pause, error }) => {
-                    // Warns about the 1st, 2nd, 4th, 8th... failure only, so that a peer that is away for long does not
-                    // fill the log.
+                    // Warn only about the 1st, 2nd, 4th, 8th... failure, so that a peer that stays down does not flood
+                    // the log.
                     if tries.is_power_of_two() {
                         tracing::warn!(tries, next_in = ?pause, %error, "cannot reach the peer; trying again");
                     } else {

@@ -180,7 +180,7 @@ impl Endpoint {
             shared.trust.add(&link);
             Ok(link)
         });
-        // The task can only be aborted by the end of its runtime.
+        // The task is aborted only when its runtime shuts down.
         dialing.await.unwrap_or(Err(ConnectError::EndpointClosed))
     }
 

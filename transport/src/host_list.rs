@@ -218,7 +218,7 @@ impl<R: Resolver> Resolver for CheckedResolver<R> {
     ) -> Result<ResolvedSocketAddrs, ureq::Error> {
         let mut passed = self.empty();
         let mut refusal = HostRefusal::NotListed;
-        // Without a list, not even a name server is asked.
+        // With an empty allowlist, do not even send a DNS query.
         if !self.allowed.is_empty() {
             for address in self.inner.resolve(uri, config, timeout)?.iter() {
                 match self.allowed.check(uri.host().unwrap_or_default(), *address) {

@@ -242,7 +242,7 @@ impl Link {
 
     /// Closes the link at once; unsent messages are lost.
     pub fn close(&self, code: CloseCode, reason: &str) {
-        // The first reason is kept, as it is by the peer.
+        // Keep only the first close reason, as the peer does.
         let _first = self.0.closed_here.set((code, reason.to_owned()));
         self.0.connection.close(code.to_wire(), reason.as_bytes());
     }

@@ -25,7 +25,7 @@ impl Admission {
     ) -> Result<(), AdmissionError> {
         let uploader = match workspace.or(run_workspace().as_deref()) {
             Some(workspace) => self.workspace_uploader(workspace),
-            // This user always owns the cluster.
+            // The server's user is always a cluster owner and can read every blob, so its uploads need no record.
             None if user == SERVER_USER => return Ok(()),
             None => self.user_uploader(user),
         };
@@ -39,7 +39,7 @@ impl Admission {
         digests: &[Digest],
     ) -> Result<HashSet<Digest>, AdmissionError> {
         let of_run = run_workspace();
-        // An owner of the cluster can get the token of any user.
+        // A cluster owner may read every blob, since an owner can get any user's token anyway.
         let reads_all =
             of_run.is_none() && self.controller.users().role(user, None) == Some(AccessRole::Owner);
         if digests.is_empty() || reads_all {
@@ -54,7 +54,7 @@ impl Admission {
             None => uploaders.push(self.user_uploader(user)),
         }
         uploaders.extend(workspaces.iter().map(|workspace| self.workspace_uploader(workspace)));
-        // The cheapest sources come first.
+        // Check the cheapest sources first.
         let history = self.controller.history().clone();
         let readable = workspaces.clone();
         let mut wanted = digests.iter().copied().collect();
@@ -141,7 +141,7 @@ fn run_workspace() -> Option<String> {
 
 /// Returns the content that was checked when `version` of an asset was admitted.
 pub fn content_of_version(kind: AssetKind, version: &AssetVersion) -> Vec<HeldContent> {
-    // Environments of machine version 2 have no list of blobs.
+    // Environments stored under state machine version 2 have no blob list, so derive it from the definition.
     if kind.is_in_version_2() && version.blobs.is_empty() {
         let checked =
             serde_json::from_slice(&version.definition).ok().and_then(|text| check_environment(&text).ok());

@@ -101,7 +101,7 @@ pub(crate) async fn complete_environment(
             }
         }
     }
-    // The pools that are made for such runs have no settings of their own.
+    // Pools that are created for serverless runs have no preparation settings of their own.
     let pool = if job.serverless().is_some() { PoolPreparation::default() } else { pool };
     let containers = pool.containers.unwrap_or(settings.containers());
     if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(settings.conda())) {
@@ -112,7 +112,7 @@ pub(crate) async fn complete_environment(
     if usable.is_ok() && !has_image {
         return Ok(None);
     }
-    // A repeated submission is not refused, and keeps the image that the first one got.
+    // A repeated submission skips the check and keeps the image digest that was pinned for the first submission.
     let submitted = find_submitted_run(admission, workspace, name).await?;
     if submitted.is_some() {
         if let Some(earlier) = earlier.of(admission, submitted).await? {

@@ -58,7 +58,7 @@ pub(crate) fn check(
         _ => {}
     }
     match (inline.build.as_ref().and_then(|build| build.path.as_ref()), &inline.image) {
-        // A dry run comes before the upload.
+        // A local build path is fine in a dry run, which happens before the upload.
         (Some(path @ DataPath::Local(_)), _) if containers && purpose == SubmitPurpose::Run => {
             refuse("build.path", missing(path))
         }

@@ -50,7 +50,8 @@ pub(crate) fn convert(
     let mut settings = job.tidegate.for_core();
     settings.elasticity = job.elasticity();
     settings.locality = crate::locality::keys(&job);
-    // The core keeps the parent, and agents of earlier releases would refuse it.
+    // Move the parent from the job body to the core's settings, because agents of earlier releases would reject the
+    // key.
     settings.tree.parent = job.parent_job_name.take();
     settings.tree.has_own_priority = settings.tree.parent.is_some() && job.states_priority();
     settings.milestones = job.tidegate.after.iter().filter_map(to_milestone).collect();
@@ -97,12 +98,14 @@ pub(crate) fn convert(
 
 fn leave_out_of_body(job: &mut CommandJob) {
     job.clear_unstored_keys();
-    // The core keeps these for a run in a pool, whose agents may be of an earlier release and would refuse them.
+    // For a run in a pool, only the core stores these keys, because the pool's agents may be of an earlier release and
+    // reject them.
     if job.serverless().is_none() {
         job.tidegate.gpu_memory = None;
         job.tidegate.same_gpu_model = None;
     }
-    // The body never contained `continue`, and a repeated submission must have the same digest as the first.
+    // Earlier releases never stored `continue` in the body. Drop it so that a repeated submission has the same digest
+    // as the first.
     job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
 }
 
@@ -110,7 +113,7 @@ fn leave_out_of_body(job: &mut CommandJob) {
 /// is a session or a service.
 fn record_stated(job: &CommandJob, settings: &mut JobSettings) {
     let purpose = job.resolve_purpose();
-    // An instance serves until it is retired, so it must not get a pool's default time.
+    // An endpoint instance serves until it is retired, so it must not inherit the pool's default time limit.
     let timeout =
         job.limits.and_then(|limits| limits.timeout).or((purpose == RunPurpose::Endpoint).then_some(0));
     settings.stated.time_limit = timeout.map(Millis::seconds);

@@ -58,7 +58,7 @@ fn the_example_of_the_openapi_document_is_accepted() {
 
 #[test]
 fn a_job_needs_only_a_command() {
-    // A pipeline has none.
+    // The schema requires no key, because a pipeline has no `command`.
     assert_eq!(schema()["required"], Value::Null);
     assert!(read_one(request(json!({"command": "true"}))).is_ok());
 }

@@ -69,7 +69,8 @@ pub(crate) async fn fill(
 fn find(outside: &OutsideAccess, job: &CommandJob) -> Vec<LocalInput> {
     let local = |(name, input): (&String, &JobInput)| {
         let address = input.data().map(|data| data.path.as_str()).or(input.text())?;
-        // The table also has names of images and channels, which may be the values of inputs too.
+        // Skip values that are not addresses. The mirror table also lists image and channel names, which a literal
+        // input may equal.
         if !matches!(DataPath::parse(address), DataPath::Uri(_)) && !address.contains('@') {
             return None;
         }
@@ -117,7 +118,7 @@ fn put(
         return Ok(StoredInput { path: ContentAddress::Tree(tree).to_string(), is_file: false, digests });
     }
     let (digest, size) = store.put_stream(File::open(path).map_err(unreadable)?, None, limits.file)?;
-    // Of a model that is a single file, the command gets the path without a name.
+    // A single-file model is stored as a bare blob, so the path that the command gets lacks the file name.
     if kind.is_some() && !is(DataKind::UriFile) {
         return Ok(StoredInput {
             path: ContentAddress::Blob(digest).to_string(),

@@ -25,7 +25,7 @@ pub(crate) async fn pin(
     request: &mut CommandRequest,
     earlier: &mut EarlierJob,
 ) -> Result<(), AdmissionError> {
-    // Models can be used without history.
+    // Wait for pending outputs to be published only if history is available, since models must also work without it.
     if admission.controller.check_history().is_ok() {
         admission.await_published(&request.workspace).await?;
     }
@@ -42,7 +42,8 @@ pub(crate) async fn pin(
         let (name, version) = pinned.split_once(':')?;
         model::parse_definition(assets.find(&key(name))?.version(version)?).ok()?.path
     };
-    // The copy of a run has its properties, but may have other inputs.
+    // A resubmitted job inherits the original's properties but may have other inputs, so drop the model pins that no
+    // longer match.
     job.properties.retain(|property, pinned| {
         let Some(input) = property.strip_prefix(MODEL_PROPERTY) else { return true };
         let Some(files) = pinned.as_deref().and_then(files_of) else { return true };

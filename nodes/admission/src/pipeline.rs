@@ -40,7 +40,7 @@ impl Submissions<'_> {
     ) -> Result<AdmittedJob, AdmissionError> {
         let no_size = |_: &_, _, _: &_| Err(AdmissionError::internal("a pipeline has no VM size"));
         let CheckedSubmission { mut submit, job: head, mut settings, .. } = job::convert(head, no_size)?;
-        // The core would refuse it too, but only after each `${{name}}` has become a copy of it.
+        // The core rejects a long name too, but only after every `${{name}}` has been expanded to it, so check early.
         if submit.name.len() > STEP_NAME_LIMIT {
             let why = format!(
                 "the names of a pipeline and of a step may have {STEP_NAME_LIMIT} characters together; shorten this one"
@@ -53,7 +53,8 @@ impl Submissions<'_> {
 
         let state = self.admission.controller.read(|core| core.state().fork()).await?;
         let (plan, warnings) = match state.find_run(&submit.workspace, &submit.name).map(|(run, _)| run) {
-            // A request that is sent again means the components and environments that it meant then.
+            // A repeated request reuses the stored plan, so that it resolves to the same components and environments as
+            // the first.
             Some(run) => {
                 let earlier = load_body(self.admission, run).await?;
                 let body = serde_json::from_slice::<PipelineBody>(&earlier).ok();
@@ -72,7 +73,7 @@ impl Submissions<'_> {
                     Ok((plan, Digest::of(&text), text))
                 };
                 let (plan, digest, text) = run_blocking(encode).await?;
-                // Clients expect seconds, where the document may have `6h`.
+                // Clients expect the timeout in seconds, but the document may have a duration such as `6h`.
                 shown.extend(plan.timeout.map(|seconds| ("limits".to_owned(), json!({"timeout": seconds}))));
                 let body = PipelineBody {
                     shown,
@@ -131,12 +132,13 @@ impl Submissions<'_> {
         let mut warnings: Vec<String> = compiled.warnings.iter().map(ToString::to_string).collect();
         let mut check = StepCheck::new(&state, parent, settings);
         for position in 0..compiled.plan.steps.len() {
-            // There may be thousands of steps, and this thread serves other requests too.
+            // Yield between steps: there may be thousands, and this thread also serves other requests.
             tokio::task::yield_now().await;
             check_names(&compiled, position, parent, &state)?;
             check_score(&compiled.plan.steps[position], state.version())?;
             warnings.extend(warn_taken_versions(&compiled.plan.steps[position], parent, &state));
-            // No run has the parent's name yet, so nothing is taken from an earlier submission.
+            // Check the step under the parent's name. No run has that name yet, so no pins are reused from an earlier
+            // submission.
             let request = CommandRequest {
                 experiment: Some(parent.experiment.clone()),
                 ..CommandRequest::new(
@@ -153,7 +155,7 @@ impl Submissions<'_> {
             let refused = |refusal| in_step(&compiled, position, AdmissionError::new(refusal, key));
             check.check(job, position + 1 == compiled.plan.steps.len()).map_err(refused)?;
             let step = &mut compiled.plan.steps[position];
-            // A body lacks the settings that only the core keeps.
+            // Restore the step's `tidegate` settings, because the pinned body omits those that only the core stores.
             if !step.job.tidegate.is_default() {
                 pinned.tidegate = step.job.tidegate.clone();
             }
@@ -182,7 +184,7 @@ fn separate_trials(trial: &mut CommandJob) {
 fn in_own_folder(address: &str, is_file: bool) -> String {
     let address = address.trim_end_matches('/');
     let (folder, file) = match DataAddress::bucket(address).or_else(|| DataAddress::parse(address)) {
-        // The top of a datastore may be written without `paths`.
+        // The address of a datastore's root may omit `paths`, so build the full form.
         Some(DataAddress::Datastore { name, path }) if path.is_empty() => {
             return format!("azureml://datastores/{name}/paths/${{{{name}}}}");
         }

@@ -26,7 +26,7 @@ impl ContentReference {
 /// Returns the content that the stored job `body` refers to. A digest under another key, as in the job's command, was
 /// never checked and does not count.
 pub fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
-    // A pipeline names its plan, which is read like a job in turn.
+    // A pipeline's body refers to its plan blob, which the caller then scans like a job body.
     if let Some(plan) = PipelinePlan::address_in(body) {
         return plan.parse().into_iter().map(HeldContent::Job).collect();
     }
@@ -71,7 +71,7 @@ pub(crate) fn list_references(job: &CommandJob) -> Vec<Result<ContentReference, 
     let is_address =
         |path: &DataPath| matches!(path, DataPath::Uri(uri) if DataAddress::parse(uri).is_some());
     let inputs = job.inputs.iter().filter_map(|(name, input)| match input {
-        // Admission has found it in a datastore, or has refused the job.
+        // An external address is no stored content: admission has either resolved it to a datastore or refused the job.
         JobInput::Data(data) if is_address(&data.path) => None,
         JobInput::Data(data) => Some((format!("job.inputs.{name}.path"), &data.path)),
         JobInput::Literal(_) => None,

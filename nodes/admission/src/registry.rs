@@ -70,7 +70,7 @@ impl TagQuestion {
     /// Sends the query, and blocks until the registry has responded.
     pub(crate) fn send(&self) -> TagResponse {
         let result = match self.send_with_scheme("https") {
-            // A login is sent without encryption only within this machine.
+            // Fall back to plain HTTP only on loopback, so that credentials never leave this machine unencrypted.
             Err(RegistryError::Request(_)) if self.image.is_on_loopback() => self.send_with_scheme("http"),
             result => result,
         };
@@ -88,7 +88,8 @@ impl TagQuestion {
             200 if digest.replacen(':', "-", 1).parse::<Digest>().is_ok() => {
                 return Ok(TagResponse::Digest(digest.to_owned()));
             }
-            // The header is optional. `HEAD` comes first, since Docker Hub counts each `GET` as a pull.
+            // The digest header is optional, so fall back to `GET`. `HEAD` is tried first because Docker Hub counts
+            // each `GET` as a pull.
             200 | 405 => response = self.follow(&Method::GET, &manifest)?,
             _ => {}
         }
@@ -106,8 +107,8 @@ impl TagQuestion {
         let agent = self.agent();
         let mut address = manifest.clone();
         for _ in 0..=MAX_REDIRECTS {
-            let is_own = address.authority() == manifest.authority();
-            let login = self.basic().filter(|_| is_own);
+            let is_registry_host = address.authority() == manifest.authority();
+            let login = self.basic().filter(|_| is_registry_host);
             let send = |authorization: Option<String>| {
                 let request = if method == Method::GET { agent.get(&address) } else { agent.head(&address) };
                 let mut request = request.header("Accept", MANIFESTS);
@@ -131,8 +132,9 @@ impl TagQuestion {
                 301..=303 | 307 | 308 => {
                     address = self.resolve_redirect(&address, header(&response, "Location"))?
                 }
-                // That says nothing about the login, which was not sent.
-                status @ (401 | 403) if !is_own => return Err(RegistryError::Status(status)),
+                // The credentials were not sent to this other host, so its 401 or 403 does not mean that they are
+                // wrong.
+                status @ (401 | 403) if !is_registry_host => return Err(RegistryError::Status(status)),
                 _ => return Ok(response),
             }
         }
@@ -174,7 +176,7 @@ impl TagQuestion {
         if !self.can_follow(manifest, &issuer) {
             return Err(RegistryError::IssuerForbidden);
         }
-        // After a redirect the repository may have another name.
+        // Take the repository name from the manifest URL, because a redirect may have changed it.
         let path = manifest.path().strip_prefix("/v2/").and_then(|path| path.rsplit_once("/manifests/"));
         let repository = path.map_or(self.image.repository.as_str(), |(repository, _)| repository);
         let request = agent.get(issuer).query("scope", format!("repository:{repository}:pull"));

@@ -13,7 +13,7 @@ fn registry(issuer: &'static str) -> String {
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let mut reader = BufReader::new(&stream);
-            // A TLS handshake begins with this byte.
+            // Drop TLS connections, whose handshake starts with the byte 0x16.
             if reader.fill_buf().is_ok_and(|bytes| bytes.first() == Some(&0x16)) {
                 continue;
             }

@@ -43,7 +43,8 @@ impl RentedSizes {
             let extras = account.extras(&RentedSettings::default());
             let catalogue = controller.catalogue();
             match on_thread(move || account.list_offers(&catalogue)).await {
-                // Otherwise the core would make a pool of local nodes.
+                // Skip an account that the core does not know yet, or the core would create a pool of local nodes for
+                // the run.
                 Ok(_) if sizes.state.rentals().account(&name).is_none() => {
                     sizes.failures.push(format!("provider {name} is not set up yet; try again"));
                 }
@@ -66,7 +67,8 @@ impl RentedSizes {
             if job.instance_type().is_none() {
                 sizes = suitable_sizes(sizes.iter(), capacity);
             }
-            // A run on one GPU falls back to a VM with eight only if there is no other.
+            // Sort sizes with more GPUs last, so that a single-GPU run falls back to an eight-GPU VM only as a last
+            // resort.
             let gpu_milli = sizes.first()?.capacity.gpu_milli;
             sizes.compact_sort_by_key(|size| size.capacity.gpu_milli > gpu_milli);
             Some(Serverless { tier, region: name.clone(), sizes, provider: Vec::new() })

@@ -61,7 +61,7 @@ impl JobRequest {
         };
         drop_unset_map(&mut keys);
         if is_spark(&keys) || !PipelineDocument::is_pipeline(&keys) {
-            // Admission writes this key, so whatever a client has put there does not count.
+            // Only admission may set `tidegate.data`, so discard any value that the client sent.
             if let Some(Value::Object(settings)) = keys.get_mut("tidegate") {
                 settings.shift_remove("data");
             }

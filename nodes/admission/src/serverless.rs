@@ -40,7 +40,7 @@ pub(crate) fn choose_sizes(
     let wanted = WantedGpus::of(&job.tidegate.for_core());
     let has_gpus = |size: &VmSize| wanted.accepts_size(catalogue.gpu_model(&size.name));
     let sizes = match job.instance_type() {
-        // Other pools of this size would offer the machine several times.
+        // More pools of this size would each offer the server's machine again, and oversubscribe it.
         Some(name) if name.eq_ignore_ascii_case(THIS_MACHINE) => {
             return Err(AdmissionError::new(AdmissionFault::SizeOfThisMachine, KEY));
         }
@@ -86,7 +86,7 @@ pub(crate) fn suitable_sizes<'a>(
         .filter(|size| size.capacity.fits(required_capacity) && (size.capacity.gpu_milli > 0) == wants_gpus)
         .filter(|size| size.name != THIS_MACHINE)
         .collect();
-    // Sizes without a known price come last, the smallest first.
+    // Sizes without a known price sort last, from smallest to largest.
     let price = |size: &VmSize| {
         (
             (size.hourly_price_micros == 0).then_some((size.capacity.gpu_milli, size.capacity)),

@@ -26,7 +26,7 @@ impl Admission {
     ) -> Result<Option<(FolderTree, TakenShare)>, AdmissionError> {
         let blobs = self.controller.blobs();
         let Some(length) = blobs.open_blob(digest).await?.map(|blob| blob.len()) else { return Ok(None) };
-        // A client can name any blob as a folder.
+        // Check the size before decoding, because a client can pass off any blob as a folder tree.
         if length > MAX_TREE_BYTES as u64 {
             return Err(TreeFault::TooLong(digest).into());
         }
@@ -59,7 +59,7 @@ impl Admission {
             }
             let (tree, _memory) = self.read_tree(digest).await?.ok_or(AdmissionFault::MissingBlob(digest))?;
             let mut digests = tree.contents();
-            // Anybody can upload a tree that lists the files of others.
+            // Check access to each file, because anyone can upload a tree that lists other users' files.
             self.check_readable(user, &digests).await?;
             digests.push(digest);
             self.hold(digests, Some(&tree)).await

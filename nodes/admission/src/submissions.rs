@@ -171,7 +171,7 @@ impl<'a> Submissions<'a> {
         let admission = self.admission;
         let uploader = (self.purpose == SubmitPurpose::Run).then_some(self.user);
         let mut earlier = EarlierJob::default();
-        // Rare steps are in boxes, since their size would count for each run of a batch.
+        // Box the futures of rarely used steps, or they would enlarge the future of every run in a batch.
         if !admission.config.outside.mirrors.is_empty() {
             Box::pin(local_inputs::fill(admission, uploader, &mut request.job)).await?;
         }
@@ -258,7 +258,8 @@ impl<'a> Submissions<'a> {
         {
             Box::pin(job_paths::add_pool_mounts(admission, data, &mut submit, &mut pinned)).await?;
         }
-        // Imitated nodes have the GPUs and the mounts of the machine's pool.
+        // Clear the pool only here, because imitated nodes take their GPUs and mounts from the pool of the server's
+        // machine.
         if imitated.is_some() {
             submit.pool = None;
             submit.scheduling.serverless = imitated.map(Box::new);

@@ -37,7 +37,8 @@ pub(crate) async fn choose_this_machine(
     }
     let members = match (submit.scheduling.gang, submit.need) {
         (None, _) => 1,
-        // An elastic run with a minimum of one wants whole nodes too, and not the share of a plain run.
+        // Count at least two members, so that an elastic run with a minimum of one gets whole nodes and not a plain
+        // run's share.
         (Some(_), Need::WholeNode) => u64::from(submit.count).max(2),
         (Some(_), Need::Part(_)) => u64::from(submit.count),
     };
@@ -69,12 +70,14 @@ pub(crate) async fn choose_this_machine(
 
 fn in_one_pool(machine: &Pool, rules: &RunRules, need: Need, members: u64) -> LocalPoolChoice {
     let settings = &machine.settings;
-    // A run that may move to another pool must ask there for what its job says.
+    // Leave the request unchanged if the run may move to a fallback pool, where it must ask for the job's original
+    // resources.
     if !settings.policy.fallbacks.is_empty() {
         return LocalPoolChoice::AsRequested;
     }
     if need == Need::WholeNode && members == 1 {
-        // The job states no amounts, so it must not be refused for taking what the pool keeps for its GPUs.
+        // The job requests no explicit resources, so cap its share. Otherwise it could be refused for using the CPUs
+        // and memory that the pool reserves for its GPUs.
         let spare = find_spare_capacity(machine.capacity(), &rules.find_share_of_gpu().unwrap_or_default());
         let share = plain_share(machine.capacity());
         let (vcpu, memory_mib) = (share.vcpu.min(spare.vcpu), share.memory_mib.min(spare.memory_mib));

@@ -47,14 +47,14 @@ pub(crate) async fn match_vm_gpus(
     submit: &Submit,
     settings: &mut JobSettings,
 ) -> Result<Vec<String>, AdmissionError> {
-    // Only machines have other labels, so the core decides.
+    // Only joined machines have labels other than the GPU model, so leave such a requirement to the core.
     if settings.require.keys().any(|label| label != GPU_LABEL) {
         return Ok(Vec::new());
     }
     let wanted = WantedGpus::of(settings);
     if submit.scheduling.serverless.is_some() {
         check_stays_in_pool(submit, &wanted)?;
-        // The run's VM sizes were already chosen by their GPUs.
+        // The run's VM sizes were already filtered by GPU, so the requirement is redundant.
         settings.require.clear();
         settings.gpus = GpuRequirement::default();
         return Ok(Vec::new());
@@ -67,7 +67,8 @@ pub(crate) async fn match_vm_gpus(
         if matching < count_needed(submit, own).min(gpus.len()) || (gpus.is_empty() && !wanted.is_empty()) {
             return Err(refuse_pool(admission, submit, own, &wanted, &gpus));
         }
-        // Only the core keeps the minimum of memory, so a copy of the job would lose it if it were removed here.
+        // Keep a requirement for GPU memory even if every GPU meets it. Only the core stores it, so a copy of the job
+        // would lose it.
         if matching == gpus.len() && !pools.has_fallbacks && wanted.min_memory_mib == 0 {
             settings.require.clear();
             settings.gpus = GpuRequirement::default();
@@ -189,7 +190,7 @@ fn refuse_pool(
         count => format!("{count} equal GPUs{wanted}"),
     };
     let reason = format!("it requires {needs}, but pool {} has {has}; name another pool", pool.name);
-    // Clients tell these two refusals apart by their problem types.
+    // Rented pools get a different problem type, which clients use to distinguish the two refusals.
     if admission.controller.accounts().contains_key(&pool.region) && gpus.iter().any(|gpu| !gpu.0.is_empty())
     {
         let size = &pool.size.name;

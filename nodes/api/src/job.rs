@@ -45,7 +45,8 @@ fn build_object(map: &KeyMap, named: &mut NamedSchemas) -> ObjectBuilder {
     for key in map.keys().chain(of_other_kinds).filter(|key| key.is_listed) {
         object =
             object.property(key.name, with_description(build_schema(&key.shape, named), description(key)));
-        // Other kinds of jobs do without the keys that a command job needs.
+        // Mark no key as required if the map also describes other job kinds, which lack the keys that a command job
+        // requires.
         if key.is_required && map.other_kinds.is_empty() {
             object = object.required(key.name);
         }
@@ -102,7 +103,7 @@ fn with_description(mut schema: RefOr<Schema>, text: String) -> RefOr<Schema> {
         RefOr::T(Schema::Object(object)) => object.description = Some(text),
         RefOr::T(Schema::Array(array)) => array.description = Some(text),
         RefOr::T(Schema::OneOf(one_of)) => one_of.description = Some(text),
-        // No shape becomes one of the others.
+        // `build_schema` never produces the remaining schema variants.
         RefOr::T(_) => {}
     }
     schema

@@ -62,7 +62,7 @@ pub fn write_secret(secret: &[u8; 32]) -> String {
 
 /// Decodes a text produced by [`write_secret`]. Returns `None` if `text` is not the encoding of 32 bytes.
 pub fn read_secret(text: &str) -> Option<[u8; 32]> {
-    // Checked first, because the length of the text is up to the client.
+    // Check the length before decoding, because the client controls the size of the text.
     let bytes =
         (text.len() == BASE64URL_NOPAD.encode_len(32)).then(|| BASE64URL_NOPAD.decode(text.as_bytes()));
     bytes?.ok()?.try_into().ok()

@@ -108,7 +108,7 @@ impl PoolView {
         tidegate.extend(min.map(|min| ("min_run_time".to_owned(), min)));
         tidegate.extend(self.team.as_ref().map(|team| ("team".to_owned(), json!(team))));
         if self.provider == "static" {
-            // The server keeps what a node offers.
+            // The file omits the node size of a static pool, because the server keeps the stored value.
             json!({"type": "amlcompute", "name": self.name, "tidegate": tidegate})
         } else {
             let mut file = json!({

@@ -95,7 +95,7 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.with_key())?;
-        // The first finding repeats `detail`.
+        // Skip the first finding, which repeats `detail`.
         for finding in self.findings.iter().skip(1) {
             write!(f, "\n{}", finding.detail)?;
         }

@@ -63,7 +63,7 @@ impl RunState {
 
 impl fmt::Display for RunState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // `pad` applies the column widths of tables.
+        // Use `pad` so that the column widths of tables are respected.
         f.pad(match self {
             RunState::Queued => "Queued",
             RunState::Preparing => "Preparing",

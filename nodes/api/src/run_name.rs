@@ -32,7 +32,7 @@ pub fn name_from_seed(seed: &[u8; 32]) -> String {
     let second = usize::from(seed[1]);
     let adjective = ADJECTIVES[first % ADJECTIVES.len()];
     let noun = NOUNS[second % NOUNS.len()];
-    // Two bytes per letter make all letters almost equally likely.
+    // Use two bytes per character, so that the modulo bias is negligible.
     let indices = seed[2..22].chunks_exact(2).map(|two| usize::from(two[0]) << 8 | usize::from(two[1]));
     let suffix: String = indices.map(|number| char::from(ALPHABET[number % ALPHABET.len()])).collect();
     format!("{adjective}_{noun}_{suffix}")

@@ -44,7 +44,7 @@ pub fn format_wall(wall: WallMicros) -> String {
     let seconds = i64::try_from(wall.0 / 1_000_000).unwrap_or(i64::MAX);
     let moment = OffsetDateTime::from_unix_timestamp(seconds).ok();
     match moment.and_then(|moment| moment.format(&Rfc3339).ok()) {
-        // Always three digits, so that texts sort like the times.
+        // Always print three fractional digits, so that the strings sort chronologically.
         Some(text) => format!("{}.{:03}Z", text.trim_end_matches('Z'), wall.0 / 1000 % 1000),
         // RFC 3339 ends with the year 9999. Later times are shown as microseconds.
         None => wall.0.to_string(),

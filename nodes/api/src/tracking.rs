@@ -27,7 +27,7 @@ impl Serialize for MetricValue {
 
 impl<'de> Deserialize<'de> for MetricValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<MetricValue, D::Error> {
-        // serde_json's own reading of a number can be wrong in the last bit.
+        // Parse the raw text, because serde_json's float parser can be off in the last bit.
         let text = Box::<RawValue>::deserialize(deserializer)?;
         text.get().trim_matches('"').parse().map(MetricValue).map_err(D::Error::custom)
     }

@@ -83,7 +83,7 @@ impl UserView {
     pub fn of(name: &str, user: &User) -> UserView {
         UserView {
             created_at: Timestamp::of(user.created),
-            // Earlier releases stored 0, which sets no limit.
+            // Earlier releases stored 0 to mean no limit.
             requests_per_second: user.requests_per_second.filter(|limit| *limit > 0),
             expires_at: user.expires.and_then(Timestamp::of),
             person: user.person().map(PersonView::of),

@@ -102,7 +102,8 @@ pub struct ReconcilerView {
 }
 
 /// Work that a reconciler keeps trying without success.
-// The leader also sends this to its followers, by position. So a new field comes last, with a default.
+// The leader sends this struct to its followers in a positional encoding, so a new field must come last and have a
+// default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlockageView {
     /// The reconciler's name.

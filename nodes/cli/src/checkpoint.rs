@@ -14,7 +14,7 @@ const MAX_ELEMENTS: u32 = 500;
 
 /// Prints a note on how to continue, if the first element of the ended run `name` has a checkpoint.
 pub(crate) fn note_after_end(client: &Client, name: &str) {
-    // The result of the run must not be hidden by an error of this advice.
+    // Ignore errors here, so that a failure to fetch this hint does not hide the run's result.
     let Some(kept) = client.outputs(name, None).ok().and_then(|list| list.checkpoint) else { return };
     let run = format!("{name}{}", client.workspace_option());
     note(format_args!(

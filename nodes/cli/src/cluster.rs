@@ -60,7 +60,7 @@ pub(crate) fn controller_count(folder: &Path) -> anyhow::Result<Option<usize>> {
 pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError> {
     let mut signals = Signals::new()?;
     let ClusterOptions { data, count, http, config, format, stop, saves_context } = options;
-    // An error in the configured VM sizes is reported once here, not by each controller.
+    // Validate the configured VM sizes here, so that an error is reported once and not by each controller.
     config.catalogue()?;
     // Only one supervisor may use the folder. A server with one controller takes the same lock.
     let _lock = lock_folder(&data).map_err(anyhow::Error::from)?;
@@ -145,7 +145,7 @@ async fn serve(
     if saves_context {
         other_servers::register(&context);
     }
-    // A restored folder has one controller, so this is no standby.
+    // This cluster is never a standby, because a restored data folder has a single controller.
     server::announce_up(format, &servers, data, &pool, retention, false)?;
     let mut reachable = supervisor.active_slots();
     reachable.retain(|slot| !slot.http.ip().is_loopback());
@@ -154,13 +154,14 @@ async fn serve(
         server::announce_login(&urls.join(","), fingerprint, &data.join("token"));
     }
     let signal = signals.next().await;
-    // The cluster has moved to other controllers, and is not this process's to drain.
+    // Without active slots, the cluster has moved to other controllers, so this process must not drain it.
     if supervisor.active_slots().is_empty() {
         return Ok(());
     }
     drain::drain(supervisor, signal, stop, signals).await?;
     let status = call_blocking(supervisor.client(), |client| client.status()).await;
-    // Commands about runs that are left must not reach another server.
+    // Switch the CLI to another server only if no runs remain, or commands about those runs would go to the wrong
+    // server.
     if status.is_ok_and(|status| status.open_runs == 0) {
         other_servers::hand_over(servers).await;
     }

@@ -32,7 +32,7 @@ fn add_entries(archive: &mut Builder<impl Write>, root: &Path, below: &Path) -> 
         let name = below.join(entry?.file_name());
         let path = root.join(&name);
         let found = match fs::symlink_metadata(&path) {
-            // It was deleted meanwhile.
+            // The entry was deleted after the directory was listed.
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             found => found?,
         };
@@ -57,7 +57,7 @@ fn add_file(archive: &mut Builder<impl Write>, path: &Path, name: &Path) -> io::
     let found = file.metadata()?;
     let mut header = Header::new_gnu();
     header.set_metadata(&found);
-    // A file that has become shorter is filled up, because the length was sent before.
+    // Pad with zeros if the file has shrunk, because the header with its length is sent first.
     let content = file.chain(io::repeat(0)).take(found.len());
     archive.append_data(&mut header, name, content)
 }
@@ -81,18 +81,19 @@ pub(crate) fn unpack(mut from: impl Read, target: &Path, name: &Path) -> io::Res
             if !file.header().entry_type().is_file() {
                 return Err(io::Error::new(ErrorKind::InvalidData, "the copy is not a regular file"));
             }
-            // A copy that breaks off leaves no half file in the place of a whole one.
+            // Unpack to a temporary file, so that an interrupted copy does not replace a complete file with a partial
+            // one.
             let draft = DraftFile::beside(&target);
             file.unpack(draft.path()).and_then(|_| draft.publish()).map_err(|error| at(&target, &error))?;
         }
         _ => return Err(io::Error::new(ErrorKind::InvalidData, "the other side has another release")),
     }
-    // The other side must not see a closed pipe.
+    // Read the stream to its end, so that the sender does not get a broken pipe.
     io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop)
 }
 
 fn at(path: &Path, error: &io::Error) -> io::Error {
-    // An error of the archive says what was tried, and its source why that failed.
+    // Report the root cause: a tar error only says what was attempted, and its source says why it failed.
     let mut cause: &dyn Error = error;
     while let Some(source) = cause.source() {
         cause = source;

@@ -12,7 +12,7 @@ pub(crate) fn print_csv(
     rows: impl IntoIterator<Item = Vec<String>>,
 ) -> Result<(), CliError> {
     format.require_text("--csv is another format; leave one of them out")?;
-    // A negative number begins like a formula, and must stay a number.
+    // Do not escape numbers: a negative number starts like a spreadsheet formula, but must stay a number.
     let cell = |text: String| if text.parse::<f64>().is_ok() { text } else { csv_cell(&text) };
     let line = |row: Vec<String>| row.into_iter().map(cell).collect::<Vec<_>>().join(",") + "\n";
     let text: String = rows.into_iter().map(line).collect();

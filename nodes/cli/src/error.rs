@@ -64,14 +64,14 @@ impl CliError {
             CliError::RunFailed => 1,
             CliError::Damaged(_) => DAMAGED,
             CliError::Command(code) | CliError::Reported(code) => *code,
-            // As `ssh` does it. No shell gives this code to a command that a signal has ended.
+            // Use 255 like `ssh`. Shells never report this code for a command killed by a signal.
             CliError::Broken(_) => 255,
-            // Exit code 1 is only for failed runs: a script must not take a local error for one.
+            // Exit code 1 is reserved for failed runs, so that a script cannot mistake a local error for one.
             CliError::Usage(_) | CliError::Spec(_) | CliError::Local(_) => 2,
             CliError::Refused(_) | CliError::RefusedAt { .. } => 3,
             CliError::Unreachable(_) | CliError::Untrusted(_) => 4,
             CliError::RunCanceled => 5,
-            // The systemd unit `tidegate-worker.service` knows this number.
+            // The systemd unit `tidegate-worker.service` relies on this exit code.
             CliError::LeftCluster(_) => 6,
             // As in shells: 128 plus the number of the signal, SIGINT or SIGPIPE.
             CliError::Interrupted => 130,
@@ -121,7 +121,8 @@ impl fmt::Display for CliError {
             | CliError::LeftCluster(text) => {
                 write!(f, "error: {}", printable::lines(text))
             }
-            // It may quote a name. Several findings have a line each.
+            // Escape line breaks, because the message may quote a name. With several findings, each gets its own line
+            // instead.
             CliError::Refused(problem) if problem.findings.len() < 2 => {
                 write!(f, "error: {}", printable::one_line(&problem.to_string()))
             }
@@ -165,7 +166,8 @@ fn snippet(error: &SpecError) -> String {
     let colour = std::io::stderr().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
     match printable::lines(&plain) {
         Cow::Borrowed(_) if colour => render_error(error, GraphicalTheme::unicode()),
-        // In colour, control characters of the file could not be told from those of the theme.
+        // Use no colour if the file has control characters, which could not be told apart from the theme's escape
+        // codes.
         text => text.into_owned(),
     }
 }
@@ -173,7 +175,7 @@ fn snippet(error: &SpecError) -> String {
 fn render_error(error: &SpecError, theme: GraphicalTheme) -> String {
     let mut text = String::new();
     match GraphicalReportHandler::new_themed(theme).with_width(100).render_report(&mut text, error) {
-        // The first lines repeat the message.
+        // Skip the lines before the snippet, which repeat the message.
         Ok(()) => match text.find('╭') {
             Some(at) => format!("\n   {}", text[at..].trim_end()),
             None => String::new(),

@@ -51,7 +51,7 @@ pub(crate) fn exec(
     streams: CommandStreams,
     signals: LocalSignals,
 ) -> Result<i32, CliError> {
-    // Finds a server that answers, and tells if there is no such run.
+    // This request selects a reachable server, and fails early if the run does not exist.
     client.run_json(run.name)?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(anyhow::Error::from)?;
     let CommandStreams { input, stdout, stderr, reports_end } = streams;
@@ -62,7 +62,7 @@ pub(crate) fn exec(
         let conversation = Conversation::new(run.name, stdout, stderr, reports_end);
         conversation.run(from, to, start, reader(input), signals).await
     });
-    // Its threads may be waiting for input.
+    // Do not wait for the runtime's threads, which may be blocked reading input.
     runtime.shutdown_background();
     let code = ended?;
     for writing in [out, err] {

@@ -32,7 +32,8 @@ pub(crate) fn report_pending_results(client: &Client, name: &str) {
     let name = name.to_owned();
     std::thread::spawn(move || {
         std::thread::sleep(QUIET_PERIOD);
-        // The thread that prints the log reports how the run ended and whether the server answers.
+        // Ignore the result: the thread that prints the log reports how the run ended and whether the server is
+        // reachable.
         drop(wait(&client, &name));
     });
 }
@@ -60,7 +61,7 @@ pub(crate) fn report_silent_server(client: &Client) {
 /// Reports how a run ended, and returns the error that gives the matching exit code. With `quotes_log`, the report of a
 /// failure includes the last lines of the log.
 pub(crate) fn conclude(client: &Client, status: &RunStatus, quotes_log: bool) -> Result<(), CliError> {
-    // The result of a run that was not executed to its end is only in its details.
+    // If a run did not execute to its end, its result is only in its details and not in its status.
     let details = match status.state {
         RunState::Completed => None,
         _ => client.run(&status.name, None).ok(),

@@ -177,7 +177,7 @@ pub(crate) fn text(command: &Command, detail: HelpDetail) -> StyledStr {
         let is_described = described.contains(&&arg);
         arg.hide(!is_described)
     });
-    // The rest is added here, because clap would wrap the examples.
+    // Append the remaining sections manually, because clap would wrap the examples.
     let mut text = shown.render_help().ansi().to_string();
     if !others.is_empty() {
         let names: Vec<String> =
@@ -214,7 +214,7 @@ pub(crate) fn print(help: &StyledStr) -> Result<(), CliError> {
     let is_styled = io::stdout().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
     let text = if is_styled { help.ansi().to_string() } else { help.to_string() };
     match output::print_line(text.trim_end()) {
-        // `--help | head` is no failure.
+        // A closed pipe, as in `--help | head`, is not an error.
         Err(CliError::OutputClosed) => Ok(()),
         printed => printed,
     }

@@ -42,7 +42,7 @@ pub(crate) fn find_rank_instance(client: &Client, name: &str, rank: u32) -> Resu
     let processes = processes_per_instance(&run);
     let instances = if run.gang.is_some() { run.max_count() } else { 1 };
     let all = processes.saturating_mul(instances);
-    // An array with one process an element has used this option for elements.
+    // For backward compatibility, the rank may select an element of an array that has one process per element.
     if rank >= all && (processes > 1 || run.max_count() == 1) {
         return Err(CliError::Usage(format!(
             "run {name} has no rank {rank}: its ranks are 0 to {}",
@@ -73,7 +73,7 @@ fn lend_while_following(client: &Client, target: LogTarget<'_>, follow: bool) ->
 /// Prints both output streams of a run. On a terminal, existing output is interleaved in the order in which the run
 /// printed it.
 pub(crate) fn print_both(client: &Client, target: LogTarget<'_>, follow: bool) -> Result<(), CliError> {
-    // Among the steps of a pipeline, only the shards of a parallel one are an array.
+    // The only pipeline step that is an array, and so has other logs, is the `shards` step of a parallel job.
     if target.label.is_some_and(|step| step.rsplit('-').next() == Some("shards")) {
         note_other_logs(client, target)?;
     }
@@ -96,13 +96,13 @@ pub(crate) fn print_both(client: &Client, target: LogTarget<'_>, follow: bool) -
 /// Notes on standard error that there are other elements or earlier attempts, or that the log may be incomplete.
 pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<(), CliError> {
     let run = match client.run(target.name, target.element) {
-        // Printing the log will retry.
+        // Skip the note on a transient error. Printing the log has its own retries.
         Err(failure) if failure.is_transient() => return Ok(()),
         run => run?,
     };
     let count = run.summary.count;
     let logs = format!("tidegate run logs {}{}", target.name, client.workspace_option());
-    // A command that has just submitted the run explains the wait itself.
+    // Omit this note for a command that has just submitted the run, which explains the wait itself.
     if run.summary.state == tidegate_api::RunState::Queued
         && run.attempts.is_empty()
         && target.attempts != LogAttempts::All

@@ -27,7 +27,7 @@ pub(crate) fn register(context: &Context) {
 /// Switches the user's commands from the stopping server at `servers` to the server that was started before it, if that
 /// one still runs.
 pub(crate) async fn hand_over(servers: Vec<String>) {
-    // If this fails, commands ask this server as before, and say that it does not answer.
+    // Ignore errors: commands then keep using this server, and report that it is unreachable.
     drop(tokio::task::spawn_blocking(move || Contexts::of_user()?.withdraw(&servers, is_reachable)).await);
 }
 
@@ -48,14 +48,14 @@ fn only_other(global: &GlobalOptions) -> Option<String> {
     let is_other = |context: &Context| !context.has_any_of(current.servers()) && is_reachable(context);
     let mut others = contexts.into_iter().filter(is_other);
     let other = others.next()?;
-    // Last, because it waits for each server that is off.
+    // Check readiness last, because it waits for each server that is down.
     (others.next().is_none() && !current.is_any_ready()).then(|| other.servers.join(","))
 }
 
 fn is_reachable(context: &Context) -> bool {
-    // Commands must not move to a cluster on other machines by themselves.
+    // Never switch automatically to a remote cluster, whose context has no data folder.
     let Some(data) = &context.data else { return false };
-    // Another program can have taken the address of a server that has ended, but not its data folder.
+    // Check the process in the lock file, because another program may have taken over a stopped server's address.
     let lock = fs::read_to_string(data.join("lock")).unwrap_or_default();
     let process = lock.trim().parse::<u32>().ok();
     let choice = ClusterChoice { server: Some(&context.servers.join(",")), ..ClusterChoice::default() };

@@ -28,7 +28,7 @@ pub(crate) fn escape_response(value: &mut Value, field: &str) {
     match value {
         _ if matches!(field, "job" | "definition") => {}
         Value::String(text) if ONE_LINE_FIELDS.contains(&field) => *text = one_line(text).into_owned(),
-        // A failure quotes the last lines of a program.
+        // A failure result may quote a program's last output lines, so mark its continuation lines.
         Value::String(text) if field == "result" => *text = text.replace('\n', "\n  | "),
         Value::Array(items) => items.iter_mut().for_each(|item| escape_response(item, field)),
         Value::Object(fields) => fields.iter_mut().for_each(|(field, value)| escape_response(value, field)),

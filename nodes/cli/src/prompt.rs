@@ -46,7 +46,7 @@ pub(crate) fn confirm(question: &str) -> anyhow::Result<Option<bool>> {
         return Ok(None);
     }
     let mut stderr = io::stderr();
-    // A failed write is harmless: nobody answers yes to a question that was not shown.
+    // A failed write is harmless, because the user will not confirm a prompt that was not shown.
     drop(write!(stderr, "{question} [y/N] ").and_then(|()| stderr.flush()));
     let mut reply = String::new();
     io::stdin().read_line(&mut reply)?;

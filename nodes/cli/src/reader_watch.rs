@@ -30,7 +30,7 @@ pub(crate) fn exit_with_either_reader() {
 /// Blocks until the reader closes `stream`, and then returns `true`. Returns `false` if that cannot be detected.
 fn wait_until_closed(stream: &impl std::os::fd::AsFd) -> bool {
     loop {
-        // Without requested events, only errors and the end of the connection are reported.
+        // With an empty event mask, `poll` reports only errors and hangups.
         let mut watched = [PollFd::new(stream, PollFlags::empty())];
         match poll(&mut watched, None) {
             Ok(_) => return watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP),

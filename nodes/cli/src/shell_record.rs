@@ -68,7 +68,7 @@ impl ShellRecord {
     pub(crate) fn explain_failure(&self, log: &str) -> Vec<String> {
         let all = || self.missing.iter().map(String::as_str);
         let mentioned: Vec<&str> = all().filter(|path| is_mentioned(path, log)).collect();
-        // A program that misses `data/train.csv` would miss `data/test.csv` next.
+        // Include sibling paths: a program that fails on `data/train.csv` would fail on `data/test.csv` next.
         let is_related = |path: &&str| {
             let parent = Path::new(path).parent().filter(|parent| parent.file_name().is_some());
             mentioned
@@ -78,7 +78,8 @@ impl ShellRecord {
         let mut paths: Vec<&str> = all().filter(is_related).collect();
         let mut lead = "the run lacks";
         if paths.is_empty() {
-            // A program can miss files without naming them, such as by finding a directory empty.
+            // List all paths if the log names none, since a program can fail without naming a file, such as on an empty
+            // directory.
             paths = all().filter(|path| !is_git(path)).collect();
             lead = "in case it matters, the run lacks";
         }
@@ -121,18 +122,18 @@ fn is_git(path: &str) -> bool {
 /// Returns `true` if `log` mentions `path` of the code directory, or mentions git if `path` is a repository.
 fn is_mentioned(path: &str, log: &str) -> bool {
     if is_git(path) {
-        // Names such as `InvalidGitRepositoryError` count, but `logits` does not.
+        // Match names such as `InvalidGitRepositoryError`, but not words such as `logits`.
         return log.contains("Git") || log.split(|c: char| !c.is_alphabetic()).any(|token| token == "git");
     }
     let is_in_name = |c: char| c.is_alphanumeric() || "_-.".contains(c);
     let name = path.trim_end_matches(['*', '/']);
     log.match_indices(name).any(|(at, _)| {
         let (before, after) = (&log[..at], &log[at + name.len()..]);
-        // An absolute path counts only if it leads through the run's working directory, and not through a library.
+        // An absolute path matches only if it is under the run's working directory, and not inside a library.
         let starts_here = before.ends_with("./")
             || before.ends_with("/wd/")
             || !before.ends_with(|c| is_in_name(c) || c == '/');
-        // The name of a directory is often also that of a variable in a traceback.
+        // Require a delimiter after a directory name, because tracebacks often show a variable with the same name.
         let ends_here = if name != path {
             after.starts_with(['/', '\'', '"', ':'])
         } else {

@@ -190,7 +190,7 @@ mod tests {
             "{shown}"
         );
         assert!(lines[1].ends_with("a\\nb\\u{1b}[2J"), "{shown}");
-        // Programs get whole names.
+        // Without a terminal, very long cells are still truncated.
         let shown = table_within(["NAME", "COMMAND", "POOL"], [row()], None);
         assert!(shown.lines().all(|line| line.width() < 300), "{shown}");
         assert_eq!([cut("東京都", 6), cut("東京都", 5), cut("abc", 2)], ["東京都", "東京…", "a…"]);

@@ -8,11 +8,11 @@ use tracing_subscriber::EnvFilter;
 /// Sets up logging to standard error. `RUST_LOG` filters the lines, and `TIDEGATE_LOG_FORMAT` selects their format.
 pub(crate) fn log_to_stderr() {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn,tidegate=info"));
-    // The HTTP client would log URLs, and that of a webhook can be a secret.
+    // Silence the HTTP client, which would log URLs. A webhook's URL can be a secret.
     let filter = filter.add_directive("ureq=warn".parse().expect("it is a directive"));
     let colour = std::io::stderr().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // A failed write would be reported by `eprintln!`, which panics on a full disk and so ends the task that logs.
+    // Do not report write errors: that uses `eprintln!`, which panics on a full disk and would kill the logging task.
     let log = log.log_internal_errors(false);
     match std::env::var(env_vars::TIDEGATE_LOG_FORMAT).unwrap_or_default().as_str() {
         "json" => log.json().flatten_event(true).with_current_span(false).init(),

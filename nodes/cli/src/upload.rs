@@ -71,7 +71,7 @@ pub(crate) fn gather_files_as(
         of_code.observe(&event);
         let UploadEvent::Ignored(ignored) = event else { return report(event, &OnceCell::new()) };
         warn_about_named(ignored, &command, options);
-        // A job that runs in an existing environment needs no advice about the one in its directory.
+        // If the job runs in an existing environment, omit the note about the virtual environment in its directory.
         let missed = ignored.iter().filter(|out| !runs_in_existing || out.rule != VIRTUAL_ENVIRONMENT);
         note_default_ignores(&missed.cloned().collect::<Vec<_>>());
     })?;
@@ -188,9 +188,9 @@ fn note_default_ignores(ignored: &[IgnoredPath]) {
     let mut others = Vec::new();
     for out in ignored.iter().filter(|out| out.is_default && !Path::new(&out.path).ends_with(".git")) {
         match out.rule.as_str() {
-            // Nobody is advised to upload the keys of a cluster.
+            // Report a data folder separately, so that the user is never advised to upload a cluster's keys.
             DATA_FOLDER => note(format_args!("not uploaded: {}, {DATA_FOLDER}", one_line(&out.path))),
-            // A download is uploaded whenever the command names it.
+            // A downloaded folder needs no note, because it is uploaded whenever the command refers to it.
             DOWNLOAD => {}
             CREDENTIALS => credentials.push(out.path.as_str()),
             _ => others.push(out.path.as_str()),
@@ -289,7 +289,7 @@ pub(crate) fn progress(doing: &'static str, total: u64) -> ProgressBar {
         ProgressBar::with_draw_target(Some(total), target).with_message(format!("{doing} {}", size(total)));
     match ProgressStyle::with_template("{msg} {bar:30} {bytes_per_sec} {eta}") {
         Ok(style) => bar.with_style(style),
-        // The template is valid; if not, the default style is used.
+        // The template is valid, so this fallback to the default style should never be used.
         Err(_) => bar,
     }
 }

@@ -14,7 +14,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// Spawns a thread that prints why the run `name` waits, until the run has ended.
 pub(crate) fn explain_wait(client: &Client, name: &str) {
-    // The thread that waits for the run reports a server that does not answer.
+    // Do not retry: the thread that waits for the run reports an unreachable server.
     let client = client.clone().without_retries();
     let name = name.to_owned();
     std::thread::spawn(move || {
@@ -29,10 +29,10 @@ pub(crate) fn explain_wait(client: &Client, name: &str) {
             let is_busy = || is_sweep && has_running_trials(&client, &name);
             if (state == RunState::Queued || is_pipeline)
                 && !is_busy()
-                // The estimate takes simulations, so ask for it only if there is something to print.
+                // The estimate runs simulations, so request it only if there is something new to print.
                 && client.wait_reasons(&name).is_ok_and(|reasons| reported.new_reasons(&reasons).is_some())
                 && let Ok(explanation) = client.explain_run(&name)
-                // Trials may have started meanwhile.
+                // Check again, since trials may have started during these requests.
                 && !is_busy()
                 && let Some(text) =
                     reported.next(&explanation, submitted.elapsed(), &client.workspace_option())
@@ -76,7 +76,7 @@ impl ReportedReason {
         {
             return None;
         }
-        // The first reason can stay while the one behind it changes.
+        // Compare all reasons, because a later reason can change while the first stays the same.
         let reasons: Vec<&str> = advice.reasons.iter().map(|reason| &*reason.text).collect();
         Some(reasons.join("; ")).filter(|reasons| without_numbers(reasons) != self.0)
     }

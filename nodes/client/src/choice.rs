@@ -35,7 +35,7 @@ impl Client {
         client.sender.data = context.data.clone();
         let Some(known) = context.fingerprint else { return Ok(client) };
         let notify = client.sender.notify.clone();
-        // If saving fails, this process goes on with the new CA, and the next one learns it again.
+        // If saving fails, this process still uses the new CA, and the next process learns it again.
         let learn = move |new: Fingerprint| {
             let label = context.label();
             match Contexts::of_user().and_then(|contexts| contexts.replace_ca(&context, new.0)) {
@@ -67,7 +67,7 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
     if let Some(name) = context {
         let found = contexts.map(|contexts| contexts.named(name)).transpose()?.flatten();
         let context = found.ok_or_else(|| ContextError::Unknown(name.to_owned()))?;
-        // A variable for other commands must not replace the token of a context that is named here.
+        // `TIDEGATE_TOKEN` must not override the token of an explicitly named context.
         let typed =
             choice.token.map(str::to_owned).filter(|token| !is_variable(env_vars::TIDEGATE_TOKEN, token));
         let token = typed.or_else(|| Some(context.token.clone()));
@@ -87,7 +87,7 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
         }
         (None, contexts) => {
             let current = contexts.as_ref().map(Contexts::current).transpose()?.flatten();
-            // In a run without a login, the port of its agent takes what concerns the run's children.
+            // Inside a run without a login, use the agent's API, which accepts requests about the run's children.
             if let (None, None, Ok(url), Ok(token)) = (
                 &current,
                 choice.token,

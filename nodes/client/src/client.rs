@@ -108,7 +108,7 @@ impl Client {
 
     /// Returns the data folder of the servers, if this user started them with `tidegate up`.
     pub fn data_folder(&self) -> Result<Option<std::path::PathBuf>, ClientError> {
-        // A client that was given both server and token has read no context.
+        // A client created with an explicit server and token has not loaded a context, so look it up here.
         Ok(match (&self.sender.data, crate::context::Contexts::of_user()) {
             (None, Ok(contexts)) => contexts.find_known(self.servers())?.and_then(|context| context.data),
             (known, _) => known.clone(),
@@ -336,7 +336,7 @@ impl Client {
     /// which would need a second deserializer to be compiled for each response type.
     fn read_escaped_body(&self, response: Response<Body>) -> Result<Vec<u8>, ureq::Error> {
         let bytes = response.into_body().into_with_config().limit(RESPONSE_MAX_BYTES).read_to_vec()?;
-        // JSON has no line break in a text without a backslash.
+        // Skip escaping if there is no backslash, since a JSON string cannot contain a line break without one.
         let Some(escape) = self.escape.filter(|_| bytes.contains(&b'\\')) else {
             return Ok(bytes);
         };

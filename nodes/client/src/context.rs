@@ -122,7 +122,7 @@ impl Contexts {
     /// Returns the context that contains one of `servers`, if any.
     pub fn find(&self, servers: &[String]) -> Result<Option<Context>, ContextError> {
         for server in servers {
-            // Different URLs can have the same file name.
+            // Check the URL too, because different URLs can map to the same file name.
             if let Some(context) = self.read(&file_name(server))?
                 && context.servers.contains(server)
             {
@@ -213,7 +213,7 @@ impl Contexts {
         }
         let mut others = self.all()?.into_iter().filter(|context| !context.has_any_of(servers));
         let other = others.find(is_reachable).and_then(|other| other.servers.into_iter().next());
-        // Another server can have started meanwhile.
+        // Check again that this context is current, since another server may have started in the meantime.
         match other {
             Some(other) if is_current()? => write(&self.0.join(CURRENT), file_name(&other).as_bytes()),
             _ => Ok(()),
@@ -237,7 +237,7 @@ impl Contexts {
         made.map_err(ContextError::io("create", &self.0))?;
         let name = context.file_name()?;
         let path = self.0.join(&name);
-        // Another cluster may have the address now.
+        // Discard the cached server list, because the address may belong to a different cluster by this time.
         self.forget_servers(context)?;
         context.save(&path)?;
         write(&self.0.join(CURRENT), name.as_bytes())?;
@@ -313,7 +313,7 @@ mod tests {
         assert_eq!(contexts.current().unwrap().unwrap().servers, both);
         assert_eq!(find(&contexts, "http://127.0.0.1:1").unwrap().servers, ["http://127.0.0.1:1"]);
         assert_eq!(find(&contexts, "http://127.0.0.1:3").unwrap().servers, both);
-        // A different server with the same file name.
+        // A different URL that maps to the same file name must not match.
         assert!(find(&contexts, "http_//127.0.0.1:1").is_none());
     }
 
@@ -365,7 +365,7 @@ mod tests {
         contexts.delete(&lab).unwrap();
         assert!(contexts.current().unwrap().is_none() && contexts.named("lab").unwrap().is_none());
         assert_eq!(contexts.all().unwrap().len(), 1);
-        // Older releases require all keys that they know.
+        // Earlier releases require every key that they know, so `data` must always be written.
         assert_eq!(serde_json::to_value(&lab).unwrap()["data"], "");
     }
 

@@ -25,7 +25,8 @@ impl Client {
         let _lending = self.lend_while_waiting(name);
         let mut unreachable_since: Option<Instant> = None;
         let mut reported = Vec::new();
-        // The client reports its own retries. After the first failure this loop retries instead.
+        // The first request uses the client's own retries, which it reports. After a failure, this loop does the
+        // retrying instead.
         let once = self.clone().without_retries();
         loop {
             let (client, poll) =

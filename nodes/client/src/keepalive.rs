@@ -39,13 +39,13 @@ impl Connector for KeepaliveConnector {
         details: &ConnectionDetails<'_>,
         _: Option<()>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
-        // The addresses of a name share the time.
+        // Split the timeout evenly among the resolved addresses.
         let limit = details.timeout.not_zero().map_or(CONNECT_TIMEOUT, |limit| *limit);
-        let each = (limit / details.addrs.len().max(1) as u32).max(Duration::from_millis(10));
+        let per_address = (limit / details.addrs.len().max(1) as u32).max(Duration::from_millis(10));
         let mut connected = Err(io::Error::from(ErrorKind::AddrNotAvailable));
         for address in details.addrs.iter() {
-            connected = match (connected, TcpStream::connect_timeout(address, each)) {
-                // A refusal says more than that another address of the name has no route.
+            connected = match (connected, TcpStream::connect_timeout(address, per_address)) {
+                // Keep a "connection refused" error, which is more informative than an unroutable second address.
                 (Err(earlier), Err(_)) if earlier.kind() == ErrorKind::ConnectionRefused => Err(earlier),
                 (_, latest) => latest,
             };

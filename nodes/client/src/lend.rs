@@ -39,7 +39,7 @@ impl Client {
         let [run, url, token] =
             [TIDEGATE_RUN, TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN].map(|name| env::var(name).ok());
         let run = run.filter(|_| self.lends)?;
-        // Only the token of the run can lend, whichever login waits.
+        // Lending requires the run's own token, regardless of which login the waiting client uses.
         let client = Client::of(Servers::parse(&url?).ok()?, Some(token?)).without_retries();
         let lender =
             PlaceLender { client, run, awaited: awaited.to_owned(), notify: self.sender.notify.clone() };
@@ -67,7 +67,7 @@ impl PlaceLender {
                 match self.find_child() {
                     Ok(Some(found)) => child = Some(found),
                     Err(failure) if failure.is_transient() => {}
-                    // The awaited run is not below this one, or is in another workspace or cluster.
+                    // The awaited run is not a descendant of this run, or is in another workspace or cluster.
                     Ok(None) | Err(_) => return,
                 }
             }
@@ -79,7 +79,7 @@ impl PlaceLender {
                         self.awaited
                     ));
                 }
-                // The wait itself reports a cluster that does not answer.
+                // Ignore other errors: the wait itself reports an unreachable cluster.
                 _ => {}
             }
         }
@@ -106,7 +106,7 @@ impl PlaceLender {
         if response.deadlocked.iter().any(|name| name == child) {
             let reasons = self.client.wait_reasons(child)?.advice.reasons;
             let reasons: Vec<String> = reasons.iter().map(|reason| format!("\n  {}", reason.text)).collect();
-            // The notice comes first, because the cancellation ends the wait, and perhaps the process.
+            // Print the notice first, because the cancellation ends the wait and possibly the process.
             (self.notify)(format!(
                 "error: run {child} could never start, so it is cancelled: what it needs is held by runs that wait for their \
                  children; give it the pool of its parent, raise the limit, or do not wait for it{}",

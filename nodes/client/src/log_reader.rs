@@ -168,7 +168,7 @@ impl<'a> RunLogReader<'a> {
     fn reconnect(&mut self, failure: ClientError) -> Result<(), ClientError> {
         let since = Instant::now();
         self.empty_connections += 1;
-        // Both streams are often followed at once, and one notice is enough.
+        // Report only for stdout: both streams are often followed at once, and one notice is enough.
         if !self.client.had_contact() && self.stream == RunOutputStream::Stdout {
             self.client.report_retries(&failure);
         }

@@ -162,7 +162,7 @@ impl BodyUpload<'_> {
 impl Read for BodyUpload<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = match self.bytes.read(into) {
-            // The HTTP library would ask for the missing bytes in an endless loop.
+            // Turn an early EOF into an error, or the HTTP library would loop forever waiting for the missing bytes.
             Ok(0) if !into.is_empty() && self.bytes_read < self.length => {
                 Err(io::Error::from(io::ErrorKind::UnexpectedEof))
             }

@@ -116,7 +116,7 @@ impl RetryState {
         self.refusals = if refused { self.refusals + 1 } else { 0 };
         let whole_round = self.failures.is_multiple_of(u32::try_from(self.servers).unwrap_or(u32::MAX));
         let timeout = if self.all_refuse() { self.refused_timeout } else { self.retry_timeout };
-        // All servers are tried, even if the first one used up the time.
+        // Try every server at least once, even if the first attempt used up the timeout.
         let all_failed = self.failures_since_progress >= self.servers;
         if elapsed >= timeout && all_failed {
             return RetryStep::GiveUp;
@@ -126,7 +126,7 @@ impl RetryState {
         } else {
             Duration::ZERO
         };
-        // There is nothing to report while another server may answer, or while a leader is being elected.
+        // Stay quiet while another server may still respond, or while a leader is being elected.
         let notify = all_failed && (self.all_refuse() || elapsed >= NOTIFY_AFTER) && !self.notified;
         self.notified |= notify;
         RetryStep::TryNext { pause, notify }
@@ -179,7 +179,7 @@ mod tests {
         };
         assert_eq!(steps(false), ["try", "notify", "try", "end"]);
         assert_eq!(steps(true), ["try", "notify", "try", "try"], "the servers are restarting");
-        // A server that answers during an election is waited for.
+        // Keep retrying as long as one server responds, as during an election.
         let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
         for refused in [true, false].repeat(3) {
             let step = retry.on_failure_at(REFUSED_TIMEOUT, refused);

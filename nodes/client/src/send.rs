@@ -104,7 +104,7 @@ impl RequestSender {
             RetryState::new(self.servers.all().len(), self.retry_timeout, self.servers.were_running());
         let mut refusals = 0;
         let mut may_reconnect = !self.has_several() && !self.retry_timeout.is_zero();
-        // The latest reason of a server that did answer, such as an election.
+        // Holds the latest error from a server that did respond, such as one in an election.
         let mut busy = None;
         loop {
             let (at, server) = self.servers.current();
@@ -120,7 +120,7 @@ impl RequestSender {
             if !refused {
                 self.servers.record_contact();
             }
-            // Only this server has the first part of an upload, so it is worth another try.
+            // Reconnect to the same server if an upload has made progress, because only it has the partial file.
             may_reconnect |=
                 retry.sent_bytes >= sent_before + LARGE_FILE_BYTES && !self.retry_timeout.is_zero();
             let is_full = matches!(failure, ServerFailure::Full(_));
@@ -280,9 +280,9 @@ impl RequestSender {
 
     fn unreachable(&self, server: &str, error: ureq::Error) -> ServerFailure {
         let classify = match error {
-            // Only the TLS connector has such errors.
+            // Only the TLS connector produces `Other` errors.
             ureq::Error::Other(reason) => return self.untrusted(server, reason),
-            // The request itself is wrong: other servers would refuse it too.
+            // The request itself is invalid, so trying other servers would not help.
             ureq::Error::Http(_) | ureq::Error::BadUri(_) => ServerFailure::Final,
             ureq::Error::Io(ref error) if error.kind() == ErrorKind::ConnectionRefused => {
                 ServerFailure::ConnectionRefused
@@ -300,7 +300,8 @@ impl RequestSender {
             }
             _ => ConnectAdvice::None,
         };
-        // This controller may be the only one that has not got the new CA yet. Otherwise another server does not help.
+        // Try other servers only if this controller may be the only one without the new CA. Other trust errors would
+        // recur.
         let try_others = matches!(advice, ConnectAdvice::LoginAgain(_)) && self.has_several();
         let failure = ClientError::Untrusted { server: server.to_owned(), reason, advice };
         if try_others { ServerFailure::Refusing(failure) } else { ServerFailure::Final(failure) }

@@ -16,7 +16,7 @@ impl Client {
 }
 
 fn parse(date: &str) -> Option<SystemTime> {
-    // HTTP always writes GMT, which the format of mails does not have.
+    // HTTP dates always end in `GMT`, so convert that to the numeric offset of RFC 2822.
     let date = format!("{} +0000", date.strip_suffix(" GMT")?);
     OffsetDateTime::parse(&date, &Rfc2822).ok().map(SystemTime::from)
 }

@@ -85,7 +85,7 @@ impl Servers {
         };
         if let Some((others, named)) = others.zip(memory.named) {
             let urls = others.split(',').chain([server]).filter_map(|url| normalize_url(url).ok());
-            // The token must not be sent without TLS.
+            // Learn only HTTPS URLs, because the token must not be sent without TLS.
             let urls = urls.filter(|url| url.starts_with("https://") && !self.all[..named].contains(url));
             now.learned = urls.take(MAX_LEARNED).collect();
             now.learned.sort();
@@ -127,7 +127,7 @@ impl Servers {
     /// Moves on from server `at` to the next one, unless another thread has done so already.
     pub(crate) fn switch_from(&self, at: usize) {
         let next = (at + 1) % self.all().len();
-        // If the exchange fails, another thread has moved on.
+        // If the exchange fails, another thread has already switched servers.
         let _ = self.at.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 

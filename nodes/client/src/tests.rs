@@ -44,7 +44,7 @@ fn server(behaviour: ServerBehaviour) -> (String, Receiver<ReceivedRequest>) {
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (requests, received) = channel();
     std::thread::spawn(move || {
-        // Hanging connections must stay open.
+        // Keep the streams, so that hanging connections are not closed.
         let mut open = Vec::new();
         for stream in listener.incoming().map_while(Result::ok) {
             if requests.send(serve(&stream, behaviour)).is_err() {
@@ -116,7 +116,7 @@ fn with_https(plain: &str, ca: &ClusterCa) -> String {
             tokio::spawn(async move {
                 if let Ok(Accepted::Tls(mut client)) = acceptor.accept(client).await {
                     let mut server = tokio::net::TcpStream::connect(server).await.unwrap();
-                    // A client that breaks off is part of the tests.
+                    // Ignore errors, because some tests disconnect the client on purpose.
                     drop(copy_bidirectional(&mut client, &mut server).await);
                 }
             });
@@ -153,7 +153,7 @@ fn a_change_is_sent_to_the_next_server_with_the_same_key() {
         assert_eq!(one.headers["authorization"], "Bearer token");
         assert_eq!(one.headers["idempotency-key"], received[0].headers["idempotency-key"]);
     }
-    // The server that answered is asked first now; the other change has another key.
+    // A second change goes first to the server that responded, with a new idempotency key.
     let again: u32 = client.post("/x", &[], &"body").unwrap();
     assert_eq!(again, 7);
 }
@@ -227,7 +227,7 @@ fn retries_end_and_final_errors_are_returned_at_once() {
         matches!(busy, ClientError::Unreachable { .. }) && busy.to_string().contains("an election"),
         "{busy}"
     );
-    // A full disk is reported at once, unless another server takes the run.
+    // A full disk is reported without retries, unless another server accepts the request.
     let [(full, _at_full), (other, _at_other)] = [(); 2].map(|()| server(ServerBehaviour::Full));
     let failure = client(&[&full, &other]).post::<u32>("/x", &[], &1).unwrap_err();
     assert!(
@@ -249,7 +249,7 @@ fn servers_that_do_not_run_end_a_command_soon() {
         "{failure}"
     );
     assert!(!dead.had_contact());
-    // The reason of a server that answers is more useful than that of a dead one.
+    // The error from a responding server is reported instead of the error from a dead server.
     let (busy, _at_busy) = server(ServerBehaviour::Busy);
     let failure = client(&[&busy, &nowhere()]).without_retries().get::<u32>("/x", &[]).unwrap_err();
     assert!(failure.to_string().ends_with("can execute the request now: an election"), "{failure}");
@@ -318,7 +318,7 @@ fn a_server_of_another_cluster_ends_the_request_at_once() {
             && failure.to_string().contains("another cluster answers"),
         "{failure}"
     );
-    // Without a CA, the machine would have to trust the certificate.
+    // Without a pinned CA, the client uses the system's trust store, which rejects the certificate.
     let failure = client(&[&one]).get::<u32>("/x", &[]).unwrap_err();
     assert!(
         matches!(failure, ClientError::Untrusted { .. })

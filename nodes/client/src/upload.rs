@@ -124,7 +124,7 @@ pub fn gather_files_as(
             earlier.set_uploaded(&role, content_only.as_ref().unwrap_or(&address))?;
         }
         if let Some(data) = find_data_mut(job, &role).filter(|_| content_only.is_some()) {
-            // Without this kind the folder would be meant, not the file in it.
+            // Mark the input as a file, or the address would refer to the folder that wraps it.
             data.kind = Some(DataKind::UriFile);
         }
     }
@@ -175,7 +175,7 @@ fn is_data_file(kind: Option<DataKind>) -> bool {
 }
 
 fn refuse_backup(folder: &Path) -> Result<(), UploadError> {
-    // A pipe of that name would block.
+    // Check for a regular file first, because opening a FIFO named `manifest` would block.
     if folder.join("manifest").is_file() && tidegate_store::StoredBackup::open(folder).is_ok() {
         return Err(UploadError::Backup(folder.to_owned()));
     }

@@ -113,7 +113,7 @@ async fn connect(
     let is_secure = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
     let stream = TcpStream::connect((host.trim_matches(['[', ']']), port)).await.map_err(WebError::Io)?;
-    // Each key that is typed is sent at once.
+    // Disable Nagle's algorithm, so that each keystroke is sent immediately.
     stream.set_nodelay(true).map_err(WebError::Io)?;
     Ok(if is_secure {
         Box::new(WebClient::new(trust.clone())?.connect_duplex(host, stream).await?)
@@ -169,7 +169,7 @@ impl ClientSocketReader {
                 Some(Frame::Text(text)) => return Ok(Some(ServerMessage::Text(text))),
                 Some(Frame::Binary(bytes)) => return Ok(Some(ServerMessage::Binary(bytes))),
                 Some(Frame::Close(_)) => return Ok(None),
-                // This server sends every message whole.
+                // The server never fragments messages, so continuation frames carry no data to return.
                 Some(Frame::Ping(_) | Frame::Pong(_) | Frame::Continuation(_)) => {
                     return Ok(Some(ServerMessage::Alive));
                 }

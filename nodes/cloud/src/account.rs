@@ -163,11 +163,12 @@ impl CloudAccount {
     fn fetch_offers(&self, catalogue: &Catalogue) -> CloudResult<FetchedOffers> {
         let mut sizes = self.cloud.sizes()?;
         let configured = self.configured(catalogue);
-        for own in &configured {
-            if !sizes.iter().any(|listed| listed.size.name.eq_ignore_ascii_case(&own.size.name)) {
-                // The region may not have it, so only a run that asks for it gets it.
-                let size = VmSize { hourly_price_micros: 0, ..own.size.clone() };
-                sizes.push(SizeOffer { size, is_general: false, ..own.clone() });
+        for configured_offer in &configured {
+            if !sizes.iter().any(|listed| listed.size.name.eq_ignore_ascii_case(&configured_offer.size.name))
+            {
+                // The region may not offer this size, so use it only for runs that request it by name.
+                let size = VmSize { hourly_price_micros: 0, ..configured_offer.size.clone() };
+                sizes.push(SizeOffer { size, is_general: false, ..configured_offer.clone() });
             }
         }
         sizes.compact_sort_by(|one, other| one.size.name.cmp(&other.size.name));

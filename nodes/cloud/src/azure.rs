@@ -52,7 +52,8 @@ pub(crate) struct Azure {
 fn state(vm: &Value, statuses: Option<&Value>) -> Option<VmState> {
     let has_failed = matches!(text(&vm["properties"]["provisioningState"]), "Failed" | "Deleting");
     let Some(statuses) = statuses.and_then(Value::as_array) else {
-        // A failed allocation and a running VM with a failed extension look alike. The next listing tells.
+        // Without statuses, a failed allocation looks like a running VM with a failed extension. Wait for the next
+        // listing to decide.
         return (!has_failed).then_some(VmState::Live);
     };
     Some(match statuses.iter().find_map(|status| text(&status["code"]).strip_prefix("PowerState/")) {
@@ -60,7 +61,7 @@ fn state(vm: &Value, statuses: Option<&Value>) -> Option<VmState> {
             VmState::Ending
         }
         Some("stopped" | "deallocated") => VmState::Stopped,
-        // It has never had a host.
+        // A failed VM without a power state was never allocated to a host.
         None if has_failed => VmState::Leftover,
         _ => VmState::Live,
     })
@@ -112,7 +113,7 @@ impl Azure {
         let tags = order.all_tags();
         let mut address = json!({"primary": true, "subnet": {"id": self.subnet()}});
         if order.public_ip {
-            // A standard address admits nothing from outside.
+            // A public IP address of the Standard SKU blocks all inbound traffic by default.
             address["publicIPAddressConfiguration"] = json!({
                 "name": name, "tags": tags, "sku": {"name": "Standard"},
                 "properties": {"deleteOption": "Delete", "publicIPAllocationMethod": "Static"},
@@ -154,7 +155,8 @@ impl Azure {
             vm["identity"] = json!({"type": "UserAssigned", "userAssignedIdentities": {identity: {}}});
         }
         if order.tier == Tier::LowPriority {
-            // By default an evicted VM keeps its quota and its disk. With -1 no price evicts it.
+            // By default an evicted VM keeps its quota and its disk, so have Azure delete it. A `maxPrice` of -1
+            // disables price-based eviction.
             for (key, value) in [
                 ("priority", json!("Spot")),
                 ("evictionPolicy", json!("Delete")),
@@ -164,7 +166,8 @@ impl Azure {
             }
         }
         let mut vm = settings.customise(vm)?;
-        // The cards that the account has added must be found too, should they outlast the VM.
+        // Also tag the network interfaces that the account's settings add, so that they can be found if they outlive
+        // the VM.
         let cards = vm["properties"]["networkProfile"]["networkInterfaceConfigurations"].as_array_mut();
         for card in cards.into_iter().flatten().filter(|card| card.is_object()) {
             card["tags"] = json!(tags);
@@ -204,7 +207,7 @@ impl Azure {
 impl RentingCloud for Azure {
     fn list(&self, _: Option<&str>, with_leftovers: bool) -> CloudResult<Vec<TaggedVm>> {
         let vms = self.api.all(&self.api.in_group(VMS), COMPUTE)?;
-        // `list` has the tags, and only `list_all` has the power state.
+        // Two calls are needed: Azure's `list` returns the tags, but only `list_all` returns the power state.
         let everywhere = format!("{}/providers/{VMS}", self.api.subscription());
         let statuses = if vms.is_empty() {
             Vec::new()
@@ -246,14 +249,15 @@ impl RentingCloud for Azure {
         let accepted = if order.fast_network { self.sets.add_member(&self.api, order, put)? } else { put()? };
         match self.api.await_operation(&accepted) {
             Ok(()) => Ok(ListedVm { zone: order.zone.clone(), ..listed(&name, order.node, VmState::Live) }),
-            // The VM is still being made.
+            // Azure is still creating the VM, so the outcome is unknown.
             Err(failure)
                 if matches!(failure.kind, FailureKind::Throttled { .. } | FailureKind::Uncertain) =>
             {
                 Err(crate::cloud::uncertain(failure.message))
             }
             Err(failure) => {
-                // The failed VM holds quota that the next zone needs. If this call fails too, a listing finds it.
+                // Delete the failed VM, which holds quota that the next zone needs. If the deletion fails too, a later
+                // listing finds the VM.
                 let _listed_later = self.delete(&name);
                 Err(failure)
             }
@@ -268,7 +272,7 @@ impl RentingCloud for Azure {
         let (path, version) =
             leftover.map_or((format!("{VMS}/{id}"), COMPUTE), |(_, version, _)| (id.to_owned(), version));
         let response = self.api.send("DELETE", &self.api.url(&self.api.in_group(&path), version), "")?;
-        // Azure answers 204 for what does not exist.
+        // Azure responds with 204 if the resource does not exist.
         if matches!(response.status, 204 | 404) {
             Ok(true)
         } else {

@@ -41,7 +41,7 @@ pub fn boot_log_excerpt(console: &str) -> String {
     if relevant.is_empty() {
         relevant.extend(lines.iter().map(|line| line.trim()).filter(|line| !line.is_empty()));
     }
-    // A step that hangs is named by nothing but its first line.
+    // Always keep the step's first line, because no other line identifies a step that hangs.
     let title = step.map(|_| relevant.remove(0)).filter(|_| !has_failed).map(truncate_line);
     let mut length = title.as_ref().map_or(0, String::len);
     let fits = |line: &String| {

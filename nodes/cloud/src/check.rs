@@ -194,11 +194,11 @@ impl CloudAccount {
     }
 
     fn check_pool(&self, owner: &str, pool: &PoolSettings, image: &str) -> Vec<CheckFinding> {
-        let own = match RentedSettings::parse(&pool.provider) {
-            Ok(own) => own,
+        let rented = match RentedSettings::parse(&pool.provider) {
+            Ok(rented) => rented,
             Err(error) => return vec![CheckFinding::of("settings", Err(refused(error.to_string())))],
         };
-        let image = match self.find_pool_image(image, &pool.size, &own) {
+        let image = match self.find_pool_image(image, &pool.size, &rented) {
             Ok(image) => image,
             Err(failure) => return vec![CheckFinding::of("image", Err(failure))],
         };
@@ -208,20 +208,20 @@ impl CloudAccount {
             id if image.glibc.is_some() && image.driver.is_some() => id.to_owned(),
             id => format!("{id}; only `--vm` can tell whether its drivers and its C library fit"),
         };
-        let order = &VmOrder { image: image.id, ..self.trial_order(owner, pool, &own) };
+        let order = &VmOrder { image: image.id, ..self.trial_order(owner, pool, &rented) };
         let mut found = vec![CheckFinding::of("image", Ok(text))];
         if order.fast_network {
-            // The zones of an account may be in different networks.
+            // Probe every zone, because an account's zones may be in different networks.
             let probe = |zone| self.cloud.probe_fast_network(&VmOrder { zone, ..order.clone() });
             found.extend(
-                self.zones(&own).into_iter().map(|zone| CheckFinding::of("fast network", probe(zone))),
+                self.zones(&rented).into_iter().map(|zone| CheckFinding::of("fast network", probe(zone))),
             );
             found.dedup();
         }
-        // Azure takes seconds for each.
+        // Run the dry runs in parallel, because Azure takes seconds for each.
         std::thread::scope(|scope| {
             let start = |zone| scope.spawn(move || self.check_request(&VmOrder { zone, ..order.clone() }));
-            let threads: Vec<_> = self.zones(&own).into_iter().map(start).collect();
+            let threads: Vec<_> = self.zones(&rented).into_iter().map(start).collect();
             found.extend(
                 threads.into_iter().filter_map(|thread| thread.join().expect("a dry run has panicked")),
             );
@@ -237,7 +237,7 @@ impl CloudAccount {
             Ok(CloudDryRun::Skipped(why)) => {
                 ("permissions", CheckVerdict::Warning, format!("was not made: {why}"))
             }
-            // A shortage may pass, or be caused by the pool's own VMs.
+            // Only warn: a capacity or quota shortage may be temporary, or be caused by the pool's own VMs.
             Err(failure) if matches!(failure.kind, FailureKind::StockOut | FailureKind::Quota) => {
                 ("capacity", CheckVerdict::Warning, format!("fails now: {failure}"))
             }

@@ -126,7 +126,7 @@ impl RentingCloud for CommandCloud {
             Ok(TaggedVm { owner, vm: ListedVm { id, node, state, zone, address, notice, overuse: None } })
         };
         let all: Vec<Value> = self.require("list", &json!({}), "vms")?;
-        // A VM without an owner is a stranger's.
+        // Skip VMs without an owner, which do not belong to Tidegate.
         let ours = all.iter().filter(|vm| vm.get("owner") != Some(&Value::Null));
         ours.map(|vm| {
             tagged(

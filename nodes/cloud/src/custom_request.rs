@@ -70,7 +70,8 @@ fn merge(own: &mut Value, custom: &Value, path: &str) -> CloudResult<()> {
     match (own, custom) {
         (Value::Object(own), Value::Object(custom)) => {
             for (key, value) in custom {
-                // Azure ignores case, so a second spelling would replace the whole field.
+                // Reuse the existing key's spelling: Azure ignores case, so a second spelling would replace the whole
+                // field.
                 let key = own.keys().find(|known| known.eq_ignore_ascii_case(key)).unwrap_or(key).clone();
                 let path = format!("{path}.{key}");
                 merge(own.entry(key).or_insert(Value::Null), value, &path)?;

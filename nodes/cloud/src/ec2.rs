@@ -103,7 +103,7 @@ impl Ec2 {
             ("MaxCount", "1"),
             ("ClientToken", &order.name()),
             ("UserData", &BASE64.encode(order.user_data.as_bytes())),
-            // By default a VM that powers off is only stopped, and its disk is billed.
+            // By default EC2 only stops a VM that powers off, and keeps billing for its disk.
             ("InstanceInitiatedShutdownBehavior", "terminate"),
             ("MetadataOptions.HttpTokens", "required"),
             ("BlockDeviceMapping.1.DeviceName", &self.find_root_device(&order.image)?),
@@ -141,7 +141,7 @@ impl Ec2 {
     }
 
     fn fetch_console(&self, id: &str) -> CloudResult<String> {
-        // Only newer sizes know `Latest`; without it the output is minutes old.
+        // Only newer instance types support `Latest`. Without it, the console output is minutes old.
         let read =
             |latest| self.api.ec2("GetConsoleOutput", &parameters(&[("InstanceId", id), ("Latest", latest)]));
         let output: String =
@@ -227,7 +227,8 @@ impl RentingCloud for Ec2 {
     }
 
     fn boot_log(&self, id: &str) -> CloudResult<String> {
-        // EC2 ends a VM before its first line if it cannot decrypt its disk, for example.
+        // Add the state reason, because EC2 may terminate a VM before it prints anything, for example if its disk
+        // cannot be decrypted.
         match (self.fetch_console(id), self.fetch_state_reason(id)) {
             (Ok(console), Ok(Some(reason))) => Ok(format!("{console}\n{PREFIX}EC2 says: {reason}\n")),
             (Err(failure), Ok(Some(reason))) => Ok(format!("{failure}\n{PREFIX}EC2 says: {reason}\n")),

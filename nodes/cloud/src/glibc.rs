@@ -34,7 +34,7 @@ const MAX_STRING_BYTES: u64 = 16 << 20;
 pub(crate) fn infer_image_version(name: &str) -> Option<u32> {
     let name = name.to_lowercase();
     let is_digit = |c: char| c.is_ascii_digit();
-    // Names also have dates, in which any digits can occur.
+    // Image names also contain dates, so reject a match that is part of a longer number.
     let is_named = |release: &&str| {
         name.match_indices(*release).any(|(at, _)| {
             !name[..at].ends_with(is_digit) && !name[at + release.len()..].starts_with(is_digit)
@@ -62,7 +62,7 @@ pub(crate) fn read_required_version(path: &Path) -> Option<u32> {
     let section = |index: u64| first_section + index * SECTION_HEADER_BYTES;
     let needs =
         (0..section_count).map(section).find(|header| number(header + 4, 4) == Some(SHT_GNU_VERNEED))?;
-    // `sh_link` leads to the section with the names, which has `sh_offset` and `sh_size`.
+    // `sh_link` points to the string table section, whose header gives its `sh_offset` and `sh_size`.
     let names = section(number(needs + 0x28, 4)?);
     let names = bytes(number(names + 0x18, 8)?, number(names + 0x20, 8)?)?;
     let names = String::from_utf8_lossy(&names);

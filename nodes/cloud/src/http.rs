@@ -70,7 +70,7 @@ impl CloudHttp {
         headers: &[(&str, &str)],
         body: &str,
     ) -> CloudResult<CloudResponse> {
-        // A query can hold a signature.
+        // Keep the query string out of error messages, because it can contain a signature.
         let place = url.split('?').next().unwrap_or_default();
         let request = Request::builder().method(method).uri(url);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));

@@ -57,7 +57,7 @@ impl CloudAccount {
         size: &VmSize,
         pool: &RentedSettings,
     ) -> CloudResult<CloudImage> {
-        // A pool counts other devices, such as Trainium, as its GPUs.
+        // A pool may count other accelerators, such as Trainium, as GPUs, but those need no GPU driver.
         let has_other_devices = pool.accelerator.as_ref().is_some_and(|devices| {
             let kind = &devices["kind"];
             !devices["count"].is_null() && kind != Accelerator::NVIDIA && kind != Accelerator::MIG

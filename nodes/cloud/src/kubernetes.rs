@@ -93,7 +93,8 @@ impl RentingCloud for Kubernetes {
         };
         let mut all = all_pages(owner, &pods, pod::as_vm)?;
         if with_leftovers {
-            // Nodes must go on under the Role of release 0.2.0, which may not list Secrets. `probe` warns of it.
+            // Tolerate the Role of release 0.2.0, which does not allow listing Secrets, so that nodes keep working.
+            // `probe` warns about it.
             let secrets = |query: &str| Ok(self.api.list_secrets(query)?.unwrap_or_default());
             let mut alone = all_pages(owner, &secrets, pod::secret_as_leftover)?;
             let with_pod: BTreeSet<&str> = all.iter().map(|pod| name_in(&pod.vm.id)).collect();
@@ -105,7 +106,7 @@ impl RentingCloud for Kubernetes {
 
     fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
         let name = pod::name(order);
-        // A full quota would refuse a repeated request, although its Pod exists.
+        // Check for the Pod first: with a full quota, a retried request would be rejected even though its Pod exists.
         if self.pod(&name)?.is_none() {
             self.submit(&name, order)?;
         }
@@ -115,13 +116,15 @@ impl RentingCloud for Kubernetes {
 
     fn delete(&self, id: &str) -> CloudResult<bool> {
         let name = name_in(id);
-        // It is a VM by now, with its name as its id.
+        // The Pod has been scheduled since it was listed. Keep it: it counts as a VM from here on, with its name as its
+        // id.
         if name != id && self.pod(name)?.is_some_and(|pod| pod::is_scheduled(&pod)) {
             return Ok(true);
         }
-        // The Pod goes last, because it leads to its Secret also where Secrets may not be listed.
+        // Delete the Pod last: without permission to list Secrets, the Pod is the only way to find its Secret.
         self.api.delete(&format!("secrets/{name}"))?;
-        // A released node has no run. With 0 the Pod would count as gone before its processes are.
+        // A released node has no runs, so one second is enough. With 0, the Pod would count as deleted before its
+        // processes have exited.
         self.api.delete(&format!("pods/{name}?gracePeriodSeconds=1"))
     }
 

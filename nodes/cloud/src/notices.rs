@@ -34,7 +34,7 @@ impl NoticeSource {
     /// Returns a function that checks once for an eviction notice. That function returns the time until the eviction,
     /// or `None` if there is no notice.
     pub fn into_poller(self) -> impl FnMut() -> CloudResult<Option<Duration>> {
-        // Azure may take two minutes for its first answer.
+        // Azure's metadata service may take two minutes to respond to the first request.
         let timeout_s = if matches!(self, NoticeSource::Azure { .. }) { 130 } else { 2 };
         let http = CloudHttp::new(Duration::from_secs(timeout_s));
         let mut name = None;
@@ -74,7 +74,7 @@ impl NoticeSource {
                     )
                 }
             };
-            // Without a time the eviction has begun.
+            // A notice without a time means that the eviction has already started.
             Ok(end.map(|end| {
                 end.and_then(|end| (end - OffsetDateTime::now_utc()).try_into().ok()).unwrap_or_default()
             }))

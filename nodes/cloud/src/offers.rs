@@ -95,7 +95,8 @@ pub(crate) fn load_prices(sizes: &mut [SizeOffer], path: &Path) -> CloudResult<(
         if !(2..=3).contains(&cells.len()) || cells[0] == "size" {
             return Err(wrong("expected the columns size,dedicated,low_priority, in this order".into()));
         }
-        // One file may serve several regions of Azure, and outlast a size.
+        // Accept known Azure sizes that are not offered here: one price file may cover several regions, or list a
+        // retired size.
         let is_offered = sizes.iter().any(|offer| offer.size.name.eq_ignore_ascii_case(cells[0]));
         if !is_offered && AZURE_SIZES.find(cells[0]).is_err() {
             return Err(wrong(format!("the provider has no size `{}`", cells[0])));

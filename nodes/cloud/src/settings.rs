@@ -213,7 +213,7 @@ impl AccountSettings {
 
     pub fn pacing(&self) -> Pacing {
         let default = Pacing::every(Millis((self.poll.unwrap_or(5.0) * 1000.0) as u64));
-        // Kubernetes shows a Pod as soon as it has created it.
+        // Kubernetes lists a Pod as soon as it is created, so a short settle time is enough.
         if self.kind == CloudKind::Kubernetes {
             Pacing { settle: default.list_busy, ..default }
         } else {
@@ -308,7 +308,7 @@ impl AccountSettings {
 
     fn wrong_key(&self) -> Option<String> {
         use CloudKind::{Azure, Command, Ec2, Kubernetes};
-        // Each key, whether it is given, the kinds that have it, and those that need it.
+        // Each row has a key, whether it is set, the cloud kinds that accept it, and the kinds that require it.
         let keys: [(&str, bool, &[CloudKind], &[CloudKind]); _] = [
             ("region", self.region.is_some(), &[Ec2, Azure], &[Ec2, Azure]),
             ("credentials", self.credentials.is_some(), &[Ec2, Azure, Kubernetes], &[Ec2, Azure, Kubernetes]),

@@ -51,7 +51,7 @@ impl CloudAccount {
             .service(settings.notices.as_ref(), METADATA)
             .replace("{node}", &order.node.0.to_string());
         let is_pod = settings.kind == CloudKind::Kubernetes;
-        // A Pod ends with its script.
+        // A Pod needs no power-off command, because it terminates when its script exits.
         let (root, power_off) = if is_pod { (ROOT, "true") } else { ("/", "poweroff") };
         let pod_end = if is_pod { format!("{ROOT}/end") } else { String::new() };
         let vm = VmSettings {

@@ -14,7 +14,8 @@ const PRUNE_EVERY: Duration = Duration::from_secs(3600);
 pub(crate) async fn run(handles: Arc<Handles>) {
     let mut changes = handles.settings.watch();
     loop {
-        // Not at once: until the log is replayed, the configuration is that of the last snapshot.
+        // Wait before the first pruning, because the configuration is that of the last snapshot until the log is
+        // replayed.
         let _has_changed = timeout(PRUNE_EVERY, changes.changed()).await;
         if let Err(error) = prune(&handles).await {
             tracing::warn!(%error, "old entries of the audit log cannot be removed");
@@ -26,10 +27,11 @@ async fn prune(handles: &Handles) -> Result<(), TransferError> {
     if handles.settings.now().audit_retention().is_none() {
         return Ok(());
     }
-    // A setting that was withdrawn while this controller was down must not remove anything.
+    // Catch up first, so that a retention setting that was removed while this controller was down deletes nothing.
     handles.core.request(CoreMessage::AwaitReadable).await?;
     let Some(Millis(retention)) = handles.settings.now().audit_retention() else { return Ok(()) };
-    // Nor must a wrong clock here, so the leader's time in the last entry counts too.
+    // Use the earlier of the local time and the leader's time in the last log entry, so that a wrong local clock
+    // deletes nothing.
     let now = handles.core.read(|core| core.state().wall()).await?.min(wall());
     let cutoff = WallMicros(now.0.saturating_sub(retention.saturating_mul(1000)));
     let history = handles.history.clone();

@@ -48,19 +48,21 @@ impl Controller {
     /// Takes a backup of everything that this controller has applied. `token` is the clients' token, which is stored in
     /// the backup.
     pub async fn backup(&self, token: String) -> Result<BackupSource, NoBackup> {
-        // Before the state: a controller follows a renewal that its CA lacks, but not one that its state lacks.
+        // Read the CA before the state. A controller can catch up on a CA renewal that only its state contains, but not
+        // on one that only its CA contains.
         let ca = self.authority();
         let kept = self.blobs().local().keep_for_backup();
         let writer = self.0.handles.history_writer.clone();
         let (reply, pinned) = oneshot::channel();
-        // From the core's thread, so that history gets this after the last event of the fork, and before any later one.
+        // Send `PinHistory` from the core's thread, so that history receives it after the last event of the fork and
+        // before any later event.
         let fork = move |core: &Core| {
             writer.do_send(PinHistory(reply));
             core.state().fork()
         };
         let state = self.read(fork).await?;
         let pinned = pinned.await.map_err(|_| Stopping)??;
-        // A copy from another controller can be ahead of this one's state.
+        // History that was copied from another controller can be ahead of this controller's state.
         if pinned.index > state.applied() {
             return Err(IncompleteHistory::Copying.into());
         }
@@ -70,7 +72,7 @@ impl Controller {
 
         let lost = repair(&self.0.handles).await?.keys().copied().collect();
         let store = self.blobs().local().clone();
-        // Also those that nothing refers to: uploads, and the content of runs that were deleted since the fork.
+        // Include unreferenced blobs too: uploads, and the content of runs that were deleted since the fork.
         let list = move || {
             let mut blobs = Vec::new();
             store.for_each(|blob| blobs.push(blob))?;
@@ -93,7 +95,7 @@ struct ClusterRepair {
 
 impl BackupRepair for ClusterRepair {
     fn fetch(&self, digest: Digest) -> bool {
-        // A failed transfer is logged, and the backup reports the file.
+        // A failed transfer is logged, and the backup reports the file as lost.
         matches!(self.runtime.block_on(self.handles.blobs.fetch(digest)), Ok(true))
     }
 
@@ -110,7 +112,8 @@ impl BackupRepair for ClusterRepair {
             })
         };
         let losses: Vec<BackupLoss> = digests.into_iter().filter_map(describe).collect();
-        // A file that is here, and was not sent, cannot be read. The list of damage knows the others already.
+        // A file that exists locally but was not backed up must be unreadable. The other losses are already in the
+        // damage list.
         let is_here = |digest: &Digest| !matches!(self.handles.blobs.local().len(digest), Ok(None));
         self.handles.damage.note_unreadable(losses.iter().map(|loss| loss.digest).filter(is_here));
         Ok(losses)

@@ -168,7 +168,7 @@ impl LiveSettings {
         else {
             return;
         };
-        // Settings that cannot be read fail the pool's nodes, with that reason.
+        // Invalid provider settings are reported elsewhere: they fail the pool's nodes with the parse error.
         let Ok(pool) = ProviderSettings::of(state, of.pool) else { return };
         let settings = self.now();
         let (conda, containers) = pool.preparation();

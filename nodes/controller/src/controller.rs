@@ -243,11 +243,12 @@ impl Controller {
     /// Waits until run history contains every change that the core has announced, and returns the history.
     pub async fn complete_history(&self) -> Result<RunHistory, IncompleteHistory> {
         self.check_history()?;
-        // A controller without others answers with what it has: no other controller could know more.
+        // A single controller returns the history that it has, because no other controller could know more.
         if !self.settle_history().await? && !self.read(|core| core.members().is_alone(core.id().0)).await? {
             return Err(IncompleteHistory::Unwritable);
         }
-        // Meanwhile another controller's snapshot may have replaced the state, which leaves a gap in history.
+        // Check again, because a snapshot from another controller may have replaced the state meanwhile, which leaves a
+        // gap in history.
         self.check_history()?;
         Ok(self.history().clone())
     }
@@ -348,7 +349,7 @@ impl Controller {
 /// Returns how long a new node of `pool` typically takes to become ready, according to its provider, or `None` if the
 /// pool does not have local nodes.
 pub fn typical_boot_time(pool: &PoolSettings) -> Option<Millis> {
-    // Empty settings usually mean local nodes, but serverless pools of rented VMs have none either.
+    // Empty provider settings usually mean local nodes, but serverless pools of rented VMs have empty settings too.
     let is_rented =
         pool.provider.is_empty() && pool.name.starts_with(&format!("{SERVERLESS}{}-", pool.region));
     let settings = LocalSettings::parse(&pool.provider).ok().filter(|_| !is_rented)?;

@@ -45,7 +45,7 @@ impl DiskWatch {
 
     /// Waits until the disk counts as failed, so that work should be left to other controllers.
     pub(crate) async fn wait_for_failure(&self) {
-        // The sender is borrowed, so the channel cannot close.
+        // `self` holds the sender, so the channel cannot close.
         drop(self.has_failed.subscribe().wait_for(|has_failed| *has_failed).await);
     }
 

@@ -70,7 +70,8 @@ impl Effects {
             Effect::SendPeer { to, message } => drop(handles.peers.send(to, &message)),
             Effect::SendSnapshot { to, message } => snapshots::send(to, *message, handles),
             Effect::Lead { term } => {
-                // Fencing numbers contain the log entry, so this line tells which attempts were placed in this term.
+                // Fencing numbers contain the log index, so this log line shows which attempts were placed in this
+                // term.
                 let what = if self.pools.leads() { "the restored cluster takes over" } else { "this controller leads" };
                 tracing::info!(term, index = state.applied(), "{what}");
                 self.pools.lead(state);
@@ -86,7 +87,8 @@ impl Effects {
                 self.follow_authority(state);
             }
             Effect::Installed { index } => {
-                // The snapshot may have skipped the events of removed machines.
+                // The snapshot may have skipped events that removed machines, so close the links of those machines
+                // here.
                 handles.node_links.close_removed(state, handles.node_links.nodes());
                 handles.history_writer.do_send(CopyHistory(index));
             }

@@ -35,7 +35,7 @@ impl LeaderWatch {
     /// Waits until the request should be retried. Returns `false` if the deadline has passed or this controller is
     /// stopping.
     pub async fn wait(&mut self) -> bool {
-        // A leader that held the request for so long was working, so its loss starts a new wait.
+        // A leader that held the request this long was working, so losing that leader restarts the timeout.
         if self.last_sent.elapsed() > LEADER_TIMEOUT {
             self.deadline = None;
         }

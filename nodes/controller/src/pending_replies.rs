@@ -24,7 +24,7 @@ impl PendingReplies {
     /// Registers a reader that waits until the state is readable, and returns its token.
     pub(crate) fn add_reader(&mut self, readable: oneshot::Sender<()>) -> ClientToken {
         let token = self.next_token();
-        // The core may never answer a reader, so those that stopped waiting are removed here.
+        // The core may never reply to a reader, so remove the readers that have stopped waiting.
         self.readers.retain(|_, reader| !reader.is_closed());
         self.readers.insert(token, readable);
         token

@@ -69,7 +69,8 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
     let (response_tx, mut response_rx) = mpsc::unbounded_channel();
     let mut first = None;
     loop {
-        // A single controller without nodes has no timer, but VMs and leftovers can outlast their nodes.
+        // Wake the core, because a single controller without nodes sets no timer, but VMs and leftover resources can
+        // outlive their nodes.
         controller.0.handles.core.input(Input::Wake);
         let look = move |core: &Core| {
             (core.is_leading() && core.term() == term).then(|| (core.state().fork(), core.cluster_now()))
@@ -110,7 +111,7 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
                 format!("the leader's file has no [providers.{name}] for {}, so no VM is created or deleted there; put that table back", known.terms.location)
             }),
         };
-        // The text of a cloud's error can differ each time, so only the first of a kind is stored.
+        // A cloud's error message can vary between calls, so only the first error of each kind is stored.
         let kind = |text: &str| text.split(':').take(2).collect::<String>();
         if known.is_some_and(|known| {
             known.problem.as_ref().map(|(_, text)| kind(text)) != problem.as_deref().map(kind)
@@ -166,7 +167,8 @@ async fn register(controller: &Controller, name: &str, account: &CloudAccount, s
 /// Executes `command`. A refusal is only logged, because callers repeat the command until the state reflects it.
 async fn send(controller: &Controller, command: RentalCommand) {
     let response = controller.execute(None, ClientCommand::Rental(Box::new(command))).await;
-    // Of several accounts that are set up at once, one makes the key.
+    // `OtherSecretsKey` is expected when several accounts are set up concurrently, because only one of them creates the
+    // secrets key.
     if let Some(refusal) = response.err().filter(|refusal| *refusal != Refusal::OtherSecretsKey) {
         tracing::warn!(%refusal, "a change of a provider was refused");
     }
@@ -176,11 +178,15 @@ fn pools(state: &State, name: &str, account: &CloudAccount) -> BTreeMap<PoolId, 
     let of_account = state.pools().filter(|(_, pool)| pool.settings.region == name);
     let renting = of_account.filter_map(|(id, pool)| {
         let boot_timeout = state.rentals().pool(id)?.terms.boot_timeout;
-        // Settings that cannot be read fail each request, with that reason.
-        let own = RentedSettings::parse(&pool.settings.provider).unwrap_or_default();
+        // Invalid provider settings are reported elsewhere: they fail each VM request with the parse error.
+        let rented = RentedSettings::parse(&pool.settings.provider).unwrap_or_default();
         Some((
             id,
-            RentingPool { zones: account.zones(&own), boot_timeout, is_one_zone: own.has_fast_network() },
+            RentingPool {
+                zones: account.zones(&rented),
+                boot_timeout,
+                is_one_zone: rented.has_fast_network(),
+            },
         ))
     });
     renting.collect()

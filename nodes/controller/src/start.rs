@@ -87,7 +87,7 @@ impl RunningController {
             actix_rt::spawn(async move { done.send(configuration::adopt(&controller).await) });
         });
         if self.controller.read(|core| core.members().is_alone(core.id().0)).await == Ok(true) {
-            // A full disk must not keep the server from starting.
+            // Wait with a timeout, because a full disk must not keep the server from starting.
             let _in_time = tokio::time::timeout(crate::LEADER_TIMEOUT, adopted).await;
         }
     }
@@ -293,7 +293,8 @@ fn start_tasks(
         handles: handles.clone(),
     };
     let scrub_file = folder.store().join("scrub");
-    // These compare large sets or write files, which must not delay the messages of Raft: they run on the thread of history.
+    // These tasks compare large sets or write files, so they run on the history thread, where they cannot delay Raft
+    // messages.
     let shared = handles.clone();
     threads.history.spawn_fn(move || {
         actix_rt::spawn(scan::run(shared.clone()));
@@ -323,13 +324,14 @@ async fn wait_if_alone(controller: &Controller, fatal: &FatalSignal, alone: bool
     }
     let ready = async {
         controller.wait_until_settled().await.map_err(|stopping| StartError::Failed(stopping.to_string()))?;
-        // Otherwise the first request could be refused as too new. A full disk must not keep the server from starting.
+        // Wait for the newest version, or the first request could be refused as too new. The wait must not keep a
+        // server with a full disk from starting.
         controller.wait_for_newest_version().await;
         Ok(())
     };
     tokio::select! {
         ready = ready => ready,
-        // Others have joined since it founded the cluster.
+        // Other controllers have joined since this one founded the cluster, and they may not be running yet.
         () = tokio::time::sleep(Duration::from_secs(2)), if !alone => Ok(()),
         reason = fatal.wait() => Err(StartError::Failed(reason)),
     }

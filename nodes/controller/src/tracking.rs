@@ -77,7 +77,7 @@ impl Controller {
             }
             queue.bytes += request.len();
             queue.waiting.push_back((request, reply));
-            // A task of its own, since the client may leave while others wait.
+            // Send from a separate task, because this client may disconnect while other requests are still waiting.
             if !std::mem::replace(&mut queue.is_sending, true) {
                 actix_rt::spawn(self.clone().send_batches());
             }

@@ -37,12 +37,12 @@ pub(crate) fn start(thread: &Arbiter, controller: Controller) {
 
 async fn lead(controller: Controller) -> Option<()> {
     let mut leadership = controller.leadership();
-    // One task for each webhook, so a slow receiver delays no other.
+    // Each webhook has its own task, so that a slow receiver does not delay the other webhooks.
     let mut tasks: BTreeMap<AssetKey, JoinHandle<()>> = BTreeMap::new();
     loop {
         tokio::time::sleep(TICK).await;
         leadership.wait_for(|now| now.leading).await.ok()?;
-        // Before the state is read, which then has the reports of these tasks.
+        // Remove finished tasks before reading the state, so that the state includes their delivery reports.
         tasks.retain(|_, task| !task.is_finished());
         let look = |core: &Core| {
             let now = Now { time: core.cluster_now(), wall: crate::wall() };
@@ -87,7 +87,7 @@ fn load_definition(state: &State, key: &AssetKey) -> Result<WebhookDefinition, D
 async fn report(controller: &Controller, command: WebhookCommand) {
     let command = ClientCommand::Webhook(Box::new(command));
     let is_leading = controller.leadership().borrow().leading;
-    // The leader needs no idempotency key, which the state would keep for a day.
+    // On the leader, execute directly to avoid an idempotency key, which the state would keep for a day.
     let response = if is_leading {
         controller.execute(None, command).await
     } else {
@@ -130,7 +130,7 @@ fn send(target: &WebhookTarget, due: &[(u64, WebhookMessage)]) -> (Vec<u64>, Opt
     let started = Instant::now();
     let mut sent = Vec::new();
     for (number, message) in due {
-        // With the time, because a cluster that is restored from a backup uses numbers again.
+        // The message ID includes the time, because a cluster that is restored from a backup reuses message numbers.
         match target.post(&format!("msg_{}_{number}", message.happened.0), message) {
             Ok(()) => sent.push(*number),
             Err(error) => return (sent, Some((*number, error))),

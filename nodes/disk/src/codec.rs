@@ -39,7 +39,7 @@ impl MessageExt for StoredEntry {
     type Entry = BytesValue;
 
     fn index(stored: &BytesValue) -> u64 {
-        // No entry has index 0, so the caller's check refuses bytes that are too short.
+        // No entry has index 0, so returning 0 makes the caller reject a truncated value.
         match stored.value.len().checked_sub(TRAILER) {
             Some(at) => little_endian(&stored.value[at..]),
             None => 0,

@@ -27,14 +27,14 @@ pub(super) fn open(
     wait_for_lock(path)?;
     let config = Config {
         dir: dir.into(),
-        // Torn ends were cut off before, so the engine must refuse any bad record instead of dropping it.
+        // Recovery has already truncated torn writes, so the engine must reject any bad record instead of dropping it.
         recovery_mode: RecoveryMode::AbsoluteConsistency,
         recovery_threads: 1,
-        // No compression: a record's checksums do not cover its compression type.
+        // Disable compression, because a record's checksums do not cover its compression type.
         batch_compression_threshold: ReadableSize(0),
         target_file_size: ReadableSize(options.file_bytes),
         purge_threshold: ReadableSize(options.file_bytes),
-        // A recycled file contains old records, which recovery could take for new ones.
+        // A recycled file contains old records, which recovery could mistake for new ones.
         enable_log_recycle: false,
         ..Config::default()
     };

@@ -138,7 +138,7 @@ fn make_private(path: &Path) -> Result<(), FolderError> {
         }
     }
     let mode = fs::metadata(path).map_err(io_error("look at", path))?.permissions().mode() & 0o777;
-    // Execute permission for others is harmless, and their runs need it to reach their own files.
+    // Execute permission for other users is harmless, and runs under other accounts need it to reach their own files.
     if mode & 0o066 != 0 {
         tracing::warn!(folder = %path.display(), "other users could read the data directory (mode {mode:o}): its mode is now 700");
         fs::set_permissions(path, fs::Permissions::from_mode(0o700))

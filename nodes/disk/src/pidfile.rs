@@ -38,7 +38,7 @@ pub(super) fn lock(path: &Path) -> Result<File, LockError> {
     file.rewind()?;
     // The text always has the same length, so an existing file needs no more disk space.
     match file.write_all(format!("{:<20}\n", std::process::id()).as_bytes()) {
-        // The lock is valid without the id, which only appears in messages.
+        // The lock is valid without the process ID, which is only used in messages.
         Err(error) if is_disk_full(&error) => {
             tracing::warn!(file = %path.display(), %error, "the disk is full: the lock file does not contain this process's id")
         }

@@ -68,8 +68,8 @@ pub(super) fn inspect(folder: &Path) -> Result<LogFindings, LogError> {
     if appended.last().map_or(0, |(number, _)| *number) < newest_seen {
         return Err(LogError::MissingFile { file: folder.join(file_name(newest_seen, ".raftlog")) });
     }
-    // In the engine's order, the rewrite queue comes before the append queue. This log's compaction leaves the rewrite queue
-    // empty, but its files are checked all the same.
+    // The engine reads the rewrite queue before the append queue. This log's compaction leaves the rewrite queue empty,
+    // but any files in it are still checked.
     inspect_queue(folder, &rewritten, 0, &mut findings)?;
     inspect_queue(folder, &appended, newest_seen, &mut findings)?;
     if newest_seen > 0 && findings.records == 0 {
@@ -130,7 +130,7 @@ fn inspect_queue(
         if end == 0 && *number <= newest_seen {
             return Err(LogError::Damaged { file: path.clone(), offset: 0, next_valid: None });
         }
-        // Only zeros after the end are space that was allocated for later writes.
+        // Zeros after the last record are preallocated space. Any other byte there belongs to a torn write.
         if written > end {
             findings.torn_tail = Some(TornTail {
                 file: path.clone(),

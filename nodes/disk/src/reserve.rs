@@ -173,7 +173,7 @@ impl ReserveFile {
             result => result.map_err(io::Error::from),
         };
         if let Err(error) = grown {
-            // A part of the space may have been allocated. It is released again.
+            // Release any space that was allocated before the failure.
             self.file.set_len(self.left)?;
             return Err(error);
         }

@@ -36,8 +36,8 @@ impl DurableLog {
     /// # Errors
     /// When the log cannot be read or restarted.
     pub fn resume(&mut self, point: SnapshotPoint) -> Result<Option<Restored>, LogError> {
-        // The log restarts after a snapshot of another member that is ahead of the log or does not fit it. That happens if
-        // the process ended after it had stored the snapshot and before it had changed the log.
+        // Restart the log if a snapshot from another member is ahead of the log or conflicts with it. That happens if
+        // the process ended after storing the snapshot but before updating the log.
         let log_fits_snapshot = point.index == 0
             || point.index + 1 < self.first_index()
             || self.read_term(point.index).is_ok_and(|term| term == point.term);

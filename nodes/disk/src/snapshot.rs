@@ -91,7 +91,7 @@ impl SnapshotStore {
     pub fn save(&self, point: &SnapshotPoint, image: impl Read) -> Result<(), SnapshotError> {
         let path = self.path_of(point);
         let point = rmp_serde::to_vec(point)?;
-        // A draft that a crash has left takes as much room as a snapshot.
+        // Remove temporary files left by a crash, because each can be as large as a snapshot.
         self.remove_drafts()?;
         atomic_file::write_with(&path, PRIVATE, Durability::Synced, |file| write(file, &point, image))
             .map_err(io_error("write", &path))?;
@@ -165,7 +165,7 @@ impl SnapshotStore {
         // A damaged snapshot is kept for inspection until there are two newer valid ones.
         for refused in self.list_newest_first(REFUSED_SUFFIX)? {
             let superseded =
-                kept.len() >= MAX_SNAPSHOTS && kept.iter().take(MAX_SNAPSHOTS).all(|whole| *whole > refused);
+                kept.len() >= MAX_SNAPSHOTS && kept.iter().take(MAX_SNAPSHOTS).all(|valid| *valid > refused);
             if superseded {
                 fs::remove_file(&refused).map_err(io_error("remove", &refused))?;
             }

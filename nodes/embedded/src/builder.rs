@@ -112,7 +112,7 @@ impl SchedulerBuilder {
     /// A setting is refused, or the folder or the port cannot be used.
     pub async fn start(self) -> Result<Scheduler, SchedulerError> {
         let runtime = Handle::try_current().map_err(|error| SchedulerError::Runtime(error.to_string()))?;
-        // A runtime without I/O panics where a socket is made. That ends only this task.
+        // Creating a socket panics on a runtime without I/O. Spawning a task turns that panic into an error.
         let started = runtime.spawn(self.open(runtime.clone())).await;
         started.map_err(|error| SchedulerError::Runtime(error.to_string()))?
     }
@@ -173,14 +173,16 @@ impl SchedulerBuilder {
 
     fn limits(&self) -> Limits {
         let (count, age) = self.keep.unwrap_or((100_000, Duration::from_secs(7 * 24 * 3600)));
-        // Nodes have no agents that could fall silent. Replicas can, which the driver watches.
+        // Disable node timeouts, because embedded nodes have no agents. The driver itself detects unresponsive
+        // replicas.
         let never = Millis::seconds(100 * 365 * 24 * 3600);
         Limits {
             lease: never,
             lost_after: never,
             retained_runs: count,
             retention: millis(age),
-            // A snapshot costs as much as is kept, so the log between two may be about as long.
+            // The cost of a snapshot grows with the number of retained runs, so allow about as many log entries between
+            // snapshots.
             entries_per_snapshot: count.clamp(100, 100_000),
             bytes_per_snapshot: 64 << 20,
             ..Limits::default()

@@ -118,7 +118,8 @@ impl EmbeddedDriver {
         let start = Moment { elapsed: Millis(0), wall: wall() };
         let mut core =
             Core::new(&member, loaded, restored, limits, start).map_err(SchedulerError::storage)?;
-        // So a majority can begin before it has heard all founders.
+        // Assume that every founder supports the first version, so that a majority can start without hearing from all
+        // of them.
         let founders = member.founders.iter().map(|id| (*id, FIRST_VERSION));
         for (id, supports) in founders.chain([(member.id, version::NEWEST)]) {
             core.step(start, supports_version(id, supports));
@@ -339,7 +340,8 @@ impl EmbeddedDriver {
             Effect::Readable { token } => self.inbox.run(move |driver| driver.readable(token)),
             Effect::Provision { node } => self.provision(node),
             Effect::Release { node } => self.release(node),
-            // Each replica reads its calls from its own copy of the log, and links do not depend on the members.
+            // These effects need no action: each replica reads its calls from its own copy of the log, and links do not
+            // depend on the membership.
             Effect::SendWorker { .. } | Effect::Members => {}
             Effect::Removed => {
                 let reason = "another replica has replaced it; delete its directory".into();
@@ -352,9 +354,10 @@ impl EmbeddedDriver {
 
     fn store(&mut self, job: FolderJob) {
         match (&self.folder, job) {
-            // If the thread has ended, it has said why.
+            // If the storage thread has ended, it has already reported the error.
             (Some(folder), job) => drop(folder.send(job)),
-            // The answer waits behind the jobs that have come meanwhile, so they share the next entry.
+            // Queue the confirmation behind the jobs that arrived meanwhile, so that those jobs share the next log
+            // entry.
             (None, FolderJob::Write(write)) if write.must_sync => {
                 self.inbox.step(Input::Persisted { number: write.number });
             }

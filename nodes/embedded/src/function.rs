@@ -49,7 +49,7 @@ impl CallContext {
 
     /// Waits until [`CallContext::is_stopping`] returns `true`.
     pub async fn stopping(&self) {
-        // An error means that the scheduler has ended, which is a reason to stop too.
+        // An error means that the scheduler has ended, in which case the call should stop too.
         drop(self.stop.clone().wait_for(|stop| *stop).await);
     }
 }
@@ -126,7 +126,7 @@ impl FunctionTable {
     pub(crate) fn prepare(&self, body: &WorkBody) -> Result<PreparedCall, SchedulerError> {
         let name = || body.function.clone();
         let prepare = self.0.get(&body.function).ok_or_else(|| SchedulerError::UnknownFunction(name()))?;
-        // The program's own `Deserialize` runs here, on the driver's task.
+        // Catch panics, because the program's own `Deserialize` implementation runs here on the driver's task.
         let reason = match catch_unwind(AssertUnwindSafe(|| prepare(&body.argument))) {
             Ok(Ok(call)) => return Ok(call),
             Ok(Err(error)) => error_text(&error),

@@ -247,7 +247,7 @@ impl WorkLedger {
         work.unmet = None;
         work.results.retain(|index, result| element.map_or(result.is_ok(), |only| only != *index));
         if std::mem::take(&mut work.ended_in_pause) {
-            // The leader releases work whose pause is over.
+            // Record a pause that has already expired, so that the leader releases the work.
             self.paused.insert(run, WallMicros(0));
         }
     }

@@ -115,7 +115,7 @@ impl ReplicaSet {
         parts.lost_after = millis(self.lost_after);
         parts.closers.push(Box::pin(async move {
             tasks.shutdown().await;
-            // Closed connections keep the socket for some round trips, which are long on a busy machine.
+            // Closing connections hold the socket for a few round trips, which can be slow on a busy machine.
             drop(tokio::time::timeout(Duration::from_secs(10), endpoint.close("the replica stops")).await);
         }));
         Ok(parts)
@@ -152,12 +152,13 @@ impl ReplicaSet {
             .ok_or_else(|| format!("there are only {count} addresses; say with `listen` which is its own"))?;
         let address =
             resolve(own.clone()).await.map_err(|error| format!("cannot listen on {own}: {error}"))?;
-        // Replicas that disagree about their count would disagree about majorities, so they get different CAs.
+        // Derive the CA from the replica count too, so that replicas that would disagree about majorities cannot
+        // connect.
         let authority = ClusterCa::from_secret(&format!("embedded-{count}"), &self.secret)?;
         let identity = authority.issue(PeerRole::Controller, &self.number.to_string(), Duration::MAX)?;
         let accept = vec![PeerRole::Controller];
         let config = Config { accept, protocol_min: PROTOCOL, protocol_max: PROTOCOL, ..Config::default() };
-        // The socket of a scheduler that has just shut down is closed by a task of its own, a moment later.
+        // Retry, because a scheduler that has just shut down closes its socket slightly later, in a separate task.
         for _ in 0..20 {
             if let Ok(endpoint) = Endpoint::bind(address, &identity, authority.cert(), config.clone()) {
                 return Ok(endpoint);
@@ -169,7 +170,7 @@ impl ReplicaSet {
 }
 
 async fn resolve(address: String) -> io::Result<SocketAddr> {
-    // IPv4 first, so that all replicas choose the same family.
+    // Prefer IPv4, so that all replicas choose the same address family.
     let found = tokio::net::lookup_host(address).await?.min_by_key(SocketAddr::is_ipv6);
     found.ok_or_else(|| io::ErrorKind::NotFound.into())
 }
@@ -232,7 +233,7 @@ impl ReplicaMesh {
                 }
                 DialOutcome::Failed(DialFailure { error, tries, .. }) => {
                     locked(&self.strangers).remove(&address);
-                    // A replica that is away for long does not fill the log.
+                    // Log with exponential backoff, so that a replica that stays down does not flood the log.
                     if tries.is_power_of_two() {
                         tracing::warn!(tries, %error, "cannot reach the replica; trying again");
                     }
@@ -254,7 +255,7 @@ impl ReplicaMesh {
             Ok(None) => return drop(link.closed().await),
             Err(error) => {
                 tracing::warn!(peer = link.peer().name, %error, "a replica is refused");
-                // It finds the reason in the greeting, and needs time to read that.
+                // Give the peer time to read the greeting, from which it learns why it was refused.
                 return drop(tokio::time::timeout(Duration::from_secs(5), link.closed()).await);
             }
         }

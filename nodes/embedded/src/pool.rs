@@ -127,7 +127,8 @@ impl WorkPool {
     /// Sets the source that creates and deletes the pool's machines.
     pub fn source(mut self, source: impl NodeSource) -> WorkPool {
         self.source = Some(Arc::new(source));
-        // It is stored, so that a program without the source does not take the nodes for shares of itself.
+        // Store a marker, so that a program without this source does not treat the pool's nodes as shares of its own
+        // process.
         self.settings(|pool| pool.provider = b"source".to_vec())
     }
 

@@ -56,7 +56,7 @@ pub(crate) async fn open(
     let (opened, receiver) = oneshot::channel();
     let (ended, closed) = oneshot::channel::<()>();
     let writer = move || {
-        // It is dropped last, when the folder is free.
+        // Declared first so that it is dropped last, after the data directory has been unlocked.
         let _ended = ended;
         let (folder, log, mut found) = match load(&path, member) {
             Ok(loaded) => loaded,
@@ -83,7 +83,7 @@ fn load(path: &Path, member: Member) -> Result<(DataFolder, DurableLog, OpenFold
     let snapshots = SnapshotStore::of(&folder);
     let (log, mut parts) = resume(log, &snapshots, member)
         .map_err(|error| SchedulerError::storage(format!("directory {}: {error}", path.display())))?;
-    // Without it some calls lose one of their tries, and nothing else.
+    // Ignore errors: without this file, the only effect is that some calls use up one retry.
     parts.previous =
         fs::read(folder.store().join(SHUT_DOWN)).ok().and_then(|bytes| stored::read(&bytes).ok());
     Ok((folder, log, OpenFolder { parts, identity, snapshots }))

@@ -139,7 +139,7 @@ pub(crate) fn describe_blocker(blocker: &Blocker) -> String {
         Blocker::Quota { limit_of: key, .. }
         | Blocker::QuotaLent { limit_of: key, .. }
         | Blocker::Budget { budget_of: key, .. } => bare().replace(key, &owner(key)),
-        // It has the words of the program's own source.
+        // Keep this text unchanged, because it contains the error message of the program's own node source.
         Blocker::BootFailed { .. } => blocker.to_string(),
         _ => bare(),
     }

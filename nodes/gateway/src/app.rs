@@ -146,7 +146,7 @@ impl App {
     /// Has the core authorise `act`, an action that does not change the state, and records it in the audit log.
     pub(crate) async fn authorise(&self, caller: &Caller, act: Act) -> Result<(), ApiError> {
         let command = ClientCommand::Act(act).requested_by(caller.requester());
-        // Without a key: the same act again is another entry of the log.
+        // Use no idempotency key, so that each repetition of the action gets its own audit entry.
         self.controller.execute_on_leader(None, command).await.map(drop).map_err(ApiError::from)
     }
 }

@@ -45,7 +45,7 @@ where
     let storing = store(RequestBodyReader { arriving, chunk: Bytes::new() });
     let (stored, fed) = futures_util::join!(storing, feed(body, limit, chunks));
     match (stored, fed) {
-        // To the store such a body only looks damaged.
+        // The store sees an oversized body only as corrupt, so report the real cause.
         (Err(_), Err(TooLong)) => Err(too_long()),
         (stored, _) => Ok(stored?),
     }
@@ -143,7 +143,8 @@ type BoxedReader = Box<dyn Read + Send>;
 
 fn read_ahead(mut reader: BoxedReader) -> impl Stream<Item = io::Result<Bytes>> {
     let (chunks, arriving) = mpsc::channel(READ_AHEAD);
-    // A task waits for the client, so that a slow one holds no thread. It ends with the content, or when the client disconnects.
+    // Wait for the client in an async task, so that a slow client holds no thread. The task ends at the end of the
+    // content, or when the client disconnects.
     tokio::spawn(async move {
         while chunks.reserve().await.is_ok() {
             let sender = chunks.clone();

@@ -55,7 +55,7 @@ impl GatewayConfig {
             own_gpus: Vec::new(),
             outside: OutsideAccess::default(),
             data: DataRules::default(),
-            // This program as it runs, even if its file was replaced.
+            // This path refers to the running executable, even if its file has been replaced.
             program: PathBuf::from("/proc/self/exe"),
             local_tools: Arc::new(Vec::new),
             machine_settings: serde_json::Value::Null,

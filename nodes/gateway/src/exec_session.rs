@@ -63,7 +63,7 @@ pub(crate) async fn serve(
     };
     if let Some(detail) = failure {
         let failed = ExecEvent::Failed { detail, was_started: was_started.get() };
-        // A client that is gone and one that reads nothing do not need the reason.
+        // Ignore failures, because a client that has disconnected or stopped reading does not need the error.
         drop(timeout(PING_INTERVAL, to_client.json(&failed)).await);
     }
     drop(timeout(PING_INTERVAL, to_client.close()).await);
@@ -165,7 +165,7 @@ async fn pass_input(
     to_node: &mut BulkSend,
     to_client: &SocketSender,
 ) -> Option<String> {
-    // Silence, or the end of the connection.
+    // The loop ends when the client times out or closes the connection.
     while let Ok(Some(message)) = timeout(MAX_SILENCE, client.next()).await {
         let sent = match message {
             ClientMessage::Binary(bytes) => send_input(to_node, &bytes).await,
@@ -183,7 +183,7 @@ async fn pass_input(
             ClientMessage::Pong => Ok(()),
         };
         if sent.is_err() {
-            // The node's last message says why.
+            // Leave it to the node's last message to end the session, because that message explains the failure.
             std::future::pending::<()>().await;
         }
     }

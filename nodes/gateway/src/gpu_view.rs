@@ -28,7 +28,7 @@ fn find_issue(state: &State, node: NodeId, device: usize) -> Option<GpuIssueView
     let (condition, reason) = match state.find_gpu_outage(node, device) {
         Some(GpuOutage::Unhealthy(reason)) => (GpuState::Unhealthy, reason),
         Some(GpuOutage::Drained(reason)) => (GpuState::Drained, reason),
-        // A foreign GPU is reported whether or not its pool excludes it.
+        // A GPU that a foreign process uses is reported whether or not its pool excludes it.
         _ => (GpuState::Foreign, state.gpu_records(node).get(device)?.foreign_use.as_deref()?),
     };
     Some(GpuIssueView { device: device as u32, state: condition, reason: to_known(reason) })

@@ -122,7 +122,8 @@ impl Guard {
         headers: &HeaderMap,
         read_only: bool,
     ) -> Result<SessionGrant, ApiError> {
-        // The controller that has forwarded a request may have another server token.
+        // Bind the grant to the local server token, because a controller that forwarded the request may have a
+        // different one.
         let token =
             if caller.user() == SERVER_USER { self.token.id().into() } else { self.extract_token(headers)? };
         Ok(SessionGrant { user: caller.user().to_owned(), token, expires: WallMicros(0), read_only })

@@ -68,7 +68,7 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
                 _ => {}
             }
         }
-        // An elastic run has an event for each instance that it gives back.
+        // An elastic run has one event for each instance that it releases, which would repeat the same line.
         lines.dedup();
         lines.reverse();
         lines.extend(idle_nodes.note());

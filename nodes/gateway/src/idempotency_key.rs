@@ -81,7 +81,7 @@ impl IdempotencyKey {
         if state.version() < version::KEYS_OF_USERS {
             return self;
         }
-        // A new user with the name of a deleted one is another user.
+        // Include the creation time, so that a new user with the name of a deleted user gets different keys.
         let created = state.users().account(user).map_or(0, |user| user.created.0);
         IdempotencyKey::of(&[format!("{user} {created} ").as_bytes(), &self.0.0[..]].concat())
     }

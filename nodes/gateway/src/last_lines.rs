@@ -35,7 +35,7 @@ impl LastLines {
     pub(crate) fn add(&mut self, bytes: &[u8]) -> bool {
         for byte in bytes.iter().take(usize::try_from(self.end - self.at).unwrap_or(usize::MAX)) {
             self.at += 1;
-            // A line end at the very end does not begin another line.
+            // A trailing newline does not start another line.
             if *byte == b'\n' && self.at < self.end {
                 self.starts.push_back(self.at);
                 if self.starts.len() > self.lines {
@@ -91,7 +91,7 @@ mod tests {
             [0, 1, 2, 3, 4, 9].map(|lines| found(lines, log.len())),
             ["", "four", "\nfour", "two\n\nfour", "one\ntwo\n\nfour", "one\ntwo\n\nfour"]
         );
-        // The lines before those that the client has already.
+        // With an earlier end, the result is the lines that precede those that the client already has.
         assert_eq!([found(1, 8), found(2, 8), found(1, 0)], ["two\n", "one\ntwo\n", ""]);
     }
 

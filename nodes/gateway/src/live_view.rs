@@ -150,7 +150,7 @@ pub(crate) async fn load_status(
     }
     if run.state.is_over() && run.count == 1 {
         let attempts = history_view::load_attempts(app, Slot { run: run.id, element: 0 }).await?;
-        // A pipeline that was retried and then cancelled has only its earlier result.
+        // A pipeline that was retried and then canceled has only the outdated result from before the retry.
         let is_outdated = |last: &&HistoryAttempt| status.is_pipeline && last.state() != run.state;
         if let Some(last) = attempts.last().filter(|last| !is_outdated(last)) {
             status.exit_code = last.exit_code();

@@ -152,7 +152,7 @@ impl RunLogTail {
                 // All output of the next attempt is new to the client.
                 self.lines = None;
                 if self.skip > 0 && !self.all_attempts {
-                    // The client's offset is one of the attempt that has just ended.
+                    // The client's offset refers to the attempt that has just ended.
                     self.send_remaining().await?;
                     self.skip = 0;
                 }
@@ -331,14 +331,14 @@ impl RunLogTail {
     /// Returns the offset at which the last `lines` lines start in the log of a running attempt.
     async fn find_live_lines(&self, node: NodeId, fence: Fence, lines: usize) -> Result<u64, LogUnavailable> {
         let controller = &self.app.controller;
-        // Beyond the end there is nothing to read, and the answer has the log's length.
+        // Reading past the end returns no data, but the response includes the log's length.
         let mut log = controller.read_log(node, fence, self.stream, u64::MAX, false).await?;
         let mut length = match log.next().await.transpose()? {
             Some(LogChunk::End { len, .. }) => len,
             _ => u64::MAX,
         };
         if length == u64::MAX {
-            // An agent of an earlier release does not know it.
+            // An agent of an earlier release does not report the length, so read the whole log to count it.
             length = 0;
             let mut log = controller.read_log(node, fence, self.stream, 0, false).await?;
             while let Some(LogChunk::Data(bytes)) = log.next().await.transpose()? {
@@ -405,12 +405,12 @@ mod tests {
 
     #[test]
     fn a_stored_log_continues_at_the_exact_byte() {
-        let whole = StoredLog { digest: Digest::of(b""), kept: 100, written: 100 };
-        assert_eq!([0, 40, 100, 120].map(|sent| resume_at(&whole, sent)), [0, 40, 100, 100]);
+        let complete = StoredLog { digest: Digest::of(b""), kept: 100, written: 100 };
+        assert_eq!([0, 40, 100, 120].map(|sent| resume_at(&complete, sent)), [0, 40, 100, 100]);
         // Only 30 of 100 bytes are kept, so the position is counted from the end.
-        let cut = StoredLog { kept: 30, ..whole };
+        let cut = StoredLog { kept: 30, ..complete };
         assert_eq!([0, 10, 80, 95, 100].map(|sent| resume_at(&cut, sent)), [0, 0, 10, 25, 30]);
-        for log in [whole, cut] {
+        for log in [complete, cut] {
             assert!((1..=log.kept).all(|at| resume_at(&log, live_offset(&log, at)) == at));
         }
     }

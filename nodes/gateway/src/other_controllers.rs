@@ -19,7 +19,7 @@ pub(crate) async fn add_headers<B>(response: &mut ServiceResponse<B>) {
         && response.status().is_success()
         && request.extensions().contains::<Caller>();
     let Some(app) = request.app_data::<web::Data<App>>().filter(|_| is_wanted).cloned() else { return };
-    // Without the header the client keeps what it knows.
+    // If the header is omitted, the client keeps the controller URLs that it already knows.
     if let Ok((Some(urls), restored)) = app.read(|core| (urls(core), restored(core))).await
         && let Ok(value) = HeaderValue::try_from(urls)
     {

@@ -29,7 +29,7 @@ const UNMEASURED_MS: u64 = 10_000;
 pub(crate) async fn build_notes(app: &App, run: &LiveRun) -> Result<Vec<String>, ApiError> {
     let min_ms = app.controller.settings().usage_notes_after().0;
     let requested_mib = match run.need {
-        // A share that is not the run's limit was not asked for.
+        // If the memory share differs from the run's memory limit, the user did not request it.
         Need::Part(part) if part.memory_mib == run.memory_mib => part.memory_mib,
         Need::Part(_) | Need::WholeNode => 0,
     };
@@ -56,7 +56,7 @@ pub(crate) async fn build_notes(app: &App, run: &LiveRun) -> Result<Vec<String>,
     });
     let attempts = attempts.await?;
     let long: Vec<&HistoryAttempt> = attempts.iter().filter(|attempt| is_long(attempt)).collect();
-    // A command that failed may not have come to the part that needs the memory.
+    // A failed command may have exited before reaching the part that needs the memory.
     let has_failed =
         attempts.iter().any(|attempt| attempt.exit_code().is_some_and(|code| code != 0) && attempt.accepted);
     let is_measured =

@@ -106,7 +106,8 @@ impl ResponseError for ApiError {
         tracing::debug!(status = self.status, problem = self.word(), "request refused");
         let mut response = HttpResponse::build(self.status_code());
         if refusals::is_refusal(self.status_code()) {
-            // The audit log needs the reason, also after the body has got the form of another API.
+            // Attach the error for the audit log, which needs the reason even after the body is rewritten into another
+            // API's format.
             response.extensions_mut().insert(self.clone());
         }
         match self.status {
@@ -365,7 +366,7 @@ impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> ApiError {
         let detail = error.to_string();
         match error {
-            // This is no fault of the server, so it must not be logged as one.
+            // A canceled query is not a server error, so it must not be logged as one.
             StoreError::Database { .. } if tidegate_store::cancellation::is_cancelled() => {
                 bad_request("the request was cancelled")
             }
@@ -398,7 +399,7 @@ impl From<BlobError> for ApiError {
             BlobError::NoMajority { .. } => {
                 ApiError::new(503, "no-majority", "Too few controllers could store it", error.to_string())
             }
-            // Another controller is asked then.
+            // This error code causes the request to be retried on another controller.
             BlobError::NotCopied(_) => {
                 ApiError::new(503, BLOB_ELSEWHERE, "The content is on another controller", error.to_string())
             }

@@ -89,7 +89,7 @@ async fn handle_guarded(
             return problem.error_response();
         }
     };
-    // The client of a command inside a run may send nothing for long.
+    // Do not enforce a minimum transfer rate for `exec`, whose client may be idle for a long time.
     let body = if routes::runs::exec::is_exec(request.path()) { body } else { enforce_pace(body) };
     let respond = async |body| {
         if LOCAL_PATHS.contains(&request.path()) {
@@ -148,7 +148,8 @@ impl RelayedRequest<'_> {
                 ControllerReply::TryOthers(problem) => return self.try_other_controllers(problem).await,
                 ControllerReply::TryNextLeader(problem) => problem,
             };
-            // The commands of a change were sent to each leader already, and its body can be read only once.
+            // Do not retry a write here: its commands were already retried on each new leader, and its body can be read
+            // only once.
             if self.is_change() || !leader_watch.wait().await {
                 return self.give_up(&problem);
             }
@@ -166,7 +167,7 @@ impl RelayedRequest<'_> {
             return self.routes.reply(self.request, body).await;
         }
         match controller.catch_up().await {
-            // The guard has seen the token before this controller knew all changes.
+            // Check the token again, because the guard checked it before this controller had caught up.
             Ok(()) => match self.permit.check_token().await {
                 Ok(_) => self.routes.reply(self.request, body).await,
                 Err(problem) => ControllerReply::Response(problem.error_response()),
@@ -183,7 +184,7 @@ impl RelayedRequest<'_> {
             }
             Err(NotCaughtUp::NoLeader) => {
                 abandon(body);
-                // It has waited for one already.
+                // Give up, because `catch_up` has already waited for a leader.
                 ControllerReply::Response(
                     self.give_up(&no_leader("no leader confirmed the latest log entry")),
                 )

@@ -49,7 +49,7 @@ fn attach_share(bytes: Bytes, mut share: TakenShare) -> Bytes {
 
 /// Reserves memory for the list of files of an archive that begins with `first`.
 pub(crate) async fn for_unpacking(first: &[u8], headers: &HeaderMap) -> ApiResult<TakenShare> {
-    // Each entry of a plain tar file is longer there than in memory.
+    // An entry takes more bytes in an uncompressed tar file than in memory.
     let is_plain_tar =
         first.get(257..262) == Some(b"ustar") && !matches!(first, [b'P', b'K', ..] | [0x1f, 0x8b, ..]);
     let length = declared_length(headers).unwrap_or(usize::MAX);

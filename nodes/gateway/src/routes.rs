@@ -50,7 +50,7 @@ const NEVER_REFUSED: [&str; 2] = ["/healthz", "/readyz"];
 /// Returns every route, grouped by the role that it needs. Handlers can be reached only through this table.
 fn by_role() -> Vec<Route> {
     table::routes! {
-        // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
+        // These routes need no token: they serve only health and the executable, or check a secret or a signature.
         Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
         User => [health::openapi, users::whoami, users::make_token, user_tokens::list, user_tokens::create, user_tokens::revoke],
         Open => [portal::sessions::redeem, sign_in::list_methods, sign_in::begin, sign_in::finish],

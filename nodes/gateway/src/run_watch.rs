@@ -46,7 +46,7 @@ impl RunWatcher {
         self.delayed = if Instant::now() < due { self.delayed.saturating_add(1) } else { 0 };
         sleep_until(due).await;
         self.last = Instant::now();
-        // The caller's next look at the run covers all events so far.
+        // Skip the queued events, because the caller's next read of the run reflects all of them.
         self.events = self.events.resubscribe();
         notified
     }

@@ -169,7 +169,7 @@ impl Gateway {
             ..App::new(controller, config, address, secure)
         });
         let forwarded_requests = ForwardedRequests::start(app.clone(), address);
-        // Clients that connect now wait in the port's queue, because the port stays open.
+        // The listener stays open, so clients that connect during the handover wait in its backlog.
         drop(startup_responder);
         let services = app.services.clone();
         let routes = move || {
@@ -185,7 +185,8 @@ impl Gateway {
             Some(certificates) => https::serve(listener, certificates.acceptor(), CONNECTIONS, routes)?,
             None => HttpServer::new(routes)
                 .workers(CONNECTIONS.workers)
-                // The default shrinks with the number of cores, to fewer than one user's share.
+                // The default limit shrinks as the number of cores grows, and can fall below a single user's share of
+                // threads.
                 .worker_max_blocking_threads(BLOCKING_THREADS)
                 // Send each log line at once instead of waiting for more data.
                 .tcp_nodelay(true)
@@ -217,7 +218,7 @@ async fn guard_request<B: MessageBody + 'static>(
     next: Next<B>,
 ) -> Result<ServiceResponse<EitherBody<B>>, Error> {
     let span = request_span::open(request.method(), request.match_info().as_str());
-    // Callers of an endpoint have its keys, and are answered without a leader.
+    // Requests to an endpoint are authenticated with its own keys, and are served without a leader.
     if request.uri().path().starts_with(proxy::SERVED_PATH)
         && let Some(app) = request.app_data::<web::Data<App>>().cloned()
     {

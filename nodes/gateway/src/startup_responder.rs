@@ -38,7 +38,7 @@ impl StartupResponder {
                     .listen(listener)?
                     .run(),
             };
-            // `open` waits for this handle.
+            // `open` waits for this handle, so a failed send needs no handling.
             drop(sender.send(server.handle()));
             server.await
         };

@@ -133,7 +133,7 @@ impl SocketSender {
 
 fn encode(message: Message) -> Bytes {
     let mut bytes = BytesMut::new();
-    // Only parts of messages can be refused, and none are sent here.
+    // Encoding can fail only for message fragments, which are never sent here.
     if let Err(error) = Codec::new().encode(message, &mut bytes) {
         tracing::error!(%error, "a message for a WebSocket cannot be encoded");
     }

@@ -50,7 +50,7 @@ pub(super) fn accept(keeper: &Arc<KeeperState>, listener: &UnixListener, number:
         }
         Err(error) => return Err(error),
     };
-    // On Linux an accepted socket does not inherit this mode from the listener; we do not rely on it.
+    // Set blocking mode explicitly, although on Linux an accepted socket does not inherit the listener's mode.
     stream.set_nonblocking(false)?;
     let peer = sockopt::socket_peercred(stream.as_fd())?.uid;
     if !peer.is_root() && peer != rustix::process::geteuid() {

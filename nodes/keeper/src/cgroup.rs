@@ -280,7 +280,7 @@ pub(super) fn remove_tree(folder: &Path) -> io::Result<()> {
 fn kill_members(procs: &Path) -> io::Result<usize> {
     let members = read_members(procs)?;
     for &pid in &members {
-        // The process may have ended since.
+        // Ignore `ESRCH`: the process may have exited since it was listed.
         match kill_process(pid, Signal::KILL) {
             Ok(()) | Err(rustix::io::Errno::SRCH) => {}
             Err(error) => return Err(error.into()),
@@ -291,17 +291,17 @@ fn kill_members(procs: &Path) -> io::Result<usize> {
 
 /// Reads the live members of a cgroup from its file `procs`, leaving out this process.
 fn read_members(procs: &Path) -> io::Result<Vec<Pid>> {
-    let own = std::process::id() as i32;
+    let own_pid = std::process::id() as i32;
     let list = fs::read_to_string(procs)?;
-    // 0 stands for a process in a process namespace that we cannot see.
-    let foreign = |pid: &i32| *pid != own && *pid > 0;
+    // The kernel lists a process as 0 if it is in a PID namespace that we cannot see.
+    let foreign = |pid: &i32| *pid != own_pid && *pid > 0;
     Ok(list.lines().filter_map(|line| line.parse().ok()).filter(foreign).filter_map(Pid::from_raw).collect())
 }
 
 /// Writes one setting of a cgroup. The error names the file and the value.
 fn set(file: &Path, value: impl ToString) -> io::Result<()> {
     let value = value.to_string();
-    // Not `fs::write`: it would try to create a file that the kernel does not offer.
+    // Avoid `fs::write`, which would try to create the file if the kernel does not provide it.
     let write = |file: &Path| {
         io::Write::write_all(&mut fs::OpenOptions::new().write(true).open(file)?, value.as_bytes())
     };

@@ -25,7 +25,7 @@ type SignalAction = [usize; 4];
 /// call, because the C library refuses the signals that it uses itself.
 fn swap_action(signal: c_long, action: *const SignalAction) -> usize {
     let mut previous: SignalAction = [0; 4];
-    // SAFETY: both pointers are null or to values that are large enough, and live through the call.
+    // SAFETY: each pointer is null, or points to a large enough value that outlives the call.
     unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, action, &raw mut previous, size_of::<u64>()) };
     previous[0]
 }
@@ -60,7 +60,7 @@ impl ChildSteps<'_> {
     ///
     /// The caller is a new process with one thread, and ends if this returns.
     pub(super) unsafe fn execute(&self) -> i32 {
-        // SAFETY: see above.
+        // SAFETY: the caller guarantees that this is a new, single-threaded process that exits if this returns.
         unsafe {
             self.try_execute();
             *libc::__errno_location()
@@ -69,7 +69,7 @@ impl ChildSteps<'_> {
 
     unsafe fn try_execute(&self) {
         let write = libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_NOCTTY | libc::O_CLOEXEC;
-        // SAFETY: see the caller.
+        // SAFETY: `execute` is called only in a new, single-threaded process.
         unsafe {
             for signal in self.ignored_signals {
                 swap_action(*signal, &[0; 4]);
@@ -104,7 +104,7 @@ impl ChildSteps<'_> {
             if self.user.is_some_and(|user| user.become_it().is_err()) {
                 return;
             }
-            // After the change of user, which clears this setting.
+            // Set the parent-death signal after switching users, because the switch clears it.
             if self.dies_with_keeper
                 && libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong) < 0
             {

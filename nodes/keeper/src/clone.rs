@@ -37,7 +37,7 @@ struct SharedWithChild<'a> {
 /// Starts a child in the v2 cgroup whose folder is open as `group`, or else in the cgroup of the calling thread. Returns its process
 /// id once it executes its program.
 pub(super) fn start(steps: &ChildSteps<'_>, group: Option<BorrowedFd<'_>>) -> io::Result<i32> {
-    // Another user must never share the keeper's memory.
+    // A child that runs as another user must never share the keeper's memory, so give it a copy.
     if steps.user.is_some() || (group.is_some() && !cfg!(target_arch = "x86_64")) {
         return start_copy(steps, group);
     }
@@ -45,8 +45,9 @@ pub(super) fn start(steps: &ChildSteps<'_>, group: Option<BorrowedFd<'_>>) -> io
     let shared = SharedWithChild { steps, error: AtomicI32::new(0) };
     let bottom = (&raw mut stack).cast::<u8>();
     let argument = (&raw const shared).cast_mut().cast();
-    // SAFETY: this thread waits until the child has executed its program or ended, so the stack and the argument outlive their use.
-    // The child makes only system calls. The keeper has no signal handler that could run in it, but that for a stack overflow.
+    // SAFETY: this thread blocks until the child has called `exec` or exited, so the stack and the argument outlive
+    // their use. The child makes only system calls. The only signal handler of the keeper that could run in the child
+    // is the stack overflow handler.
     let pid = match group {
         #[cfg(target_arch = "x86_64")]
         Some(group) => unsafe { share_in_cgroup(group, bottom, argument) }?,
@@ -66,12 +67,12 @@ fn sharing_flags() -> c_int {
 }
 
 extern "C" fn run_child(argument: *mut c_void) -> c_int {
-    // SAFETY: `start` passes this type, and waits.
+    // SAFETY: `start` passes a pointer to a `SharedWithChild`, and keeps it alive by waiting for the child.
     let shared = unsafe { &*argument.cast::<SharedWithChild<'_>>() };
     let last = shared.steps.ends.map_or(2, |(stdout, stderr)| stdout.max(stderr));
-    // SAFETY: this is a new process with one thread, which ends here.
+    // SAFETY: this is a new, single-threaded process, and it exits at the end of this block.
     unsafe {
-        // The parent has evaluated `CAN_UNSHARE`.
+        // The parent has already initialized `CAN_UNSHARE`, so this only reads it.
         let has_own_table = !*CAN_UNSHARE || unshare_up_to(last);
         let error = if has_own_table { shared.steps.execute() } else { *libc::__errno_location() };
         shared.error.store(error, Ordering::Release);
@@ -101,7 +102,7 @@ unsafe fn share_in_cgroup(group: BorrowedFd<'_>, stack: *mut u8, argument: *mut 
     arguments.stack = stack as u64;
     arguments.stack_size = STACK_BYTES as u64;
     let result: i64;
-    // SAFETY: the child goes on with the same registers on its own stack, and never returns from the call.
+    // SAFETY: the child continues with the same registers on its own stack, and never returns from the call.
     unsafe {
         std::arch::asm!(
             "syscall",
@@ -127,8 +128,8 @@ unsafe fn share_in_cgroup(group: BorrowedFd<'_>, stack: *mut u8, argument: *mut 
 /// through a pipe.
 fn start_copy(steps: &ChildSteps<'_>, group: Option<BorrowedFd<'_>>) -> io::Result<i32> {
     let (error_reader, error_writer) = pipe_with(PipeFlags::CLOEXEC)?;
-    // SAFETY: the child is a copy with one thread. It makes only system calls and ends in exec or _exit, so it never touches a lock
-    // that another thread held.
+    // SAFETY: the child is a single-threaded copy of this process. It makes only system calls until `exec` or `_exit`,
+    // so it never touches a lock that another thread held.
     let pid = unsafe {
         let pid = match group {
             Some(group) => {
@@ -155,7 +156,7 @@ fn start_copy(steps: &ChildSteps<'_>, group: Option<BorrowedFd<'_>>) -> io::Resu
 }
 
 fn reap_failed(pid: i32, error: i32) -> io::Error {
-    // SAFETY: our own child, which has ended and is reaped only here.
+    // SAFETY: `pid` is our own child, which has exited and is reaped only here.
     unsafe { libc::waitpid(pid, std::ptr::null_mut(), 0) };
     io::Error::from_raw_os_error(error)
 }

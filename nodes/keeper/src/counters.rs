@@ -48,7 +48,7 @@ pub struct RunCounters {
 impl RunCounters {
     /// Finds the counters of the attempt `fence`, by the process ids of its command and of the keeper.
     pub fn new(fence: u64, command: i32, keeper: i32) -> RunCounters {
-        // If they cannot be found, the processes are added up.
+        // If the run's cgroups cannot be found, its usage is summed over its processes instead.
         let cgroups = find_own_folders(command, keeper).unwrap_or_default();
         RunCounters { fence, command, keeper, cgroups, last: None, has_dropped: false }
     }
@@ -58,7 +58,7 @@ impl RunCounters {
         let members = self.file("cgroup.procs");
         let counted_us = self.cgroup_cpu_us();
         let members = members.iter().flat_map(|list| list.lines()).filter_map(|pid| pid.parse().ok());
-        // With cgroup v1 a thread of the keeper is a member.
+        // Exclude the keeper: with cgroup v1, one of its threads is a member of the run's cgroup.
         let mut pids: Vec<i32> = members.filter(|pid| *pid > 0 && *pid != self.keeper).collect();
         if counted_us.is_none() {
             self.add_processes(&mut pids, table);
@@ -68,11 +68,11 @@ impl RunCounters {
         let now_us = boot_us();
         let counted_bytes = self.file("memory.stat").and_then(|stat| cgroup_memory_bytes(&stat));
         let memory_bytes = counted_bytes.unwrap_or_else(|| pids.iter().filter_map(|pid| pss(*pid)).sum());
-        // Checked last: after the end, the cgroup may count for the next run.
+        // Check last that the command is alive: once it has exited, the cgroup's counters may belong to the next run.
         let command = procfs::process(self.command).filter(|command| !command.zombie)?;
         let (since_us, used_us) = match self.last {
             Some((at, before)) => (at, cpu_us.saturating_sub(before)),
-            // A cgroup has counted earlier runs too.
+            // The cgroup's counter includes earlier runs, so the first reading sums the processes instead.
             None => (command.started_boot_us, of_processes()),
         };
         // A process that exits during a reading is missing from the sum until its parent reaps it. Keep the higher total
@@ -132,7 +132,7 @@ pub fn value(text: &str, name: &str) -> Option<u64> {
 /// would include the page cache, which grows up to any limit.
 fn cgroup_memory_bytes(stat: &str) -> Option<u64> {
     let resident = |[anonymous, mapped, shared]: [&str; 3]| {
-        // Shared memory that is mapped is in both.
+        // Mapped shared memory is counted in both `mapped` and `shared`, so take the larger instead of the sum.
         Some(value(stat, anonymous)? + value(stat, mapped).max(value(stat, shared)).unwrap_or(0))
     };
     resident(["anon", "file_mapped", "shmem"])

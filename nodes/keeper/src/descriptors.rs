@@ -34,17 +34,17 @@ pub(super) fn raise() {
 /// Keeps runs from inheriting descriptors that the keeper's parent left open, by marking them close-on-exec. The
 /// keeper's own descriptors already are.
 pub(super) fn keep_from_runs() -> io::Result<()> {
-    // A system call: glibc has a function for it since 2.34, and the program also starts with older ones.
-    // SAFETY: no pointers; descriptors are marked, none is closed.
+    // SAFETY: no pointers are passed, and file descriptors are only marked, not closed. Use the raw system call,
+    // because glibc has a wrapper only since 2.34, and the program must run on older versions.
     let marked = unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
     if marked == 0 {
         return Ok(());
     }
-    // Linux can do this since 5.11.
+    // Linux supports `CLOSE_RANGE_CLOEXEC` only since 5.11, so fall back to marking each file descriptor.
     for entry in fs::read_dir("/proc/self/fd")? {
         let number = entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
         if let Some(number) = number.filter(|number| *number > 2) {
-            // SAFETY: no pointers. A descriptor that was closed meanwhile is refused, which does no harm.
+            // SAFETY: no pointers are passed. If the file descriptor was closed meanwhile, the call fails harmlessly.
             unsafe { libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) };
         }
     }
@@ -65,7 +65,8 @@ pub(super) fn open_high(path: impl AsRef<Path>) -> io::Result<File> {
 
 /// Whether [`unshare_up_to`] works: since Linux 5.9, unless a seccomp profile forbids it.
 pub(super) static CAN_UNSHARE: LazyLock<bool> = LazyLock::new(|| {
-    // SAFETY: no descriptor has such a number. The thread ends at once, and with it its copy of the table.
+    // SAFETY: no file descriptor has such a high number. The thread exits at once, which drops its copy of the
+    // descriptor table.
     let probe = std::thread::Builder::new().spawn(|| unsafe { unshare_up_to(i32::MAX - 1) });
     probe.is_ok_and(|probe| probe.join().unwrap_or(false))
 });
@@ -77,6 +78,6 @@ pub(super) static CAN_UNSHARE: LazyLock<bool> = LazyLock::new(|| {
 ///
 /// The calling thread uses no descriptor above `last` afterwards.
 pub(super) unsafe fn unshare_up_to(last: i32) -> bool {
-    // SAFETY: no pointers; see above.
+    // SAFETY: no pointers are passed, and the caller uses no file descriptor above `last` afterwards.
     unsafe { libc::syscall(libc::SYS_close_range, last + 1, u32::MAX, libc::CLOSE_RANGE_UNSHARE) == 0 }
 }

@@ -61,7 +61,7 @@ impl RunProcess {
         if std::mem::replace(&mut self.control().freezes.is_requested, is_wanted) == is_wanted {
             return Ok(());
         }
-        // The folder may be another user's. Neither call follows a link.
+        // The folder may belong to another user, so use only calls that do not follow symlinks.
         let path = checkpoint_request(&self.request.cwd);
         match if is_wanted { fs::File::create_new(path).map(drop) } else { fs::remove_file(path) } {
             Err(error) if matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound) => {
@@ -85,7 +85,7 @@ impl RunProcess {
 
     pub(super) fn thaw(&self) -> io::Result<()> {
         let mut control = self.control();
-        // Once the command is reaped, the cgroup may be another run's.
+        // Once the command is reaped, the cgroup may belong to another run and must be left alone.
         if let (Some(group), Some(_)) = (&control.group, control.pid) {
             group.set_frozen(false)?;
         }

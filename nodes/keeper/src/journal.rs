@@ -107,7 +107,7 @@ impl Journal {
         }
         self.reserve();
         if let Err(error) = self.file.write_all_at(&self.scratch, self.len) {
-            // A partial record would hide all later ones from the next reader.
+            // Truncate the partial record, which would hide all later records from the next reader.
             self.file.set_len(self.len)?;
             return Err(error);
         }

@@ -73,7 +73,7 @@ impl LeaseWatch {
 
     /// Sets the timer to wake the lease thread at `at_ms` of the boot clock. `None` disarms it.
     fn wake_at(&self, at_ms: Option<u64>) {
-        // Zero would switch the timer off.
+        // Round up to 1 ms, because zero would disarm the timer.
         let at_ms = at_ms.map_or(0, |at| at.max(1));
         let it_value = Timespec { tv_sec: (at_ms / 1000) as i64, tv_nsec: (at_ms % 1000 * 1_000_000) as i64 };
         let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value };
@@ -156,7 +156,7 @@ fn freeze_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> Option
 
 fn end_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> u64 {
     let now = boot_us() / 1000;
-    // An agent that is alive has stopped the run before: the keeper waits for half of the grace period.
+    // Wait for half of the grace period, so that a live agent gets to stop the run first.
     let stop_ms = lease.stop_ms(run.request.grace_ms).midpoint(lease.end_ms);
     if now < stop_ms {
         return stop_ms;
@@ -172,7 +172,7 @@ fn end_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> u64 {
     if now < lease.end_ms {
         return lease.end_ms;
     }
-    // It may just have been spawned, so this is repeated until it is no longer among the live runs.
+    // The command may be in the middle of spawning, so repeat the kill until the run is no longer live.
     orders::log_failure(fence, "kill", run.kill());
     now + AGAIN_MS
 }

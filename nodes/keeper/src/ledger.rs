@@ -80,7 +80,7 @@ impl AttemptLedger {
         self.journal.append([record])?;
         self.apply(record);
         if self.journal.wants_compaction(self.attempts.len()) {
-            // The old journal is still whole; it only takes more space.
+            // A failed compaction is harmless: the old journal is still intact, and only takes more space.
             if let Err(error) = self.journal.replace(&self.snapshot()) {
                 tracing::warn!(%error, "cannot compact the keeper's journal");
             }
@@ -240,7 +240,7 @@ mod tests {
         let path = folder.path().join("j");
         let (mut ledger, _) = load(&path);
         ledger.write(&JournalRecord::Intent { fence: 1 }).unwrap();
-        // A file opened for reading only simulates a full disk.
+        // Simulate a full disk with a file that is opened read-only.
         let good = ledger.journal.swap(std::fs::File::open(&path).unwrap());
         assert!(ledger.write(&JournalRecord::Intent { fence: 2 }).is_err());
         assert!(!ledger.write_or_keep(JournalRecord::Ended(exit(1))));
@@ -273,7 +273,7 @@ mod tests {
             {
                 ledger.write(&record).unwrap();
             }
-            // The running attempt 0 is not forgotten.
+            // Attempt 0 is still running, so the ledger must refuse to forget it.
             ledger.write(&JournalRecord::Forgotten { fences: vec![fence, 0] }).unwrap();
         }
         assert!(std::fs::metadata(&path).unwrap().len() < 5 << 20);

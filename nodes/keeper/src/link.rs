@@ -151,7 +151,7 @@ impl KeeperAgentLink {
                     drop(out);
                     return self.write_when_ready(agent);
                 }
-                // The thread that reads this connection notices as well, and logs it.
+                // The reader thread of this connection sees the error too, and logs it.
                 Err(_) => out.disconnect(),
             }
         }

@@ -105,7 +105,7 @@ impl LimitedLog {
 }
 
 fn punch(path: &Path, begin: u64, end: u64) -> io::Result<()> {
-    // The run can replace its log by a link, whose target must not be cut.
+    // Use `O_NOFOLLOW`: the run could replace its log with a symlink, whose target must not be modified.
     let file = OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
     fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, begin, end - begin)?;
     Ok(())

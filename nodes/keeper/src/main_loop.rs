@@ -71,7 +71,7 @@ pub fn run(config: KeeperConfig) -> Result<(), KeeperError> {
         .map_err(KeeperError::cannot("start its thread for the lease"))?;
     tracing::info!(folder = %folder.path().display(), confinement = ?keeper.confinement, "the keeper is running");
     let served = serve(&config, &keeper, &listener, &signals);
-    // The socket goes first, so that no agent connects to a keeper that no longer answers.
+    // Remove the socket first, so that no agent connects to a keeper that no longer responds.
     std::fs::remove_file(&socket).map_err(KeeperError::cannot("remove its socket"))?;
     served.map_err(KeeperError::cannot("wait for connections"))?;
     keeper.slots.end_all().map_err(KeeperError::cannot("end its slots"))?;
@@ -84,15 +84,15 @@ fn prepare_process() -> io::Result<OwnedFd> {
     if let Err(error) = descriptors::keep_from_runs() {
         tracing::warn!(%error, "runs may inherit descriptors of the keeper's parent");
     }
-    // SAFETY: a plain system call, no pointers.
+    // SAFETY: this system call takes no pointers.
     if unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) } < 0 {
         return Err(io::Error::last_os_error());
     }
-    // Few arenas: otherwise each of hundreds of mostly sleeping threads takes memory for its own.
-    // SAFETY: sets a number inside the allocator, before there are threads.
+    // SAFETY: this only sets an allocator parameter, before any thread is spawned. Limit the malloc arenas, or each of
+    // hundreds of mostly idle threads would take memory for its own.
     unsafe { libc::mallopt(libc::M_ARENA_MAX, 2) };
     let mut set = MaybeUninit::<libc::sigset_t>::uninit();
-    // SAFETY: `set` is initialised by the first call; the descriptor is new and ours alone.
+    // SAFETY: `sigemptyset` initialises `set` before it is used. The file descriptor is new and has no other owner.
     unsafe {
         // If SIGCHLD were ignored, the kernel would reap our children and drop their exit status.
         libc::signal(libc::SIGCHLD, libc::SIG_DFL);
@@ -174,7 +174,8 @@ fn serve(
         }
         let mut live: Vec<Arc<RunProcess>> = keeper.live().values().cloned().collect();
         if live.is_empty() {
-            // A run that starts from here on wakes this thread. One that started just before is found by looking again.
+            // A run that starts after the flag is set wakes this thread. Check again to catch a run that started just
+            // before.
             keeper.main_thread_idle.store(true, Ordering::SeqCst);
             live.extend(keeper.live().values().cloned());
         }
@@ -192,7 +193,8 @@ fn serve(
             }
             continue;
         }
-        // Exits that no agent has fetched do not count: they are in the journal, and the next keeper reports them.
+        // Exits that no agent has fetched do not keep the keeper alive: they are in the journal, and the next keeper
+        // reports them.
         if keeper.link.has_agent() || !live.is_empty() || keeper.ledger().has_unwritten() {
             last_needed = Instant::now();
         }
@@ -225,7 +227,8 @@ fn wait_for_event(
         rustix::io::read(&keeper.event, &mut taken)?;
     }
     if signal {
-        // The signal stays pending until the flag is set, so that a command that ends meanwhile finds one of them.
+        // Set the shutdown flag before consuming the signal, so that a command that exits meanwhile sees the pending
+        // signal or the flag.
         keeper.shut_down();
         rustix::io::read(signals, &mut taken)?;
         tracing::info!("received a signal to end: stopping all runs");

@@ -48,7 +48,7 @@ impl SecretMask {
     pub(crate) fn of(variables: &CommandVariables) -> Option<SecretMask> {
         let mut patterns = Vec::new();
         for (_, value) in variables.iter().filter(|(name, _)| is_mask(name)) {
-            // A logger may put a prefix before each line.
+            // Also mask each line of a secret separately, because a logger may prefix every line.
             let lines = value.lines().map(str::trim).filter(|line| line.len() >= MIN_LINE_BYTES);
             for pattern in lines.chain([value.trim()]).flat_map(spellings).map(String::into_bytes) {
                 if !pattern.is_empty() && !patterns.contains(&pattern) {

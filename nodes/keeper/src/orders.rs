@@ -91,7 +91,7 @@ fn order_stop(keeper: &Arc<KeeperState>, fence: u64, grace_ms: u64, cause: Cause
     let run = keeper.live().get(&fence).cloned();
     match run {
         Some(run) => stop(keeper, &run, grace_ms, cause),
-        // The attempt may have ended while the order was on its way: report the end again.
+        // The attempt may have ended while the order was in flight, so report its status again.
         None => match keeper.ledger().status(fence) {
             Some(status) => keeper.link.send(status.into_message()),
             None => tracing::warn!(fence, "cannot stop an attempt that this keeper does not know"),

@@ -51,7 +51,7 @@ pub(super) fn has_leftovers(
         if process.zombie {
             reap_if_ended(pid)?;
         } else if matches!(owner(&process, folder_id, &live), Some(owner) if owner != fence) {
-            // It belongs to another run, and is handled when that run ends.
+            // The process belongs to another run, and is cleaned up when that run ends.
         } else {
             left = true;
             if kill {

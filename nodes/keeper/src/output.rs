@@ -112,7 +112,7 @@ impl CommandOutput {
             }
         };
         let mut order = OutputOrder::new(&request.stdout);
-        // The transfers of a run's inputs have printed there.
+        // If stderr is not empty, the transfer of the run's inputs has already printed to it.
         order.is_at_stderr =
             err.as_ref().is_some_and(|log| log.metadata().is_ok_and(|found| found.len() > 0));
         let mut streams = vec![OutputStream::new(from_out, out, mask.clone())];
@@ -280,10 +280,10 @@ fn open_log(path: &Path) -> Result<File, CommandStartError> {
 /// The system's error, or few descriptors are left, which other parts of the keeper need.
 fn make_pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
-    // The keeper has raised its limit before its first run.
+    // The limit can be cached, because the keeper raises it before its first run.
     static MAX_FILES: LazyLock<u64> =
         LazyLock::new(|| getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX));
-    // The system gives the lowest free number, so a high one means that few are left.
+    // The kernel assigns the lowest free file descriptor, so a high number means that few are left.
     if u64::try_from(writer.as_raw_fd()).unwrap_or(u64::MAX) > *MAX_FILES / 2 {
         return Err(io::Error::other("there are few descriptors left"));
     }

@@ -50,7 +50,7 @@ impl OutputOrder {
         let line = format!("{before} {}\n", stderr.metadata()?.len());
         let file = match &mut self.file {
             Some(file) => file,
-            // A new file cannot be a link that the run has made.
+            // Use `create_new`, so that a symlink that the run has created is never followed.
             none => {
                 none.insert(OpenOptions::new().append(true).create_new(true).mode(0o600).open(&self.path)?)
             }

@@ -75,7 +75,7 @@ pub fn list_processes() -> io::Result<Vec<ProcfsProcess>> {
     let mut all = Vec::new();
     for entry in fs::read_dir("/proc")? {
         let name = entry?.file_name();
-        // A process that ended meanwhile is left out.
+        // Skip processes that have exited since the directory was listed.
         if let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) {
             all.extend(process(pid));
         }
@@ -97,13 +97,13 @@ pub fn add_descendants(tree: &mut Vec<i32>, all: &[ProcfsProcess]) {
 /// Lists the processes whose parent died and that the kernel reparented to this process, their nearest subreaper. They
 /// are the children of the main thread, which starts none itself.
 pub(super) fn list_adopted() -> io::Result<Vec<i32>> {
-    let own = std::process::id();
-    match fs::read_to_string(format!("/proc/self/task/{own}/children")) {
+    let own_pid = std::process::id();
+    match fs::read_to_string(format!("/proc/self/task/{own_pid}/children")) {
         Ok(list) => Ok(list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect()),
-        // A kernel without CONFIG_PROC_CHILDREN: all children except those that lead the session of a run.
+        // The kernel lacks CONFIG_PROC_CHILDREN, so scan for all children except the session leaders of runs.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let ours =
-                |process: &ProcfsProcess| process.parent == own as i32 && process.session != process.pid;
+                |process: &ProcfsProcess| process.parent == own_pid as i32 && process.session != process.pid;
             Ok(list_processes()?.into_iter().filter(ours).map(|process| process.pid).collect())
         }
         Err(error) => Err(error),
@@ -131,7 +131,7 @@ pub(super) fn tick_us() -> u64 {
 }
 
 fn parse_stat(stat: &str) -> Option<ProcfsProcess> {
-    // The command's name stands in parentheses, and may itself contain parentheses and spaces.
+    // The command name is in parentheses, and may itself contain parentheses and spaces.
     let (pid, rest) = stat.split_once(" (")?;
     let (_, rest) = rest.rsplit_once(") ")?;
     let fields: Vec<&str> = rest.split(' ').collect();
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_process_whose_name_is_cut_within_a_character_is_read() {
-        // A thread has the same files as a process.
+        // Rename a thread instead of the whole process: `/proc` has the same files for both.
         let read_renamed = || {
             fs::write("/proc/thread-self/comm", b"train_\xc3").unwrap();
             let own = fs::read_link("/proc/thread-self").unwrap();

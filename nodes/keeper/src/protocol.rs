@@ -329,7 +329,7 @@ mod tests {
     fn a_request_without_a_lease_is_sent_as_in_the_first_release() {
         let plain = request(1, &["true"], "/".as_ref());
         let leased = StartRequest { is_leased: true, ..plain.clone() };
-        // In MessagePack, 0x90 and the number of fields.
+        // The first byte of a MessagePack array is 0x90 plus the number of fields.
         for (request, first) in [(plain, 0x90 + 10), (leased, 0x90 + 11)] {
             let sent = rmp_serde::to_vec(&request).unwrap();
             assert_eq!(sent[0], first);

@@ -42,7 +42,7 @@ pub(super) fn kill_tree(leader: i32) -> io::Result<()> {
 
 pub(super) fn send_sigkill(pid: Pid) -> io::Result<()> {
     match kill_process(pid, Signal::KILL) {
-        // The process may have ended since.
+        // Ignore `ESRCH`: the process may already have exited.
         Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
         Err(error) => Err(error.into()),
     }

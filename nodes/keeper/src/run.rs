@@ -164,7 +164,7 @@ impl RunControl {
         let Some(pid) = self.pid.and_then(Pid::from_raw) else {
             return Ok(());
         };
-        // Listed first: what a handler of the signal starts must not get it too.
+        // List the processes before signalling, so that processes spawned by a signal handler do not get SIGTERM too.
         let others = terminate::find_run_processes(pid, self.group.as_deref(), self.marker.as_deref());
         terminate::all(&[pid], others)
     }

@@ -60,7 +60,7 @@ pub(super) fn run_slot(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>) {
 
 /// Executes one run from spawn to end. Returns `false` if the slot must not be used again.
 fn execute_run(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>, run: &Arc<RunProcess>) -> bool {
-    // A denial lasts as long as its cgroup, so the next run needs another slot.
+    // A device denial lasts as long as its cgroup, so a slot with denied devices cannot be reused.
     let mut usable = run.denied_devices.is_empty();
     let end = match start(keeper, slot, run) {
         Ok(started) => {
@@ -147,14 +147,15 @@ fn wait_for_end(
 ) -> Exit {
     let fence = run.request.fence;
     if let Err(error) = started.output.copy_until_exit(started.pid, || keeper.link.send([])) {
-        // This needs a bug: another part of this process reaped the command. `reap` reports that the exit status is lost.
+        // This happens only if a bug has reaped the command elsewhere in this process. `reap` then reports the exit
+        // status as lost.
         tracing::error!(fence, %error, "cannot wait for a command");
     }
     if let Err(error) = clear_leftovers(keeper, slot, run, &mut started.output) {
         tracing::error!(fence, %error, "cannot kill the processes that a run left behind: its slot is not used again");
         *usable = false;
     }
-    // Not before: programs below a shell may have used the grace period.
+    // Take the end time only after the cleanup, because a shell's children may have used the grace period.
     let ended_unix_us = unix_us();
     let (outcome, cause, used) = reap(run, started.pid);
     let cause = if cause == Cause::Natural { stop_signals::cause(keeper, &outcome) } else { cause };
@@ -222,7 +223,7 @@ fn reap(run: &RunProcess, pid: Pid) -> (CommandOutcome, Cause, CommandUsage) {
     let mut status = 0;
     // SAFETY: all zeros is a valid value of this plain structure.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-    // SAFETY: both pointers are to values that live through the call.
+    // SAFETY: both pointers refer to values that outlive the call.
     let reaped = unsafe { libc::wait4(pid.as_raw_nonzero().get(), &mut status, 0, &mut usage) };
     let outcome = if reaped < 0 {
         let error = io::Error::last_os_error();

@@ -170,7 +170,8 @@ impl KeeperSlot {
                 self.given.wait_timeout(next, slots.keep).unwrap_or_else(PoisonError::into_inner);
             next = again;
             if waited.timed_out() && matches!(*next, SlotTask::Nothing) {
-                // Release this lock first: a thread that gives a run takes the lock of the idle slots before this one.
+                // Release this lock first to avoid a deadlock: a thread that assigns a run locks the idle slots before
+                // `next`.
                 drop(next);
                 if slots.retire(self) {
                     return None;

@@ -31,7 +31,8 @@ pub(super) fn cause(keeper: &KeeperState, outcome: &CommandOutcome) -> Cause {
         CommandOutcome::Lost { .. } => return Cause::Natural,
     };
     let until = Instant::now() + SIGNAL_TIMEOUT;
-    // The main thread sets the flag before it takes the signal, so this order misses neither.
+    // Check for a pending signal first: the main thread sets the shutdown flag before it consumes the signal, so this
+    // order cannot miss both.
     while !(is_stop_pending() || keeper.is_shutting_down()) {
         if !SIGNALS.contains(&signal) || Instant::now() >= until {
             return Cause::Natural;
@@ -44,7 +45,7 @@ pub(super) fn cause(keeper: &KeeperState, outcome: &CommandOutcome) -> Cause {
 /// Returns `true` if SIGTERM or SIGINT is pending for this process. All its threads block both signals.
 fn is_stop_pending() -> bool {
     let mut pending = MaybeUninit::<libc::sigset_t>::zeroed();
-    // SAFETY: all zeros is the empty set, and it lives through the calls.
+    // SAFETY: all zeros is a valid, empty signal set, and `pending` outlives the calls.
     unsafe {
         libc::sigpending(pending.as_mut_ptr()) == 0
             && (libc::sigismember(pending.as_ptr(), libc::SIGTERM) == 1

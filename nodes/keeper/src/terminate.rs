@@ -37,7 +37,8 @@ pub(super) fn find_run_processes(
             find_process_family(leader, marked)?
         }
     };
-    // A launcher signals its ranks itself. If they ended before it knew of the stop, it would report a failure.
+    // Skip the ranks, which their launcher signals itself. If they exited before the launcher knew of the stop, it
+    // would report a failure.
     if is_launcher_of_ranks(leader) {
         let notified = find_process_family(leader, Vec::new())?;
         all.retain(|pid| !notified.contains(pid));
@@ -56,7 +57,7 @@ fn descends_from_keeper(pid: Pid) -> bool {
 fn is_launcher_of_ranks(pid: i32) -> bool {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let args: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
-    // The shell of a preparation has the words of the command that follows it.
+    // Exclude the shell that runs a preparation script, because its arguments end with the command that follows it.
     matches!(args[..], [.., b"ranks", b"run", _, b""]) && !args.contains(&SCRIPT_NAME.as_bytes())
 }
 
@@ -84,7 +85,7 @@ pub fn find_process_family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pi
 pub fn all(leaders: &[Pid], listed: io::Result<Vec<Pid>>) -> io::Result<()> {
     let known: Vec<Pid> = listed.iter().flatten().copied().filter(|pid| *pid != getpid()).collect();
     let StopOrder { mut at_once, deferred } = StopOrder::of(&known);
-    // A signal to a group would reach those that are spared.
+    // If some processes must be spared, do not signal their process group, which would reach them too.
     let spares = at_once.len() < known.len();
     let groups: Vec<Pid> =
         leaders.iter().copied().filter(|leader| !(spares && known.contains(leader))).collect();
@@ -92,7 +93,7 @@ pub fn all(leaders: &[Pid], listed: io::Result<Vec<Pid>>) -> io::Result<()> {
     for group in &groups {
         result = result.and(group_signal(*group, Signal::TERM)).and(group_signal(*group, Signal::CONT));
     }
-    // A shell comes first, or it would start its next command.
+    // Signal the leaders first, or a shell would start its next command when its child exits.
     at_once.sort_by_key(|one| !leaders.contains(one));
     result = result.and(terminate_outside_groups(&at_once, &groups));
     if !deferred.is_empty() {

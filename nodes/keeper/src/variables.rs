@@ -72,7 +72,7 @@ impl<N: AsRef<str>, V: AsRef<str>> Extend<(N, V)> for CommandVariables {
 
 impl<N: AsRef<str>, V: AsRef<str>> FromIterator<(N, V)> for CommandVariables {
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
-        // Room for those of a usual run.
+        // Reserve enough capacity for the variables of a typical run.
         let mut all = Self { text: String::with_capacity(3072), entries: Vec::with_capacity(64) };
         all.extend(pairs);
         all

@@ -45,7 +45,7 @@ impl NcclSettings {
 pub(crate) fn is_set_in_file(variable: &str) -> bool {
     let named = env::var_os(env_vars::NCCL_CONF_FILE).filter(|path| !path.is_empty()).map(PathBuf::from);
     let own = named.or_else(|| Some(Path::new(&env::var_os(env_vars::HOME)?).join(".nccl.conf")));
-    // NCCL skips a file that it cannot read.
+    // Skip unreadable files, as NCCL does.
     let mut files =
         own.into_iter().chain([MACHINE_FILE.into()]).filter_map(|path| NcclSettings::read(&path).ok());
     files.any(|settings| settings.entries().any(|(name, _)| name == variable))

@@ -58,7 +58,7 @@ pub fn run_ranks(plan: &Path) -> Result<RankEnd, RanksError> {
         let plan = files.take_plan()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let ended = runtime.block_on(instance::run(plan, &files));
-        // A thread may still wait to write output that nothing reads.
+        // Do not wait for the runtime's threads, because one may be blocked writing output that nobody reads.
         runtime.shutdown_background();
         ended
     };

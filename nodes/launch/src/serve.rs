@@ -84,7 +84,8 @@ async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), Ins
     let listener = listen().map_err(doing("make the socket of the instance"))?;
     let slots = Arc::new(RequestSlots::new(settings.concurrency));
     let (server, mut child) = ModelServer::start(command, settings)?;
-    // Each request takes two descriptors here. The server keeps the usual limit.
+    // Raise this process's open file limit, because each request needs two file descriptors. The server keeps the
+    // default limit.
     let max = getrlimit(Resource::Nofile).maximum;
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: max, maximum: max }) {
         eprintln!("tidegate: the instance cannot raise its limit on open files: {error}");
@@ -99,7 +100,7 @@ async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), Ins
         failure = keep_probing(&server, &slots) => Err(failure),
     };
     slots.stop();
-    // After a failure this only lets the callers hear of it.
+    // Let in-flight requests finish. After a failure, wait only long enough for callers to receive the error.
     let limit =
         if ended.is_ok() { server.request_timeout() + LAST_STREAMS } else { Duration::from_millis(200) };
     let _cut_off = timeout(limit, slots.wait_until_empty()).await;
@@ -135,7 +136,8 @@ async fn keep_probing(server: &ModelServer, slots: &RequestSlots) -> InstanceFai
             explained = Instant::now();
             eprintln!("tidegate: the instance is not ready yet: {why}");
         }
-        // A quick start is noticed quickly, and a slow one does not fill the server's log.
+        // Back off gradually, so that a fast start is detected quickly and a slow start does not flood the server's
+        // log.
         sleep((started.elapsed() / 20).clamp(Duration::from_millis(10), Duration::from_millis(400))).await;
     }
     eprintln!("tidegate: the instance is ready after {:.1} s", started.elapsed().as_secs_f64());
@@ -155,7 +157,7 @@ async fn keep_probing(server: &ModelServer, slots: &RequestSlots) -> InstanceFai
             slots.set_ready(true);
         }
     };
-    // A request that is somewhat late is no reason to load the model again.
+    // Use a generous timeout, because a slightly late request does not justify reloading the model.
     let timeout = server.request_timeout() * 2 + Duration::from_secs(10);
     let stuck = async {
         while !server.progress.is_stuck(timeout) {

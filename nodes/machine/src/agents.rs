@@ -72,7 +72,7 @@ pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
     match ended {
         AgentsEnd::BySignal => Ok(()),
         AgentsEnd::Left(why) => {
-            // A rented VM is billed until it is off, so it waits for no controller.
+            // A rented VM is billed until it powers off, so it does not wait to notify the controllers.
             let removed = if rented.is_some() {
                 remove_nodes(&folder)
             } else {
@@ -140,7 +140,7 @@ impl Agents {
                     .map_err(anyhow::Error::from)
             };
             let how = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(anyhow!("it has panicked")));
-            // The other end is gone only if this process is ending.
+            // Ignore the error: the receiver is gone only if this process is exiting.
             drop(events.send(MachineEvent::AgentEnded { node, ran: started.elapsed(), how }));
         };
         let thread = thread::Builder::new().name(format!("n{node}")).spawn(run);
@@ -197,12 +197,13 @@ impl Agents {
             }
             tokio::select! {
                 _ = signals.next() => {
-                    // The agents have got the signal too.
+                    // The agents receive the same signal, so there is no need to forward it.
                     ending.get_or_insert(AgentsEnd::BySignal);
                 }
                 _ = checks.tick() => {
                     if ending.is_some() {
-                        // An agent that was just starting has missed the first signal.
+                        // Signal the agents again, because an agent that was still starting may have missed the first
+                        // signal.
                         end_agents()?;
                     } else if let Some(member) = self.folder.member()? {
                         self.start_new(&member.nodes)?;
@@ -260,7 +261,7 @@ impl Agents {
     ) -> anyhow::Result<Option<AgentsEnd>> {
         let failure = match how {
             Ok(ExitReason::Terminated) => return Ok(Some(AgentsEnd::BySignal)),
-            // All nodes of a machine leave together.
+            // If one node leaves, the whole machine leaves the cluster.
             Ok(ExitReason::Left) => return leave("a controller has ended its membership").map(Some),
             Ok(ExitReason::NoController) if self.vm.is_some() => {
                 return leave("it has heard no controller for too long").map(Some);
@@ -283,7 +284,7 @@ impl Agents {
         let again = std::mem::replace(&mut self.refresh_state, StandingRefresh::No) == StandingRefresh::Again;
         let pause = match standing {
             Ok(MachineStanding::Member) if again => Duration::ZERO,
-            // Jitter, so that machines that started together do not keep asking at the same time.
+            // Add jitter, so that machines that started together do not keep polling at the same time.
             Ok(MachineStanding::Member) => REFRESH_INTERVAL.mul_f64(rand::rng().random_range(0.5..1.5)),
             Ok(MachineStanding::Removed(why)) => return Some(why),
             Err(error) => {

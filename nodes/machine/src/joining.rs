@@ -84,7 +84,7 @@ pub fn join(
     if accelerator.is_some() {
         (machine, response) = send_join(accelerator.as_ref())?;
     }
-    // Print the warnings only now, for the offer that the controllers have accepted.
+    // Print the warnings only for the offer that the controllers have accepted.
     offer(folder, machine, &options.node, note)?;
     let member = response.machine;
     let gpus = machine.gpus;
@@ -106,7 +106,7 @@ pub fn join(
         OwnSettings { gpus, accelerator, address: options.address, health_check: options.node.health_check };
     folder.install(&name, &token.servers, &member, Some(&own))?;
     let joined = folder.require_membership()?;
-    // Agents that are running have shown that the controllers can be reached.
+    // Skip the connectivity check if agents are running, because they have already reached the controllers.
     if !folder.is_running()? {
         check_port(folder, &joined, note)?;
     }
@@ -135,7 +135,8 @@ fn offer(
              run` first, for example with `systemctl stop tidegate-worker`".to_owned(),
         ));
     }
-    // Several nodes are parts of the machine, and their pool states their size.
+    // Reuse the node's size only if there is exactly one node. Several nodes split the machine, and their pool defines
+    // their size.
     if let Some([node]) = member.as_ref().map(|member| &member.nodes[..]) {
         let Capacity { vcpu, memory_mib, gpu_milli } = folder.worker(*node)?.capacity;
         return Ok(NodeOffer { vcpu, memory_mib, gpus: f64::from(gpu_milli) / 1000.0 });
@@ -180,10 +181,11 @@ pub fn send_join_request(
     let client = build_client(token.servers.clone(), token.authority, note)?;
     let request = JoinRequest { secret: write_secret(&token.secret), machine };
     let (sender, response) = mpsc::channel();
-    // The client itself would wait longer, for example for an election.
+    // Send from another thread to enforce a shorter timeout: the client itself would wait longer, for example for an
+    // election.
     thread::spawn(move || {
         let joined = clock::check(&client, note).map(|()| client.join(&request));
-        // The command may have ended.
+        // Ignore the error: the caller may already have timed out.
         drop(sender.send(joined));
     });
     let servers = token.servers.join(", ");
@@ -219,7 +221,8 @@ fn forget_original(folder: &MachineFolder) -> Result<(), MemberError> {
 fn check_cluster(folder: &MachineFolder, token: &JoinTokenText, note: Notify) -> Result<(), MemberError> {
     let Some(known) = folder.member()? else { return Ok(()) };
     let authority = folder.authority()?.fingerprint().0;
-    // While the cluster's CA is renewed, its controllers prove that they belong to both.
+    // During a CA renewal the token may name the other CA, so also accept controllers that can authenticate under the
+    // known one.
     if authority == token.authority
         || build_client(token.servers.clone(), authority, note)?.without_retries().is_any_ready()
     {

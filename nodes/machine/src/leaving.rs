@@ -54,7 +54,7 @@ fn notify_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify
             client.leave(boot(), &request)
         };
         match left {
-            // It was revoked before.
+            // The machine has already been revoked.
             Err(ClientError::Refused(problem)) if problem.word() == UNKNOWN => return Ok(()),
             Err(ClientError::Refused(problem)) if problem.word() == "machine-busy" => {}
             left => return Ok(left?),
@@ -87,7 +87,7 @@ pub(crate) fn remove_nodes_and_notify(folder: &MachineFolder, member: &MachineFi
 /// Stops what still runs on the machine's nodes, and deletes all files. No agent may run.
 pub(crate) fn remove_nodes(folder: &MachineFolder) -> anyhow::Result<()> {
     for node in folder.list_nodes()? {
-        // An agent that was told to leave has deleted its files.
+        // Skip nodes whose agent was told to leave, because it has already deleted its files.
         if folder.worker_file(node).exists() && folder.node(node).join("runs").exists() {
             remove_node(&folder.worker(node)?).with_context(|| format!("cannot remove n{node}"))?;
         }

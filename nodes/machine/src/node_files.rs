@@ -88,18 +88,19 @@ impl MachineFolder {
             config.address = own.address.clone();
             config.health_check = own.health_check.clone().or(config.health_check);
             Machine::pass_gpu_limits(&mut config.pass_environment);
-            // Agents that are running keep the devices that they know.
+            // Do not pin the devices again while agents are running, because they keep using the devices that they
+            // started with.
             if known.is_none() || !self.is_running()? {
                 config.pin_devices();
             }
             config.machine_gpus = (own.gpus > 0).then(|| MachineGpus {
                 count: own.gpus as usize,
                 register: self.gpu_register(),
-                // A node that offers GPUs lends none to runs that name none.
+                // A node that offers GPUs does not lend free ones to runs that request none.
                 lend_free: gpu_milli == 0,
             });
         }
-        // A node with default settings is better than none.
+        // Fall back to the default settings rather than fail to install the node.
         let settings: NodeSettings =
             serde_json::from_value(member.settings.clone()).unwrap_or_else(|error| {
                 if !member.settings.is_null() {
@@ -117,7 +118,8 @@ impl MachineFolder {
         if own.is_some() || is_due(&config, &authority) {
             key.to_identity(&node.certificate)?.save(&config.identity)?;
         }
-        // The CA comes second: when it changes, the agent reconnects, and needs the new certificate.
+        // Save the CA after the certificate: the agent reconnects when the CA changes, and then needs the new
+        // certificate.
         authority.save(&config.ca)?;
         let controllers: String = member.controllers.iter().map(|address| format!("{address}\n")).collect();
         write_private(&config.controller_file, controllers.as_bytes())?;
@@ -226,7 +228,7 @@ mod tests {
         let short = certificate();
         folder.install("m1", &[], &member(&ca, &key, DAY * 30), None).unwrap();
         assert_ne!(certificate(), short);
-        // The cluster's CA was renewed.
+        // Renewing the cluster's CA must replace the certificate too.
         let new = ca.create_successor().unwrap();
         folder.install("m1", &[], &member(&new, &key, DAY * 30), None).unwrap();
         assert!(Identity::load(&config.identity).unwrap().is_from(new.cert()));

@@ -28,7 +28,7 @@ pub(crate) fn wait_until_moved(folder: &MachineFolder) {
     loop {
         let is_local = is_on_loopback(folder).unwrap_or(false);
         std::thread::sleep(if is_local { CHECK_LOOPBACK_EVERY } else { CHECK_EVERY });
-        // The agents report files that cannot be read.
+        // Ignore unreadable files here, because the agents report them.
         if have_moved(folder).unwrap_or(false) {
             return;
         }

@@ -125,7 +125,8 @@ pub fn add_service_user() -> anyhow::Result<FileUser> {
         ]))?;
     }
     let user = service_user().ok_or_else(|| anyhow!("`id {USER}` does not find the user that was added"))?;
-    // `useradd` leaves a folder that exists to root, and an older user may have another home.
+    // `useradd` leaves an existing directory owned by root, and an existing user may have a different home, so set it
+    // up explicitly.
     let own_home = || {
         fs::create_dir_all(USER_HOME)?;
         let is_roots = fs::symlink_metadata(USER_HOME)?.uid() == 0;
@@ -134,7 +135,7 @@ pub fn add_service_user() -> anyhow::Result<FileUser> {
     own_home().with_context(|| format!("cannot give {USER_HOME} to the user {USER}"))?;
     for (file, option) in [("/etc/subuid", "--add-subuids"), ("/etc/subgid", "--add-subgids")] {
         let given = match fs::read_to_string(file) {
-            // The administrator has turned subordinate ids off.
+            // A missing file means that the administrator has disabled subordinate ids.
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             given => given.with_context(|| format!("cannot read {file}"))?,
         };

@@ -27,7 +27,7 @@ pub(crate) fn refresh(folder: &MachineFolder) -> Result<MachineStanding, MemberE
     })?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
     match client.renew_certificates(&RenewRequest { request }) {
-        // `tidegate worker leave` has ended the membership meanwhile.
+        // `tidegate worker leave` ended the membership during the request, so do not write the machine's files again.
         Ok(_) if folder.member()?.is_none() => Ok(MachineStanding::Member),
         Ok(response) => {
             folder.install(&member.name, &servers, &response.machine, None)?;

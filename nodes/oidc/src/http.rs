@@ -30,7 +30,8 @@ impl IssuerHttp {
             .timeout_global(Some(TIMEOUT))
             .proxy(Proxy::try_from_env().filter(|_| !is_loopback(issuer)))
             .max_redirects(0)
-            // A code works once, so its request cannot be repeated if an idle connection turns out to be closed.
+            // Do not pool connections. An authorization code works only once, so its request cannot be retried if an
+            // idle connection turns out to be closed.
             .max_idle_connections(0)
             .accept("application/json")
             .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
@@ -86,7 +87,7 @@ fn read_body(url: &str, response: Result<Response<Body>, ureq::Error>) -> Result
     }
     match serde_json::from_slice::<OauthRefusal>(&bytes).map(OauthRefusal::into_error) {
         Ok(pending @ OidcError::Pending { .. }) => Err(pending),
-        // A rate limit says nothing about the person, whichever error code comes with it.
+        // A rate limit is not a refusal of the user, whichever error code comes with it.
         Ok(refusal) if head.status.is_client_error() && head.status != 429 => Err(refusal),
         _ => Err(OidcError::Status { url: url.to_owned(), status: head.status.as_u16() }),
     }

@@ -19,7 +19,7 @@ impl IssuerKeys {
     pub fn validate(&self, token: &str, issuer: &str, client_id: &str) -> Result<Value, IdTokenFault> {
         signatures::install();
         let header = jsonwebtoken::decode_header(token).map_err(|_| IdTokenFault::Malformed)?;
-        // With a symmetric algorithm, anyone who can verify a token can also make one.
+        // With a symmetric algorithm, anyone who can verify a token can also forge one.
         if header.alg.family() == AlgorithmFamily::Hmac {
             return Err(IdTokenFault::Algorithm);
         }

@@ -28,7 +28,7 @@ impl PersonClaims {
             _ => None,
         };
         let claimed = text(settings.name_claim.as_deref().unwrap_or("preferred_username"));
-        // An operator who names a claim gets the address only in place of a name that cannot be used.
+        // If `name_claim` is configured, the email address replaces only an unusable name, not a missing one.
         let address = text("email").filter(|_| claimed.is_some() || settings.name_claim.is_none());
         let name = choose_name(claimed, address);
         let subject = text("sub").ok_or_else(|| IdTokenFault::Missing("sub".to_owned()))?;

@@ -167,13 +167,14 @@ impl OidcIssuer {
         let (public_client, token) = renewal::split(refresh_token);
         let scope = self.settings.scope();
         let fields = [("grant_type", "refresh_token"), ("refresh_token", token), ("scope", &scope)];
-        // Entra ID returns an ID token only for the scope `openid`. Others refuse scopes that they did not grant at the sign-in.
+        // Entra ID returns an ID token only for the scope `openid`. Other issuers reject scopes that they did not grant
+        // at sign-in, so retry without a scope.
         let refreshed = match self.grant(public_client, &fields) {
             Err(OidcError::BadParameter(_)) => self.grant(public_client, &fields[..2]),
             refreshed => refreshed,
         };
         match refreshed {
-            // Only the token is left to object to. This is how Dex reports one that is revoked or has expired.
+            // The token is the only parameter left that can be bad. This is how Dex reports a revoked or expired token.
             Err(OidcError::BadParameter(reason)) => Err(OidcError::Denied(reason)),
             refreshed => refreshed,
         }
@@ -221,7 +222,8 @@ impl OidcIssuer {
         let issuer = &self.settings.issuer;
         let client_id = tokens.public_client.as_ref().unwrap_or(&self.settings.client_id);
         match self.load_discovery()?.keys.validate(id_token, issuer, client_id) {
-            // The keys may have changed. Tokens come only from the issuer itself, so a forged token cannot trigger this request.
+            // Fetch the keys again, because they may have been rotated. Tokens come directly from the issuer, so a
+            // forged token cannot trigger this request.
             Err(IdTokenFault::Signature | IdTokenFault::Algorithm) => {
                 Ok(self.discover()?.keys.validate(id_token, issuer, client_id)?)
             }
@@ -266,7 +268,7 @@ impl OidcIssuer {
         };
         let mut fields = fields.to_vec();
         let basic = secret.as_deref().filter(|_| takes_basic).map(|secret| {
-            // OAuth encodes both parts as in a form, so the only `=` is the one between them.
+            // OAuth form-encodes the client ID and the secret, so the only `=` is the separator between them.
             let pair = form(&[(client_id, secret)]).replace('=', ":");
             format!("Basic {}", BASE64.encode(pair.as_bytes()))
         });

@@ -138,7 +138,8 @@ impl SignInSettings {
 
     /// Returns `true` if the issuer may redirect a browser, and with it a code, to `origin`.
     pub fn may_redirect_to(&self, origin: &str) -> bool {
-        // Browsers split a URL with user information or a backslash in other ways than libraries do.
+        // Allow only plain characters, because browsers and libraries parse URLs with user information or backslashes
+        // differently.
         let is_plain = |c: char| c.is_ascii_alphanumeric() || ".:[]".contains(c);
         let is_bare = origin.split_once("://").is_some_and(|(_, authority)| authority.chars().all(is_plain));
         (is_bare && is_protected(origin) && is_loopback(origin))
@@ -181,7 +182,7 @@ impl SignInSettings {
 
 /// Returns the origin of `url` as browsers write it: without a path, and without the default port of HTTPS.
 fn parse_origin(url: &str) -> &str {
-    // The first two slashes follow the scheme.
+    // The path starts at the third slash, because the first two follow the scheme.
     let path_start = url.match_indices('/').nth(2).map_or(url.len(), |(position, _)| position);
     url[..path_start].trim_end_matches(":443")
 }

@@ -15,7 +15,7 @@ static RING: CryptoProvider = CryptoProvider {
 /// Makes `ring` the crypto provider, unless a program that embeds the server has installed its own.
 pub(crate) fn install() {
     if CryptoProvider::try_get_default().is_none() {
-        // This fails only if another thread was faster.
+        // This fails only if another thread has installed a provider first.
         RING.install_default().ok();
     }
 }

@@ -43,7 +43,8 @@ pub fn write_with<T>(
     fill: impl FnOnce(&mut File) -> io::Result<T>,
 ) -> io::Result<T> {
     let draft = DraftFile::beside(path);
-    // `create_new` with the mode: other users can neither read a secret nor provide the file beforehand.
+    // Use `create_new` and set the mode at creation, so that other users can neither read a secret nor plant the file
+    // beforehand.
     let mut file =
         OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(draft.path())?;
     let filled = fill(&mut file)?;
@@ -78,7 +79,7 @@ pub struct DraftFile<'a> {
 
 impl<'a> DraftFile<'a> {
     pub fn beside(target: &'a Path) -> Self {
-        // Not the process id: machines and containers may share a folder.
+        // Use a random suffix rather than the pid, because machines and containers may share a folder.
         let random = RandomState::new().hash_one(target) as u32;
         let mut name = OsString::from(".");
         let of_target = target.file_name().unwrap_or_default().as_bytes();

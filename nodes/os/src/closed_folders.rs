@@ -12,7 +12,8 @@ use std::{
 /// Mounts inside the folder are kept, along with the folders above them: a run may have mounted a bucket into its
 /// working folder.
 pub fn remove_folder(folder: &Path) -> io::Result<()> {
-    // Most folders are gone or empty by now. This touches no mount, not even one that hangs.
+    // Fast path: most folders are already gone or empty. `remove_dir` touches no mount, so a hung mount cannot block
+    // it.
     match fs::remove_dir(folder) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {}
         _ => return Ok(()),
@@ -57,7 +58,7 @@ fn remove_around(folder: &Path, mounts: &[PathBuf]) -> io::Result<()> {
     if !mounts.iter().any(|mount| mount.starts_with(folder)) {
         return remove_all(folder);
     }
-    // Its owner could put a link in place of a folder meanwhile, so a folder of another user stays whole.
+    // Leave another user's folder alone: its owner could swap a subdirectory for a symlink during the removal.
     if std::os::unix::fs::MetadataExt::uid(&fs::symlink_metadata(folder)?)
         != rustix::process::geteuid().as_raw()
     {
@@ -75,7 +76,7 @@ fn remove_around(folder: &Path, mounts: &[PathBuf]) -> io::Result<()> {
 fn remove_all(folder: &Path) -> io::Result<()> {
     let mut removed = fs::remove_dir_all(folder);
     let is_closed = removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
-    // Root needs no permission.
+    // Root bypasses permission checks, so changing modes helps only other users.
     if is_closed && !rustix::process::geteuid().is_root() {
         open_up(folder);
         removed = fs::remove_dir_all(folder);

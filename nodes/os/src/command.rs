@@ -32,7 +32,7 @@ pub fn run_with_timeout(command: &mut Command, limit: Duration) -> io::Result<Co
     thread::spawn(move || {
         let mut text = String::new();
         let read = output.map(|output| output.take(RESPONSE_MAX_BYTES).read_to_string(&mut text));
-        // The receiver is gone if the time limit has passed.
+        // Ignore the error: the receiver is gone if the command has timed out.
         drop(sender.send(read.is_some_and(|read| read.is_ok()).then_some(text)));
     });
     let text = receiver.recv_timeout(limit);
@@ -61,7 +61,7 @@ pub fn exchange_up_to(
         thread::spawn(move || {
             let mut bytes = Vec::new();
             let read = stream.map_or(Ok(0), |stream| stream.take(max_bytes).read_to_end(&mut bytes));
-            // The receiver is gone if the time limit has passed.
+            // Ignore the error: the receiver is gone if the command has timed out.
             drop(sender.send(read.map(|_| bytes)));
         });
         receiver
@@ -72,7 +72,7 @@ pub fn exchange_up_to(
     let stdin = child.stdin.take();
     let stdout = read(child.stdout.take(), max_bytes);
     let stderr = read(child.stderr.take(), max_bytes);
-    // A command need not read its input.
+    // Write on a separate thread and ignore errors, because the command may never read its input.
     thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(&input)));
     let status = wait_or_kill(child, deadline, limit)?;
     let open = |_| io::Error::other("it has ended, but a process that it started keeps its output open");
@@ -85,9 +85,10 @@ fn wait_or_kill(mut child: Child, deadline: Instant, limit: Duration) -> io::Res
     if let Some(status) = wait_until(&mut child, deadline)? {
         return Ok(status);
     }
-    // It may have ended in this moment.
+    // Ignore the error: the process may have just exited.
     let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
-    // A process that hangs in the driver does not end when it is killed, so only a thread waits for it.
+    // Reap the child on a background thread, because a process that is stuck in a driver does not exit even when
+    // killed.
     thread::spawn(move || child.wait());
     Err(io::Error::new(io::ErrorKind::TimedOut, format!("it took more than {} s", limit.as_secs())))
 }

@@ -14,7 +14,7 @@ pub fn clone_file(from: &File, to: &File) -> bool {
 
 /// Starts to write a file's changes to disk, so that a later sync has little left to do. That sync reports any error.
 pub fn start_writeback(file: &File) {
-    // SAFETY: a plain system call without pointers, on an open file.
+    // SAFETY: the system call takes no pointers, and the file is open.
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
@@ -22,9 +22,10 @@ pub fn start_writeback(file: &File) {
 /// which the kernel grants only in that case.
 pub fn has_no_writer(file: &File) -> bool {
     let descriptor = file.as_raw_fd();
-    // SAFETY: plain system calls without pointers, on an open file.
+    // SAFETY: the system calls take no pointers, and the file is open.
     unsafe {
-        // A writer that comes during the lease causes a signal. The default one would end this process, but SIGURG is ignored.
+        // A writer that opens the file during the lease triggers a signal. The default signal would kill this process,
+        // so use SIGURG, which is ignored.
         libc::fcntl(descriptor, F_SETSIG, libc::SIGURG) == 0
             && libc::fcntl(descriptor, libc::F_SETLEASE, libc::F_RDLCK) == 0
             && libc::fcntl(descriptor, libc::F_SETLEASE, libc::F_UNLCK) == 0

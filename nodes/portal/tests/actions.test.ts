@@ -1,5 +1,5 @@
-// What can be done with each kind of run, and the way from a logged run to an endpoint's answer.
-// The tests share one server, and go on from where the last one ended.
+// Tests the actions on each kind of run, and the path from a logged run to an endpoint's response. The tests share one
+// server and build on each other's state.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import type { Page } from "playwright-core";
@@ -97,7 +97,7 @@ test("the plain text of a large log is truncated, and says so", async () => {
   const page = await openSignedIn(cluster, "/runs/single?tab=logs");
   await page.route(/logs\?(?!.*tail=)/, (route) => route.fulfill({ body: "x".repeat(17 * 2 ** 20) }));
   const opened = await page.getByRole("button", { name: "Plain text" }).evaluate(async (button: HTMLElement) => {
-    // Laying out so much text in a tab would take seconds.
+    // Capture the blob instead of opening it, because rendering this much text in a tab would take seconds.
     const blob = await new Promise<Blob>((resolve) => {
       Object.assign(URL, { createObjectURL: resolve });
       Object.assign(window, { open: () => null });
@@ -263,7 +263,7 @@ test("a schedule is paused, resumed, run and deleted, and what is stuck shows it
   for (const button of ["Pause", "Resume", "Run now"]) await act(page, button);
   await page.getByRole("heading", { name: /^leap-/ }).waitFor();
 
-  // The server only warns after a minute of failures.
+  // Inject the warning, because the server only warns after a minute of failures.
   await page.route(/(schedules|endpoints).*status/, async (route) => {
     const json = await (await route.fetch()).json();
     const status = json.items?.[0] ?? json;

@@ -1,4 +1,4 @@
-// Headless Chromium. A test fails if a page throws, or breaks its content security policy.
+// Helpers for headless Chromium. A test fails if a page throws or violates its content security policy.
 import assert from "node:assert/strict";
 import { after, afterEach } from "node:test";
 import axe from "axe-core";

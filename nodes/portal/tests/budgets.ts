@@ -1,4 +1,4 @@
-// Measures the portal for `make bench`, which has filled the server that is named. Prints the figures as JSON.
+// Benchmarks the portal on the given server, which `make bench` has populated. Prints the results as JSON.
 import assert from "node:assert/strict";
 import { readdir } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -48,7 +48,7 @@ async function map(page: Page) {
   await page.locator("canvas").waitFor();
   const times: number[] = [];
   while (times.length < LOADS) {
-    // The map takes any change of the root for one of the colours, and draws itself.
+    // Force a redraw: the node map treats any attribute change on the root element as a theme change.
     await page.evaluate(() => document.documentElement.toggleAttribute("data-again"));
     await sleep(1000);
     times.push(await page.evaluate(() => performance.getEntriesByName("map")[0]?.duration ?? Number.NaN));

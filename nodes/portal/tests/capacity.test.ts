@@ -1,4 +1,4 @@
-// The pages of the cluster: who uses the quota, what last week cost, what was interrupted, and what to buy.
+// Tests the cluster pages: quota usage, cost, interruptions and the capacity planner.
 import assert from "node:assert/strict";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -116,7 +116,7 @@ test("the planner answers a read-only session, and says what it cannot read", as
   await page.getByRole("alert").filter({ hasText: "<b>tea</b>" }).waitFor();
   await page.getByRole("link", { name: "p90 wait < 10min" }).click();
   const result = await page.locator(".answer").innerText();
-  // The promise follows from how long the runs took here, and is never above the target.
+  // The predicted wait depends on how long the runs took on this machine, but never exceeds the target.
   assert.match(result, /D4s_v5.*nine of ten runs start within (\d+ seconds?|([1-9]|10) minutes?)\b/);
   await waitUntilSettled(page);
   assert.deepEqual(await findViolations(page), []);

@@ -1,4 +1,4 @@
-// The arithmetic of charts and columns, without a browser.
+// Unit tests for the calculations behind charts and columns. They need no browser.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { groupSplits, joinList, keyText, parseKey, splitList } from "../web/pages/experiment/keys";

@@ -1,4 +1,4 @@
-// A real server in a folder of its own, on a free port, and the command line that talks to it.
+// Starts a real server in a temporary directory on a free port, and runs CLI commands against it.
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
@@ -51,7 +51,7 @@ export async function startCluster(...options: string[]) {
     ).stdout.trim();
   const { server: url, servers }: { server: string; servers: string[] } = JSON.parse(output);
   const token = await sh(`cat "$(find "$HOME/data" -maxdepth 2 -name token | head -1)"`);
-  // With these, no command can reach another server of this machine.
+  // Set the server and token explicitly, so that no command can reach another server on this machine.
   Object.assign(env, { TIDEGATE_SERVER: servers.join(","), TIDEGATE_TOKEN: token });
   const request = async (path: string, body?: unknown) => {
     const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };

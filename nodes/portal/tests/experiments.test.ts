@@ -1,4 +1,4 @@
-// Finding the best run and studying its curves. The tests share one server.
+// Tests finding the best run and inspecting its curves. The tests share one server.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import type { Page } from "playwright-core";

@@ -39,7 +39,7 @@ export async function startIssuer() {
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const first = withNewKey(url, {});
   const shared: Configuration = {
-    // Grants outlast a change of keys, as they would in a database.
+    // Share the storage adapter, so that grants survive a key rotation as they would in a database.
     adapter: (model) => (first as unknown as Record<string, { adapter: Adapter }>)[model]?.adapter as Adapter,
     findAccount: (_context, sub) => people.get(sub) && { accountId: sub, claims: () => ({ sub, ...people.get(sub) }) },
   };
@@ -69,7 +69,7 @@ function withNewKey(url: string, more: Configuration) {
       {
         client_id: "tidegate",
         client_secret: SECRET,
-        // A native application may use any port of loopback.
+        // A native application may redirect to any loopback port.
         application_type: "native",
         redirect_uris: ["http://127.0.0.1/signed-in", "http://localhost/signed-in"],
         grant_types: ["authorization_code", "refresh_token", "urn:ietf:params:oauth:grant-type:device_code"],
@@ -83,7 +83,7 @@ function withNewKey(url: string, more: Configuration) {
     ttl: Object.fromEntries(kinds.map((kind) => [kind, 3600])),
     ...more,
   });
-  // Its pages would load a font from the internet.
+  // Strip CSS imports, or the provider's pages would load a font from the internet.
   provider.use(async (context, next) => {
     await next();
     if (typeof context.body === "string") context.body = context.body.replaceAll(/@import url\(.*?\);/g, "");

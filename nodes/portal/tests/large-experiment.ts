@@ -1,4 +1,4 @@
-// Logs a large experiment to the server that is named, and measures its page for `make bench`. Prints the figures as JSON.
+// Logs a large experiment to the given server, and benchmarks its page for `make bench`. Prints the results as JSON.
 import assert from "node:assert/strict";
 import { chromium, type Page } from "playwright-core";
 import { logNotebook } from "./notebook";

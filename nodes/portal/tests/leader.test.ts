@@ -7,14 +7,14 @@ const cluster = await startCluster("--controllers", "3");
 after(cluster.stop);
 
 test("task: follow a log over the death of the leader, without a lost or doubled line", async () => {
-  // So few lines that the window shows all. They come before, while and after the leader dies.
+  // Print few enough lines that all fit in the window. They are printed before, during and after the leader's death.
   const gate = (name: string) => `until test -e ${cluster.home}/${name}; do sleep 0.1; done`;
   const script = `seq 5; ${gate("go")}; for n in $(seq 6 30); do echo $n; sleep 0.2; done; ${gate("stop")}; echo end`;
   await cluster.sh(`tidegate submit --name counting -- '${script}'`);
   const { controllers } = await cluster.request("/api/v1/status");
   const leader = controllers.find((controller: { leader: boolean }) => controller.leader);
-  // The page is that of the leader itself, which is the worst case: its own server dies too, and is started again.
-  // Only the controller that made a sign-in code knows it.
+  // Load the page from the leader, which is the worst case: the page's own server dies and is restarted. The sign-in
+  // code must come from that controller too, because no other knows it.
   const page = await openSignedIn(cluster, "/", `--server ${leader.http}`, { baseURL: leader.http });
   const use = person(page);
   await use(page.getByRole("link", { name: "counting" }));

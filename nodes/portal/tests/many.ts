@@ -1,4 +1,4 @@
-// Every page with 100,000 queued runs. `make soak` runs it.
+// Visits every page with 100,000 queued runs. `make soak` runs this test.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { openSignedIn, visit } from "./browser";

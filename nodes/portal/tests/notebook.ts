@@ -1,4 +1,4 @@
-// Runs that are logged from outside the cluster, by the requests that MLflow's client sends.
+// Logs runs from outside the cluster, with the same requests that MLflow's client sends.
 import type { Cluster } from "./cluster";
 
 type Logged = { params?: Record<string, string | number>; metrics?: Record<string, (number | string)[]> };

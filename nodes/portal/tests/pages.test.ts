@@ -1,4 +1,4 @@
-// The tests share one server, and go on from where the last one ended.
+// The tests share one server and build on each other's state.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { findViolations, newPage, openSignedIn, person, visit, waitUntilSettled } from "./browser";
@@ -161,7 +161,7 @@ test("a contributor and a read-only session cannot cancel, and the owner cancels
   const { token } = JSON.parse(await cluster.sh("tidegate user create ben --role contributor -o json"));
   const watcher = await openSignedIn(cluster, "/runs/publish", `--token ${token}`);
   assert.ok(await watcher.getByRole("button", { name: "Cancel" }).isDisabled(), "it is another user's run");
-  // A link counts also in a tab that has its page already.
+  // A sign-in link also works in a tab that already shows the same page.
   await watcher.goto(await cluster.sh("tidegate ui --print --read-only publish"));
   await watcher.locator(".side").getByText("read-only").waitFor();
   assert.ok(await watcher.getByRole("button", { name: "Cancel" }).isDisabled());
@@ -214,7 +214,7 @@ test("the field for the element follows the back button", async () => {
 test("a refresh is not lost while an earlier request is under way", async () => {
   await ensureFilled();
   const page = await openSignedIn(cluster, "/runs/finetune-llama");
-  // Without timers, no request is a periodic one.
+  // Disable timers, so that polling does not add to the request count.
   await page.evaluate(() => Object.assign(window, { setTimeout: () => 0 }));
   let requests = 0;
   page.on("request", (request) => request.url().includes("/explain") && requests++);

@@ -1,4 +1,4 @@
-// A small lab on an ordinary day, made by the command line: something of each kind that the pages show.
+// Uses the CLI to create sample data for a small lab, with an example of everything that the pages show.
 import type { Cluster } from "./cluster";
 
 const TRAIN = `

@@ -1,4 +1,4 @@
-// What people come for, each in at most five clicks, and text that tries to be more than text.
+// Tests that each common task takes at most five clicks, and that user-supplied text cannot inject markup.
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { after, test } from "node:test";

@@ -1,4 +1,4 @@
-// Visits pages and lists what is wrong with them. With PICTURES set to a folder, it leaves a picture of each.
+// Visits pages and lists their problems. If `PICTURES` names a directory, saves a screenshot of each page there.
 import type { Page } from "playwright-core";
 import { findViolations, visit } from "./browser";
 import { SOAK } from "./cluster";
@@ -6,13 +6,13 @@ import { SOAK } from "./cluster";
 const LOOKS = [
   { name: "light", colorScheme: "light", width: 1360, rules: undefined },
   { name: "dark", colorScheme: "dark", width: 1360, rules: ["color-contrast", "link-in-text-block"] },
-  // A window of 1280 pixels at 400 % zoom, and less than any phone.
+  // 320 pixels is a 1280-pixel window at 400% zoom, and narrower than any phone.
   { name: "narrow", colorScheme: "light", width: 320, rules: ["target-size", "scrollable-region-focusable", "button-name"] },
 ] as const;
 
 export async function tour(page: Page, title: string, more: string[], { audit = true } = {}): Promise<string[]> {
   const listed = await page.locator(".side nav a").evaluateAll((links) => links.map((link) => link.getAttribute("href") ?? ""));
-  // axe-core takes most of the time, so it sees the other looks only in a soak.
+  // axe-core takes most of the test time, so it checks the other colour schemes and widths only in a soak test.
   const looks = LOOKS.filter(({ name }) => name !== "dark" || SOAK || process.env.PICTURES).toReversed();
   const wrong: string[] = [];
   for (const path of [...listed, ...more]) {

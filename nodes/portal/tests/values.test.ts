@@ -1,4 +1,4 @@
-// Numbers, changes and tables, without a browser.
+// Unit tests for numbers, job changes and tables. They need no browser.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { parseExact, stringifyExact } from "../web/frame/json";

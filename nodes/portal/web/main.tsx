@@ -19,7 +19,7 @@ followMlflowLink();
 addEventListener("hashchange", followMlflowLink);
 
 const readLinkCode = () => new URLSearchParams(location.hash.slice(1)).get("code");
-// A link that is pasted into a tab with the same page does not load it again.
+// Reload explicitly, because pasting a link that differs only in its fragment does not reload the page.
 addEventListener("hashchange", () => readLinkCode() && location.reload());
 
 let refusal: string | undefined;
@@ -27,7 +27,7 @@ const refuse = (thrown: unknown) => (refusal = asError(thrown).message);
 const code = readLinkCode();
 if (code) {
   go(location.pathname + location.search, { replace: true });
-  // A code that fails must not leave an earlier user signed in.
+  // Sign out first, so that an invalid code does not leave the previous user signed in.
   sessionKey.value = "";
   await signIn({ code }).catch(refuse);
 } else if (location.pathname === "/signed-in") {

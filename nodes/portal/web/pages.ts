@@ -1,4 +1,4 @@
-// Every page. To add one, write its file in pages/ and add a line here.
+// The route table of all pages. To add a page, create its file in pages/ and add a line here.
 import type { ComponentType } from "preact";
 import { lazyView } from "./frame/later";
 import { Now } from "./pages/Now";

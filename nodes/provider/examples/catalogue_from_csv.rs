@@ -36,7 +36,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         let model = get("gpu_model")?;
         if !model.is_empty() {
-            // Runs can request a part of a GPU only from a size that has at least one.
+            // Count a fractional GPU as one, because runs can request a fraction only from a size with at least one
+            // GPU.
             let gpus = if model.starts_with("partial-") { "1" } else { get("gpus")? };
             text += &format!(" {gpus} {model}");
         }

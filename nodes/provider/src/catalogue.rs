@@ -139,7 +139,7 @@ impl Catalogue {
     fn unknown(&self, name: &str) -> UnknownVmSize {
         let plain = |name: &str| name.to_lowercase().replace([' ', '-'], "_");
         let bare = |name: &str| plain(name).trim_start_matches("standard_").to_owned();
-        // Comparing takes time in proportion to the length, and no size has a longer name.
+        // Truncate the name to bound the cost of the comparison. No real size has a longer name.
         let wanted = bare(&name.chars().take(64).collect::<String>());
         let names = self.sizes.values().map(|entry| &entry.size.name);
         let mut nearest: Vec<(usize, &String)> = names

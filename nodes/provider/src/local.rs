@@ -113,7 +113,7 @@ impl LocalConfig {
             env_vars::TIDEGATE_LOG_FORMAT,
             env_vars::RUST_BACKTRACE,
             env_vars::TIDEGATE_UNIX_USER,
-            // By these, podman and docker find their images, settings and logins.
+            // podman and docker use these variables to find their images, settings and credentials.
             env_vars::XDG_RUNTIME_DIR,
             env_vars::XDG_CONFIG_HOME,
             env_vars::XDG_DATA_HOME,
@@ -193,13 +193,14 @@ impl LocalProvider {
             let path = path.clone();
             move |error| ProviderError::Folder { what, path, error }
         };
-        // Other users may pass, to reach their runs, if the data folder around this one lets them.
+        // Mode 0o711 lets other users traverse this folder to reach their runs, provided that the enclosing data folder
+        // allows it.
         fs::DirBuilder::new().recursive(true).mode(0o711).create(&path).map_err(failed("create"))?;
         let folder = path.canonicalize().map_err(failed("resolve"))?;
         let mut unclaimed = BTreeSet::new();
         for entry in fs::read_dir(&folder).map_err(failed("read"))? {
             let entry = entry.map_err(failed("read"))?;
-            // Skips files that do not belong to a node.
+            // Skip files that do not belong to a node.
             let name = entry.file_name();
             let node = |name: &str| name.parse().ok().map(NodeId).or_else(|| EvictionRecord::node(name));
             let node = name.to_str().and_then(node);
@@ -299,12 +300,12 @@ impl LocalProvider {
     }
 
     fn step_all(&mut self, wanted: &BTreeSet<NodeId>, now: Instant) -> Vec<(NodeId, ProviderEvent)> {
-        // Read by the first node that needs it, and then used by all.
+        // The process table is loaded lazily by the first node that needs it, and then shared.
         let mut process_table = None;
         let mut events = Vec::new();
         for (id, node) in &mut self.nodes {
             events.extend(node.take_domain_event().map(|event| (*id, event)));
-            // The current state is reported before `step` may change it.
+            // Report the current state before `step` can change it.
             events.extend(node.take_state_event().map(|event| (*id, event)));
             node.step(&self.context, &mut process_table, now);
             events.extend(node.take_state_event().map(|event| (*id, event)));

@@ -21,7 +21,8 @@ impl ProviderSettings {
     /// The stored settings are those of a later release.
     pub fn of(state: &State, pool: PoolId) -> Result<ProviderSettings, InvalidSettings> {
         let stored = state.pool(pool).map_or(&[][..], |pool| &pool.settings.provider);
-        // The state tells the kind: a pool that was made for its first machine has stored nothing.
+        // Derive the pool's kind from the state, because a pool that was created for its first machine has no stored
+        // settings.
         if state.machines().has_pool(pool) {
             MachineSettings::parse(stored).map(ProviderSettings::Machines)
         } else if state.rentals().pool(pool).is_some() {
@@ -74,7 +75,7 @@ impl ProviderSettings {
     /// setup is part of their user data.
     pub fn setup(&self) -> Option<&str> {
         match self {
-            // That of a VM is part of its user data.
+            // A rented VM runs its setup script as part of its user data.
             ProviderSettings::Rented(_) => None,
             ProviderSettings::Local(local) => local.setup.as_deref(),
             ProviderSettings::Machines(machines) => machines.setup.as_deref(),

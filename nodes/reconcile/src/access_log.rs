@@ -152,7 +152,7 @@ pub(crate) async fn keep_reporting(app: &Services, monitor: &LoopMonitor) {
             period_started = Instant::now();
         }
         let report = app.access_log.take_report(ends_period);
-        // A try that timed out may have been applied, so all tries share one idempotency key.
+        // A request that timed out may have been applied, so all retries share one idempotency key.
         let key = RequestKey(rand::random());
         while reconciliation.attempt(Box::pin(send(app, key, &report))).await.is_none() {
             sleep(TICK).await;

@@ -52,7 +52,7 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
             };
             rounds.attempt(Some(subject), Box::pin(extend(app, &stored.booking, stored.revision))).await;
         }
-        // A fork keeps the old pages of the state in memory.
+        // Drop the fork before sleeping, because it keeps old pages of the state in memory.
         drop(state);
         rounds.end_round();
         tokio::time::sleep(PAUSE).await;

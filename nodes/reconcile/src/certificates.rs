@@ -21,7 +21,7 @@ pub(crate) async fn keep_valid(controller: &Controller, renew: &CertificateRenew
         let present = ca.borrow_and_update().clone();
         let renew = renew.clone();
         on_thread(move || renew(&present)).await;
-        // A time-out is no error: it repeats the checks.
+        // A timeout is not an error; it just repeats the checks.
         if let Ok(Err(_)) = timeout(CHECK_EVERY, ca.changed()).await {
             return;
         }

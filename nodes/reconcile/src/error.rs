@@ -127,7 +127,7 @@ fn is_transient_refusal(refusal: &Refusal) -> bool {
 impl fmt::Display for ReconcileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match &*self.cause {
-            // A result is one line, so it names the first error.
+            // A run's result is a single line, so show only the first error.
             ReconcileFault::Admission(AdmissionFault::Spec { errors, .. }) => {
                 errors.first().map(ToString::to_string).unwrap_or_default()
             }

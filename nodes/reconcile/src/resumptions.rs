@@ -43,7 +43,7 @@ async fn wait_for_restart(events: &mut Receiver<Arc<Event>>) -> bool {
     loop {
         match events.recv().await {
             Ok(event) if !matches!(event.what, What::Started { attempt: 2.., .. }) => {
-                // Otherwise each short run of a busy cluster would wake this thread.
+                // Sleep to batch events, or every short run on a busy cluster would wake this thread.
                 if events.is_empty() {
                     tokio::time::sleep(EVENT_PAUSE).await;
                 }

@@ -39,7 +39,7 @@ const REASON_LENGTH: usize = 300;
 /// Runs the loop that advances all schedules, concurrently so that a slow admission delays no other schedule. Returns
 /// when the controller stops.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
-    // For each schedule, the revision that has nothing to do before a time.
+    // For each schedule, its revision and the time until which that revision has nothing to do.
     let mut waits: BTreeMap<AssetKey, (u64, i64)> = BTreeMap::new();
     let mut failing: BTreeMap<AssetKey, Reconciliation<'_>> = BTreeMap::new();
     let mut busy = BTreeSet::new();
@@ -174,7 +174,7 @@ async fn admit(app: &Services, schedule: &StoredSchedule, due: i64) -> Reconcile
 /// gone, or if `record` is a claim and the schedule has changed.
 async fn write(app: &Services, schedule: &StoredSchedule, record: TimeRecord) -> ReconcileResult<bool> {
     let expected = record.is_claim.then_some(ExpectedAsset::Revision(schedule.asset.revision()));
-    // The last run stays known, however many times it has blocked.
+    // Keep the record of the last run, however many later times were skipped because of it.
     let last_run = schedule
         .records
         .iter()

@@ -43,7 +43,7 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
 
 /// Renews all sign-ins that are due, even if some fail, and returns the first error.
 async fn renew_all(app: &Services, issuer: &Arc<OidcIssuer>) -> ReconcileResult<()> {
-    // The former leader may have stored newer refresh tokens.
+    // Catch up first, because the previous leader may have stored newer refresh tokens.
     app.catch_up().await?;
     let renewals = stream::iter(due(app, issuer)).map(|sign_in| renew(app, issuer, sign_in));
     let results: Vec<_> = renewals.buffer_unordered(CONCURRENT_RENEWALS).collect().await;
@@ -55,7 +55,7 @@ fn due(app: &Services, issuer: &OidcIssuer) -> Vec<DueSignIn> {
     let now = wall();
     let mut due = Vec::new();
     for (name, user) in app.controller.users().iter() {
-        // A new issuer must not see the refresh tokens of the former one.
+        // A new issuer must not receive the refresh tokens of the previous issuer.
         let Some(person) = user.person().filter(|person| person.id.issuer == issuer.settings.issuer) else {
             continue;
         };
@@ -81,7 +81,7 @@ async fn renew(app: &Services, issuer: &Arc<OidcIssuer>, due: DueSignIn) -> Reco
     let DueSignIn { user, person, token_name, digest, sealed } = due;
     tracing::debug!(user, sign_in = token_name, "renewing a sign-in");
     let failed = |cause: OidcError| {
-        // The round reports only its first error.
+        // Log each failure here, because the round reports only its first error.
         tracing::debug!(user, %cause, "cannot renew a sign-in");
         ReconcileFault::SignInNotRenewed { user: user.clone(), cause }
     };
@@ -150,7 +150,7 @@ pub async fn follow_groups(app: &Services, person: &PersonId, rights: GroupRight
 async fn store(app: &Services, change: UserChange, from: Option<&str>) -> ReconcileResult<()> {
     let by = from.map(|from| Requester { user: change.name().to_owned(), from: from.to_owned() });
     match app.controller.execute_on_leader(None, ClientCommand::ChangeUser(change).requested_by(by)).await {
-        // The person has signed out or was deleted in the meantime.
+        // The user may have signed out or been deleted in the meantime.
         Ok(_) | Err(Refusal::UnknownToken { .. } | Refusal::UnknownUser(_)) => Ok(()),
         Err(refusal) => Err(refusal.into()),
     }

@@ -95,7 +95,8 @@ async fn update_all(app: &Services, last: &mut Option<MeasuredRound>) -> Reconci
     if last.is_some_and(|round| round.log_index == applied && round.ended.elapsed() < IDLE_PAUSE) {
         return Ok(());
     }
-    // A damaged blob of one workspace must not suspend the limits of the others.
+    // Continue after an error, so that a damaged blob in one workspace does not suspend the storage limits of other
+    // workspaces.
     let mut outcome = Ok(());
     for workspace in limited {
         outcome = outcome.and(update(app, &workspace).await);

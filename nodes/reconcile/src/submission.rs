@@ -20,14 +20,14 @@ pub async fn admit_request(
     let is_child = rights::attempt_of(caller).is_some() && !request.job["parent_job_name"].is_null();
     let mut request = submissions.parse(request, default_name)?;
     let (JobRequest::Command(head) | JobRequest::Pipeline { head, .. }) = &request;
-    // A run that submits children would fail without them.
+    // Child runs are exempt from the storage limit, because their parent would fail without them.
     if !is_child && submissions.is_storage_full(&head.workspace).await? {
         storage::check_capacity(app, &head.workspace, Some(&head.name)).await?;
     }
     match &mut request {
         JobRequest::Command(command) => pin_logged(app, caller, command).await?,
         JobRequest::Pipeline { head, document } => {
-            // In a box, since its size would count for each run of a batch.
+            // Box the future, because its size would be multiplied by the number of runs in a batch.
             Box::pin(pin_logged_in_pipeline(app, caller, &head.workspace, document)).await?;
         }
     }

@@ -109,7 +109,7 @@ async fn while_leading(app: &Services, monitor: &LoopMonitor, body: LoopBody) {
     let mut leadership = app.controller.leadership();
     while leadership.wait_for(|now| now.leading).await.is_ok() {
         tracing::debug!("a reconciler takes the lead");
-        // Any change ends all work, since this controller may have lost the lead and won it again.
+        // Cancel all work on any leadership change, because this controller may have lost leadership and regained it.
         tokio::select! {
             _ = leadership.changed() => {}
             () = body(app, monitor) => return,

@@ -38,7 +38,8 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     loop {
         let look = |core: &Core| {
             let state = core.state();
-            // A held parent has no revision to decide by, but a sweep still stops its trials.
+            // A held parent has no revision to base decisions on, but is included because a held sweep still stops its
+            // trials.
             let held = state.trees().open_parents().filter(|run| is_held(state, *run)).map(|run| (run, None));
             let steered = state.steered_parents().map(|(run, revision)| (run, Some(revision)));
             let parents: BTreeMap<_, _> = held.chain(steered).filter(|_| !state.is_standby()).collect();
@@ -74,7 +75,7 @@ async fn next_change(events: &mut broadcast::Receiver<Arc<Event>>, has_parents: 
     let concerns = |what: &What| match what {
         What::Submitted { pool, .. } => has_parents || pool.is_empty(),
         What::Retried { .. } => true,
-        // A restored cluster takes over at a user's request.
+        // `Requested` matters because a restored cluster takes over at a user's request.
         What::RunEnded { .. }
         | What::CancelRequested { .. }
         | What::Held { .. }
@@ -85,7 +86,7 @@ async fn next_change(events: &mut broadcast::Receiver<Arc<Event>>, has_parents: 
     loop {
         match events.recv().await {
             Ok(event) if !concerns(&event.what) => {
-                // Otherwise each short run of a busy cluster would wake this thread.
+                // Sleep to batch events, or every short run on a busy cluster would wake this thread.
                 if !has_parents && events.is_empty() {
                     tokio::time::sleep(std::time::Duration::from_millis(20)).await;
                 }
@@ -94,7 +95,7 @@ async fn next_change(events: &mut broadcast::Receiver<Arc<Event>>, has_parents: 
             Err(RecvError::Closed) => return false,
         }
     }
-    // The next look at the state covers all events so far.
+    // Skip the queued events, because the next read of the state reflects all of them.
     *events = events.resubscribe();
     true
 }

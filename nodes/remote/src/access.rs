@@ -67,7 +67,7 @@ pub fn resolve_allowed(access: &RemoteAccess, host: &str, port: u16) -> Result<V
 }
 
 pub(crate) fn resolve(hosts: &HostList, host: &str, port: u16) -> Result<Vec<SocketAddr>, RemoteFault> {
-    // Without a list, not even a name server is asked.
+    // With an empty allowlist, refuse the host without even sending a DNS query.
     if hosts.is_empty() {
         return filter_allowed(hosts, host, []);
     }

@@ -71,7 +71,7 @@ impl Rclone {
 
     pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<RemoteListing, RemoteFault> {
         let mut report = RcloneReport::default();
-        // Nothing else is listed for a file.
+        // If the path is a single file, the listing contains only that file.
         if let Some(file) = self.stat_file(on_moved)? {
             return RemoteListing { is_file: true, is_part: false, entries: vec![file.into()] }.validate();
         }
@@ -89,7 +89,8 @@ impl Rclone {
             ListDepth::All | ListDepth::AllUpTo(_) => &["--hash", "--recursive", "--fast-list"],
         };
         let listing = self.run(self.lsjson(how, &self.folder)?, &mut report, on_moved, read)?;
-        // rclone skips what it cannot name, and succeeds.
+        // rclone skips entries whose names it cannot represent and still exits successfully, so check its log for
+        // errors.
         report.first_error.map_or_else(|| listing.validate(), |line| Err(self.fault(&line)))
     }
 
@@ -157,7 +158,8 @@ impl Rclone {
     /// Checks write access by writing a small file below the path, or beside it if `is_file` is set, and deleting that
     /// file again. Returns the file's name if it could not be deleted.
     pub(crate) fn try_writing(&self, is_file: bool) -> Result<Option<String>, RemoteFault> {
-        // A bucket would take a folder of the same name, and nothing could read the two.
+        // Refuse a path that is already a file: a bucket would accept a folder of the same name, but nothing could then
+        // read both.
         match (!is_file).then(|| self.stat_file(&mut |_| ())) {
             Some(Ok(Some(_))) => {
                 return Err(RemoteFault::Invalid(
@@ -172,7 +174,8 @@ impl Rclone {
         let probe = format!("{}{name}", if is_file { &self.target } else { &self.folder });
         let run = |verb: &str| {
             let content = "Tidegate checks that it may write here.\n";
-            // Without a checksum, `rcat` would compare its own clock with the time that the store gives the object.
+            // Pass `--size-only`: without a checksum, `rcat` would compare the local clock with the object's timestamp
+            // in the store.
             self.run_upload(
                 &[verb, "--size-only", "--", &probe],
                 None,
@@ -217,7 +220,7 @@ impl Rclone {
                 on_moved(all);
             });
             let Err(fault) = result else { return Ok(()) };
-            // The bytes of a try that has completed no file are moved again.
+            // Count a try's bytes only if it completed a file. Otherwise they are transferred again.
             if all.files > before.files {
                 pauses = PAUSES.iter();
                 before = all;

@@ -37,7 +37,8 @@ impl FolderStore {
         drop(acting);
         let file = file.map_err(&at)?;
         let real = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).map_err(&at)?;
-        // The written name decides first, so that a share which hangs holds up no other.
+        // Compare with the configured paths before canonicalizing them, so that one hung network share does not block
+        // access to the others.
         let folders = self.access.allowed.folders.iter().filter(|folder| folder.starts_with('/'));
         let is_allowed = folders.clone().any(|folder| real.starts_with(folder))
             || folders
@@ -60,7 +61,8 @@ impl FolderStore {
     pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<RemoteListing, RemoteFault> {
         let (_, real) = self.resolve()?;
         let _acting = self.access.act().map_err(RemoteFault::at(&real))?;
-        // Only a copy of the folder would lack a socket or a device.
+        // Reject special files such as sockets and devices only in a full listing, because only a copy of the folder
+        // would miss them.
         let mut refuse = |name| if depth == ListDepth::All { Err(RemoteFault::Name(name)) } else { Ok(()) };
         let mut listing = scan(&real, depth, on_moved, &mut refuse)?;
         if let (true, Some(name)) = (listing.is_file, self.place().file_name()) {

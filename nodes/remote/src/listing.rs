@@ -56,7 +56,7 @@ impl ListedFile {
     fn links_outside(&self) -> bool {
         self.link.as_ref().is_some_and(|target| {
             let steps_up = target.split('/').filter(|name| *name == "..").count();
-            // The name before a `..` may be a link itself, and then the `..` can lead anywhere.
+            // A component before `..` may itself be a symlink, in which case the `..` can lead anywhere.
             let mut names = target.split('/').skip_while(|name| matches!(*name, "" | "." | ".."));
             let climbs_after_name = names.any(|name| name == "..");
             target.starts_with('/') || climbs_after_name || steps_up > self.path.matches('/').count()

@@ -63,7 +63,7 @@ impl RcloneMount {
     ) -> Result<Self, RemoteFault> {
         let mut args =
             vec!["mount", "--file-perms=0777", "--umask=077", "--dir-cache-time=30s", "--poll-interval=0"];
-        // Without a buffer for each open file; the cache reads ahead.
+        // Disable the buffer per open file, because the VFS cache already reads ahead.
         args.extend([
             "--vfs-cache-mode=full",
             "--buffer-size=0",
@@ -126,10 +126,11 @@ impl RcloneMount {
         if self.looked_at.elapsed() < Duration::from_secs(1) {
             return Ok(());
         }
-        // Without an answer nothing is known against the store, and the end of rclone is noticed elsewhere.
+        // A failed call is no evidence that the store is stalled, and an exit of rclone is detected elsewhere.
         let stats = self.call("core/stats", &json!({})).unwrap_or_default();
         let transfers = stats["transferring"].as_array().into_iter().flatten();
-        // The list has one entry for each file, and loses it when any download of that file ends. The others still add to the time.
+        // rclone lists one entry per file, and drops it when any download of that file ends. Its remaining downloads
+        // still increase `transferTime`.
         let transfer_seconds = stats["transferTime"].as_f64().unwrap_or(self.transfer_seconds);
         let has_unlisted = transfers.clone().next().is_none() && transfer_seconds > self.transfer_seconds;
         self.transfer_seconds = transfer_seconds;
@@ -208,13 +209,15 @@ pub fn list_unsent_files(cache: &Path) -> Result<Vec<(String, bool)>, RemoteFaul
     let listing = scan(&records, ListDepth::All, &mut |_| (), &mut |name| Err(RemoteFault::Name(name)))?;
     let unsent = listing.files().filter_map(|file| {
         let path = records.join(&file.path);
-        // Only a record that says so proves that the file has arrived. One that is half written or unreadable does not.
+        // A file counts as uploaded only if its record says so. A partly written or unreadable record counts as not
+        // uploaded.
         let record: Value = match fs::read(path) {
             Ok(text) => serde_json::from_slice(&text).unwrap_or_default(),
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
             Err(_) => Value::Null,
         };
-        // Its size and parts are written at the first change, and again when the file is closed.
+        // rclone writes the record's size and ranges on the first change and again on close, so compare with the actual
+        // file size.
         let size = fs::metadata(cache.join("vfs").join(&file.path)).ok()?.len();
         let parts = record["Rs"].as_array().into_iter().flatten();
         let is_whole = parts.filter_map(|part| part["Size"].as_u64()).sum::<u64>() == size;
@@ -233,7 +236,8 @@ impl Rclone {
     /// Uploads the files that an ended mount has left in its `cache`.
     pub(crate) fn upload_unsent(&self, cache: &Path, on_moved: OnMoved<'_>) -> Result<(), RemoteFault> {
         let unsent = list_unsent_files(cache)?;
-        // The cache has a folder for the remote, whose name rclone extends, and below it the whole path.
+        // Cache paths start with a directory named after the remote, plus a suffix from rclone, followed by the full
+        // remote path.
         let Some((remote, _)) = unsent.first().and_then(|(path, _)| path.split_once('/')) else {
             return Ok(());
         };
@@ -268,7 +272,7 @@ mod tests {
         fs::write(cache.join("vfs/sent"), "data").unwrap();
         fs::write(cache.join("vfsMeta/sent"), r#"{"Dirty": false}"#).unwrap();
         fs::write(cache.join("vfs/unknown"), "data").unwrap();
-        // Reading a directory fails even for root.
+        // Point the record at a directory, because reading one fails even for root.
         std::os::unix::fs::symlink(".", cache.join("vfsMeta/unknown")).unwrap();
         assert_eq!(list_unsent_files(cache).unwrap(), [("unknown".to_owned(), false)]);
     }

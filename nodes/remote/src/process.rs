@@ -43,12 +43,12 @@ impl Drop for OwnedChild {
 /// Aborts all uploads of this process, and waits until the stores have been notified. Call this before the process
 /// exits.
 pub fn abort_uploads() {
-    // The lock stays held, so that no upload is retried meanwhile.
+    // Hold the lock while terminating, so that no upload is retried meanwhile.
     terminate(&locked(&UPLOADERS));
 }
 
 fn terminate(children: &[Pid]) {
-    // This reaps nothing, so the number of a child that is still running cannot have passed to another process.
+    // `NOWAIT` leaves the children unreaped, so the pid of a running child cannot have been reused.
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     let is_running = |pid: &Pid| matches!(waitid(WaitId::Pid(*pid), options), Ok(None));
     for pid in children.iter().filter(|pid| is_running(pid)) {

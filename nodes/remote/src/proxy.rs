@@ -43,7 +43,7 @@ impl CheckingProxy {
         thread::Builder::new().spawn(move || {
             for client in listener.incoming().take_while(|_| !shared.is_closed.load(Relaxed)) {
                 let shared = shared.clone();
-                // rclone sees a connection that fails, and reports that.
+                // On failure, just drop the connection: rclone notices and reports the error.
                 if client
                     .and_then(|client| thread::Builder::new().spawn(move || serve(&client, &shared)))
                     .is_err()
@@ -79,11 +79,11 @@ fn serve(mut client: &TcpStream, shared: &ProxyState) -> io::Result<()> {
     client.set_read_timeout(Some(CONNECT_TIMEOUT))?;
     let [_, methods] = take(&mut client)?;
     client.read_exact(&mut vec![0; methods.into()])?;
-    // SOCKS version 5, without authentication (RFC 1928).
+    // Select SOCKS version 5 without authentication (RFC 1928).
     client.write_all(&[5, 0])?;
     let (host, port) = read_target(&mut client)?;
     let dialled = dial(&shared.hosts, &host, port);
-    // Success or a general failure, and then a bound address of 0.0.0.0:0.
+    // The reply signals success or general failure, followed by a bound address of 0.0.0.0:0.
     let reply = [5, u8::from(dialled.is_err()), 0, 1, 0, 0, 0, 0, 0, 0];
     let mut fault = locked(&shared.fault);
     fault.take_if(|fault| !fault.is_lasting());
@@ -101,7 +101,8 @@ fn serve(mut client: &TcpStream, shared: &ProxyState) -> io::Result<()> {
     thread::scope(|scope| {
         thread::Builder::new().spawn_scoped(scope, || {
             let _ended = relay(client, &server, shared);
-            // rclone closes no connection by half, and a store that hangs would never close its side.
+            // Shut down both directions: rclone never half-closes a connection, and a hung store would never close its
+            // side.
             server.shutdown(Shutdown::Both)
         })?;
         let _ended = relay(&server, client, shared);
@@ -115,7 +116,7 @@ fn take<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
 }
 
 fn read_target(from: &mut impl Read) -> io::Result<(String, u16)> {
-    // A CONNECT request, whose fourth byte announces an IPv4 address (1), an IPv6 address (4) or a name (3).
+    // Parse a CONNECT request, whose fourth byte is the address type: IPv4 (1), IPv6 (4) or domain name (3).
     let host = match take(from)? {
         [5, 1, 0, 1] => IpAddr::from(take::<4>(from)?).to_string(),
         [5, 1, 0, 4] => IpAddr::from(take::<16>(from)?).to_string(),

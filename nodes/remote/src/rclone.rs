@@ -189,7 +189,7 @@ impl Rclone {
             "--retries=1",
             "--low-level-retries=4",
         ]);
-        // A checksum before the upload would read each file twice.
+        // Disable checksums before the upload, which would read each file twice.
         command.args(["--s3-disable-checksum", "--azureblob-disable-checksum"]).args(self.flags);
         command.arg(format!("--http-proxy=socks5://{}", self.proxy.address)).args(args);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -204,7 +204,7 @@ impl Rclone {
             user.as_ref().map_or(Ok(()), RunUser::become_it)?;
             Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
         };
-        // SAFETY: it makes only system calls.
+        // SAFETY: `prepare` makes only system calls.
         unsafe { command.pre_exec(prepare) };
         Ok(command)
     }
@@ -244,7 +244,7 @@ impl Rclone {
             let reader = scope.spawn(move || output(&mut printed));
             let ended = self.follow(child, &log, report, on_moved);
             match (ended, reader.join().map_err(|_| RemoteFault::failed("cannot read what rclone prints"))?) {
-                // A reader that gives up ends rclone, whose error then says nothing.
+                // Prefer the reader's error: when the reader gives up, rclone exits with an uninformative one.
                 (_, Err(fault)) if fault.is_lasting() => Err(fault),
                 (ended, read) => ended.and(read),
             }
@@ -295,7 +295,7 @@ impl Rclone {
                 if let Some(fault) = self.proxy.take_fault(true) {
                     return Err(fault);
                 }
-                // While rclone checks a large file, it reads the disk and not the store.
+                // Count disk reads as progress too: while rclone verifies a large file, it does not talk to the store.
                 let work = (self.proxy.bytes(), bytes_read(&child.0) >> 24);
                 if work != last_work {
                     active_at = looked;
@@ -324,7 +324,8 @@ impl Rclone {
         for (_, value) in self.secrets.iter().filter(|(_, value)| !value.is_empty()) {
             message = message.replace(value, "****");
         }
-        // The query of a URL may be a signature, in another spelling than that of its secret.
+        // Strip URL query strings, which may contain a signature that is encoded differently from its secret and so was
+        // not masked.
         let tokens = message.split(' ').map(|token| token.split_once('?').map_or(token, |(url, _)| url));
         let message: String = tokens.collect::<Vec<_>>().join(" ").chars().take(500).collect();
         let mentions =

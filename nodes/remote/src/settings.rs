@@ -35,7 +35,7 @@ pub(crate) fn of(store: &RemoteStore, access: &RemoteAccess) -> Result<(Options,
                 ("secret_access_key", secret(secret_access_key_secret)?),
                 ("session_token", secret(session_token_secret)?),
                 ("no_check_bucket", some("true")),
-                // The ETag of an encrypted object does not follow from the checksums of its parts.
+                // The ETag of an encrypted object cannot be derived from the checksums of its parts.
                 ("use_multipart_etag", some("false")),
             ];
             (options, bucket)
@@ -72,19 +72,21 @@ pub(crate) fn of(store: &RemoteStore, access: &RemoteAccess) -> Result<(Options,
 
 /// Returns the flags of every command for a store.
 pub(crate) fn list_flags(store: &RemoteStore) -> &'static [&'static str] {
-    // With KMS, an ETag looks like an MD5 and is none. The store still verifies each upload by its `Content-MD5`.
+    // With KMS encryption, an ETag looks like an MD5 digest but is not one. The store still verifies each upload by its
+    // `Content-MD5`.
     if matches!(store, RemoteStore::S3 { .. }) { &["--ignore-checksum"] } else { &[] }
 }
 
 /// Returns the flags of a command that writes to a store.
 pub(crate) fn list_write_flags(store: &RemoteStore) -> Vec<String> {
     let RemoteStore::S3 { kms_key_id, .. } = store else { return Vec::new() };
-    // Files are split from 200 MiB on. Only a multi-threaded copy reads the parts from disk, instead of keeping them in memory.
+    // Files of 200 MiB or more are uploaded in parts. Only a multi-threaded copy reads the parts from disk instead of
+    // buffering them in memory.
     let parts = ["--s3-chunk-size=32Mi", "--s3-upload-concurrency=16", "--multi-thread-cutoff=200Mi"];
     let mut flags: Vec<String> = parts.map(str::to_owned).into();
-    // Each connection takes several descriptors in the proxy.
+    // Limit the connections, because each one uses several file descriptors in the proxy.
     flags.push("--max-connections=64".to_owned());
-    // A listing must not get these: rclone would then ignore ETags, and ask for each object.
+    // Pass the KMS flags only for writes: in a listing, they would make rclone ignore ETags and query each object.
     if let Some(key) = kms_key_id {
         flags
             .extend(["--s3-server-side-encryption=aws:kms".to_owned(), format!("--s3-sse-kms-key-id={key}")]);
@@ -134,7 +136,8 @@ fn build_sftp_options(store: &RemoteStore, access: &RemoteAccess) -> Result<Opti
     if password.is_none() && key.is_none() {
         return Err(RemoteFault::Invalid("an SFTP server needs a password or a private key".to_owned()));
     }
-    // Else the server may show a key of another kind, which would not match.
+    // Allow only the algorithms of the known host key, or the server may present a key of another type, which would not
+    // match.
     let algorithms = match host_key.split_whitespace().next().unwrap_or_default() {
         "ssh-rsa" => "rsa-sha2-512 rsa-sha2-256 ssh-rsa",
         kind => kind,
@@ -148,7 +151,7 @@ fn build_sftp_options(store: &RemoteStore, access: &RemoteAccess) -> Result<Opti
         ("pass", password),
         ("key_pem", key.map(|key| key.lines().map(|line| format!("{line}\\n")).collect())),
         ("host_key_algorithms", some(algorithms)),
-        // No command is executed on the server.
+        // Never execute commands on the SFTP server.
         ("shell_type", some("none")),
         ("disable_hashcheck", some("true")),
     ])

@@ -30,7 +30,7 @@ impl WebFile {
             .timeout_connect(timeout)
             .timeout_recv_response(timeout)
             .timeout_per_read(timeout);
-        // A redirect may not leave TLS.
+        // Forbid redirects from HTTPS to plain HTTP.
         let config = config.https_only(url.starts_with("https:")).accept_encoding("identity");
         Ok(Self { url: url.to_owned(), agent: access.parse_hosts()?.agent(config), timeout: access.timeout })
     }
@@ -62,7 +62,7 @@ impl WebFile {
 
     /// Lists the file by requesting only its first byte.
     pub(crate) fn list(&self) -> Result<RemoteListing, RemoteFault> {
-        // A server may refuse any range of an empty file.
+        // Retry without a range, because a server may reject any range request for an empty file.
         let response = match self.get(&[("range", "bytes=0-0")]) {
             Err(RemoteFault::Failed(_)) => self.get(&[]),
             response => response,
@@ -73,7 +73,8 @@ impl WebFile {
         };
         let modified = header(&response, "last-modified").to_owned();
         let hash = header(&response, "etag").to_owned();
-        // Such a file cannot be told from an earlier one.
+        // Without `Last-Modified` or `ETag`, changes cannot be detected, so a random stamp makes the file look new each
+        // time.
         let stamp = if modified.is_empty() && hash.is_empty() {
             rand::random::<u64>().to_string()
         } else {

@@ -80,7 +80,7 @@ impl Mixture {
     ) -> Mixture {
         let mut parts = vec![(1.0, vec![Kernel::Uniform; axes.len()])];
         parts.extend((0..trials.len()).map(|rank| (weight(rank), Vec::new())));
-        // Kernels narrow as the trials get more, and more slowly in many dimensions.
+        // The minimum kernel width shrinks as the number of trials grows, and more slowly in many dimensions.
         let min = (0.5 * (axes.len() as f64).sqrt() / count as f64).clamp(0.01, 0.5);
         for (axis, choices) in axes.iter().enumerate() {
             let mut centres: Vec<f64> = trials.iter().filter_map(|trial| trial[axis]).map(middle).collect();
@@ -92,7 +92,7 @@ impl Mixture {
                         Kernel::Peak { cell, share: centres.len() as f64 / (centres.len() + choices) as f64 }
                     }
                     (Some(cell), None) => {
-                        // As wide as the larger gap to a neighbour.
+                        // The kernel is as wide as the larger of the gaps to its two neighbours.
                         let centre = middle(cell);
                         let at = centres.partition_point(|other| *other < middle(cell));
                         let neighbours =
@@ -118,7 +118,7 @@ impl Mixture {
                 return kernels;
             }
         }
-        // After rounding, the weights may add up to less than one.
+        // Rounding errors can make the weights add up to less than one, so fall back to the first component.
         &self.0[0].1
     }
 

@@ -90,7 +90,7 @@ impl Sampler {
             let mut random = SplitMix::new(seed, number);
             return self.space.point_at(&mut std::iter::repeat_with(|| random.unit()));
         }
-        // The sequence has 2^16 points and 256 axes. Beyond them, it begins again with another seed.
+        // The Sobol sequence has 2^16 points and 256 axes. Beyond those limits, it restarts with another seed.
         let sobol = |axis: u32| {
             let seed = SplitMix::new(seed, (number >> 16) << 32 | u64::from(axis / 256)).next_u64();
             f64::from(sobol_burley::sample(u32::from(number as u16), axis % 256, seed as u32))

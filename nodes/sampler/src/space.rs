@@ -65,13 +65,13 @@ impl NumberScale {
     }
 
     fn value(self, place: f64) -> Value {
-        // At an end itself, a half would be rounded to a value that has no chance.
+        // Stay off the exact ends of the range, where a half step would be rounded to a value with zero probability.
         let place = place.clamp(1e-12, 1.0 - 1e-12);
         let exact = self.at(place);
         if let Some(q) = self.q {
             return multiple((exact / q).round(), q);
         }
-        // People read and type these, so they have only the digits that matter.
+        // Round to as few digits as possible, because people read and type these values.
         let is_near = |short: &f64| {
             let moved = self.place(*short);
             (moved - place).abs() < 1e-6 && (0.0..=1.0).contains(&moved)
@@ -196,7 +196,7 @@ impl Parameter {
                     if index == chosen.min(all.len() - 1) {
                         value = option.value_at(place);
                     } else {
-                        // Skip the axes of this option, so that later parameters keep theirs.
+                        // Skip the axes of an option that was not chosen, so that later parameters keep their axes.
                         for _axis in option.axes() {
                             place.next();
                         }

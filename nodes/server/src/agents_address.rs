@@ -18,7 +18,7 @@ pub(crate) fn agents_address(http: SocketAddr) -> SocketAddr {
     };
     match (own, http.port()) {
         (None, _) => SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
-        // Any free port, as for clients.
+        // If the HTTP port is chosen by the system, so is the port for agents.
         (Some(own), 0) => SocketAddr::new(own, 0),
         (Some(own), port) => SocketAddr::new(own, port.checked_add(1).unwrap_or(0)),
     }

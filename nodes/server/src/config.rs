@@ -223,7 +223,7 @@ impl ServerConfig {
         Limits {
             retention: self.retention.days.map_or(defaults.retention, days),
             retained_runs: self.retention.runs.unwrap_or(defaults.retained_runs),
-            // A node is not silent before its lease has ended.
+            // A node cannot count as lost before its lease has expired.
             lost_after: self
                 .workers
                 .lost_after

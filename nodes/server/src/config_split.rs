@@ -62,14 +62,15 @@ impl ServerConfig {
             }
             shared.insert(format!("sizes.{}", size.name), value);
         }
-        let sign_in = self.sign_in.clone().map(|own| SignInSettings { client_secret_file: None, ..own });
+        let sign_in =
+            self.sign_in.clone().map(|settings| SignInSettings { client_secret_file: None, ..settings });
         let compared = collect_given([
             ("datastores", json!(Some(&self.datastores).filter(|rules| !rules.is_empty()))),
             ("mirrors", json!(self.mirrors)),
             ("outside", json!(self.outside.filter(|allowed| !allowed))),
             ("preparation.limit_mib", json!(self.preparation.limit_mib)),
             ("preparation.shared_folder", json!(self.preparation.shared_folder)),
-            // Each controller may have credentials of its own.
+            // Compare only the names of providers, because each controller may have its own credentials.
             ("providers", json!(self.providers.keys().collect::<Vec<_>>())),
             ("sign_in", json!(sign_in)),
             ("webhooks.allow", json!(self.webhooks.allow)),

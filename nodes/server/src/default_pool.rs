@@ -57,7 +57,7 @@ async fn send_command(controller: &Controller, command: ClientCommand) -> Result
 }
 
 async fn ensure_this_machine(controller: &Controller, is_new: bool) -> Result<Option<String>, ServerError> {
-    // Without this size, the memory of the machine is unknown.
+    // If the catalogue lacks this size, the machine's memory is unknown, so no pool is created.
     let Ok(size) = controller.catalogue().find(THIS_MACHINE) else { return Ok(None) };
     let existing = controller.read(move |core| {
         let state = core.state();
@@ -91,7 +91,7 @@ async fn ensure_this_machine(controller: &Controller, is_new: bool) -> Result<Op
         if options.is_empty() {
             return Ok(());
         }
-        // The pool that this one replaces took its defaults, limits and classes with it.
+        // Restore the defaults, limits and classes, which were deleted along with the replaced pool.
         let (workspace, pool) = (DEFAULT_WORKSPACE.to_owned(), wanted.name.clone());
         let options = Box::new(options.clone());
         send_command(controller, ClientCommand::SetPoolOptions { workspace, pool, options }).await
@@ -118,7 +118,7 @@ fn settings(name: &str, size: VmSize, max_instances: u32) -> PoolSettings {
 
 /// Returns `true` if the pool `default` still has the imitated VMs and the settings that an earlier release gave it.
 fn is_unchanged(pool: &PoolSettings) -> bool {
-    // Settings that a later release adds are not in the stored text.
+    // Parse and reserialize the settings, because the stored text lacks those that later releases have added.
     let provider = LocalSettings::parse(&pool.provider).map(|settings| settings.to_json());
     // The default order depends on the release that created the pool.
     let order = if pool.order == QueueOrder::People { QueueOrder::Fair } else { pool.order };

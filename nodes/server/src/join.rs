@@ -68,7 +68,7 @@ fn install(data: &Path, path: &Path) -> Result<Membership, ServerError> {
 /// Initialises `data` as the directory of the bundle's controller. `token` is the clients' token.
 pub fn install_bundle(data: &Path, bundle: &JoinBundle, token: Option<&str>) -> Result<(), ServerError> {
     create_private_folder(data)?;
-    // Save the token first: installing the bundle is the last step, which makes the folder valid.
+    // Save the token first, because installing the bundle makes the directory valid and so must be the last step.
     if let Some(token) = token {
         token::save(&data.join(token::FILE), token)?;
     }
@@ -128,7 +128,7 @@ mod tests {
         assert!(at("c2.join").exists());
         let lost = join(&at("e"), Some(&at("c1.join")), drop).unwrap_err();
         assert!(lost.to_string().contains("--replaces"), "{lost}");
-        // As after a crash between installing and removing the bundle.
+        // Simulate a crash between installing the bundle and removing it.
         bundles[0].save(&at("c1.join")).unwrap();
         assert_eq!(join(&at("d"), Some(&at("c1.join")), drop).unwrap().id, 1);
         assert!(!at("c1.join").exists());

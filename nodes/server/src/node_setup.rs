@@ -48,7 +48,7 @@ fn renew(file: &Path, setup: &NodeSetup<'_>) -> Result<(), ServerError> {
     if CaCert::load(&worker.ca).is_ok_and(|known| known == *setup.ca) {
         return Ok(());
     }
-    // The CA comes last: with it the agent closes its connections, and makes new ones with its new certificate.
+    // Save the CA last, because a new CA makes the agent reconnect, which needs the new certificate.
     let saved = setup.identity.save(&worker.identity).and_then(|()| setup.ca.save(&worker.ca));
     Ok(saved?)
 }
@@ -67,10 +67,11 @@ fn write(config: &ServerConfig, shared: &Path, setup: NodeSetup<'_>) -> Result<(
     worker.machine_gpus = (count > 0).then(|| MachineGpus {
         count,
         register: shared.join(GPUS_IN_USE),
-        // A VM with GPUs lends none to runs that name none. This machine does, and so do VMs without any.
+        // A simulated VM with GPUs does not lend free GPUs to runs that request none. The server's own machine does,
+        // and so do VMs without GPUs.
         lend_free: size.capacity.gpu_milli == 0 || size.name == THIS_MACHINE,
     });
-    // Names with values, since the agent does not inherit all variables of the server.
+    // Pass each variable with its value, because the agent does not inherit the server's whole environment.
     let with_value = |name: &String| Some(format!("{name}={}", std::env::var(name).ok()?));
     worker.pass_environment = config.workers.pass_environment.iter().filter_map(with_value).collect();
     Machine::pass_gpu_limits(&mut worker.pass_environment);

@@ -96,11 +96,12 @@ impl RunningServer {
         let own_gpus = machine.identify_gpus();
         config.add_this_machine(&machine);
         let program = find_program(&program)?;
-        // Bind the port first, so that a port in use stops the start before anything is changed.
+        // Bind the port first, so that startup fails before changing anything if the port is in use.
         let mut socket = GatewaySocket::bind(http)?.with_https(config.http.https(&data)?);
         socket.respond_while_starting().map_err(ServerError::GatewayStart)?;
         let url = if socket.is_secure() { socket.url_for_others(None) } else { String::new() };
-        // No other machine can download the program from a server on a loopback address.
+        // A server without TLS listens on a loopback address, so no other machine can download the program and needs
+        // its digest.
         if socket.is_secure() {
             hash_in_background(&program);
         }
@@ -133,7 +134,7 @@ impl RunningServer {
         let file = &options.file;
         let config = options.file.server();
         let program = find_program(&options.program)?;
-        // Bind the port first, so that a port in use stops the start before anything is changed.
+        // Bind the port first, so that startup fails before changing anything if the port is in use.
         let socket = GatewaySocket::bind(file.http)?;
         let member = join(&file.data, options.join.as_deref(), notify)?;
         let mut socket = socket.with_https(config.http.https(&file.data)?);
@@ -250,7 +251,7 @@ fn find_served_program(program: &Path) -> PathBuf {
 /// a client waits for a response.
 fn hash_in_background(program: &Path) {
     let program = find_served_program(program);
-    // The thread is detached, so that a server which stops at once does not wait for it.
+    // The thread is detached, so that a server that stops immediately does not wait for it.
     let started = std::thread::Builder::new().name("program-digest".to_owned()).spawn(move || {
         if let Err(error) = compute_program_digest(&program) {
             tracing::warn!(%error, "cannot read {}, which joining machines download", program.display());

@@ -26,7 +26,7 @@ impl Server {
         let serve = async move || {
             let (server, _pools) =
                 RunningServer::standalone(options, |notice| tracing::info!("{notice}")).await?;
-            // `start` waits for this.
+            // `start` waits for this message, so a failed send needs no handling.
             drop(started.send((server.url.clone(), server.token.clone())));
             let ended = tokio::select! {
                 () = async { server.drain(drain_requested.await.is_err()).await } => Ok(()),
@@ -45,7 +45,7 @@ impl Server {
         };
         match has_started.recv() {
             Ok(address) => (server.url, server.token) = address,
-            // The thread has ended with the reason.
+            // The server thread has ended early, and joining it returns the error.
             Err(mpsc::RecvError) => server.join()?,
         }
         Ok(server)
@@ -64,7 +64,7 @@ impl Server {
     /// Stops starting runs, waits for the active ones, and stops the server. Returns the error if the server has failed
     /// before.
     pub fn stop(mut self) -> Result<(), ServerError> {
-        // A server that has failed does not listen any more.
+        // Sending fails if the server has already failed; `join` then returns the error.
         let _failed = self.drain.take().map(|drain| drain.send(()));
         self.join()
     }

@@ -173,8 +173,8 @@ pub fn azure_environment(environment: &EnvironmentRef) -> Option<&'static AzureE
     if ["automl", "ai-ml-automl"].contains(&name) {
         return Some(&*AUTOML);
     }
-    // Longer names, such as `sklearn-1.5-ubuntu22.04-py310-cpu`, say more about the same environment. What they say about CUDA
-    // does not concern the packages.
+    // Match by prefix, because longer names such as `sklearn-1.5-ubuntu22.04-py310-cpu` refer to the same environment.
+    // The CUDA suffix does not affect the packages.
     let is_same = |known: &&AzureEnvironment| {
         let known = plain(known.name).split("-cuda").next().unwrap_or_default();
         name.strip_prefix(known).is_some_and(|rest| !rest.starts_with(|next: char| next.is_ascii_digit()))

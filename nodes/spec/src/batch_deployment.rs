@@ -273,7 +273,7 @@ impl PipelineDocument {
         if inputs.is_empty() && PipelineDocument::is_parallel(&self.json) {
             return refuse(format!("give the files to score as the input `{BATCH_INPUT}`"));
         }
-        // `check_deployment` has found these to be maps.
+        // Indexing cannot panic, because `check_deployment` has verified that these values are maps.
         for (name, input) in inputs {
             self.json["inputs"][name] = input;
         }

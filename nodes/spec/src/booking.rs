@@ -66,7 +66,7 @@ pub fn read_booking_file(path: &Path) -> Result<(String, Value), SpecError> {
             "machines" | "users" => {
                 json!(field.list()?.iter().map(Field::text).collect::<Result<Vec<_>, _>>()?)
             }
-            // This keeps the spelling of `17:00`, which YAML reads as a number.
+            // Read the value as text to preserve `17:00`, which YAML would parse as a number.
             _ => json!(field.text()?),
         };
         keys.insert(key.to_owned(), value);
@@ -163,7 +163,8 @@ impl BookingTimes {
     pub fn list_windows(&self, zone: &NamedZone, now: WallMicros) -> Vec<BookingWindow> {
         let windows = self.list_weeks(zone, now).map(|week| {
             let (from, until) = self.find_window(zone, week);
-            // A clock change must not make a window of nearly a week reach into the next one.
+            // Clamp the end, so that a daylight saving change cannot make a window of nearly a week overlap the next
+            // window.
             let until = if self.is_weekly { until.min(self.find_window(zone, week + 1).0) } else { until };
             BookingWindow { from: to_wall(from), until: to_wall(until) }
         });

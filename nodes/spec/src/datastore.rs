@@ -55,7 +55,7 @@ const TYPES: [(&str, (&MapSchema, ReadStore)); 8] = [
             |fields| read_azure(fields, "file", "file_share_name").map(RemoteStore::AzureFiles),
         ),
     ),
-    // Such an account also answers as Blob Storage.
+    // A Data Lake Gen2 account also supports the Blob Storage API.
     (
         "azure_data_lake_gen2",
         (keys!["account_name", "filesystem", "prefix", "endpoint", "protocol", "credentials"], |fields| {
@@ -216,7 +216,8 @@ fn read_sftp(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
             .map
             .contradiction("SFTP needs `credentials` with a `password` or a `private_key`"));
     }
-    // A line of `ssh-keyscan` begins with the host, and one of a `.pub` file ends with a comment.
+    // Extract the key type and the key: `ssh-keyscan` output starts with the host, and a `.pub` line ends with a
+    // comment.
     let line = fields.text("host_key")?.unwrap_or_default();
     let is_type = |token: &&str| token.starts_with("ssh-") || token.starts_with("ecdsa-");
     let key: Vec<&str> = line.split_whitespace().skip_while(|token| !is_type(token)).take(2).collect();
@@ -243,7 +244,7 @@ fn read_azure(fields: &Fields<'_>, service: &str, container: &str) -> Result<Azu
     let scheme =
         fields.read("protocol", |field| field.parse_choice(&schemes, str::to_lowercase))?.unwrap_or("https");
     let account = read_name(fields, "account_name")?;
-    // Azure ML's `endpoint` is the domain of a cloud. An emulator needs a whole URL.
+    // In Azure ML, `endpoint` is a cloud's domain suffix. A full URL is accepted too, for emulators.
     let endpoint = match fields.get("endpoint") {
         Some(field) if field.text()?.contains("://") => parse_url(&field)?,
         Some(_) => format!("{scheme}://{account}.{service}.{}", read_name(fields, "endpoint")?),

@@ -21,7 +21,7 @@ pub fn fuzz_read(bytes: &[u8]) {
     drop(crate::example_request(&|name| (name == "MLmodel").then(|| String::from_utf8_lossy(bytes).into())));
     drop(crate::select_table_files(bytes.to_vec(), &["a.csv", "b/ü.csv"]));
     if let Ok(json) = serde_json::from_slice::<serde_json::Value>(bytes) {
-        // Each registered component is the document itself, so that it may name itself.
+        // Resolve every registered component to the document itself, to exercise self-references.
         let document = PipelineDocument::from_json(json.clone());
         drop(document.compile(&mut |_, version| Some((version.to_owned(), json.clone()))));
         for (_, kind, _) in crate::import::rest::saved::KINDS {

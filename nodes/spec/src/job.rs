@@ -220,8 +220,8 @@ impl CommandJob {
         {
             job.command = fields.required("command")?.text()?;
         }
-        // Like the Azure ML client, refuse unknown inputs while reading. `CommandJob::template` reports other errors in
-        // expressions before the job runs.
+        // Reject unknown inputs while reading, as the Azure ML client does. `CommandJob::template` reports other errors
+        // in expressions before the job runs.
         if !job.is_verbatim()
             && let Ok(template) = expand::Template::parse_parts(&job.command)
         {
@@ -235,7 +235,7 @@ impl CommandJob {
     /// body.
     pub(crate) fn read_spark(root: &Field<'_>, folder: Option<&Path>) -> Result<CommandJob, SpecError> {
         let job = CommandJob::read(&Field::root(&spark::build_command_job(root)?, root.source()), folder)?;
-        // A preparation may make the files.
+        // Skip the check if the job has a `prepare` step, which may create the files.
         if let Some(folder) = folder.filter(|_| job.tidegate.prepare.is_none()) {
             spark::check_files(root, folder)?;
         }
@@ -425,7 +425,7 @@ fn code(field: &Field<'_>) -> Result<DataPath, SpecError> {
 
 fn parse_variables(field: &Field<'_>) -> Result<IndexMap<String, Literal>, SpecError> {
     let variable = |(name, value): (&str, Field<'_>)| {
-        // The operating system takes variables as `name=value`, ended by a zero byte.
+        // The operating system stores variables as NUL-terminated `name=value` strings.
         if name.is_empty() || name.contains(['=', '\0']) {
             return Err(value.contradiction(
                 "the name of an environment variable must not be empty or contain `=` or a zero byte",

@@ -324,7 +324,7 @@ impl PoolSpec {
         if !self.tidegate.as_ref().is_some_and(|keys| keys.contains_key("order")) {
             self.sharing.order = match existing {
                 None => default,
-                // Removing `order: strict` from a file has always restored fair share between teams.
+                // For backward compatibility, removing `order: strict` from a file restores fair share between teams.
                 Some(QueueOrder::Strict) => QueueOrder::Fair,
                 Some(order) => order,
             };

@@ -170,15 +170,15 @@ fn read_job(
     let mut tree = parse_yaml(&source)?;
     if let Value::Map(overrides) = &field.node.value {
         let job = tree.to_json();
-        let own = field.node.to_json();
-        // A component declares the inputs of a pipeline that names it.
+        let overrides_json = field.node.to_json();
+        // Skip the check if the pipeline refers to a component, which declares the inputs itself.
         let inputs = Fields::of(field)?.get("inputs").filter(|_| job["component"].is_null());
         for (name, input) in inputs.and_then(|field| field.entries().ok()).unwrap_or_default() {
-            // An expression may have spaces inside its braces.
+            // Strip spaces first, because an expression may have them inside its braces.
             let is_used = |keys: &serde_json::Value| {
                 keys.to_string().replace(' ', "").contains(&format!("inputs.{name}}}"))
             };
-            if job["inputs"].get(name).is_none() && !is_used(&job) && !is_used(&own) {
+            if job["inputs"].get(name).is_none() && !is_used(&job) && !is_used(&overrides_json) {
                 let known =
                     job["inputs"].as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
                 let near = crate::diagnostics::suggestion::nearest(name, known)

@@ -63,7 +63,7 @@ fn every_key_of_azure_mls_schemas_is_known() {
         checked += 1;
     }
     assert!(checked > 90, "only {checked} keys were checked");
-    // Paths without a schema of ours: read-only maps, and the second way to write environment variables.
+    // Our schema does not cover the read-only maps, or the alternative form of environment variables.
     elsewhere.retain(|path| {
         !path.starts_with("creation_context.") && !path.starts_with("environment.creation_context.")
     });

@@ -80,7 +80,7 @@ impl EndpointSpec {
 
     fn read(root: &Field<'_>) -> Result<EndpointSpec, SpecError> {
         let fields = root.read_map(&SCHEMA)?;
-        // Both kinds of token say who the caller is, as the token of a user does here.
+        // Both Azure token modes identify the caller, so both map to Tidegate's user tokens.
         let modes = [("key", true), ("aml_token", false), ("aad_token", false)];
         let takes_keys = fields.read("auth_mode", |field| field.parse_choice(&modes, str::to_lowercase))?;
         let unused = [

@@ -72,7 +72,7 @@ pub fn read_archive(
             tar_file::read(&mut tar, &mut entries, store)?;
             check_gzip(tar)?;
         }
-        // Without a checksum, only the mark shows that no entry is missing.
+        // A plain tar file has no checksum, so only its end marker shows that no entry is missing.
         _ => {
             if !tar_file::read(&mut archive, &mut entries, store)? {
                 return Err(ArchiveError::Broken("the tar file ends before its end mark".to_owned()));
@@ -88,7 +88,8 @@ fn check_gzip(mut rest: MultiGzDecoder<impl Read>) -> Result<(), ArchiveError> {
         Ok(MAX_PADDING_BYTES) => {
             Err(ArchiveError::Broken("too much follows the end of the tar file".to_owned()))
         }
-        // Without a header the last checksum was right. bsdtar writes zeros after it.
+        // If no gzip header is open, the last checksum was valid and the error is only about trailing bytes, such as
+        // the zeros that bsdtar writes.
         Err(error) if rest.header().is_some() => Err(ArchiveError::broken(error)),
         Ok(_) | Err(_) => Ok(()),
     }

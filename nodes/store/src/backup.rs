@@ -214,7 +214,7 @@ impl StoredBackup {
         if fs::metadata(&path).map_err(|error| unreadable(&path, error))?.len() <= MAX_TREE_BYTES as u64 {
             self.read(&[*digest], &mut bytes)?;
         }
-        // A blob that is not a tree names no files.
+        // A blob that is not a tree references no files.
         let mut files = FolderTree::decode(&bytes).unwrap_or_default().contents();
         files.retain(|file| place(&self.folder, file).exists());
         Ok(files)

@@ -34,7 +34,7 @@ pub(crate) fn open_folder_at(root: impl AsFd, path: &str) -> io::Result<OwnedFd>
 pub(crate) fn open_file_at(root: impl AsFd, path: &str) -> io::Result<File> {
     let (parent, name) = split(path);
     let parent = open_folder_at(root, parent)?;
-    // `NONBLOCK`, because opening a pipe would wait for its other end.
+    // Use `NONBLOCK`, because opening a named pipe would otherwise block until it has a writer.
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = File::from(openat(parent, name, flags, Mode::empty())?);
     if !file.metadata()?.is_file() {

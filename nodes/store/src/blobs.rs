@@ -162,7 +162,8 @@ impl BlobStore {
 
     fn make_space(&self, bytes: u64, kept_part: Option<Digest>) -> Result<(), StoreError> {
         let check = || error::check_free_space(&self.inner.folder, self.inner.options.keep_free, bytes);
-        // In a cache, most parts belong to canceled runs, which must not hold up the next run.
+        // In a cache, drop idle partial blobs immediately: most belong to canceled runs, and must not delay the next
+        // run.
         let idle = if self.inner.options.durable { KEEP_PARTS_WHEN_FULL } else { Duration::ZERO };
         check().or_else(|_| self.drop_idle_parts(idle, kept_part).and_then(|()| check()))
     }

@@ -114,7 +114,7 @@ mod tests {
         let tree = scan_folder(temp.path(), &ScanOptions::output(1000)).unwrap().tree;
         FileTimes::just_before_now(&tree).apply(&tree, temp.path()).unwrap();
         let code = CodeFiles::note(&tree, temp.path()).unwrap();
-        // A file that is written again with the same content is a result.
+        // A file that is rewritten with the same content still counts as a result.
         fs::write(at("outputs/changed"), "x").unwrap();
         fs::write(at("outputs/both/2"), "x").unwrap();
         let copied = fs::metadata(at("outputs/same")).unwrap().modified().unwrap();

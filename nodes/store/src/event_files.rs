@@ -60,7 +60,7 @@ pub fn is_event_file(path: &Path) -> bool {
 pub fn find_event_files(mut folders: Vec<PathBuf>) -> Vec<PathBuf> {
     let mut found = Vec::new();
     while let Some(folder) = folders.pop() {
-        // The run makes and removes folders meanwhile.
+        // Ignore errors, because the run may create and remove directories concurrently.
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             let name = entry.file_name();
             match entry.file_type() {
@@ -91,7 +91,7 @@ impl EventFile {
     /// # Errors
     /// The next record cannot be read.
     pub fn read_on(&mut self) -> Result<Vec<(u64, EventRecord)>, EventFileError> {
-        // The run may have put a link or a pipe in its place.
+        // The run may have replaced the file with a symlink or a named pipe.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let mut file = match rustix::fs::open(&self.path, flags, Mode::empty()) {
             Err(rustix::io::Errno::NOENT) => return Ok(Vec::new()),

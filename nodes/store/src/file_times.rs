@@ -43,7 +43,8 @@ impl FileTimes {
     ) -> io::Result<FileTimes> {
         let root = beneath::open_root(folder)?;
         let time = |entry: &TreeEntry| {
-            // A tree has links that leave its folder as what they lead to.
+            // A tree stores a symlink that leaves its directory as the link's target, so follow symlinks unless the
+            // entry is one.
             let is_link = matches!(entry.kind, TreeKind::Symlink { .. });
             let flags = if is_link { AtFlags::SYMLINK_NOFOLLOW } else { AtFlags::empty() };
             let found = statat(&root, locate(&entry.path), flags)?;

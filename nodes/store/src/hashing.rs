@@ -99,7 +99,7 @@ impl BackgroundDigest {
                 }
                 digest
             });
-            // If the system has no thread to spare, this one hashes.
+            // If no thread can be spawned, hash on the current thread.
             self.thread = started.ok().map(|thread| (chunks, thread));
         }
         match &self.thread {

@@ -149,7 +149,7 @@ impl RunHistory {
     /// When the file cannot be opened, is damaged, or was written by a newer release.
     pub fn open(path: &Path, blobs: BlobStore) -> Result<Self, HistoryError> {
         let mut db = sqlite::open_writer(path, &schema::FORMAT)?;
-        // A full disk must not keep the controller from starting for the sake of an index.
+        // Only warn, because a full disk must not keep the controller from starting just to build an index.
         if let Err(error) = inputs::backfill(&mut db, &blobs) {
             tracing::warn!(%error, "the inputs of earlier jobs were not indexed; the next start tries again");
         }
@@ -212,7 +212,7 @@ impl RunHistory {
         });
         let mut bodies = Vec::new();
         let mut expected = Vec::new();
-        // The runs of a batch often have the same specification.
+        // Skip consecutive duplicates, because the runs of a batch often have the same specification.
         let mut previous = None;
         for submit in submits {
             let current = Some((submit.digest, &submit.body));

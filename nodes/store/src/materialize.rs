@@ -136,14 +136,15 @@ impl TreeWriter<'_> {
     fn create_folder(&self, parent: &OwnedFd, path: &str, name: &str) -> Result<(), MaterializeError> {
         match mkdirat(parent, name, Mode::from_raw_mode(0o777)) {
             Ok(()) => Ok(()),
-            // An existing folder is reused, but not a link to a folder.
+            // Reuse an existing directory, but not a symlink to a directory.
             Err(Errno::EXIST) if open_folder(parent, name).is_ok() => Ok(()),
             Err(error) => Err(self.create_failed("create the directory", path, error)),
         }
     }
 
     fn write_file(&self, folder: &OwnedFd, name: &str, file: &FileEntry<'_>) -> Result<(), MaterializeError> {
-        // A hard link shares the mode of the store's file, which is not executable.
+        // Do not hard-link executables, because a hard link shares the mode of the store's file, which is not
+        // executable.
         if self.mode == FileMode::HardLink && !file.executable && self.link(folder, name, file)? {
             return Ok(());
         }
@@ -165,14 +166,15 @@ impl TreeWriter<'_> {
         let Some((store, stored)) = self.find_stored(file) else {
             return Ok(false);
         };
-        // An earlier run may have written through its link.
+        // Verify the blob, because an earlier run may have modified it through a hard link.
         if store.checked_ago(file.digest).is_none() && !store.check(file.digest)? {
             return Err(self.report_damaged(file));
         }
         match linkat(CWD, &stored, folder.as_fd(), name, AtFlags::empty()) {
             Ok(()) => Ok(true),
             Err(Errno::EXIST) => Err(self.create_failed("link", file.path, Errno::EXIST)),
-            // Another file system, too many links, or no permission: copy instead.
+            // Fall back to copying if the target is on another file system, there are too many links, or permission is
+            // denied.
             Err(error) => {
                 tracing::debug!(%error, stored = %stored.display(), "copied instead of linked");
                 Ok(false)

@@ -184,7 +184,7 @@ impl<'a> EntryTarget<'a> {
         source: &dyn ResumableSource,
     ) -> Result<(), MaterializeError> {
         let (end, mode) = if content.executable { ("-x", 0o777) } else { ("", 0o666) };
-        // Named by its digest, so that a later call can resume.
+        // Name the partial file after its digest, so that a later call can resume the download.
         let part = format!(".{}{end}.part", content.digest);
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let opened = openat(&self.folder, part.as_str(), flags, Mode::from_raw_mode(mode));
@@ -215,7 +215,7 @@ impl<'a> EntryTarget<'a> {
         if self.fetch_rest(content, to, source)? {
             return Ok(true);
         }
-        // The part from an earlier call may be damaged, or the source. Start again from the first byte.
+        // Either the partial file from an earlier call or the source is damaged, so restart from the first byte.
         to.set_len(0).and_then(|()| to.rewind()).map_err(|error| self.io("empty", error))?;
         source.report_damage(content.digest).map_err(|error| self.source_error(error))?;
         self.fetch_rest(content, to, source)
@@ -253,7 +253,8 @@ impl<'a> EntryTarget<'a> {
 
     fn rename(&self, part: &str) -> Result<(), MaterializeError> {
         match renameat_with(&self.folder, part, &self.folder, self.name, RenameFlags::NOREPLACE) {
-            // The file system does not support `NOREPLACE`. `MissingEntries::of` found no file with this name.
+            // The file system does not support `NOREPLACE`. A plain rename will do, because `MissingEntries::of` found
+            // no file with this name.
             Err(Errno::INVAL | Errno::NOSYS) => renameat(&self.folder, part, &self.folder, self.name),
             renamed => renamed,
         }

@@ -230,7 +230,7 @@ fn leave_links_out(
         if leaving.is_empty() {
             return;
         }
-        // Other links may have led through the removed ones, so check again.
+        // Other symlinks may have resolved through the removed ones, so check again.
         entries.retain(|entry| !leaving.contains(&entry.path));
         left_out.extend(leaving.into_iter().map(|path| (path, "the symbolic link leaves the directory")));
     }
@@ -257,7 +257,8 @@ impl ScannedFolder {
     pub fn store_in(&self, store: &BlobStore) -> Result<Digest, ScanError> {
         let mut missing = store.hold(&self.tree.contents()).map_err(ScanError::Store)?;
         for (path, digest, size) in self.tree.files() {
-            // `missing` is sorted like the tree's contents. Each content is stored once.
+            // `missing` is sorted like the tree's contents, so binary search works. Files with the same content are
+            // stored once.
             let Ok(at) = missing.binary_search(&digest) else {
                 continue;
             };

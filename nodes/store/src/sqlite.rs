@@ -60,7 +60,7 @@ fn try_open_writer(path: &Path, format: &DatabaseFormat) -> rusqlite::Result<Con
     let mut db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE, format.checks_pages)?;
     db.busy_timeout(Duration::from_secs(10))?;
     db.set_prepared_statement_cache_capacity(64);
-    // Must be set before the first table exists. Allows `release_pages`.
+    // `auto_vacuum` must be set before the first table is created, and is required by `release_pages`.
     db.pragma_update(None, "auto_vacuum", "INCREMENTAL")?;
     db.pragma_update(None, "journal_mode", "WAL")?;
     db.pragma_update(None, "synchronous", format.synchronous)?;
@@ -77,13 +77,13 @@ fn try_open_writer(path: &Path, format: &DatabaseFormat) -> rusqlite::Result<Con
             }
         }
     }
-    // A newer format may lack the tables of these indexes. The caller refuses it.
+    // Skip the indexes for a newer format, which may lack their tables. The caller rejects such a database.
     if version <= format.version {
         transaction.execute_batch(format.indexes)?;
     }
     transaction.commit()?;
-    // SQLite copies each page that a statement changes, to undo it. Once that has gone to a file, all of a transaction's do. Not
-    // earlier: new indexes are sorted there too.
+    // Keep statement journals in memory: once one spills to a file, all later ones of the transaction do too. Set this
+    // only after creating the indexes, whose sorting also uses the temporary store.
     db.pragma_update(None, "temp_store", "MEMORY")?;
     // A killed process may have left commits in the write-ahead log that were never synced.
     checkpoint(&db, "TRUNCATE")?;
@@ -136,7 +136,8 @@ pub(crate) fn side_file(path: &Path, suffix: &str) -> PathBuf {
 }
 
 pub(crate) fn connect(path: &Path, access: OpenFlags, checks_pages: bool) -> rusqlite::Result<Connection> {
-    // No URI flag, because a folder's name may contain '?'. No mutex, because only one thread uses a connection at a time.
+    // Omit the URI flag, because a directory name may contain '?'. Disable the mutex, because only one thread uses a
+    // connection at a time.
     let flags = access | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     if checks_pages { checksums::open(path, flags) } else { Connection::open_with_flags(path, flags) }
 }
@@ -208,7 +209,7 @@ impl ReaderPool {
         &self,
         query: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<T, StoreError> {
-        // Waiting here could deadlock, because one query may run inside another.
+        // Blocking on the lock could deadlock, because one query may run inside another.
         let in_use = self.in_use.try_read();
         if matches!(in_use, Err(TryLockError::WouldBlock)) {
             return Err(StoreError::damaged_database(&self.path, "it is being replaced; try again"));

@@ -108,7 +108,7 @@ impl FolderTree {
 
     /// Returns the total size of all files in bytes.
     pub fn total_bytes(&self) -> u64 {
-        // Cannot overflow, because the sum was checked when the tree was made.
+        // The sum cannot overflow, because it was checked when the tree was built.
         self.files().map(|(_, _, size)| size).sum()
     }
 
@@ -163,7 +163,8 @@ impl FolderTree {
         }
         check::check(&entries)?;
         let tree = Self { entries };
-        // Each tree must have only one encoding and digest. Refuse other spellings of numbers, and bytes after the end.
+        // Each tree must have exactly one encoding and digest, so reject non-canonical number encodings and trailing
+        // bytes.
         let mut rest = ExpectedBytes(bytes);
         if rmp_serde::encode::write(&mut rest, &EncodedTree { format, entries: &tree.entries }).is_err()
             || !rest.0.is_empty()

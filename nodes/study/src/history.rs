@@ -58,7 +58,7 @@ impl History {
         let pools = client.pools()?;
         let quotas = client.quotas()?;
         check_one_workspace(&pools.items)?;
-        // A run without a team counts for its pool's team, as in `tidegate usage` and `tidegate cost`.
+        // A run without a team is charged to its pool's team, as in `tidegate usage` and `tidegate cost`.
         for job in workload.jobs.iter_mut().filter(|job| job.team.is_none()) {
             let pool = pools.items.iter().find(|pool| job.pool.as_deref() == Some(&pool.name));
             job.team = pool.and_then(|pool| pool.team.as_deref()).map(Into::into);
@@ -69,7 +69,7 @@ impl History {
             sizes: collect_priced_sizes(&pools.items, sizes),
             pools: planned.collect::<Result<_, _>>()?,
             quotas: build_planned_quotas(&quotas.items),
-            // An expected time is no limit in Tidegate.
+            // Tidegate does not stop a run at its expected time.
             stops_at_requested: false,
             ..Scenario::default()
         };
@@ -128,7 +128,7 @@ fn build_workload(details: &[Value], span: Duration, now: Duration) -> Result<Wo
     let mut workload =
         read(json.as_slice(), &options).map_err(|error| PlanError::History(Box::new(error)))?;
     workload.is_history = true;
-    // There is no file in which a reader could look up a line.
+    // Drop the line numbers, because these rows do not come from a file.
     for rows in workload.rows.repaired.values_mut().chain(workload.rows.left_out.values_mut()) {
         rows.first_lines.clear();
     }
@@ -148,7 +148,7 @@ fn fetch_runs(client: &Client, span: Duration) -> Result<Vec<Value>, PlanError> 
         loop {
             let page = client.runs(&selection, PAGE, cursor)?;
             for run in &page.items {
-                // A pipeline and a reused step need no node.
+                // Skip pipelines and reused steps, which have no pool and use no node.
                 if !run.pool.is_empty() && known.insert(run.name.clone()) {
                     details.push(client.run_json(&run.name)?);
                 }
@@ -172,10 +172,11 @@ fn collect_priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
         }
         let listed = sizes.find_by_name(&pool.size).ok();
         let gpu_model = listed.as_ref().and_then(|size| size.gpu_model.clone());
-        // An account of EC2 knows the prices of its region, and the catalogues lack the sizes of other clouds.
+        // Use the pool's rental price for EC2, whose account knows the regional prices, and for other clouds, whose
+        // sizes are not in the catalogues.
         let listed = listed.filter(|size| !Sizes::is_of_ec2(&size.name));
         let rented = |tier: Tier| {
-            // A pool knows only the price of its own tier.
+            // A pool knows only its own tier's price, so search all pools of this size.
             let alike = pools.iter().filter(|other| size_name(other) == size_name(pool));
             let dollars = alike
                 .filter(|other| tier_named(&other.tier) == tier)
@@ -187,7 +188,7 @@ fn collect_priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
             name: size_name(pool),
             family: pool.family.clone(),
             capacity: Resources {
-                // A pool that waits for its first machine has no size yet.
+                // A pool reports 0 vCPU until its first machine joins.
                 vcpu: pool.vcpu.max(1),
                 memory_mib: pool.memory_mib,
                 gpu_milli: (pool.gpus * 1000.0).round() as u32,
@@ -227,7 +228,8 @@ fn build_planned_pool(
         region: pool.location.clone(),
         team: pool.team.clone(),
         min_nodes: if has_machines { nodes } else { pool.min_instances },
-        // The node of this machine still comes and goes, and takes quota only while it is there.
+        // The server's own machine is already paid for, but its node still starts and stops, and uses quota only while
+        // it is up.
         is_paid: has_machines || pool.size == THIS_MACHINE || pool.family == THIS_MACHINE,
         idle: seconds(pool.idle_time_before_scale_down),
         order: match pool.order.as_str() {

@@ -107,7 +107,7 @@ impl OnePool {
         };
         let mut choices: Vec<&PricedSize> = choices.iter().collect();
         if !(questions_choose && self.is_size_open()) {
-            // All jobs share one size, so the job with the most GPUs decides for all.
+            // All jobs share one size, so it must fit the job with the most GPUs.
             let needed = workload.jobs.iter().map(|job| job.needs.gpu_milli).max();
             let min_gpu_milli = needed.min(choices.iter().map(|size| size.capacity.gpu_milli).max());
             choices.retain(|size| Some(size.capacity.gpu_milli) >= min_gpu_milli);
@@ -117,7 +117,8 @@ impl OnePool {
             *workload = cut;
         }
         let best = choices.iter().min_by_key(|size| self.rank(size, &workload.jobs));
-        // An answer can give each kind of job a size of its own, and names the jobs that none holds.
+        // With planner questions, the size need not fit every job: an answer can give each kind of job its own size,
+        // and lists the jobs that fit none.
         let may_leave_out = questions_choose || self.size.is_some();
         let best = best
             .filter(|size| may_leave_out || workload.jobs.iter().all(|job| size.capacity.fits(&job.needs)));

@@ -64,7 +64,7 @@ pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
 fn region(spec: &PoolSpec) -> String {
     match spec.rented() {
         Some(rented) => rented.provider.clone(),
-        // The quotas of VMs do not count machines that join.
+        // Joined machines have no region, because VM quotas do not count them.
         None if spec.machines().is_some() => String::new(),
         None => read_region(spec.location.as_deref()),
     }

@@ -41,7 +41,7 @@ impl Study {
         let steps = if depth == ReportDepth::Steps { steps(first) } else { Vec::new() };
         let results = simulate_all(&[cases, &steps].concat(), seeds, settings.threads(), settings.progress)?;
         let base = results.first();
-        // The jobs of the first seed stand for all of them.
+        // Use the first seed's jobs as representative of all seeds.
         let workload = first.jobs.for_seed(seeds.first)?;
 
         let mut plans = Vec::new();
@@ -59,7 +59,7 @@ impl Study {
             .iter()
             .find_map(|recommendation| recommendation.best.as_ref())
             .map(|best| &best.scenario);
-        // An answer says this itself.
+        // A recommendation already includes this caveat about different hardware.
         if advised.is_none() {
             assumptions.extend(caution::other_hardware(&first.scenario, &workload));
         }

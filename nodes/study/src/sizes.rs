@@ -36,7 +36,7 @@ impl Sizes {
 
     /// Fails if the price file names a size that is neither in the catalogue nor in `cases`.
     pub(crate) fn check_prices(&self, cases: &[Case]) -> Result<(), PlanError> {
-        // A question may add a server of one's own, which is in no case yet.
+        // Skip the prices of self-owned servers, which a question may add although no case uses them yet.
         let is_of_server = |(name, price): &&(String, PlanPrice)| {
             price.owned.is_some() && own::parse(&format!("{}{name}", own::PREFIX)).is_some()
         };

@@ -71,7 +71,7 @@ impl FromStr for ContentAddress {
     fn from_str(text: &str) -> Result<Self, InvalidContentAddress> {
         let address =
             Self::parse_tree(text).map(Self::Tree).or_else(|| Self::parse_blob(text).map(Self::Blob));
-        // Text from outside can have any length, so the error repeats only its beginning.
+        // Untrusted input can have any length, so the error quotes only its start.
         address.ok_or_else(|| InvalidContentAddress(text.chars().take(80).collect()))
     }
 }

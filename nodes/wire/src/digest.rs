@@ -95,7 +95,7 @@ impl FromStr for Digest {
     fn from_str(text: &str) -> Result<Self, NotADigest> {
         text.strip_prefix(PREFIX)
             .and_then(|hex| Self::from_hex(hex.as_bytes()))
-            // Text from outside can have any length, so the error repeats only its beginning.
+            // Untrusted input can have any length, so the error quotes only its start.
             .ok_or_else(|| NotADigest(text.chars().take(80).collect()))
     }
 }

@@ -75,7 +75,7 @@ pub struct GpuReading {
 impl NodeSample {
     /// Returns the reading of the GPU whose number within the node is `device`.
     pub fn find_gpu(&self, device: usize) -> Option<&GpuReading> {
-        // Agents of 0.3.0 send no numbers, so the order of their readings must do.
+        // Agents of release 0.3.0 send no device numbers, so fall back to the order of their readings.
         let by_position = self.gpus.get(device).filter(|gpu| gpu.device.is_none());
         by_position.or_else(|| self.gpus.iter().find(|gpu| gpu.device.map(usize::from) == Some(device)))
     }

@@ -234,7 +234,7 @@ impl Attempts {
                 self.on_stall_times(fence, stalls::RuleTimes { no_progress, idle_gpus });
             }
             ToWorker::Stalled { fence } => self.actions.push(Action::KeepStacks(fence)),
-            // Handled above, for any controller.
+            // `Attach` is handled above, because any controller may send it.
             ToWorker::Attach { .. } => {}
         }
     }
@@ -243,7 +243,8 @@ impl Attempts {
         let fence = assignment.fence;
         match self.known.get_mut(&fence) {
             None => self.begin(Arc::from(assignment)),
-            // An earlier agent had prepared it and not started it: it starts anew, once its old folder is deleted.
+            // A previous agent prepared this attempt but never started it. Start it from scratch once its old folder is
+            // deleted.
             Some(attempt) if matches!(attempt.stage, AttemptStage::Removing(_)) => {
                 attempt.set_stage(AttemptStage::Removing(Some(Arc::from(assignment))));
                 attempt.stopping = None;
@@ -299,7 +300,7 @@ impl Attempts {
             }
             // The keeper will report whether there is anything to stop.
             AttemptStage::Recovered => {}
-            // An attempt that is to start anew does so, and is stopped then.
+            // Nothing is running. An attempt that is waiting to restart is stopped once it has restarted.
             AttemptStage::Finalizing | AttemptStage::Ended(_) | AttemptStage::Removing(_) => {}
         }
     }
@@ -400,7 +401,7 @@ impl Attempts {
             let Some(attempt) = self.known.get(&fence).filter(|_| self.leader.current().is_some()) else {
                 continue;
             };
-            // The report of an end makes its phase unnecessary.
+            // Skip attempts that have ended, because their final report supersedes the phase.
             if !attempt.stage.is_over()
                 && let Some(phase) = attempt.stage.phase()
             {
@@ -492,7 +493,7 @@ impl Attempts {
     }
 
     fn prepare_next(&mut self) {
-        // The node's directory is about to be deleted, or its processes to be killed.
+        // Prepare nothing if the node's directory is about to be deleted, or its processes are about to be killed.
         if self.leaving || self.shutdown_at.is_some() {
             return;
         }

@@ -11,7 +11,7 @@ pub(crate) struct AgentClock;
 
 impl AgentClock {
     pub(crate) fn now(self) -> Moment {
-        // A clock before 1970 was never set.
+        // A time before 1970 means that the clock was never set, so use zero.
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Moment {
             elapsed: Millis(boot_us() / 1000),

@@ -221,7 +221,7 @@ impl WorkerConfig {
     pub(crate) fn resolve_passed_variables(&self) -> Vec<(String, String)> {
         let with_value = |entry: &String| match entry.split_once('=') {
             Some((name, value)) => Some((name.to_owned(), value.to_owned())),
-            // A value that is not text could not be sent to the keeper. Such values are rare.
+            // Skip values that are not UTF-8, which are rare and cannot be sent to the keeper.
             None => Some((entry.clone(), std::env::var(entry).ok()?)),
         };
         self.pass_environment.iter().filter_map(with_value).collect()

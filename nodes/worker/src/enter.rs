@@ -111,11 +111,12 @@ impl EnteredCommand {
         };
         let frame = frame::encode(&ToParent::Enter(entry), FRAME_MAX_BYTES).map_err(io::Error::other)?;
         let mut parent = Command::new(&attempt.program);
-        // The run's processes can read the parent's variables, and must not see the agent's.
+        // Clear the environment: the run's processes can read this process's variables, and must not see the agent's.
         parent.args(["inside", "enter"]).env_clear().current_dir("/");
         parent.stdin(Stdio::from(stdin)).stdout(stdout).stderr(stderr);
         let number = theirs.as_raw_fd();
-        // SAFETY: only system calls, on a descriptor that is open until the process has started.
+        // SAFETY: the closure makes only system calls, on a file descriptor that stays open until the process has
+        // started.
         unsafe { parent.pre_exec(move || pass_socket(number)) };
         let parent = parent.spawn()?;
         drop(theirs);
@@ -134,7 +135,8 @@ impl EnteredCommand {
 
 /// Makes `socket` available as the file descriptor `SOCKET`. Runs in the new process, before `exec`.
 fn pass_socket(socket: i32) -> io::Result<()> {
-    // SAFETY: plain system calls on numbers. The second one matters if the socket has that number already.
+    // SAFETY: these system calls take no pointers. `fcntl` clears close-on-exec, which `dup2` does not do if the socket
+    // already has that number.
     let passed = unsafe { libc::dup2(socket, SOCKET) >= 0 && libc::fcntl(SOCKET, libc::F_SETFD, 0) >= 0 };
     if passed { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
@@ -161,7 +163,7 @@ async fn pass(
     let listening = listen(recv, chunks, orders, terminal, &waiting);
     let typing = input.copy(queued, async |count| {
         waiting.set(waiting.get() - count);
-        // Fails only if the connection has ended.
+        // Sending fails only if the connection has closed.
         let _ended = sender.send(FromCommand::Taken(count as u64)).await;
     });
     let working = async {
@@ -185,7 +187,7 @@ async fn pass(
         error = &mut listening => Err(error),
         () = &mut working => Ok(()),
     };
-    // Fails only if the parent has ended already.
+    // The shutdown fails only if the parent process has already exited.
     let _ended = socket.shutdown(Shutdown::Both);
     parent.wait().await.map_err(BulkError::Local)?;
     passed
@@ -208,7 +210,7 @@ async fn listen(
                     let what = "more input was sent than the command had room for";
                     return BulkError::Local(io::Error::new(io::ErrorKind::InvalidData, what));
                 }
-                // After the end of input nothing more is taken.
+                // Discard input that arrives after EOF.
                 if let Some(chunks) = &chunks {
                     let _command_ended = chunks.send(chunk);
                 }
@@ -228,7 +230,7 @@ async fn listen(
             Err(error) => return error,
         };
         if let Err(error) = done {
-            // The command has just ended, which is reported too.
+            // The command has just exited, which is reported separately.
             tracing::debug!(%error, "an order for an entered command was not carried out");
         }
     }
@@ -257,7 +259,7 @@ async fn report(
         last
     };
     let (last, _) = tokio::join!(ending, join_all(copying));
-    // Fails only if the connection has ended.
+    // Sending fails only if the connection has closed.
     let _ended = sender.send(last).await;
 }
 
@@ -268,7 +270,7 @@ async fn wait_for_end(mut responses: OwnedReadHalf, sender: &mpsc::Sender<FromCo
     loop {
         match decoder.next() {
             Ok(Some(FromParent::Started)) => {
-                // Fails only if the connection has ended.
+                // Sending fails only if the connection has closed.
                 let _ended = sender.send(FromCommand::Started).await;
             }
             Ok(Some(FromParent::Refused(reason))) => return FromCommand::Refused { reason },

@@ -152,7 +152,7 @@ impl NodeEnvironments {
         match in_table(&live, wanted) {
             Some((key, MappedEnvironment::Built { packages, python })) => {
                 let content = Described::Packages { python: python.clone(), requirements: packages.clone() };
-                // The administrator has named the packages, so all Unix users share them.
+                // The administrator chose these packages, so all Unix users can share one environment.
                 let requester = EnvironmentUser { account: None, ..requester };
                 let (place, digest) = self.make(key, &Recipe::of(content), None, requester, again).await?;
                 let name = format!("{key}: {} (built by uv, {digest})", packages.join(" "));

@@ -142,12 +142,12 @@ impl WorkerFolder {
     /// Returns the folder of the attempt `fence`.
     pub(crate) fn attempt(&self, fence: Fence) -> AttemptFolder {
         let folder = self.new_attempt(fence, false);
-        // A spare folder is never given to another user.
+        // A reused spare folder never belongs to another user, so skip the check below.
         if self.spares.stamps(&folder).is_some() {
             return folder;
         }
         let own = folder.root.join(OWN);
-        // Only root can have made it for another user.
+        // Only an agent that runs as root can have created this subdirectory for another user.
         if rustix::process::geteuid().is_root() && own.is_dir() {
             AttemptFolder { files: own, ..folder }
         } else {
@@ -180,7 +180,7 @@ impl WorkerFolder {
     /// Deletes an attempt's folder, or keeps it as a spare one if its run has not changed it.
     pub(crate) fn release(&self, folder: &AttemptFolder) -> io::Result<()> {
         let kept = match self.spares.put(&self.spare(), folder) {
-            // There was no spare folder before.
+            // The directory for spare folders does not exist yet, so create it and retry.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 make(&self.spare()).and_then(|()| self.spares.put(&self.spare(), folder))
             }
@@ -209,7 +209,8 @@ impl WorkerFolder {
                 io::Error::new(io::ErrorKind::InvalidData, what)
             }),
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            // A machine that loses its power can leave the file empty. The runs of that time are gone, so another number is right.
+            // A power loss can leave the file empty. The runs from before it are gone, so a new incarnation number is
+            // correct.
             Ok(_) | Err(_) => {
                 let drawn: u64 = rand::random();
                 atomic_file::write(&path, drawn.to_string(), PRIVATE, Durability::Unsynced)?;

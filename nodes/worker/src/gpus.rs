@@ -185,7 +185,7 @@ impl NodeGpus {
             VisibleGpus::All => Some(self.list()),
             VisibleGpus::Own(numbers) | VisibleGpus::Free(numbers) => Some(self.list().at(&numbers)),
         };
-        // By default CUDA counts from the fastest GPU, and `nvidia-smi` by the bus.
+        // By default CUDA numbers GPUs fastest first, but `nvidia-smi` numbers them by PCI bus id, so make CUDA match.
         let has_order = seen.is_some() || self.present > 0 && of_job(env_vars::CUDA_DEVICE_ORDER).is_none();
         let order = has_order.then(|| (env_vars::CUDA_DEVICE_ORDER, "PCI_BUS_ID".to_owned()));
         let Some(seen) = seen.map(|seen| seen.filter_visible(&of_job)) else {
@@ -309,7 +309,7 @@ mod tests {
         };
         let claim = |name: &str, wanted| claim_in(&register, &node(name), wanted, 4).unwrap();
         assert_eq!((claim("a", 1), claim("b 1", 2)), (vec![0], vec![1, 2]));
-        // An agent that starts again gets the same GPUs.
+        // A restarted agent gets the same GPUs.
         assert_eq!((claim("a", 1), claim("b 1", 2)), (vec![0], vec![1, 2]));
         assert_eq!((claim("c", 1), claim("d", 1)), (vec![3], vec![0]));
         fs::remove_dir(node("b 1")).unwrap();
@@ -344,7 +344,7 @@ mod tests {
         };
         let (none, two) = (Devices::default(), Gpus::idle(3).and_then(|gpus| gpus.unused(2)).unwrap());
         let third = VisibleGpus::Free(vec![2]);
-        // The node that offers the GPUs, and another one on the same machine.
+        // Two nodes share a machine, and only the first one offers its GPUs.
         let (offers, other) = (gpus(3), gpus(0));
         assert_eq!(other.visible(none, false, &attempt("a")), VisibleGpus::All);
         assert_eq!(offers.visible(two, true, &attempt("b")), VisibleGpus::Own(vec![0, 1]));

@@ -78,7 +78,8 @@ impl HealthChecks {
         let was_full = self.disk.is_full();
         self.disk.note_shortage(needed_bytes);
         let mut problem = self.check_disk().await;
-        // Emptying the cache makes runs in preparation fetch their contents again, so it is not repeated while the disk is full.
+        // Clearing the cache forces runs in preparation to fetch their contents again, so do not repeat it while the
+        // disk stays full.
         if self.disk.is_full() && !was_full || needed_bytes.is_some() && !self.disk.is_held_by_runs() {
             if let Err(error) = self.cache.clear().await {
                 tracing::warn!(%error, "the disk is nearly full, and the cache cannot be emptied");

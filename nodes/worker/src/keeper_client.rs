@@ -133,7 +133,8 @@ impl KeeperHandle {
             if let Some(handle) = Self::try_connect(&opened).await? {
                 if let Some(mut keeper) = starting {
                     if i64::from(keeper.id()) != i64::from(handle.pid) {
-                        // Another keeper was faster. If ours is slow to see that, it could take over after that one's end.
+                        // Another keeper won the race. Kill ours, which might otherwise start late and take over after
+                        // the winner exits.
                         keeper.kill().map_err(io_error("stop the spare keeper"))?;
                     }
                     reap_in_background(keeper);
@@ -147,7 +148,8 @@ impl KeeperHandle {
                     tail: tail(&opened.log()),
                 });
             }
-            // A keeper that ended has found another one running, which may have been about to exit.
+            // If our keeper has exited, it found another keeper running. That one may have been about to exit, so start
+            // a new keeper.
             let ended = |keeper: &mut Child| keeper.try_wait().map(|status| status.is_some());
             let none = match &mut starting {
                 Some(keeper) => ended(keeper).map_err(io_error("wait for the keeper"))?,

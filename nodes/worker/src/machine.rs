@@ -113,7 +113,8 @@ fn memory_bytes(root: &Path) -> u64 {
             }
             _ => continue,
         };
-        // In a container, the path may be one of the host; the group's files are then at the mount point.
+        // Check all ancestors: in a container, the path may be the host's, and the cgroup's files are then at the mount
+        // point.
         for folder in Path::new(path.trim_start_matches('/')).ancestors() {
             let limit = read(&Path::new(mount).join(folder).join(file)).trim().parse();
             min = min.min(limit.unwrap_or(u64::MAX));
@@ -137,7 +138,7 @@ pub(crate) fn gpu_devices(root: &Path) -> u32 {
         let entries = fs::read_dir(root.join(folder)).into_iter().flatten().flatten();
         entries.filter(|entry| entry.file_name().to_str().is_some_and(is_gpu)).count() as u32
     };
-    // Devices have names such as 0000:3b:00.0.
+    // PCI devices have names such as `0000:3b:00.0`.
     count("dev", is_gpu_file).min(count("sys/bus/pci/drivers/nvidia", |name| name.contains(':')))
 }
 

@@ -12,7 +12,7 @@ use tidegate_worker::{CudaStart, WorkerConfig, run, run_transfers};
 fn main() -> ExitCode {
     let level = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
     let log = tracing_subscriber::fmt().with_env_filter(level).with_writer(std::io::stderr);
-    // Reporting a failed write would panic on a full disk.
+    // Do not report failed log writes, which would panic on a full disk.
     log.with_ansi(false).log_internal_errors(false).init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {

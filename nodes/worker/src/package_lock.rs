@@ -28,7 +28,8 @@ pub(crate) fn wait(waiting: impl FnOnce(&str)) {
 fn holder(files: &[&Path]) -> Option<String> {
     let files: Vec<String> =
         files.iter().filter_map(|file| Some(format!(":{}", fs::metadata(file).ok()?.ino()))).collect();
-    // A line is such as `3: POSIX  ADVISORY  WRITE 812 08:01:1234 0 EOF`: the process, then device and number of the file.
+    // A line looks like `3: POSIX ADVISORY WRITE 812 08:01:1234 0 EOF`, with the pid followed by the file's device and
+    // inode.
     let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
     let process = locks.lines().find_map(|line| {
         let mut fields = line.split_whitespace().skip_while(|field| *field != "WRITE").skip(1);

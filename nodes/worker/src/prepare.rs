@@ -213,7 +213,7 @@ impl Preparer {
     /// Corrects the end of an attempt that timed out in `tidegate.prepare`, before its command.
     pub(crate) fn explain_timeout(&self, finish: &mut Finish) {
         if finish.ending.end == End::TimedOut && self.describe_failed_preparation(finish).is_some() {
-            // The exit code of `timeout`.
+            // Use exit code 124, like the `timeout` command.
             finish.ending.end = End::Exited { code: 124 };
             let note = "the preparation (`tidegate.prepare`) was stopped incomplete at its time limit, so the command was not \
                         started; `tidegate.prepare_timeout` allows it more time";
@@ -232,7 +232,7 @@ impl Preparer {
             return;
         }
         let folder = self.node.attempt(finish.assignment.fence);
-        // Fails only if the folder is gone.
+        // Switching to the folder's owner fails only if the folder is gone.
         let Ok(_acting) = folder.act_as_owner() else { return };
         if finish.ending.end == (End::Exited { code: NOT_STARTED })
             && let Some(reason) = container::container_files(&folder).failure()

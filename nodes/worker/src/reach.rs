@@ -33,7 +33,8 @@ pub fn unreachable_controllers(config: &WorkerConfig) -> Result<Vec<ConnectError
         while let Some(dialed) = dialing.join_next().await {
             match dialed {
                 Ok(Ok(())) => return Ok(Vec::new()),
-                // The controller closes such a connection at once, perhaps before this side has seen the end of the handshake.
+                // The controller closes a probe connection at once, possibly before this side has completed the
+                // handshake. That counts as reachable.
                 Ok(Err(ConnectError::Refused {
                     reason: CloseReason::Peer { code: CloseCode::Done, .. },
                     ..

@@ -37,7 +37,7 @@ async fn stop_runs(config: &WorkerConfig, node: &WorkerFolder) -> Result<(), Wor
         Some(program) => program.clone(),
         None => program::current_program().map_err(WorkerError::doing("find its own program"))?,
     };
-    // If the keeper has died, a new one ends the processes that it has left.
+    // If the keeper has died, start a new one, which kills the processes that it left behind.
     let launch = KeeperLaunch::new(&program, node.root(), &format!("n{}", config.node));
     let keeper = KeeperHandle::connect_or_start(node.root(), &launch).await?;
     let pid = keeper.pid;

@@ -101,7 +101,7 @@ pub fn run_joined(
     let _lock = FolderLock::take(node.root())?;
     let system = actix::System::new();
     let ended = system.block_on(run_agent(config, node, renew, vm));
-    // The next agent takes over transfers and file work that are not done yet.
+    // Unfinished transfers and file operations can be abandoned, because the next agent takes them over.
     drop(system);
     tidegate_remote::abort_uploads();
     ended
@@ -205,7 +205,7 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient, api:
     let environments = config.environments_folder.clone().unwrap_or_else(|| node.environments());
     let cache = config.cache.clone().unwrap_or_else(|| node.cache());
     let leaves = CACHE_LEAVES_BYTES + (config.keep_free_mib << 20);
-    // A part of a GPU counts as a whole one.
+    // Round a fractional GPU up to a whole one.
     let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
     let gpus =
         NodeGpus::claim(node.root(), offered, config.machine_gpus.as_ref(), GpuLimits::from_config(&config));
@@ -267,11 +267,12 @@ pub(crate) fn bind_endpoint(config: &WorkerConfig, is_check: bool) -> Result<End
         build: VERSION.get().copied().unwrap_or(env!("CARGO_PKG_VERSION")).to_owned(),
         payload: if is_check { Vec::new() } else { payload },
         idle_timeout: LEASE,
-        // Each request to an instance of a deployment has a stream.
+        // Allow many streams, because each request to a deployment instance uses one.
         max_bulk_streams: 2048,
         ..Config::default()
     };
-    // Controllers may have IPv4 or IPv6 addresses. A machine without IPv6 has only IPv4.
+    // Bind a dual-stack socket, because controllers may have IPv4 or IPv6 addresses. Fall back to IPv4 on machines
+    // without IPv6.
     let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
     match Endpoint::bind(any, &identity, &ca, transport.clone()) {
         Err(EndpointBindError::Socket { .. } | EndpointBindError::NotHere { .. }) => {

@@ -182,7 +182,7 @@ impl PortAccess {
 }
 
 fn open_port(node: &WorkerFolder) -> io::Result<(tokio::net::TcpListener, PortAccess)> {
-    // A file that a loss of power has left incomplete belongs to runs that are gone.
+    // Ignore a file that a power loss has left incomplete, because the runs that used it are gone.
     let stored = fs::read_to_string(node.root().join(ACCESS_FILE)).unwrap_or_default();
     let stored = stored.split_once(' ').filter(|(_, key)| key.len() == 64);
     let key = stored.map_or_else(|| Digest::from_bytes(rand::random()).hex(), |(_, key)| key.to_owned());

@@ -89,7 +89,7 @@ fn execute(command: &str, folder: &Path, log: &Path) -> Result<(), SetupError> {
     let outcome = ScriptOutcome::new(folder.join("setup.outcome"));
     let status = start(command, folder, log, &outcome)?;
     let state = outcome.state();
-    // A leftover file does no harm.
+    // Ignore the error, because a leftover outcome file is harmless.
     let _gone = outcome.remove();
     match state {
         ScriptState::Incomplete { failed: Some(line) } if !status.success() => {
@@ -109,7 +109,7 @@ fn start(command: &str, folder: &Path, log: &Path, outcome: &ScriptOutcome) -> i
     package_lock::wait(|holder| {
         let line = format!("waiting for {holder}, which changes the packages of this machine");
         tracing::info!("the setup command of the pool: {line}");
-        // The log of the agent has the same line.
+        // Ignore write errors, because the agent's log has the same line.
         let _written = writeln!(log, "{line}");
     });
     outcome.begin()?;

@@ -45,7 +45,7 @@ impl RunSegments {
         let mut wanted = BTreeSet::new();
         for entry in fs::read_dir(FOLDER)? {
             let entry = entry?;
-            // Linux before 5.18 does not tell when such a file was made, so none is removed there.
+            // Linux before 5.18 reports no creation time for these files, so none are removed on such kernels.
             let is_of_run = |found: fs::Metadata| {
                 found.created().is_ok_and(|made| made >= self.started_at)
                     && fs::metadata(format!("/proc/{}", self.command))

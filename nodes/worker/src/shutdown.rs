@@ -34,7 +34,7 @@ pub fn prepare_shutdown(data: &Path) -> Result<(), WorkerError> {
     let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
     let mut requests = BTreeMap::new();
     loop {
-        // A server may start further nodes for the runs that the others give back.
+        // List the nodes again each time, because a server may start new nodes for the runs that other nodes give back.
         for node in
             list_nodes(data).map_err(WorkerError::doing(format!("list the nodes in {}", data.display())))?
         {
@@ -110,7 +110,7 @@ impl ShutdownRequest {
     /// machine.
     pub(crate) fn is_held(&self) -> bool {
         let tried = flock(&self.file, FlockOperation::NonBlockingLockShared);
-        // A lock that stayed would hold up the next request.
+        // Release the probing lock at once, or it would block the next shutdown request.
         tried.and_then(|()| flock(&self.file, FlockOperation::Unlock)) == Err(rustix::io::Errno::WOULDBLOCK)
     }
 

@@ -201,7 +201,8 @@ impl CommandWatch {
     fn reports(&self, command: &WatchedCommand) -> Vec<StallReport> {
         let fence = command.fence;
         let mut reports = Vec::new();
-        // Mere silence matters only in a distributed run, which stalls once all of its instances are quiet.
+        // Silence alone is reported only for a distributed run, which counts as stalled once all of its instances are
+        // silent.
         if let Some((kind, quiet)) = self.find_stall(command)
             && (kind != StallKind::Silent || command.instance.is_some())
         {
@@ -231,7 +232,7 @@ impl CommandWatch {
         let saves = preparer.checkpoints.activity(fence);
         let before = self.transferred;
         self.transferred = read_io_counts(pids);
-        // Unlike `||`, `|` does not short-circuit, so every mark is updated.
+        // Use `|`, which does not short-circuit, so that both stdout and stderr are updated.
         let has_printed = self.stdout.update(last_write(&folder.stdout()))
             | self.stderr.update(last_write(&folder.stderr()));
         PaceReading {

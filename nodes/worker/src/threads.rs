@@ -31,7 +31,7 @@ pub(crate) async fn run_detached<T: Send + 'static>(
 ) -> io::Result<T> {
     let (done, result) = oneshot::channel();
     let span = Span::current();
-    // The agent may have ended meanwhile.
+    // Ignore a send error: the agent may have exited meanwhile.
     thread::Builder::new().name("detached".to_owned()).spawn(move || drop(done.send(span.in_scope(work))))?;
     result.await.map_err(|_| io::Error::other("its thread has panicked"))
 }
@@ -92,7 +92,7 @@ impl FileThreads {
         let mut queue = locked(&shared.queue);
         queue.jobs.push_back(job);
         if queue.idle > 0 {
-            // The woken thread would at once wait for the lock.
+            // Unlock before notifying, or the woken thread would immediately block on the lock.
             drop(queue);
             shared.changed.notify_one();
         }

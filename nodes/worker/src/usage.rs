@@ -142,7 +142,8 @@ impl AttemptMeter {
             }
             let Some(usage) = all.iter_mut().find(|usage| usage.index == index) else { continue };
             usage.is_shared |= is_shared;
-            // The driver does not say whose load it is.
+            // Ignore the load of a GPU that other programs also use, because the driver does not report load per
+            // process.
             usage.load_percent.add(gpu.reading.load_percent.filter(|_| !gpu.is_foreign), millis);
             usage.memory_mib.add(if is_shared { own_mib } else { gpu.reading.memory_mib }, millis);
         }

@@ -108,7 +108,7 @@ impl ClientCommand {
             | ClientCommand::RevokeMachine { .. } => version::MACHINES,
             ClientCommand::MachineStopped { .. } => version::STOPPED_MACHINES,
             ClientCommand::TakeOver | ClientCommand::Act(Act::CreateBackup) => version::BACKUPS,
-            // All controllers must be able to read the command inside, too.
+            // All controllers must also be able to read the wrapped command.
             ClientCommand::Requested(request) => request.command.since().max(version::USERS),
             ClientCommand::ChangeUser(change) => user_change_since(change),
             ClientCommand::Act(_) => version::USERS,

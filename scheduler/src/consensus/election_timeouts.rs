@@ -15,7 +15,7 @@ const RANKS: u64 = 9;
 /// Returns the number of ticks that controller `id` waits for a leader in `term` before it starts an election.
 pub(super) fn election_ticks(id: u64, term: u64, voters: &[u64]) -> usize {
     let count = (voters.len() as u64).clamp(1, RANKS);
-    // The position among the voters, not the number: numbers are never reused and leave gaps.
+    // Use the position among the voters instead of the ID, because IDs are never reused and so have gaps.
     let place = voters.iter().filter(|voter| **voter < id).count() as u64;
     ELECTION_TICKS + (RANK_TICKS * ((place + term) % count)) as usize
 }

@@ -189,8 +189,8 @@ impl Storage for MemoryLog {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // A follower refuses a snapshot that does not list it, and one from before the entries in memory leaves a
-        // gap.
+        // A follower rejects a snapshot that does not list it as a member. A snapshot older than the entries in memory
+        // would leave a gap in its log.
         let fits = |point: &&SnapshotPoint| {
             point.index >= request_index.max(self.dropped.index) && point.members.contains(to)
         };

@@ -200,7 +200,7 @@ pub(super) fn to_conf_state(members: &Members) -> ConfState {
 }
 
 pub(super) fn to_members(state: &ConfState) -> Members {
-    // The library keeps them in sets whose order differs between processes.
+    // The Raft library stores members in sets whose order differs between processes, so sort them.
     let sorted = |part: &[u64]| {
         let mut part = part.to_vec();
         part.sort_unstable();

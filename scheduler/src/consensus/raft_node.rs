@@ -176,15 +176,15 @@ impl Consensus {
 
     /// Handles a message from another controller. Invalid messages and those of other groups are dropped.
     pub fn step(&mut self, message: PeerMessage) {
-        // Only the leader proposes its own entries: a forwarded proposal could arrive twice.
+        // Drop forwarded proposals, which could arrive twice. Only the leader proposes entries.
         let foreign = message.group != FIRST_GROUP || message.kind == PeerMessageKind::Propose;
-        // The library cannot stand for election while a snapshot is being written.
+        // The Raft library cannot start an election while a snapshot is being written.
         let too_soon = message.kind == PeerMessageKind::TimeoutNow && self.is_installing();
         if foreign || too_soon || message.to != self.id {
             return;
         }
         self.note_slow_peer(&message);
-        // The library refuses responses from removed controllers. They need no answer.
+        // The Raft library returns an error for responses from removed controllers, which is safe to ignore.
         let _stale = self.node.step(peer_message::to_raft(message));
         self.pin_timeout();
     }
@@ -308,8 +308,8 @@ impl Consensus {
     /// The entry cannot be read; nothing was changed.
     pub fn apply_membership(&mut self, entry: &LogEntry) -> Result<(), Unreadable> {
         let change = MembershipChange::decode(&entry.data)?.to_raft();
-        // The library checked the change when it was proposed. If it refuses the change now, all controllers ignore
-        // it alike.
+        // The Raft library validated the change when it was proposed. If applying it still fails, it fails on every
+        // controller, so all of them ignore it.
         if let Ok(state) = self.node.apply_conf_change(&change) {
             self.node.mut_store().set_members(peer_message::to_members(&state));
         }
@@ -339,10 +339,11 @@ impl Consensus {
             });
             let sent = sent.filter(|sent| *sent >= dropped).min().unwrap_or(index);
             let store = self.node.mut_store();
-            // Entries after the snapshot that a follower waits for must stay. Otherwise that snapshot is outdated
-            // when it is ready.
+            // Keep the entries after the snapshot that a follower is waiting for. Otherwise that snapshot would be
+            // outdated by the time it is ready.
             let last = if behind { index.min(store.snapshot_reaches()) } else { index };
-            // A newer snapshot may be saved while an older one is on its way.
+            // A newer snapshot may be saved while an older one is still being sent, so also keep the entries after the
+            // older one.
             store.trim(last.min(sent), limits.lagging_bytes.max(keep));
             store.trim(last, limits.lagging_bytes.max(keep).max(TRANSFER_BYTES));
             floor = floor.min(slowest.unwrap_or(index));

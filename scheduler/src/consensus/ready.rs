@@ -87,7 +87,7 @@ impl Consensus {
             output.persist.push(persist);
         }
         if let Some(point) = &snapshot {
-            // The snapshot contains the entries that wait for the disk.
+            // The snapshot already covers the committed entries that are waiting for a disk write.
             for earlier in &mut self.pending {
                 earlier.committed.clear();
             }
@@ -101,7 +101,7 @@ impl Consensus {
             committed: Vec::new(),
             snapshot,
         };
-        // Entries after a membership change wait together with it.
+        // A membership change is applied only after its disk write, so the entries after it must wait too.
         if changes_members || self.pending.iter().any(|earlier| !earlier.committed.is_empty()) {
             batch.committed = committed;
         } else {
@@ -127,7 +127,8 @@ impl Consensus {
             output.messages.extend(messages);
             return Vec::new();
         };
-        // Heartbeats go on without the news, or a slow disk would cause an election.
+        // Keep sending heartbeats, with a commit index from before the change. Otherwise a slow disk would cause an
+        // election.
         let heartbeats = messages.iter().filter(|message| message.kind == PeerMessageKind::Heartbeat);
         let before_change = |message: &PeerMessage| PeerMessage {
             commit: message.commit.min(change.index - 1),

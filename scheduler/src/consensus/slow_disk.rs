@@ -73,7 +73,8 @@ impl Consensus {
         let limit = if is_backing_off { raised_limit } else { STEP_DOWN_AFTER };
         if self.timer.lagged >= limit {
             self.timer.back_off = ((2 * limit).min(MAX_STEP_DOWN_AFTER), BACK_OFF_LASTS);
-            // A transfer would not do, because its message can be among those that wait for the disk.
+            // Step down instead of transferring leadership, because the transfer message could also be stuck behind the
+            // disk write.
             let term = self.term();
             self.node.raft.become_follower(term, raft::INVALID_ID);
             self.pin_timeout();
@@ -89,7 +90,8 @@ impl Consensus {
         }
         let written = self.node.raft.raft_log.persisted;
         let is_further = |id: &u64| self.progress(*id).is_some_and(|other| other.matched > written);
-        // No entry is replicated while a change of members waits for the disk, so no voter can get further.
+        // Replication pauses while a membership change waits for the disk, so no voter can get ahead. Count that as
+        // lagging too.
         let holds_entries = self.pending.iter().any(|batch| !batch.committed.is_empty());
         holds_entries || members.voters.iter().chain(&members.outgoing).any(is_further)
     }
@@ -99,7 +101,8 @@ impl Consensus {
         let waited = std::mem::take(&mut self.timer.waited);
         self.timer.lagged = 0;
         if self.leader().is_none() {
-            // The voters' disks may be as slow as this one, or slower if elections keep failing.
+            // Delay the next election, because the voters' disks may be as slow as the local disk, or slower if
+            // elections keep failing.
             let elections = self.term().saturating_sub(self.timer.term_with_leader);
             let back_off = elections.checked_sub(2).map_or(0, |more| FIRST_ELECTION_DELAY << more.min(8));
             self.timer.election_delay = (2 * waited).max(back_off).min(HUNG_AFTER);

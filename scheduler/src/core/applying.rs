@@ -35,7 +35,8 @@ impl Core {
         }
         self.refresh_planned();
         self.follow_up(log_entry.index, log_entry.term, changes);
-        // Taking over is like becoming the leader: all work follows from the state, and every node gets a full lease.
+        // Treat a standby's takeover like winning an election: pending work is derived from the state, and every node
+        // gets a full lease.
         if let Some(term) = self.leading_term().filter(|_| was_standby && !self.state.is_standby()) {
             self.lead(term);
         }
@@ -59,7 +60,7 @@ impl Core {
 
     fn follow_up(&mut self, index: u64, term: u64, changes: Changes) {
         self.effects.extend(changes.events.into_iter().map(|event| Effect::Record(Box::new(event))));
-        // By term too: an entry of another leader may have taken this index.
+        // The key includes the term, because another leader's entry may have replaced ours at this index.
         let in_flight = self.in_flight.remove(&(index, term));
         if in_flight.is_some() {
             self.settle_losses();

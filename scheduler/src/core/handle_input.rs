@@ -42,7 +42,7 @@ impl Core {
             }
             Input::Worker { node, message } => self.on_worker(node, message),
             Input::WorkerCertified { node, authority } => self.on_certified(node, authority),
-            // The lease counts from the last message, so the end of a connection changes nothing.
+            // The lease is measured from the node's last message, so a disconnect changes nothing.
             Input::WorkerDisconnected { node: _ } => {}
             Input::Provider { node, event } => self.on_provider(node, event),
             Input::LogsSalvaged { node, report } => {
@@ -111,7 +111,8 @@ impl Core {
             FromWorker::Gpus(records) => self.on_gpus(node, records),
             FromWorker::Health { problem, clock } => self.on_health(node, problem, clock),
             FromWorker::Evicted { notice } => {
-                // A notice of 0 would mean that the VM is gone, but it has just sent this message.
+                // Report at least 1 ms of notice. Zero would mean that the VM is already gone, but it has just sent
+                // this message.
                 if self.state.rentals().vm(node).is_some() {
                     self.observe(Observation::NodeEvicted { node, notice: notice.max(Millis(1)) });
                 }
@@ -151,7 +152,7 @@ impl Core {
     /// node.
     fn on_attach(&mut self, id: NodeId, incarnation: u64, attempts: &[(Fence, Phase, WallMicros)]) {
         let Some(node) = self.state.node(id).filter(|node| node.phase != NodePhase::Leaving) else {
-            // An unknown node may come from a later leader whose entries are not here yet.
+            // Ignore an unknown node: a newer leader may have created it in entries that have not arrived here yet.
             if self.state.node(id).is_none() && !self.state.has_been(id) {
                 return;
             }
@@ -167,7 +168,8 @@ impl Core {
         for (fence, phase, at) in attempts {
             self.on_phase(id, *fence, *phase, *at);
         }
-        // A recreated node has lost its attempts: `NodeReady` queues them again.
+        // Resend the assignments that the agent is missing. Skip this for a recreated node, whose lost attempts
+        // `NodeReady` requeues.
         for fence in expected.into_iter().filter(|fence| is_same_incarnation && !known.contains(fence)) {
             if let Some(assignment) = self.state.assignment(fence) {
                 let message = ToWorker::Start(Box::new(assignment));
@@ -190,7 +192,8 @@ impl Core {
         }
         let running = self.state.attempt(fence).filter(|_| phase == Phase::Running && stop.is_none());
         let Some(run) = running.map(|attempt| attempt.slot.run) else { return };
-        // The limit and the rules may have changed while the attempt was prepared, or while its node was away.
+        // The time limit and stall rules may have changed while the attempt was being prepared or its node was
+        // disconnected.
         if let Some(limit) = self.state.attempt_settings(run).time_limit {
             self.effects
                 .push_back(Effect::SendWorker { node, message: ToWorker::TimeLimit { fence, limit } });

@@ -48,7 +48,7 @@ impl Core {
             }
             match node.phase {
                 NodePhase::Leaving => self.effects.push_back(Effect::Release { node: id }),
-                // The node is to be released, not created again.
+                // A draining node will be released, so do not provision it again.
                 NodePhase::Draining { .. } => {}
                 NodePhase::Requested
                 | NodePhase::Booting
@@ -118,7 +118,7 @@ impl Core {
         let Some(leading) = self.leading.as_mut().filter(|leading| leading.next_watch <= now) else {
             return;
         };
-        // This process stood still, so messages from agents may be unread.
+        // If this process was paused, messages from agents may still be unread, so their silence proves nothing.
         let was_paused = now.since(leading.next_watch) > self.limits.lease;
         if was_paused {
             self.watch.trust_all(now);
@@ -135,7 +135,7 @@ impl Core {
             self.propose_stall_stops();
         }
         for node in expired.silent {
-            // Waiting runs may need other nodes instead.
+            // Replan the pool, because waiting runs may need a replacement for the silent node.
             if let Some(node) = self.state.node(node) {
                 self.index.mark_dirty(node.pool);
             }

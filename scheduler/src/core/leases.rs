@@ -19,7 +19,8 @@ impl Core {
         if !self.watch.has_attached(node) {
             return self.request_attach(node);
         }
-        // The attempts of a lost machine start elsewhere, even if it is heard again before its loss is committed.
+        // A lost machine gets no lease, even if it reconnects before its loss is committed, because its attempts will
+        // restart elsewhere.
         let is_trusted = self.state.node(node).is_some_and(Node::is_up) && !self.losing.contains(&node);
         if let Some(term) = self.leading_term().filter(|_| is_trusted) {
             self.reads.waiting.push(Reader::Machine(LeaseRequest { node, sent, term }));

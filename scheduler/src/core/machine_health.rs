@@ -21,7 +21,7 @@ impl Core {
         }
         let problem = problem.map(|problem| problem.chars().take(agreed::REASON).collect());
         let problem = problem.or_else(|| self.wrong_clock(clock).filter(|_| is_machine));
-        // The previous report may not be applied yet, so agreeing with the state is not enough.
+        // Also compare with the previous report, because the state may not reflect that report yet.
         let has_changed = self.watch.record_health(node, problem.as_deref());
         if has_changed || self.state.health_problem(node) != problem.as_deref() {
             self.observe(Observation::MachineChecked { node, problem });

@@ -17,7 +17,8 @@ impl Core {
         }
         self.state.skip(entry.index);
         self.effects.push_back(Effect::Members);
-        // A controller that is joining also reads entries from before it was a member.
+        // Stop only if this controller was a member before the entry. A joining controller also replays entries from
+        // before it joined.
         if before && !self.consensus.members().contains(self.id) {
             self.stopped = true;
             self.effects.push_back(Effect::Removed);
@@ -40,7 +41,7 @@ impl Core {
             Some(MembershipStep::Forget(id)) => {
                 let command = Command::Plan(PlanCommand::ForgetController { id });
                 if !self.waiting.iter().any(|(waiting, _)| *waiting == command) && self.in_flight.is_empty() {
-                    // Like the other steps, this one does not wait for a backlog of requests.
+                    // Like the other membership steps, this command goes ahead of any backlog of requests.
                     self.waiting.push_front((command, None));
                 }
             }

@@ -75,12 +75,13 @@ impl Core {
     /// Runs the planner, and proposes one entry if there are commands and none of this controller's entries is in
     /// flight.
     pub(super) fn propose(&mut self) -> bool {
-        // Raft refuses proposals during a leadership transfer. Its next tick leads here again.
+        // Raft rejects proposals during a leadership transfer. The next Raft tick calls this function again.
         if self.leading.is_none() || !self.in_flight.is_empty() || self.consensus.is_transferring() {
             return false;
         }
         let (mut commands, clients) = self.take_waiting();
-        // A plan would take a step of the wall clock for money that was spent, so it waits until the ledger has followed.
+        // The planner would mistake a jump of the wall clock for spent budget, so skip planning until an entry has
+        // adjusted the ledger.
         let is_clock_step = self.state.is_clock_step(self.cluster_now(), self.moment.wall);
         if is_clock_step {
             self.mark_all_pools();
@@ -167,7 +168,7 @@ impl Core {
         for pool in plan.unfinished {
             self.index.mark_dirty(pool);
         }
-        // Bookings and earliest starts go by the wall clock, which may be set at any time.
+        // Bookings and earliest start times use the wall clock, which can jump at any time, so replan periodically.
         let is_timed = state.has_upcoming_bookings(wall) || state.list_deferred_runs().next().is_some();
         let before_long = (plan.waits || is_timed).then(|| now.after(plan::REPLAN_INTERVAL));
         self.replan_at = [self.replan_at, plan.look_again, before_long].into_iter().flatten().min();

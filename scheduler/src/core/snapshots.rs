@@ -33,7 +33,7 @@ impl Core {
 
     pub(crate) fn on_snapshot_saved(&mut self, point: SnapshotPoint) {
         self.snapshots.running = false;
-        // Keep the log from the previous snapshot on. It is the fallback if the newest one cannot be read.
+        // Keep the log since the previous snapshot, which is the fallback if the newest snapshot cannot be read.
         let newest = self.snapshots.newest.max(point.index);
         let index = std::mem::replace(&mut self.snapshots.newest, newest).min(point.index);
         self.consensus.snapshot_saved(point);

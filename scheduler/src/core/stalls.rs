@@ -12,10 +12,11 @@ impl Core {
         let Some(known) = self.state.node(node).filter(|_| self.state.version() >= version::STALLS) else {
             return;
         };
-        // A node may report only on its own attempts, each of which can stand still in two ways.
+        // A node may report only on its own attempts, and each attempt has at most two kinds of stall.
         stalls.retain(|stall| known.attempts.contains(&stall.fence));
         stalls.truncate(2 * known.attempts.len());
-        // An empty report needs a log entry only if it ends a stall, whose own entry may not have been applied yet.
+        // An empty report needs a log entry only if it ends a stall. The entry that recorded that stall may not have
+        // been applied yet.
         let had_stalls = self.watch.record_stall_report(node, !stalls.is_empty());
         if had_stalls || !stalls.is_empty() || self.state.has_stalls_on(node) {
             self.observe(Observation::Stalls { node, stalls });

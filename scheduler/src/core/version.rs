@@ -30,13 +30,14 @@ impl Core {
         if let Some(older) = command.as_environment_command() {
             return self.readable_by_all(older);
         }
-        // Before there are users, all requests come from the owner of the cluster.
+        // In machine versions without users, every request counts as the cluster owner's, so the wrapper can be
+        // dropped.
         if let ClientCommand::Requested(request) = command {
             return self.readable_by_all(request.command);
         }
         let ClientCommand::SubmitJob(job) = command else { return Err(Refusal::NotUpgraded) };
-        // Two settings may be dropped: `owner` does not affect the run, and `survives_silence` only where machines have joined,
-        // for which the version must be higher. What else the client asked for must not be dropped.
+        // Two settings can be dropped safely: `owner` does not affect the run, and `survives_silence` affects only
+        // joined machines, which need a higher version. Any other setting makes the request fail.
         let Job { submit, mut settings, .. } = *job;
         settings.owner = None;
         settings.survives_silence = false;

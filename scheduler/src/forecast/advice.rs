@@ -63,7 +63,8 @@ pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> A
     if present.state().has_steps(run)
         || matches!(reasons[..], [Blocker::Held { .. } | Blocker::PoolDrained { .. }])
     {
-        // No simulation would show a start: a parent is never placed, and only a client can end a hold or a drain.
+        // Skip the simulation, which would never show a start: a parent is never placed, and only a client can end a
+        // hold or a drain.
         return Advice { reasons, ..Advice::default() };
     }
     let (mut estimate, mut range) = estimate_range(&present, run, EstimateEffort::for_people(&present));
@@ -73,7 +74,7 @@ pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> A
     let is_open = range.as_ref().is_some_and(StartRange::is_open);
     allow_for_overtaking(&present, run, &mut estimate, &mut range);
     if let Some(median_ms) = estimate.p50_ms.filter(|_| !is_open) {
-        // A change after which the run starts no sooner does not help.
+        // Drop suggestions that would not start the run sooner than waiting does.
         suggestions.retain(|suggestion| suggestion.starts_in_ms < median_ms);
         let is_bound = |range: &&StartRange| !range.depends_on.is_empty() || range.depends_on_grace;
         let latest_ms = range.as_ref().filter(is_bound).and_then(|range| range.latest_ms);
@@ -88,7 +89,7 @@ fn waits(present: &IndexedFork, run: RunId) -> bool {
 }
 
 fn position(present: &IndexedFork, id: RunId) -> Option<Position> {
-    // The planner skips a run that quota holds, so its place in the queue says nothing.
+    // The planner skips a run that is blocked by quota, so its queue position is meaningless.
     let is_in_line = |run: &&Run| run.startable() > 0 && !find_quota_blockers(present, id).holds_run;
     let run = present.state().run(id).filter(is_in_line)?;
     let pool = present.state().pool(run.pool)?.settings.name.clone();

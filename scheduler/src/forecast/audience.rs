@@ -48,7 +48,7 @@ impl Permission {
             }
             UserAction::CreateJoinToken { .. } => (Permission::OperateWorkspace, "let machines join"),
             UserAction::ResumeCluster => (Permission::OperateCluster, "end the drain"),
-            // An action that is not listed here is shown only to those who may do everything.
+            // Any other action is shown only to owners of the cluster, who have every permission.
             _ => (Permission::OwnCluster, "end that"),
         }
     }
@@ -118,7 +118,7 @@ impl<'a> Audience<'a> {
             .iter()
             .filter(|suggestion| is_operator || suggestion.stops.iter().all(|run| self.owns(run)));
         let mut suggestions: Vec<Suggestion> = offered.cloned().collect();
-        // Waiting is only listed as the alternative to a change.
+        // Waiting is suggested only as an alternative to a real change, never on its own.
         if suggestions.iter().all(|suggestion| matches!(suggestion.changes[..], [Change::Wait { .. }])) {
             return Vec::new();
         }

@@ -39,7 +39,7 @@ pub(super) fn find_bookings_in_the_way(
     let input = capacity.view.input;
     let needs_gpus = !matches!(run.need, Need::Part(part) if part.gpu_milli == 0);
     let describe = |booking: &PlannedBooking| {
-        // A run without GPUs misses a booked GPU's share of the CPUs and memory, whatever its model.
+        // A booked GPU of any model also holds its share of CPUs and memory, so it can block a run that needs no GPUs.
         let held =
             nodes.iter().filter_map(|node| Some((*node, booking.parts.get(node)?))).filter(|(node, part)| {
                 !needs_gpus || part.overlaps(input.state.find_matching_gpus(*node, capacity.who.run))

@@ -235,7 +235,8 @@ impl Resubmission {
         let pool = submit.pool.as_ref().and_then(|pool| state.find_pool(run.workspace, pool));
         let class = settings.class.as_deref();
         if pool.is_some_and(|(pool, _)| !state.find_run_rules(pool, class).is_empty()) {
-            // The job may state these values, so no default may replace one that a limit would refuse.
+            // Mark these values as explicit, as the real job could. Otherwise a pool default could replace a value that
+            // the pool's limits would refuse.
 
             (settings.stated.priority, settings.stated.preemptible) = (true, true);
         }
@@ -296,7 +297,7 @@ impl Resubmission {
         if let Some(pool) = &self.pool {
             set("compute", pool);
             if state.pool(run.pool).is_some_and(Pool::is_serverless) {
-                // The job may ask for a VM size and a tier: the named pool decides both now.
+                // Clear any VM size and tier that the job requests, because the named pool determines both.
                 set("resources.instance_type", &"null");
                 set("queue_settings.job_tier", &"null");
             }

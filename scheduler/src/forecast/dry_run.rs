@@ -72,7 +72,7 @@ pub fn dry_run_job(mut fork: Fork, job: Job) -> Result<DryRun, Refusal> {
     let present = IndexedFork::around(fork, run);
     let durations = NothingEnds::of(&present, run);
     let mut simulation = Simulation::from(present, durations);
-    // All that is decided at this very moment, before time goes on.
+    // Apply every decision that the planner makes right now, without advancing time.
     let mut starts_now = false;
     let mut stopped = BTreeSet::new();
     while let Some(events) = simulation.step_now() {
@@ -83,7 +83,7 @@ pub fn dry_run_job(mut fork: Fork, job: Job) -> Result<DryRun, Refusal> {
     let state = present.state();
     let pool = state.run(run).and_then(|run| state.pool(run.pool));
     let pool = pool.map(|pool| pool.settings.name.clone()).unwrap_or_default();
-    // The pool of a run that was submitted before may be gone.
+    // If the run was already submitted earlier, its pool may have been deleted since.
     let none =
         Price { size: String::new(), tier: Tier::Dedicated, nodes: 0, hour_micros: None, whole_micros: None };
     let price = price(state, run).unwrap_or(none);
@@ -147,34 +147,35 @@ fn price(state: &State, run: RunId) -> Option<Price> {
     let run = state.run(run)?;
     let pool = state.pool(run.pool)?;
     // With unequal machines, assume the worst case, in which the run gets the smallest ones that can hold it.
-    let each = pool
+    let elements_per_size = pool
         .sizes
         .iter()
         .flatten()
         .map(|(size, nodes)| (elements_on(size, &run.need), *nodes))
-        .filter(|(each, _)| *each > 0);
-    let min = each.clone().map(|(each, _)| each).min();
-    let large = each.map(|(_, nodes)| nodes).sum::<u32>();
+        .filter(|(elements_per_size, _)| *elements_per_size > 0);
+    let min = elements_per_size.clone().map(|(elements_per_size, _)| elements_per_size).min();
+    let suitable_nodes = elements_per_size.map(|(_, nodes)| nodes).sum::<u32>();
     let settings = &pool.settings;
     let elements_per_node = min.unwrap_or_else(|| elements_per_node(pool.capacity(), &run.need));
     let max = run.terms.as_ref().and_then(|settings| settings.max_concurrent).unwrap_or(u32::MAX);
-    // An elastic run may grow as far as its pool allows. Its total is that of its minimum, to which its expected time refers.
+    // An elastic run may grow as far as its pool allows. Its total cost uses its minimum size, to which its expected
+    // time refers.
     let elements = run.submitted_count();
     let places = settings.max_instances.saturating_mul(elements_per_node);
     let largest = run.elastic().and_then(|elastic| elastic.round_down(places)).unwrap_or(elements);
     let nodes = largest.min(max).div_ceil(elements_per_node);
-    // A gang has all of its nodes or none.
+    // A gang needs all of its nodes at once, so its node count is not capped at `max_instances`.
     let nodes = if run.gang().is_some() { nodes } else { nodes.min(settings.max_instances.max(1)) };
-    let nodes = if large > 0 { nodes.min(large) } else { nodes };
+    let nodes = if suitable_nodes > 0 { nodes.min(suitable_nodes) } else { nodes };
     let hour = settings.size.hourly_price_micros;
     let time = run.expected_time();
-    // Rounded up to whole nodes: an element that has a node for itself pays for all of it.
-    let whole = settings.size.cost_micros(elements.div_ceil(elements_per_node).into(), time);
+    // Round up to whole nodes, because an element that is alone on a node pays for the entire node.
+    let total_micros = settings.size.cost_micros(elements.div_ceil(elements_per_node).into(), time);
     Some(Price {
         size: settings.size.name.clone(),
         tier: settings.tier,
         nodes,
         hour_micros: (hour > 0).then(|| hour.saturating_mul(nodes.into())),
-        whole_micros: (hour > 0 && time != Millis::NEVER).then_some(whole),
+        whole_micros: (hour > 0 && time != Millis::NEVER).then_some(total_micros),
     })
 }

@@ -104,7 +104,7 @@ pub(super) fn estimate_with(
     let known = durations.clone();
     for seed in 1..=u64::from(effort.futures) {
         futures += 1;
-        // The first future may take more steps: it is the only one if nothing depends on chance.
+        // The first simulation gets more steps, because it is the only one if nothing is random.
         let steps = if seed == 1 { effort.steps / 4 } else { each };
         let mut simulation = Simulation::from(present.clone(), known.seeded(seed));
         match follow(&mut simulation, run, steps) {
@@ -119,7 +119,8 @@ pub(super) fn estimate_with(
             break;
         }
     }
-    // The events until the end of a forecast may have nothing to do with this run.
+    // The forecast may have been cut short by events unrelated to this run, so check whether the run could start at
+    // all.
     let doubtful = matches!(unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
     if started.is_empty()
         && doubtful
@@ -129,7 +130,8 @@ pub(super) fn estimate_with(
         unsure = Some(UnknownStart::Never);
     }
     started.sort_unstable();
-    // A percentile of the start times. Reality counts as one more sample, so a few futures yield no 90th percentile.
+    // Computes a percentile of the start times. The real outcome counts as one more sample, so too few simulations
+    // yield no 90th percentile.
     let percentile = |percent: usize| {
         let rank = if futures == 1 { 1 } else { ((futures as usize + 1) * percent).div_ceil(100) };
         started.get(rank - 1).map(|after| after.0)
@@ -142,7 +144,7 @@ pub(super) fn estimate_with(
 
 fn follow(simulation: &mut Simulation<LikelyDurations>, run: RunId, steps: u64) -> FutureResult {
     let started = reaches(simulation, run, steps);
-    // An event without a known time may happen at any moment: there is no earliest start either.
+    // An event with an unknown time may happen at any moment, so no earliest start can be reported in that case.
     let durations = simulation.outside();
     FutureResult::NotStarted(match started {
         Some(true) => return FutureResult::Started(simulation.elapsed()),

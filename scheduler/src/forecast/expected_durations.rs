@@ -203,7 +203,7 @@ impl DurationModel for LikelyDurations {
             return match late.0 {
                 0 if mutants::is(Mutant::ForecastEarlyEnds) => Some(Millis(until.since(now).0 / 2 + 1)),
                 0 => Some(until.since(now).max(Millis(1))),
-                // An attempt that is late is expected to need the same time again.
+                // Assume that an overdue attempt needs as much more time as it is already overdue.
                 _ => self.assume_remaining_time(run, UnknownDuration::Late, Some(late.max(soon))),
             };
         }
@@ -234,7 +234,7 @@ impl DurationModel for LikelyDurations {
                 known.iter().copied().max_by_key(nodes).map(str::to_owned)
             }
             UnknownEnds::AsOthers | UnknownEnds::AfterAnHour if known.is_empty() => None,
-            // It is as likely near to each other node as in a domain of its own.
+            // Draw uniformly between the domain of each other node and a new domain.
             UnknownEnds::AsOthers | UnknownEnds::AfterAnHour => {
                 let at = self.draw((u64::MAX, node.0), known.len() as u64 + 1) as usize;
                 known.get(at).map(|domain| (*domain).to_owned()).or_else(own)
@@ -244,7 +244,7 @@ impl DurationModel for LikelyDurations {
 
     fn stops_in(&mut self, _: &State, attempt: &Attempt, now: Millis) -> Millis {
         self.has_stopped = true;
-        // The request to stop has set the expected end to that of the grace period.
+        // The stop request moved the attempt's expected end to the end of its grace period.
         if self.uses_grace { attempt.until.since(now).max(STOP_TIME) } else { STOP_TIME }
     }
 

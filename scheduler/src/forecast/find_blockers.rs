@@ -51,15 +51,15 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     let limited = !reasons.is_empty();
     let misfits = find_misfits(&state, run, found, pool);
     if let Some(deferral) = find_deferral(&present.fork.plan_input(), found) {
-        // The run is in no queue yet, and nobody knows what will be free then.
+        // A deferred run is not queued yet, and the free capacity at its earliest start is unknown.
         reasons.extend([deferral].into_iter().chain(misfits));
         return reasons;
     }
     let mut quota = find_quota_blockers(present, run);
     if quota.holds_run {
-        // The planner skips such a run, so neither free capacity nor its place in the queue matters.
+        // The planner skips a run that is blocked by quota, so neither free capacity nor its queue position matters.
         reasons.extend(quota.blockers.into_iter().chain(misfits));
-        // Quota does not apply within a booking.
+        // Also report the run's own booking, because quota does not apply within it.
         let input = present.fork.plan_input();
         let capacity = UsableCapacity::new(&input, &present.index, (run, found), pool);
         reasons.extend(find_own_booking(&capacity, &list_suitable_nodes(&state, run, found, pool)));
@@ -67,7 +67,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     }
     add_earlier_moves(&state, present.now(), found, pool, &mut reasons);
     if let Some(kept) = find_reserved_limit(present, run, found) {
-        // No node is requested before the run may start.
+        // No node is requested until the limit lets the run start, so capacity does not matter yet.
         reasons.push(kept);
         return reasons;
     }
@@ -116,16 +116,17 @@ fn add_capacity_reasons(
         add_growth_limits(state, present.moment(), found.pool, pool, shortfall, &mut of_growth);
         delay_retries(&mut of_growth, found.gang_at().since(present.now()));
     } else if !may_not_start && state.rentals().pool(found.pool).is_some() {
-        // The VM that is booting takes minutes, and will probably fail as the last one did.
+        // Report the last boot failure already: the VM that is booting takes minutes, and will probably fail in the
+        // same way.
         of_growth.extend(boot_failure_blocker(pool, present.now()));
     }
     let is_full = of_nodes.iter().any(|reason| {
         matches!(reason, Blocker::Capacity { .. } | Blocker::Gang { .. } | Blocker::MixedGpuModels { .. })
     });
     let would_preempt = is_full && !may_not_start && !of_growth.is_empty() && state.claim(run).is_none();
-    // A run that may not start yet gets its nodes later, unless the pool cannot grow.
+    // If the run may not start yet, missing nodes are worth reporting only when the pool cannot grow.
     if !may_not_start || !of_growth.is_empty() {
-        // Machines that are only busy become free again, so they are not missing.
+        // Busy machines will become free again, so do not count them as missing.
         of_growth.retain_mut(|reason| {
             let Blocker::Machines { lacks, .. } = reason else { return true };
             *lacks = count_missing_machines(state, run, found, pool);
@@ -335,14 +336,14 @@ fn add_shortage(
     let mut open: Vec<_> =
         suitable.iter().filter_map(|node| Some((*node, capacity.find_free(*node)?))).collect();
     if open.is_empty() && !suitable.is_empty() {
-        // Bookings close all nodes, and their own reasons say so.
+        // Bookings block all suitable nodes, and are reported as separate blockers.
         return;
     }
     let is_distinct = suitable.iter().any(|node| state.holds_one_member(*node, capacity.who.run));
     let (need, closest) = match &demand.need {
         Need::WholeNode => (demand.need.to_string(), None),
         Need::Part(part) if is_distinct && members > 1 => {
-            // A node that holds one member has no room for another, however much is free there.
+            // A node that hosts one member cannot take another, regardless of its free capacity.
             open.retain(|(node, _)| !hosts.iter().any(|(host, _)| host == node));
             (format!("{} of a separate machine", amount(part)), ClosestNode::find(&open, part))
         }

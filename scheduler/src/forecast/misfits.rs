@@ -30,7 +30,7 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
         return vec![named];
     }
     let of_gpus = find_gpu_misfit(state, (id, run), pool, &nodes);
-    // A GPU of the right model with too little memory has the label.
+    // If a GPU has the right model but too little memory, do not also report a missing label.
     let has_model = matches!(&of_gpus, Some(Blocker::NoSuchGpus { model, .. })
         if nodes.iter().any(|node| !state.select_gpus(*node, model.as_deref(), 0).is_empty()));
     let labels = list_required_labels(state, id);
@@ -121,7 +121,7 @@ fn find_gpu_misfit(
         let count = stock.iter().map(count_model).max().unwrap_or(0);
         !matching.is_empty() && count >= needed.unwrap_or(list_gpus(node).count() as u32)
     };
-    // Without records, the label is all that is known of a model, and `Labels` reports it.
+    // Without GPU records, the model is known only from the node's label, and `Blocker::Labels` reports a mismatch.
     let is_only_label =
         requirement.is_empty() && nodes.iter().all(|node| state.gpu_records(*node).is_empty());
     let has_requirement = model.is_some() || !requirement.is_empty();

@@ -20,7 +20,7 @@ pub(super) fn allow_for_overtaking(
     range: &mut Option<StartRange>,
 ) {
     let state = present.state();
-    // What a run has claimed is kept for it, whatever else happens.
+    // A run with a claim cannot be overtaken, because the claimed resources are always kept for it.
     let Some(run) = state.run(id).filter(|_| state.claim(id).is_none()) else { return };
     let first_chance = find_first_chance(present, run).0;
     if let Some(UnknownStart::Far { not_before_ms }) = &mut estimate.unsure {
@@ -55,7 +55,8 @@ fn may_be_overtaken(present: &IndexedFork, id: RunId, run: &Run, wait: Millis) -
     let reorders = state.predicts_run_times(run.pool)
         || options.is_some_and(|options| options.yield_after.is_some() || options.defragments);
     let has_rivals = present.index.queue(run.pool).map_or(0, Queue::runs) > u64::from(run.startable() > 0);
-    // Runs of a holder and borrowers stay when a window ends. Nothing outlasts maintenance.
+    // Runs of a booking's holder and of borrowers keep running after the window ends, so they can delay this run. No
+    // run survives maintenance.
     let span = BookingWindow { from: wall, until: WallMicros(wall.after(wait).0.saturating_add(1)) };
     let mut bookings = state.list_pool_bookings(run.pool).map(|stored| &stored.booking);
     (reorders && has_rivals)

@@ -30,17 +30,18 @@ pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Optio
     let state = input.state;
     let run = state.run(id).filter(|run| run.startable() > 0)?;
     let (pool, queue) = (state.pool(run.pool)?, index.queue(run.pool)?);
-    let own = Rank::of(id, run, pool.settings.order);
-    let (by_rank, waiting) = queue.position(own);
+    let run_rank = Rank::of(id, run, pool.settings.order);
+    let (by_rank, waiting) = queue.position(run_rank);
     let limits = PoolConstraints::find(input, run.pool, &state.copy_quota_for_plan(input.moment()));
-    // This copy exists while owners are served, and is charged with their starts.
+    // These constraints are `Some` only during the owners' round, and are charged with the owners' starts.
     let mut owners =
         PoolConstraints::find(input, run.pool, state.run_quota()).filter(PoolConstraints::has_owners);
     let has_owners = owners.is_some();
-    // Each lane is a part, with the starts that its next run has left. Of a lower band, only owners can come first.
+    // Each lane enters the walk with the remaining starts of its next run. Runs in a lower band can be ahead only if
+    // the pool has owners.
     let lanes = queue.lanes().filter_map(|lane| {
         let mut runs =
-            lane.order().runs().take_while(move |(rank, _)| has_owners || rank.band() <= own.band());
+            lane.order().runs().take_while(move |(rank, _)| has_owners || rank.band() <= run_rank.band());
         let (rank, starts) = runs.next()?;
         Some((lane, rank, (starts, Some(runs))))
     });
@@ -57,25 +58,25 @@ pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Optio
         };
         let (next, found) = (rank.run(), state.run(rank.run())?);
         let is_allowed = |limits: &PoolConstraints<'_>| {
-            rank == own || state.claim(next).is_some() || limits.count_allowed(next, &found.demand()) > 0
+            rank == run_rank || state.claim(next).is_some() || limits.count_allowed(next, &found.demand()) > 0
         };
         if !limits.as_ref().is_none_or(is_allowed) {
             starts = 0;
         } else if owners.as_ref().is_some_and(|owners| !owners.is_guaranteed(next, &found.demand())) {
             walk.defer(lane, rank, (std::mem::take(&mut starts), None));
-        } else if rank == own {
+        } else if rank == run_rank {
             return Some(position);
         } else if limits.is_none() && walk.is_last_person() {
-            // Only the run's own person is left, whose runs start by rank.
+            // Only runs of the same person are left, and those start in rank order.
             let rest =
                 std::iter::from_fn(|| walk.next()).map(|(lane, rank, (starts, _))| (lane, rank, starts));
-            let ahead: u64 = rest.chain([(lane, rank, starts)]).map(|part| count_ahead(part, own)).sum();
+            let ahead: u64 = rest.chain([(lane, rank, starts)]).map(|part| count_ahead(part, run_rank)).sum();
             return Some(QueuePosition { ahead: position.ahead + ahead, ..position });
         } else {
             starts -= 1;
             position.ahead += 1;
-            position.by_share |= rank > own && lane.team() != run.team();
-            position.by_person |= rank > own && lane.team() == run.team();
+            position.by_share |= rank > run_rank && lane.team() != run.team();
+            position.by_person |= rank > run_rank && lane.team() == run.team();
             let part = found.need.on(pool.capacity()).dominant_part(pool.capacity());
             walk.charge(part * u64::from(found.members()));
             if let Some(owners) = &mut owners {

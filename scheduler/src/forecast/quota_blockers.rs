@@ -70,14 +70,14 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
         let blockers = everywhere.into_iter().map(|obstacle| describe(obstacle, None)).collect();
         return QuotaFindings { blockers, holds_run: true };
     }
-    // A run is charged the same on all nodes of one size and GPU model.
+    // A run is charged the same on all nodes of one size and GPU model, so check only one node of each kind.
     let mut kinds: BTreeMap<_, (NodeId, u64)> = BTreeMap::new();
     for node in list_suitable_nodes(state, id, run, pool) {
         let kind = (state.node(node).and_then(|node| node.size), state.gpu_model(node));
         kinds.entry(kind).or_insert((node, 0)).1 += 1;
     }
     let find_obstacles = |node, members| state.list_obstacles_on(&quota, id, &[(node, members)], now);
-    // Each member of a gang may be allowed somewhere, although all of them together are not.
+    // Quota may allow each member of a gang on its own, but not the whole gang.
     let input = present.fork.plan_input();
     let holds_run = PoolConstraints::find(&input, run.pool, &quota)
         .is_some_and(|constraints| constraints.count_allowed(id, &run.demand()) == 0)

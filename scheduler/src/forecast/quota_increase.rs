@@ -78,7 +78,7 @@ fn raise_one(
         }
         Why::Budget { budget, .. } => {
             let used = quota.spending(&key, now)?.used / HOUR;
-            // One hour for each vCPU if the duration is unknown.
+            // If the duration is unknown, assume one hour.
             let time = if time == Millis::NEVER { HOUR } else { time.0 };
             let vcpu_hours = used.max(budget.vcpu_hours) + vcpu.saturating_mul(time).div_ceil(HOUR).max(1);
             let budget = Some(Budget { vcpu_hours, ..budget });

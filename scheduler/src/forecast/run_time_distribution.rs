@@ -48,7 +48,7 @@ impl RunTimeDistribution {
             let Some(node) = state.node(attempt.node) else { continue };
             running.entry(node.pool).or_default().push(now.since(attempt.placed));
         }
-        // Durations were rounded up by an eighth at most: this is about the middle.
+        // Recorded durations were rounded up by at most an eighth, so use roughly the middle of each bucket.
         let middle = |(span, count): (Millis, u32)| (Millis(span.0 - span.0 / 24), count);
         let found = state.pools().filter_map(|(id, pool)| {
             let ended = pool.run_times.iter().map(middle).collect();
@@ -112,7 +112,7 @@ impl RunTimeDistribution {
         if ran < min {
             min
         } else {
-            // It has run longer than any before it, and may well need the same time again.
+            // The attempt has outlasted all earlier ones, so assume that it is halfway done.
             Millis(ran.0.saturating_mul(2))
         }
     }

@@ -101,7 +101,7 @@ pub(super) fn find_preemption_blocker(
     let constraints = PoolConstraints::find(&input, run.pool, &copy_ledger(present, id, run, pool));
     let nodes = list_open_nodes(present, (id, run), pool, constraints.as_ref());
     let (challenger, tenures) = (Challenger::new(&input, pool, id, run), Tenures::new(state, pool));
-    // An attempt within its `min_run_time` is only spared for a while, so it counts as a victim.
+    // `min_run_time` protects an attempt only temporarily, so the attempt still counts as a possible victim.
     let min_run_time = pool.settings.policy.min_run_time;
     let (mut exposed, mut protected, mut borrowers) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for &node in &nodes {
@@ -170,7 +170,8 @@ pub(super) fn find_yield_blocker(
     for victim in victims.filter(|victim| victim.protection == Protection::None) {
         let attempt = state.attempt(victim.fence)?;
         let (slot, due) = (attempt.slot, attempt.placed.after(share.max(min_run_time)).max(now));
-        // Only a run that has saved before is known to save, and one that ends within its turn never yields.
+        // Expect a yield only from a run that has already saved a checkpoint, and that will not end before its turn is
+        // over.
         let may_yield = state.run(slot.run)?.checkpoint(slot.element).is_some()
             && !(now..=due).contains(&attempt.stated_end())
             && find_yielding_level(state, attempt, share, due).is_some_and(|level| level > own_level)

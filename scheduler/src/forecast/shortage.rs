@@ -67,7 +67,7 @@ fn find_missing_resources(free: &Resources, devices: &Gpus, need: &Resources) ->
         GpuNeed::Whole(_) => {
             check(ResourceKind::GpuMilli, gpus.milli().into(), devices.with(Gpus::WHOLE).1.into())
         }
-        // A share cannot span two GPUs, so only the largest remainder counts.
+        // A share cannot span two GPUs, so only the largest remainder on a single GPU counts as free.
         GpuNeed::Share(share) => (count_gpu_fits(devices, gpus) == fitting).then(|| MissingResource {
             resource: ResourceKind::GpuMilli,
             needed: share.into(),

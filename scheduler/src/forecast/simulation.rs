@@ -146,7 +146,8 @@ impl<O: DurationModel> Simulation<O> {
                 return Some(events);
             }
             let next = self.upcoming.first().map(|(at, _)| *at);
-            // Without an end, the planner's wake-ups alone would keep this loop running for ever.
+            // Ignore the planner's wake-ups if there is no end time, or they alone would keep this loop running
+            // forever.
             let look = self.look_again.filter(|_| end != Millis::NEVER);
             if !next.into_iter().chain(look).any(|at| at < end) {
                 return None;
@@ -162,10 +163,12 @@ impl<O: DurationModel> Simulation<O> {
     pub fn ask_at(&mut self, at: Millis, requests: Vec<ClientCommand>) -> Vec<Result<Outcome, Refusal>> {
         self.present.fork.now = self.now().max(at);
         let mut commands = self.due_reports();
-        // A report may come with a request of the server's own, whose reply is not the caller's.
-        let own = commands.iter().filter(|command| matches!(command, Command::Client { .. })).count();
+        // The due reports may include the server's own client commands. Count them, so that their replies are not
+        // returned to the caller.
+        let internal_requests =
+            commands.iter().filter(|command| matches!(command, Command::Client { .. })).count();
         commands.extend(requests.into_iter().map(|command| Command::Client { key: None, command }));
-        self.apply(commands).replies.into_iter().skip(own).map(|(_, reply)| reply).collect()
+        self.apply(commands).replies.into_iter().skip(internal_requests).map(|(_, reply)| reply).collect()
     }
 
     /// Drops the runs that have ended from the state, which would otherwise keep growing in a long simulation.
@@ -182,11 +185,12 @@ impl<O: DurationModel> Simulation<O> {
             }
             let next = self.upcoming.first().map(|(at, _)| *at);
             if next.is_none() && self.now() > horizon {
-                // The planner wakes daily for a run that quota holds, but no new period has let it start.
+                // Give up. The planner wakes daily for a run that is blocked by quota, but no budget period within the
+                // horizon let the run start.
                 return None;
             }
             let next = [next, self.look_again].into_iter().flatten().min().filter(|next| *next < end)?;
-            // Time must go on, whatever the planner asks for.
+            // Always advance by at least 1 ms, even if the planner requests an immediate wake-up.
             self.present.fork.now = next.max(self.present.fork.now.after(Millis(1)));
             let commands = self.due_reports();
             if !commands.is_empty() {
@@ -238,7 +242,7 @@ impl<O: DurationModel> Simulation<O> {
             if let UpcomingEvent::Evicted(node, notice) = upcoming
                 && notice.0 > 0
             {
-                // After its notice the node is gone, whether its runs have ended or not.
+                // The node disappears when its eviction notice expires, whether or not its runs have ended.
                 self.upcoming.insert((at.after(notice), UpcomingEvent::Evicted(node, Millis(0))));
             }
             if let UpcomingEvent::Saved(fence) = upcoming
@@ -271,7 +275,7 @@ impl<O: DurationModel> Simulation<O> {
             UpcomingEvent::Ready(node) => Some(Observation::NodeReady { node, incarnation: 1 }),
             UpcomingEvent::Saved(fence) => {
                 self.state().attempt(fence).filter(|attempt| attempt.stopping.is_none())?;
-                // The core ignores a checkpoint whose content it has already.
+                // Make the content ID unique, because the core ignores a checkpoint whose content it already has.
                 let mut content = [0; 32];
                 content[..8].copy_from_slice(&self.now().0.to_le_bytes());
                 Some(Observation::Checkpointed { fence, content: ContentId(content) })
@@ -371,7 +375,7 @@ impl<O: DurationModel> Simulation<O> {
         }
         let Some(takes) = self.outside.boots_in(state, id, pool) else {
             if state.has_failed(pool) {
-                // The planner must learn of it: the runs may have other pools.
+                // Report the provider's refusal to the planner, because the waiting runs may have fallback pools.
                 self.upcoming.insert((now.after(REFUSAL_TIME), UpcomingEvent::Refused(id)));
             }
             return;
@@ -410,7 +414,7 @@ impl<O: DurationModel> Simulation<O> {
         let state = self.state().fork();
         let now = self.now();
         let limits = &self.present.fork.limits;
-        // A node counts as silent only after a lease without a word.
+        // A silent node has already been unresponsive for one lease, so subtract that time.
         let lost_after = limits.lost_after.since(limits.lease);
         for (id, node) in state.nodes() {
             if node.is_coming() {

@@ -65,7 +65,7 @@ impl StartRange {
             } else if self.is_open() && self.depends_on_domains {
                 format!("{estimate}: the provider decides whether its nodes are near each other")
             } else if estimate.futures > 1 && estimate.p90_ms.is_some() && !self.depends_on_domains {
-                // Durations were drawn from the pool's past, which may have had quite other runs.
+                // The durations were sampled from the pool's history, which may not resemble the current runs.
                 format!("{estimate}, if the runs before it take as long as earlier ones on their pool")
             } else {
                 estimate.to_string()
@@ -172,7 +172,7 @@ impl RangeSearch<'_> {
             Some(latest) => start.after(Millis((latest.0 / 8).max(2000))) < latest,
             None => true,
         };
-        // If durations are drawn, the estimate tells a range already.
+        // If the durations are sampled, the estimate already gives a range.
         if !sooner(earliest) || (first.is_random && latest.is_some()) {
             return None;
         }

@@ -68,7 +68,7 @@ impl<'a> SuggestionSearch<'a> {
     pub(super) fn new(present: &'a IndexedFork, id: RunId, submitted: bool) -> Option<SuggestionSearch<'a>> {
         let run = present.state().run(id)?;
         let pool = present.state().pool(run.pool)?;
-        // Each try copies the page tables of the queue.
+        // Each try copies the page tables of the queue, so allow fewer tries for a long queue.
         let tries = (20_000_000 / (present.index.waiting_runs() + 1)).clamp(8, TRIES);
         Some(SuggestionSearch { present, id, run, pool, submitted, tries })
     }
@@ -88,8 +88,8 @@ impl<'a> SuggestionSearch<'a> {
         let behind = (self.id, RunId(0))..=(self.id, RunId(u64::MAX));
         let is_awaited = self.present.state().dependents.range(behind).next().is_some();
         if self.submitted && (counts.waiting < self.run.elements.count() || is_awaited) {
-            // To submit the run again would stop its running elements, repeat those that have ended, and cancel the runs
-            // that wait for it.
+            // Suggest nothing that needs a resubmission, which would stop the running elements, repeat the finished
+            // ones, and cancel dependent runs.
             found.extend(self.suggest_higher_priority());
             return found;
         }
@@ -143,7 +143,7 @@ impl<'a> SuggestionSearch<'a> {
         if !self.submitted && !changes_run {
             commands.push(SUBMIT.to_owned());
         }
-        // More nodes or quota take nothing from others.
+        // Adding nodes or quota costs other runs nothing.
         let cost = if changes_run {
             cost_to_others(self.present, self.id, &changes)
         } else {
@@ -189,7 +189,7 @@ impl<'a> SuggestionSearch<'a> {
         const MINUTE: u64 = 60_000;
         reasons.iter().rev().find_map(|reason| {
             let Blocker::Booked { period, expected_ms: None, .. } = reason else { return None };
-            // The planner rounds a time up by an eighth at most, and the user needs a moment to act.
+            // Leave a margin: the planner rounds times up by at most an eighth, and the user needs a moment to act.
             let ms = period.starts_in_ms / 6 * 5 / MINUTE * MINUTE;
             (ms > 0).then(|| self.try_one(Change::ExpectedTime { ms }))?
         })
@@ -221,7 +221,7 @@ impl<'a> SuggestionSearch<'a> {
             }
         }
         let (mut changes, mut starts_in) = found;
-        // Drop each change without which the run starts too.
+        // Drop each change that is not needed to start the run.
         for at in (0..changes.len()).rev() {
             let mut fewer = changes.clone();
             fewer.remove(at);

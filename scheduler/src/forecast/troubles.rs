@@ -53,7 +53,7 @@ fn troubles(state: &State, index: &Index, now: Now, id: PoolId, pool: &Pool) -> 
         found
             .push((format!("budget {subject}"), WebhookEvent::new("budget.reached", &[("reason", &reason)])));
     }
-    // A pool at its `max_instances` is not reported, whatever else would stop it from growing.
+    // A pool at its `max_instances` is not reported, even if something else also prevents its growth.
     let is_full = pool.nodes >= pool.settings.max_instances.max(1) && !state.has_failed(pool);
     let reasons: Vec<String> = blockers.iter().filter_map(obstacle).collect();
     if shortfall > 0 && !is_full && !reasons.is_empty() {
@@ -81,7 +81,7 @@ fn count_missing_nodes(state: &State, index: &Index, id: PoolId, pool: &Pool) ->
         return 0;
     }
     let nodes = index.pool_nodes(id);
-    // A pool whose nodes fail to boot has one on its way most of the time.
+    // Ignore booting nodes if boots are failing, because such a pool nearly always has a node booting.
     let coming = nodes.filter(|_| !state.has_failed(pool)).map_or(0, |nodes| nodes.coming().len());
     let spare = (coming + nodes.map_or(0, |nodes| nodes.idle().len())) as u64;
     let may_start = state.workspace_of(pool.workspace).is_some_and(|workspace| workspace.room() > 0);

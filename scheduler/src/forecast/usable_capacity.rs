@@ -34,7 +34,8 @@ impl<'a> UsableCapacity<'a> {
     ) -> UsableCapacity<'a> {
         let mut timeline = PoolTimeline::new(bookings::list_planned(input, run.pool));
         for booking in &mut timeline.bookings {
-            // Only a pass knows whether a holder waits, but the borrowers that it has stopped show that one does.
+            // Only a planner pass knows whether a booking's holder is waiting. Infer it from borrowers that are being
+            // stopped for the booking.
             let mut attempts = booking.parts.keys().flat_map(|node| input.state.attempts_on(*node));
             booking.is_recalled = attempts.any(|(_, attempt)| attempt.stopping == Some(StopCause::Booked));
         }

@@ -451,7 +451,7 @@ impl Nodes {
         if before == entry {
             return;
         }
-        // The most frequent change: a run starts or ends on a node that stays ready.
+        // Fast path for the most frequent change: a run starts or ends on a node that stays ready.
         if let (Some((pool, IndexedNode::Ready(old))), Some((new_pool, IndexedNode::Ready(new)))) =
             (before, entry)
             && pool == new_pool

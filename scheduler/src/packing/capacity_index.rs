@@ -160,7 +160,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
         }?;
         let devices = match self.room(node)?.unshared(shape.gpu) {
             Some(devices) => devices,
-            // Rate the node itself, since its group has the GPUs in another order.
+            // Rate the node itself, because its group may list the GPUs in a different order.
             None => self.rate(node, shape)?.devices,
         };
         Some(NodeChoice { node, devices, rating })
@@ -217,7 +217,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
                     found = Some(rank);
                     break;
                 }
-                // The group has another first node by now, and is ranked again.
+                // The group's first node has changed since it was ranked, so update its rank.
                 Some(first) => best.0.1 = Reverse(first),
             }
         }

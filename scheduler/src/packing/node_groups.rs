@@ -240,7 +240,8 @@ impl Groups {
 
     /// Returns the existing groups that were born at or after `birth` and may have capacity for `shape`.
     pub(super) fn since(&self, birth: u64, shape: &TaskShape) -> impl Iterator<Item = NewGroup> {
-        // Some of the groups born since may have been dropped, but none was added, so they are at the end.
+        // At most `births - birth` groups were created since then, and some may have been dropped, so search only that
+        // many at the end.
         let max = usize::try_from(self.births - birth).unwrap_or(usize::MAX);
         let last = &self.born[self.born.len().saturating_sub(max)..];
         let first = last.partition_point(|born| born.group.birth < birth);

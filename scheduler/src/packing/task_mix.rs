@@ -63,7 +63,7 @@ impl TaskMix {
         let counts = counts.into_iter().map(|(shape, tasks)| (shape, tasks / scale));
         let counts: Vec<(TaskShape, u64)> = counts.filter(|(_, tasks)| *tasks > 0).collect();
         let weight = counts.iter().map(|(_, tasks)| tasks).sum();
-        // Tasks without GPUs can use none: they count in the total weight only.
+        // Tasks without GPUs cannot use any GPU, so they count only towards the total weight.
         let with_gpus = || counts.iter().filter(|(shape, _)| shape.gpu.parts().0 > 0);
         let amounts = |of: fn(&TaskShape) -> u64| -> Vec<u64> {
             with_gpus().map(|(shape, _)| of(shape)).collect::<BTreeSet<u64>>().into_iter().collect()

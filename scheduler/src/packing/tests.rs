@@ -30,7 +30,7 @@ fn fragments_match_the_worked_example() {
     let rule = FragmentationAware::new(mix());
     let node = make_capacity(&[1000, 500], 8);
     let half = shape(GpuNeed::Share(500), 2);
-    // Thousandths of a GPU times ten tasks: 5500 is 0.55.
+    // The unit is thousandths of a GPU, summed over ten tasks, so 5500 means 0.55 GPUs.
     assert_eq!((rule.mix().fragments(&node), rule.mix().weight()), (5500, 10));
 
     let on = |device| node.minus(&half, Devices::one(device).expect("a device")).expect("it fits");

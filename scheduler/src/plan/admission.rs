@@ -39,7 +39,7 @@ pub fn choose_pool(state: &State, submit: &Submit, closed: &BTreeSet<String>) ->
         Some(name) => open
             .find(|(_, pool)| pool.settings.name.eq_ignore_ascii_case(name))
             .ok_or_else(|| Refusal::UnknownPool(name.clone()))?,
-        // Only in a pool of its team does the run use that team's quota.
+        // Prefer a pool of the run's team, because only there does the run use that team's quota.
         None => open
             .min_by_key(|(_, Pool { settings, .. })| {
                 let is_own = settings.team.is_some() && settings.team == submit.scheduling.team;
@@ -104,7 +104,8 @@ pub fn no_room(
         let max = quota.allowance(key).and_then(|allowance| allowance.most());
         max.is_none_or(|max| max >= kept_in(key) + more_vcpu)
     });
-    // A parent's quota is at least the sum of its teams' quotas, so more may be available than its allowance says.
+    // A parent account's quota is at least the sum of its teams' quotas, so more may be available than its own
+    // allowance shows.
     let is_short = !is_allowed && quota.available(&account, state.moment()) < more_vcpu as i64;
     is_short.then(|| LackOfRoom::Quota { pool: name.clone(), vcpu })
 }

@@ -51,14 +51,16 @@ pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>
     {
         stuck.entry(fence).or_default().push(run);
     }
-    // Each attempt that is not stuck will free its place, which may help further ones.
+    // An attempt that is not stuck will eventually free its resources, which may unblock other attempts, so repeat
+    // until nothing changes.
     loop {
         let held = HeldCapacity::of(state, stuck.keys().copied());
         let mut has_capacity = BTreeMap::new();
         let mut can_end = |id: &RunId| {
             let Some(run) = state.run(*id).filter(|run| run.ended.is_none()) else { return true };
             let counts = run.elements.counts();
-            // A pipeline between two steps, or a parent whose last child has just ended, goes on by itself.
+            // A pipeline between two steps, or a parent whose last child has just ended, makes progress without more
+            // resources.
             if !run.has_pool() || (counts.waiting == 0 && counts.placed == 0) {
                 return true;
             }

@@ -92,8 +92,9 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
     let (size, horizon) =
         (run.elements.count(), find_horizon(run, elastic, now.since(placed), now.since(saved)));
     let due = elastic.save_interval.map(|interval| saved.after(interval));
-    // Nodes that are rented together are ready one by one, so a start counts as a checkpoint while they arrive. The run then
-    // loses all its work since that start, and must make up for it before the checkpoint at which it could grow anyway.
+    // Nodes that are rented together become ready one by one, so the start counts as a checkpoint while they arrive.
+    // Growing then loses all work since the start, and must pay off before the next checkpoint, when the run could grow
+    // anyway.
     let gathered = placed.after(find_gathering_time(pool));
     let find_early_size = |at: Millis| {
         let horizon = due.map_or(horizon, |due| horizon.min(due.since(at)));
@@ -101,7 +102,8 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
         find_min_size(elastic, size, horizon, at.since(placed)).filter(|_| is_starting)
     };
     if let Some(min_size) = find_early_size(now) {
-        // A node that would be ready too late for this chance would stand idle until the next one.
+        // Rent nodes now only if they boot in time for this chance to grow. Otherwise they would be idle until the next
+        // chance.
         let boot = pool.usual_boot_time();
         let waits_for_boots = find_early_size(now.after(boot)).is_some();
         return Ok(GrowthChance {

@@ -33,7 +33,7 @@ pub(super) fn stop_runs(
     growth: u64,
     plan: &mut Plan,
 ) {
-    // The holder's run that waits for its borrowers must not stop other runs as well.
+    // A holder's run that is waiting for its booking's borrowers to stop must not preempt other runs as well.
     if unplaced.timeline.bookings.iter().any(|booking| booking.is_recalled) {
         return;
     }

@@ -189,7 +189,7 @@ impl CallLimiter {
         self.in_flight = self.in_flight.saturating_sub(1);
         match failure.map(|failure| failure.kind) {
             Some(FailureKind::Throttled { wait }) => {
-                // Calls that were made together are throttled together, and count once.
+                // Concurrent calls are throttled together, so they increase the back-off only once.
                 self.throttles += u32::from(self.paused_until <= now);
                 let pause = Millis((pacing.list_busy.0 / 4) << self.throttles.min(5));
                 self.paused_until = self.paused_until.max(now.after(pause.max(wait.min(pacing.settle))));

@@ -51,9 +51,10 @@ impl KnownVm {
     pub(super) fn on_listed(&mut self, now: Millis, vm: ListedVm) {
         self.settles = self.settles.min(now);
         self.is_unlisted = false;
-        // EC2 lists a VM that has ended without its address.
+        // EC2 lists a terminated VM without its address, so keep the last known address.
         let address = if vm.address.is_empty() { &self.vm.address } else { &vm.address }.clone();
-        // Its node is not gone before the cloud has removed all of it.
+        // Treat a VM's leftover resources as a stopped VM, because its node is not gone until the cloud has removed
+        // everything.
         let was_vm =
             vm.state == VmState::Leftover && matches!(self.vm.state, VmState::Live | VmState::Stopped);
         self.vm = ListedVm { address, state: if was_vm { VmState::Stopped } else { vm.state }, ..vm };
@@ -64,7 +65,7 @@ impl KnownVm {
         if self.confirmed().is_some() || (mutants::is(Mutant::TrustListing) && self.settles <= now) {
             self.vm.state = VmState::Gone;
         }
-        // The answer to the deletion says whether it is gone, so ask now.
+        // The response to the delete call shows whether the VM is gone, so repeat that call immediately.
         if let Some(deletion) = self.deletion.as_mut().filter(|deletion| deletion.repeat_at != Millis::NEVER)
         {
             deletion.repeat_at = now;

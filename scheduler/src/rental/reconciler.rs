@@ -165,7 +165,7 @@ impl Reconciler {
             }
         }
         self.home_zones = self.find_home_zones(state, pools, &by_node);
-        // Nodes are in the order of their requests, so old ones are deleted before new ones use up the calls.
+        // Nodes are visited in request order, so old VMs are deleted before new VMs use up the allowed API calls.
         for (id, node) in nodes() {
             let (Some(settings), Some(pool)) = (state.pool(node.pool), pools.get(&node.pool)) else {
                 continue;
@@ -313,7 +313,7 @@ impl Reconciler {
         let repeat = self.pacing.repeat();
         let listed = self.listing.complete;
         let rental = self.nodes.entry(rented.id).or_default();
-        // A VM that cannot be listed could not be found again.
+        // Create no VM while listing fails, because the VM could not be found again.
         if let Some(failure) = self.listing.failure.as_ref().filter(|_| !rental.is_in_flight)
             && now.since(rented.node.requested) >= self.pacing.list_idle
         {
@@ -326,7 +326,7 @@ impl Reconciler {
         if rental.is_in_flight || !has_looked || is_backing_off || self.listing.failure.is_some() {
             return;
         }
-        // Only the same request is safe to repeat.
+        // Retry in the same zone, because only an identical request is safe to repeat.
         let same =
             rental.request.as_ref().filter(|_| rental.failing_since.is_some()).map(|((_, _, zone), _)| zone);
         let home = self.home_zones.get(&rented.node.pool);
@@ -337,7 +337,7 @@ impl Reconciler {
             self.zones.choose(rented.settings, zones, rented.evicted, now)
         };
         let Some(zone) = same.or(chosen).cloned() else {
-            // If the other requests fail too, the whole pool can try the next zone.
+            // Wait for the other requests in this zone. If they fail too, the whole pool can try the next zone.
             if home.is_some_and(|zone| self.has_request_in_flight(&market(rented.settings, zone))) {
                 return;
             }
@@ -380,7 +380,7 @@ impl Reconciler {
             return;
         };
         self.pass_on_notice(rented, vm);
-        // A request of the previous leader may take effect after this one has chosen another zone.
+        // The previous leader's request may take effect after the current leader has chosen another zone.
         if let Some(home) = self.home_zones.get(&rented.node.pool)
             && !vm.zone.is_empty()
             && vm.zone != *home
@@ -411,7 +411,7 @@ impl Reconciler {
     }
 
     fn keep(&mut self, now: Millis, rented: &NodeVms<'_>) {
-        // The agent has reported its address. A VM with a different one is a duplicate that can no longer join.
+        // The agent has reported its address. A VM with a different address is a duplicate that can no longer join.
         let is_joined = |vm: &&ListedVm| {
             mutants::is(Mutant::KeepFirstDouble)
                 || (!vm.address.is_empty() && *vm.address == *rented.node.address)
@@ -429,7 +429,8 @@ impl Reconciler {
                 self.pass_on_notice(rented, vm);
             }
         }
-        // A duplicate that has ended may be listed before the VM that joined.
+        // A terminated duplicate may be listed before the VM that joined, so also check that no live VM could be the
+        // node.
         let ended = joined.filter(|vm| vm.state != VmState::Live && rented.live().all(is_duplicate));
         if let Some((vm, message)) = ended.and_then(|vm| Some((vm, vm.overuse.as_ref()?))) {
             let message: String = message.chars().filter(|c| !c.is_control()).take(agreed::REASON).collect();
@@ -456,7 +457,7 @@ impl Reconciler {
         let settle = self.pacing.settle;
         let listed = self.listing.complete;
         let rental = self.rental(rented.id);
-        // A second VM that is listed later is deleted as an orphan.
+        // One listed VM is enough to be certain, because a duplicate that is listed later is deleted as an orphan.
         let is_certain =
             !rented.vms.is_empty() || rental.uncertain.is_none_or(|at| listed >= Some(at.after(settle)));
         let is_gone = rented.vms.iter().all(|vm| !vm.state.is_billed()) || mutants::is(Mutant::GoneWhenAsked);

@@ -49,7 +49,7 @@ impl Reconciler {
             known.exists() || listed.contains(id.as_str()) || nodes.contains_key(&known.vm.node)
         });
         for vm in vms {
-            // Azure lists a VM while it is still looking for a host, so trust only the answer to the create call.
+            // Azure lists a VM while it is still looking for a host, so trust only the response to the create call.
             if responded.contains(&vm.node)
                 || self.nodes.get(&vm.node).is_some_and(|rental| rental.is_in_flight)
             {
@@ -77,7 +77,7 @@ impl Reconciler {
                 return;
             }
         };
-        // Runs are told why they wait once a request has failed for this long.
+        // Once a request has been failing for this long, the failure is reported as the reason why runs wait.
         let is_overdue = now.since(*rental.failing_since.get_or_insert(now)) >= pacing.list_idle;
         match kind {
             FailureKind::StockOut => {
@@ -105,7 +105,7 @@ impl Reconciler {
         let Some(known) = self.vms.get_mut(&vm) else { return };
         let was_confirmed = known.confirmed().is_some();
         known.on_delete_response(now, result == Ok(true), &self.pacing);
-        // The VM counts as billed until a listing agrees.
+        // The VM counts as billed until a listing confirms the deletion, so list again soon.
         self.listing.is_urgent |= !was_confirmed && known.confirmed().is_some() && known.exists();
         if let Err(failure) = result {
             self.delete_failure = Some((vm, failure.message));
@@ -117,7 +117,7 @@ impl Reconciler {
         let reason = match result {
             Ok(log) if log.trim().is_empty() => format!("{reason}; its boot log is empty"),
             Ok(log) => {
-                // A reason is shown in one line.
+                // The reason is displayed on a single line.
                 let chars: Vec<char> =
                     log.trim().replace('\n', " | ").chars().filter(|c| !c.is_control()).collect();
                 let end: String = chars[chars.len().saturating_sub(agreed::REASON)..].iter().collect();

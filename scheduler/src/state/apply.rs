@@ -202,7 +202,7 @@ impl State {
         command: &ClientCommand,
         context: &mut ApplyContext<'_>,
     ) -> Result<Outcome, Refusal> {
-        // Submissions need no key, because the run's name serves as one.
+        // Submissions need no idempotency key, because the run's name serves as one.
         let Some(key) =
             key.filter(|_| !matches!(command, ClientCommand::Submit(_) | ClientCommand::SubmitJob(_)))
         else {

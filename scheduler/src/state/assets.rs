@@ -143,7 +143,7 @@ impl Asset {
                 self.versions.remove(at);
                 self.changed = now;
             }
-            // Only `Create` is left, for a kind that is not a registry.
+            // The only remaining case is `Create` for a kind that is not a registry.
             _ => return Err(Refusal::AssetNameTaken { kind: asset.kind, name: asset.name.clone() }),
         }
         Ok(())
@@ -208,7 +208,7 @@ impl Assets {
         match change {
             AssetChange::Put { version, definition, blobs } => {
                 check_put(key, version.as_deref(), definition, blobs)?;
-                // Without a version, only the latest one counts as the same.
+                // If no version is given, only a match with the latest version counts as a duplicate.
                 match asset.version(version.as_deref().unwrap_or(LATEST)) {
                     Some(same) if same.definition == *definition => {
                         return Ok(Outcome::Asset { version: same.version.clone(), known: true });

@@ -151,7 +151,7 @@ impl State {
         }
         let bytes: usize = new.values.iter().map(|(key, value)| key.len() + value.json.len()).sum();
         check_limit("the size of the configuration in bytes", bytes as u64, agreed::CONFIG_BYTES as u64)?;
-        // Only machines that joined have leases.
+        // Only joined machines have leases, so earlier leases matter only if there are any such machines.
         let earlier = if self.machines.nodes().next().is_some() { new.longest_lease } else { Millis(0) };
         new.longest_lease = earlier.max(new.limits(&Limits::default()).lost_after);
         new.revision += 1;

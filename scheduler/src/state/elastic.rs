@@ -67,7 +67,8 @@ impl ElasticRun {
     /// Records a checkpoint that has saved `elapsed` of the running time of `size` members.
     pub(super) fn record_checkpoint(&mut self, elapsed: Millis, size: u32, is_stopping: bool) {
         self.saved_work = self.saved_work.after(Millis(elapsed.0.saturating_mul(size.into())));
-        // A save at the notice, or one that only adds to a log, comes early. So the estimate falls slowly, and rises at once.
+        // A checkpoint that answers a stop notice, or only appends to a log, comes early. So the estimated interval
+        // falls slowly but rises immediately.
         if !is_stopping {
             let decayed = self.save_interval.map(|known| Millis(known.0 - known.0 / 4));
             self.save_interval = Some(elapsed.max(decayed.unwrap_or_default()));

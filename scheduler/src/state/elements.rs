@@ -260,7 +260,8 @@ impl Elements {
             return None;
         };
         if self.returned.remove(&element).is_none() {
-            // Elements leave in order. If one leaves early, those before it must be remembered.
+            // Elements normally start in order. If one starts out of order, record the skipped elements as still
+            // waiting.
             for skipped in self.next..element {
                 if self.ended.get(skipped).is_none() && !self.placed.contains_key(&skipped) {
                     self.returned.insert(skipped, Tries::default());
@@ -293,7 +294,7 @@ impl Elements {
             Ending::Canceled => self.canceled += 1,
         }
         if self.count == 1 || [self.completed, self.failed, self.canceled].contains(&self.count) {
-            // All ended alike: the counts are enough, and no element waits.
+            // All elements ended in the same way, so the counts describe them fully and the map can be dropped.
             self.ended = EndedMap::default();
             self.next = self.count;
             self.cut = None;
@@ -381,7 +382,7 @@ impl Elements {
         }
         self.spread_endings();
         let mut retried = u64::from(self.lift_cut());
-        // The ending of a single element is never in the map.
+        // A run with a single element never stores its ending in the map.
         let ended: Vec<u32> = if self.count == 1 { vec![0] } else { self.ended.iter().collect() };
         for element in ended {
             if self.retry_one(element, tries) {

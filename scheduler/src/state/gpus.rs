@@ -147,7 +147,7 @@ impl State {
         }
         let names = self.find_gpu_names(node);
         let found = match wanted.zip(names.label) {
-            // Controllers of earlier releases apply the same log, and they match any part of the label.
+            // Controllers of earlier releases apply the same log and match any substring of the label, so do the same.
             Some((wanted, label))
                 if self.version < version::GPU_RECORDS || mutants::is(Mutant::MatchAnyPart) =>
             {
@@ -159,7 +159,8 @@ impl State {
             }
             _ => names.select(wanted.map(String::as_str), min_memory_mib),
         };
-        // A cloud may name a model differently from its driver, so the submitter's word counts for the whole node.
+        // A cloud may name a GPU model differently from the driver, so trust the submitter's `matching_pools` for the
+        // whole node.
         let is_vouched_for =
             || self.node(node).is_some_and(|node| settings.matching_pools.contains(&node.pool));
         if found.is_empty() && is_vouched_for() { Devices::ALL } else { found }

@@ -82,7 +82,8 @@ impl IdempotencyKeys {
 
 /// Returns a hash that distinguishes requests: FNV-1a over the encoded `command`.
 pub fn digest(command: &ClientCommand) -> u64 {
-    // A request that is repeated after the machine version has risen is the same request.
+    // Hash the command's older form, so that a request that is retried after a machine version upgrade has the same
+    // digest.
     let bytes = stored::write(command.as_environment_command().as_ref().unwrap_or(command));
     fnv1a(FNV_OFFSET, &bytes)
 }

@@ -55,9 +55,10 @@ impl State {
         let lender = self.attempt(offer.lender).filter(|lender| lender.stopping.is_none())?;
         let child = self.run(offer.child).filter(|run| run.gang().is_none() && run.startable() > 0)?;
         let node = self.node(lender.node)?;
-        // A drain that waits for the lender would never end without its children.
+        // A draining node may still lend as a last resort, because the drain waits for the lender, which waits for its
+        // children.
         let is_open = node.is_ready() || (offer.is_last_resort && (node.gives_way() || node.is_cordoned()));
-        // An unhealthy node would reject the child again and again.
+        // An unhealthy node would reject the child repeatedly.
         let rejects = self.version() >= version::NODE_HEALTH && self.health_problem(lender.node).is_some();
         let is_closed = !is_open || self.is_in_maintenance(lender.node, self.wall());
         if is_closed || rejects || !self.may_borrow_from(offer.child, lender.slot.run) {
@@ -79,10 +80,11 @@ impl State {
                 lent = Some(lent.unwrap_or_default().plus(&granted));
             }
         }
-        // One borrower is enough for progress. Without a bound on more, a recursion would start all its calls at once.
+        // The first borrower is always allowed, which guarantees progress. Further borrowers are limited, or a
+        // recursion would start all its calls at once.
         let may_run_more = self.workspace_of(child.workspace)?.room() > 0;
         let is_allowed = lent.is_none_or(|lent| may_run_more && lender.granted().fits(&lent.plus(&need)));
-        // The attempts that wait lend their quota along with their place.
+        // Waiting attempts lend their quota along with their resources.
         let has_quota = || {
             self.allows_start_after(offer.child, Some(lender.node), &|fence| offer.waiting.contains(&fence))
         };

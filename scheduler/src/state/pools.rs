@@ -169,13 +169,13 @@ impl Pool {
     /// Changes the current usage of `user` in `team` by `part`, in millionths of a node.
     pub(super) fn change_personal_use(&mut self, team: &str, user: &str, part: i64, now: Millis) {
         let change = |history: &mut DecayingUse| {
-            // A penalty for each start would give people with short runs less than their share.
+            // Charge no penalty per start, which would give people with short runs less than their share.
             history.set_rate(now, history.rate().saturating_add_signed(part), 0);
         };
         if let Some(history) = self.people.get_mut(team).and_then(|users| users.get_mut(user)) {
             return change(history);
         }
-        // Forgetting costs a look at everyone, so it happens only when the table grows.
+        // Pruning scans every person, so do it only when the table grows.
         self.forget_idle_people(now);
         change(self.people.entry(team.into()).or_default().entry(user.into()).or_default());
     }

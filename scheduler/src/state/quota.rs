@@ -317,7 +317,7 @@ impl Quota {
     fn compute_standing(&self, account: &Account, vcpu: u64, lately: Option<Now>) -> Standing {
         let scope = Scope::from_account(account);
         let none = (false, Ratio::NOTHING);
-        // Without any allowance there is nothing to share out. Then the family's own tree decides.
+        // Only trees with allowances have quota to share. If there are none, use the tree of the VM family.
         let granted: Vec<TreeKey> = TreeKey::list_for(account)
             .filter(|key| self.trees.get(key).is_some_and(|tree| tree.has_allowances()))
             .collect();

@@ -175,7 +175,7 @@ impl RunQuotas {
     /// Returns the time until a budget that applies to `pool` may next start a new period, which is the next midnight.
     /// Returns `None` if no budget applies.
     pub(crate) fn find_next_period(&self, pool: &PoolSettings, now: Now) -> Option<Millis> {
-        // Every period begins at midnight, so the next day is early enough for all of them.
+        // Every period starts at midnight, so checking at the next midnight covers all of them.
         self.list_meters(pool)
             .any(Meter::has_budget)
             .then(|| crate::allowance::Period::Day.remaining(now.wall))

@@ -52,12 +52,12 @@ impl ProviderShortages {
     /// Records a provider's refusal. The back-off grows with each consecutive refusal.
     pub fn refused(&mut self, source: Source, now: Millis, reason: String) {
         let scarce = self.0.entry(source).or_default();
-        // Requests that were made together are refused together, and count once.
+        // Concurrent requests are refused together, so they increase the back-off only once.
         if scarce.refusals == 0 || scarce.retry_at <= now {
             scarce.retry_at = now.after(agreed::pause(scarce.refusals));
             scarce.refusals += 1;
         }
-        // The refusal may arrive late: wait from now on, too.
+        // The refusal may arrive late, so also wait at least the minimum back-off from now.
         scarce.retry_at = scarce.retry_at.max(now.after(agreed::pause(0)));
         scarce.reason = reason;
     }

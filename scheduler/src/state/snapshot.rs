@@ -67,7 +67,7 @@ mod tests {
             Some(state),
             "an image of a later version is read if possible"
         );
-        // A later release may have another format after the version.
+        // A later release may use a different format after the version field.
         let mut later = image.clone();
         later.truncate(MAGIC.len() + 5);
         let error = State::decode(&later).expect_err("the image is cut off");

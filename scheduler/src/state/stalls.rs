@@ -163,7 +163,7 @@ impl State {
     /// Returns the decision to stop an attempt if one of its stall rules is due at `now`, and `None` otherwise. If both
     /// rules are due, `on_stall` takes precedence.
     pub(crate) fn due_stop(&self, fence: Fence, now: Millis) -> Option<StallStop> {
-        // A gang starts again anyway if one of its members is stopping.
+        // If one member of a gang is already stopping, the whole gang restarts anyway.
         if self.gang_members(fence).any(|(_, member)| member.stopping.is_some()) {
             return None;
         }
@@ -193,7 +193,7 @@ impl State {
 
     fn stop_by_rule(&self, check: &StallCheck, attempt: &Attempt, now: Millis) -> Option<StallStop> {
         let rule = check.rule.filter(|rule| rule.action != StallAction::Report)?;
-        // A parent may have been waiting for its children, so that time does not count.
+        // Time that a parent may have spent waiting for its children does not count towards the stall.
         let since = check.since?.max(self.children_ended_at(attempt.slot.run)?);
         let lasted = now.since(since);
         if lasted < rule.after && !mutants::is(Mutant::StopStalledEarly) {

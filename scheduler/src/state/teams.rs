@@ -59,7 +59,8 @@ impl State {
             return Err(Refusal::OtherTeam { user: user.to_owned(), own: own.join(", ") });
         }
         let Some(name) = team else { return Ok(()) };
-        // A new team starts with no use, so inventing one would put a run ahead of the teams that an operator has set up.
+        // A new team starts with zero usage, so inventing a team would put a run ahead of the teams that an operator
+        // has set up.
         let is_closed = match self.list_teams(workspace).find(|(known, _)| *known == name) {
             Some((_, team)) => team.is_closed,
             None => self.list_teams(workspace).any(|(_, team)| team.is_closed),

@@ -185,7 +185,7 @@ impl State {
         let Some(run) = self.run(attempt.slot.run) else { return Vec::new() };
         let counts_pools = self.version() >= crate::version::USAGE_OF_POOLS;
         let team = if counts_pools { self.charged_team(attempt.slot.run) } else { run.team() };
-        // The cluster's time measures how long an attempt ran. The wall clock may have been set meanwhile.
+        // Measure the duration in cluster time, because the wall clock may have jumped during the attempt.
         let ran = self.now.since(attempt.placed).0;
         let end = self.wall.0 / 1000;
         let mut from = end.saturating_sub(ran);

@@ -261,7 +261,7 @@ impl Users {
     fn keep_an_owner(&mut self, name: &str, change: impl FnOnce(&mut User)) -> Result<(), Refusal> {
         let before = self.by_name.clone();
         change(self.user_mut(name)?);
-        // As long as the server's token is accepted, it owns the cluster.
+        // Until it is revoked, the server's token owns the cluster, so no user has to.
         if !self.revoked.is_empty() && !self.has_owner() {
             self.by_name = before;
             return Err(Refusal::LastOwner(name.to_owned()));

@@ -169,7 +169,7 @@ mod tests {
             [(false, None, 13), (true, None, 14), (false, Some("ann"), 15), (true, Some("ann"), 15)]
         {
             let sent = stored::write(&assignment(is_leased, unix_user));
-            // In MessagePack, an array of up to 15 begins with 0x90 and its length.
+            // In MessagePack, an array of up to 15 items starts with the byte 0x90 plus its length.
             assert_eq!(sent[0], 0x90 + fields);
             assert_eq!(stored::read::<Assignment>(&sent).unwrap(), assignment(is_leased, unix_user));
         }

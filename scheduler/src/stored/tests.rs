@@ -126,7 +126,7 @@ proptest! {
             *place = byte;
         }
         bytes.truncate(end);
-        // Any result will do: the test checks only that reading ends.
+        // Any result is fine: the test checks only that reading terminates without a panic.
         drop(read::<Entry>(&bytes));
         drop(read::<State>(&bytes));
     }
@@ -164,7 +164,7 @@ fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
     let mut settings = JobSettings::default();
     settings.owner = Some("ann".into());
     state.settings.add(RunId(1), &settings);
-    // Fields that a later machine version added are left out while they and all after them are empty.
+    // Fields added by later machine versions are omitted if they and all following fields are empty.
     let before = write(&State::founded(&[1]));
     assert_eq!(write(&state)[2], before[2] + 1);
     assert_eq!(read::<State>(&before).unwrap(), State::founded(&[1]));
@@ -204,7 +204,7 @@ fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
     state.rentals.cluster = "0123".into();
     let image = write(&state);
     assert_eq!(image[2], before[2] + 10);
-    // Add the last fields, which are empty, and one that this release does not know.
+    // Append the omitted empty fields, and one field that this release does not know.
     let mut later = image.clone();
     later[2] += 20;
     later.extend([write(&state.is_standby), write(&state.configuration), write(&state.webhooks)].concat());

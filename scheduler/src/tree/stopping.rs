@@ -125,7 +125,7 @@ fn compute_threshold(
     let best = || sorted(|standing| standing.best).first().copied();
     let bar = match rule {
         StoppingRule::SlackAmount(amount) => best()? + goal.loss(amount),
-        // The bar is worse than the best value also if that is negative.
+        // The threshold must be worse than the best value, even if that value is negative.
         StoppingRule::SlackFactor(factor) => match best()? {
             best if goal.loss(best) >= 0.0 => best * (1.0 + factor),
             best => best / (1.0 + factor),
@@ -140,7 +140,7 @@ fn compute_threshold(
             if stopped == 0 {
                 return None;
             }
-            // Trials without a value are the worst, and are missing from `values`.
+            // Trials without a value rank worst, and are missing from `values`.
             *values.get(all.len() - stopped - 1).or(values.last())?
         }
     };

@@ -222,7 +222,7 @@ fn environments_of_version_2_become_assets() {
     execute(state, label(Some("1"), "stage", Some("live"))).unwrap();
     let read = State::decode(&state.encode()).unwrap();
     assert_eq!(read, *state);
-    // Programs of 83587b1 name these types.
+    // Code written against release 83587b1 uses these type names, so they must keep compiling.
     let environments: &tidegate_scheduler::state::environments::Environments = read.environments();
     let versions: &[tidegate_scheduler::state::environments::EnvironmentVersion] =
         environments.get("lab", "torch").unwrap().versions();
@@ -247,7 +247,7 @@ fn a_registry_keeps_assets_without_versions_and_limits_their_bytes() {
     change(delete("1")).unwrap();
     assert!(matches!(change(create()), Err(Refusal::AssetNameTaken { .. })));
     assert_eq!([change(append()), change(append())], [numbered(2), numbered(3)]);
-    // Several assets, since each change copies the one that it changes.
+    // Use several assets, because each change copies the whole asset.
     let mut fill = |number: usize| {
         let key = AssetKey::new("lab", AssetKind::MODEL, &number.to_string());
         let labels = [("k".to_owned(), "x".repeat(agreed::REGISTRY_LABEL_BYTES - 1))].into();

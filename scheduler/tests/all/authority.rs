@@ -63,7 +63,7 @@ fn a_renewal_ends_by_itself_when_all_members_have_new_certificates_but_not_befor
     apply(&mut state, certified(1, NEW));
     assert_eq!(behind(&state), (vec![], vec![2]));
     assert!(!is_over(&state, week), "node 2 needs the former authority");
-    // A node that is gone is not waited for, and one that shows an old certificate is.
+    // The renewal does not wait for a node that is gone, but does wait for a node that presents an old certificate.
     apply(&mut state, Command::Observed(Observation::NodeGone { node: NodeId(2) }));
     assert!(is_over(&state, week) && !is_over(&state, Millis(week.0 - 1)));
     apply(&mut state, certified(1, PREVIOUS));

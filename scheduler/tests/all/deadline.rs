@@ -177,7 +177,7 @@ fn a_run_ahead_of_its_deadline_does_not_use_a_dedicated_fallback() {
     cluster.apply_pool(PoolSettings { tier: Tier::Dedicated, ..low_priority("steady") });
     cluster.submit(with_deadline("train", 10, 20));
     assert_eq!(moves_after_an_hour(&mut cluster), 0);
-    // From now on there are no low-priority VMs.
+    // From this point on, no low-priority VMs are available.
     let policy = PoolPolicy { fallbacks: vec!["steady".into()], ..PoolPolicy::default() };
     cluster.apply_pool(PoolSettings { policy, max_instances: 0, ..low_priority("spot") });
     let (node, _) = cluster.attempt_of("train");

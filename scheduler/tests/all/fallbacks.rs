@@ -328,7 +328,7 @@ fn a_preempted_guest_returns_only_when_its_own_pool_has_room() {
     let mut cluster = two_teams();
     preempt_a_guest(&mut cluster);
     cluster.crash();
-    // The restart has repeated the event of the first move.
+    // The restart replayed the event of the first move, so discard it.
     cluster.events.clear();
     cluster.advance(Millis::seconds(600));
     assert_eq!((moves(&cluster), pool_of(&cluster, "guest")), (0, "vision"), "both pools are full");

@@ -67,7 +67,7 @@ fn starts_in_range(case: &WaitCase, advice: &Advice) -> Option<Result<(), String
         left -= left.min(10);
     }
     if latest.is_none() && !cloud.started.contains_key("mine") {
-        // The forecast has said that the wait may be long.
+        // The forecast gave no upper bound, so a run that has not started does not contradict it.
         return Some(Ok(()));
     }
     let Some(started) = cloud.started.get("mine") else {

@@ -88,7 +88,7 @@ fn a_leader_with_a_full_disk_gives_leadership_to_one_with_space() {
         (third, 2),
         "the only controller with disk space takes over"
     );
-    // All disks are full. A change of the leader would not help, and would be repeated for ever.
+    // With all disks full, transferring leadership would not help and would repeat forever.
     controllers.set_disk_full(third, true);
     controllers.advance(Millis::seconds(60));
     assert_eq!((controllers.leader(), controllers.terms.len()), (third, 2));

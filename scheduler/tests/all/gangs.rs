@@ -61,7 +61,7 @@ fn a_gang_keeps_its_idle_nodes_while_the_missing_one_boots() {
     cluster.boot(NodeId(2));
     cluster.run_effects();
     cluster.sync_all();
-    // The gang arrives in the pass in which the idle time ends.
+    // The gang arrives in the same pass in which the nodes' idle timeout expires.
     cluster.send(ClientCommand::Submit(Box::new(gang("train", 3, Need::WholeNode))));
     cluster.advance(Millis::seconds(10));
     cluster.sync_all();

@@ -124,7 +124,7 @@ fn steps(obstacle: Obstacle, queued: u64) -> u64 {
     let is_timed = obstacle != Obstacle::UnknownTimes;
     let waiting = (0..queued).map(|number| {
         let dice = number * 7919 % 50_021;
-        // Once all nodes are reserved, small runs wait because they are long.
+        // Once all nodes are reserved, the small runs wait because they are too long to backfill.
         let (memory, time) = if obstacle == Obstacle::ConservativeBackfill && number >= 64 && number % 2 == 0
         {
             (1 + dice % 4000, 4 * HOUR.0 + dice * 10_000)
@@ -138,7 +138,8 @@ fn steps(obstacle: Obstacle, queued: u64) -> u64 {
     });
     let short = submit("short".into(), 1, 100, is_timed.then_some(Millis(1000)), 1);
     apply(&mut state, Millis(1), waiting.chain([short]).collect());
-    // Only the limit of a workspace is reserved for gangs after a long wait.
+    // In the gang case, plan two hours later, because the workspace's limit is reserved for a gang only after a long
+    // wait.
     let plan = pass(&state, if are_gangs { Millis(2 * HOUR.0) } else { Millis(1) });
     let short = RunId(u64::from(NODES) + queued + 1);
     let is_short = matches!(plan.commands[..], [PlanCommand::Start { slot, .. }] if slot.run == short);

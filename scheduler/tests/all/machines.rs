@@ -76,7 +76,7 @@ fn a_machine_is_as_many_nodes_as_fit_and_keeps_them() {
     assert_eq!(cluster.execute(machine("m3", 3, 4, None)), nodes(&[3]));
     assert_eq!(cluster.execute(machine("m4", 4, 4, None)), Err(Refusal::BadJoinToken), "it was used twice");
     connect(&mut cluster, 1);
-    // No run has ever needed them, and they stay.
+    // The machines' nodes stay in the pool although no run has ever needed them.
     cluster.advance(Millis::seconds(4000));
     insta::assert_snapshot!(cluster.layout(), @r#"
     n1 Ready free 4: 
@@ -154,7 +154,7 @@ fn a_revoked_machine_gets_no_run_and_its_run_starts_elsewhere_only_later() {
     assert!(cluster.core.state().node(idle).is_none(), "nothing ran there");
     submit(&mut cluster, "next");
     assert_ne!(cluster.attempt_of("next").0, node);
-    // The machine does not say whether its run has ended.
+    // The machine goes silent, so it is unknown whether its run has ended.
     cluster.workers.remove(&node);
     cluster.advance(Millis::seconds(50));
     assert!(cluster.core.state().node(node).is_some());
@@ -246,7 +246,7 @@ fn a_machine_that_fails_a_health_check_keeps_its_run_and_gets_no_other() {
         node.0
     );
     assert!(reasons.contains(&why) && !reasons.contains("drained"), "{reasons}");
-    // Neither a client nor a restart of the controller makes the machine healthy.
+    // Neither resuming the node nor restarting the controller makes the machine healthy.
     cluster.execute(ClientCommand::ResumeNode { node }).unwrap();
     cluster.crash();
     assert!(waits(&cluster), "{}", cluster.layout());
@@ -308,7 +308,7 @@ fn no_lease_is_renewed_while_the_runs_of_its_machine_are_being_lost() {
         std::mem::take(&mut cluster.renewed)
     };
     assert_eq!(request(&mut cluster, 1), [(node, Millis(1))]);
-    // All machines are silent, and their loss is proposed. The disk is slow.
+    // All machines go silent and their loss is proposed, but a slow disk delays the commit.
     cluster.automatic = false;
     for _ in 0..130 {
         cluster.moment.elapsed = cluster.moment.elapsed.after(Millis(500));
@@ -319,7 +319,7 @@ fn no_lease_is_renewed_while_the_runs_of_its_machine_are_being_lost() {
     cluster.automatic = true;
     cluster.run_effects();
     assert!(cluster.core.state().attempt(fence).is_none());
-    // The machine is asked for its attempts, although it was connected all the time.
+    // The machine must attach again before it gets a lease, although it never disconnected.
     assert_eq!(request(&mut cluster, 3), []);
     assert_eq!(request(&mut cluster, 4), [(node, Millis(4))]);
     assert!(cluster.workers[&node].stopping.contains(&fence), "the lost attempt is stopped");
@@ -363,7 +363,7 @@ fn a_token_admits_what_it_was_made_for() {
     let admits = Admits::Controllers { voter: false };
     let token = JoinToken { admits, expires: WallMicros(3_600_000_000), uses: 1 };
     cluster.execute(ClientCommand::AddJoinToken { id, token }).unwrap();
-    // The state alone: the core would send messages to the new controller.
+    // Apply directly to the state, because the core would send messages to the new controller.
     let mut state = cluster.core.state().fork();
     let mut join = || {
         let command = Command::Client { key: None, command: ClientCommand::JoinController { token: id } };

@@ -92,7 +92,7 @@ impl TestMembership {
     fn report_inventory(&mut self, missing: &[(u64, u64)]) -> Vec<String> {
         let missing =
             missing.iter().map(|&(id, files)| (ControllerId(id), Missing { files, ..Missing::default() }));
-        // Files that no controller has must delay nothing.
+        // A file that no controller has (`lost`) must not delay any step.
         self.inventory = Some(FileSurvey { missing: missing.collect(), lost: 1, ..FileSurvey::default() });
         self.take_all_steps()
     }

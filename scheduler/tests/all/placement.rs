@@ -141,7 +141,7 @@ fn a_silent_node_gets_no_new_runs_but_keeps_its_own() {
     n1 Ready free 3: a
     n2 Ready free 3: b
     ");
-    // The node is connected again and still has its run, which must not be started twice.
+    // The node reconnects and still has its run, which must not be started twice.
     cluster.workers.insert(node, worker);
     cluster.attach(node);
     cluster.run_effects();

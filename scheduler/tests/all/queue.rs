@@ -104,7 +104,7 @@ fn a_run_is_promoted_to_the_next_band_after_a_day() {
     let promoted = cluster.events.iter().filter(|event| matches!(event.what, What::Promoted { .. })).count();
     assert_eq!(promoted, 1);
     cluster.check();
-    // A run that is submitted a day later in the original band starts after the promoted one.
+    // A run submitted a day later, directly into the higher band, starts after the promoted run.
     cluster.submit(Submit { priority: 40, ..run("medium", 1, Need::WholeNode) });
     assert_eq!(order(&mut cluster, Millis::seconds(1)), ["long", "low", "medium"]);
 }

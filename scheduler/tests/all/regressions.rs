@@ -65,7 +65,7 @@ fn a_leader_that_was_paused_does_not_treat_nodes_as_lost() {
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.submit(run("a", 1, Need::WholeNode));
     let before = cluster.running();
-    // The controller is stopped for ten minutes. The nodes keep running, and their messages wait to be read.
+    // The controller is paused for ten minutes. The nodes keep running, and their messages stay unread.
     cluster.moment.elapsed = cluster.moment.elapsed.after(Millis::seconds(600));
     cluster.moment.wall = WallMicros(1_000_000 + cluster.moment.elapsed.0 * 1000);
     cluster.step(Input::Wake);
@@ -109,7 +109,7 @@ fn a_refused_retry_changes_nothing() {
     }
     let id = cluster.core.state().find_run("default", "a").unwrap().0;
     let before = cluster.core.state().run(id).unwrap().clone();
-    // The bug: the refused retry stored the end of each element separately, instead of once for all.
+    // A refused retry must not expand the run's single shared ending into one ending per element.
     let result = cluster.execute(ClientCommand::Retry(select("a", None)));
     assert_eq!(result, Err(Refusal::NothingToRetry("a".into())));
     assert_eq!(cluster.core.state().run(id), Some(&before));
@@ -284,7 +284,7 @@ fn a_run_is_preempted_once_its_min_run_time_has_passed() {
         |cluster: &ManualCluster| cluster.workers.values().map(|worker| worker.stopping.len()).sum::<usize>();
     cluster.advance(Millis::seconds(25));
     assert_eq!(stopping(&cluster), 0);
-    // Only time passes.
+    // Nothing but the passing of time triggers the preemption.
     cluster.advance(Millis::seconds(20));
     assert_eq!(stopping(&cluster), 1);
     cluster.check();
@@ -355,7 +355,8 @@ fn the_newest_card_of_a_controller_overtakes_a_backlog_of_requests() {
 fn a_controller_that_has_left_is_forgotten_ahead_of_a_backlog_of_requests() {
     let mut cluster = ManualCluster::with(Limits { commands_per_entry: 2, ..Limits::default() });
     cluster.automatic = false;
-    // While this entry is in flight, the next two commands gather in one: the controller never becomes a member.
+    // While this entry is in flight, the next two commands are batched into one entry, so the controller never becomes
+    // a member.
     cluster.send(limit(Some(8)));
     cluster.send(ClientCommand::AddController { voter: false, replaces: None });
     let removed = cluster.send(ClientCommand::RemoveController { id: ControllerId(2) });
@@ -395,7 +396,7 @@ fn a_run_that_one_entry_cancels_and_deletes_leaves_the_queue() {
     cluster.submit(run("running", 1, Need::WholeNode));
     cluster.submit(run("queued", 1, Need::WholeNode));
     cluster.automatic = false;
-    // While this entry is in flight, the next two commands gather in one.
+    // While this entry is in flight, the next two commands are batched into one entry.
     cluster.send(limit(Some(8)));
     cluster.send(ClientCommand::Cancel(select("queued", None)));
     let deleted =

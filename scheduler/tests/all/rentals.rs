@@ -86,7 +86,7 @@ fn the_parts_of_a_bill_add_up_to_the_time_of_the_vm() {
     cluster.boot(NodeId(1));
     cluster.run_effects();
     cluster.sync_all();
-    // A new price is that of the next VM.
+    // A new price applies only to VMs that are rented later.
     cluster.send(ClientCommand::Rental(Box::new(RentalCommand::SetPrice { pool: PoolId(1), price: 1 })));
     wait(&mut cluster, 200);
     let (node, fence) = cluster.attempt_of("half");
@@ -102,7 +102,8 @@ fn the_parts_of_a_bill_add_up_to_the_time_of_the_vm() {
     let ledger = cluster.core.state().ledger_at(cluster.moment.wall);
     let mut all = CostParts::default();
     ledger.days().for_each(|(_, _, parts)| all += parts);
-    // In tenths of a cent: 100 s of boot; half of 200 s and of 40 s; the other half of these, and 10 s until it was gone.
+    // In tenths of a cent: boot is 100 s, work is half of 200 s, lost work is half of 40 s, and idle is the other
+    // halves plus 10 s until the VM was gone.
     let tenths =
         |parts: CostParts| [parts.boot, parts.work, parts.lost, parts.idle].map(|nanos| nanos / 1_000_000);
     assert_eq!((tenths(all), all.vm_micros), ([100, 100, 20, 130], 350_000_000));
@@ -310,7 +311,7 @@ fn a_listing_from_before_a_stock_out_does_not_keep_the_node_from_the_next_zone()
     reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(Vec::new())));
     assert_eq!(step(&mut reconciler, Millis(0)).calls, [create("a")]);
     assert_eq!(step(&mut reconciler, later).calls, [CloudCall::List { with_leftovers: false }]);
-    // The clock stands still from the question to both answers.
+    // The list call and both responses have the same timestamp.
     let result = Err(CallFailure { kind: FailureKind::StockOut, message: "no host".into() });
     reconciler.answer(later, CloudAnswer::Created { node, result });
     let failed = ListedVm {

@@ -114,7 +114,7 @@ fn a_follower_starts_no_election_while_a_snapshot_is_unsynced() {
     follower.receive(leader_message(PeerMessageKind::TimeoutNow));
     follower.advance(5000);
     assert_eq!(follower.sent, []);
-    // Once the snapshot is synced, the election time-out has passed.
+    // Once the snapshot is synced, the follower's election timeout can fire.
     follower.sync();
     follower.advance(5000);
     assert!(follower.sent.contains(&PeerMessageKind::RequestPreVote), "{:?}", follower.sent);
@@ -135,7 +135,8 @@ fn entries_in_an_installed_snapshot_are_not_applied_again() {
     follower.receive(PeerMessage { entries, ..leader_message(PeerMessageKind::Append) });
     follower.sync();
     assert_eq!(follower.core.state().applied(), 0, "no entry is committed yet");
-    // All three are committed now. The change of membership waits until that fact is synced, and the third entry with it.
+    // All three entries are committed. The membership change and the entry after it wait until the commit index is
+    // synced.
     follower.receive(PeerMessage { commit: 3, ..leader_message(PeerMessageKind::Heartbeat) });
     assert_eq!(follower.core.state().applied(), 0);
     follower.snapshot_arrives(100);

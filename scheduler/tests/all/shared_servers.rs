@@ -67,7 +67,7 @@ fn what_one_victim_frees_waits_for_the_other_also_after_a_restart() {
     assert_eq!(count_stopping(&cluster), 2);
     end_one_victim(&mut cluster);
     cluster.crash();
-    // This run would end before the other victim must have, but the victim may well end sooner.
+    // This run would end before the other victim's grace period does, but the victim may stop sooner.
     let mut short = build_job("short", MEDIUM, 1000, None);
     short.scheduling.expected_time = Some(Millis(1));
     cluster.submit(short);

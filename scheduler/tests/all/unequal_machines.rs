@@ -153,7 +153,7 @@ fn a_run_that_fits_no_machine_is_told_the_largest_ones() {
         "{text}"
     );
 
-    // A machine that joins again has the size that it has now, unless runs are there.
+    // A machine that rejoins is resized to its current capacity, unless it has running attempts.
     assert!(cluster.execute(machine(3, amount(8, 0))).unwrap_err().to_string().contains("drain it first"));
     cluster.execute(machine(2, amount(100, 1))).unwrap();
     assert_eq!(cluster.attempt_of("wide").0, NodeId(2));
@@ -196,7 +196,7 @@ fn at_the_deadline_of_a_drain_a_gang_is_queued_again_without_losing_a_try() {
     cluster.advance(Millis::seconds(100));
     cluster.execute(drain(NodeId(3))).unwrap();
 
-    // The log has no entry from this time, and the next leader counts it nevertheless.
+    // No log entry is written during this time, but the next leader still counts it.
     cluster.advance(Millis::seconds(500));
     cluster.crash();
     pass(&mut cluster, 98);

@@ -291,7 +291,7 @@ fn an_attempt_executes_as_the_unix_user_of_the_runs_owner() {
         cluster.core.state().assignment(fence).unwrap().unix_user
     };
     assert_eq!((unix_user("mapped").as_deref(), unix_user("other")), (Some("ann"), None));
-    // The runs of a user who is gone do not become those of the agent's user.
+    // A removed user's runs keep their Unix user, and do not fall back to the agent's user.
     let remove = ClientCommand::ChangeUser(UserChange::Remove { name: "contributor".into() });
     assert_eq!(cluster.execute(by("admin", remove)), DONE);
     let (_, fence) = cluster.attempt_of("mapped");
@@ -358,7 +358,8 @@ fn an_owner_of_a_workspace_gets_no_unix_user() {
     }
     assert_eq!(missing_role(cluster.execute(by("owner", with_root.clone()))), Some(AccessRole::Owner));
     assert_eq!(cluster.execute(by("admin", with_root)), DONE);
-    // Neither by a token of such a user, nor by the user's name, nor through a run.
+    // The workspace owner cannot get a Unix user indirectly either: by issuing that user's token, reusing the name, or
+    // through a run.
     let token = |name: &str, token| {
         ClientCommand::ChangeUser(UserChange::SetToken {
             name: name.into(),

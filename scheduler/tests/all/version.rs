@@ -217,7 +217,7 @@ fn a_token_expires_only_once_all_controllers_know_of_that() {
     let unknown = Some(Err(Refusal::UnknownUser(name())));
     assert_eq!(reply(Some(Millis(1)), USERS), Some(Err(Refusal::NotUpgraded)));
     assert_eq!((&reply(None, USERS), &reply(Some(Millis(1)), TOKEN_EXPIRY)), (&unknown, &unknown));
-    // The state has digests of commands, so all releases must encode them alike.
+    // The state stores digests of commands, so all releases must encode a command identically.
     assert!(stored::write(&set(None)).ends_with(&stored::write(&(name(), token))));
 }
 

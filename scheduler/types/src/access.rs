@@ -62,7 +62,7 @@ impl fmt::Display for AccessRole {
 }
 
 impl FromStr for AccessRole {
-    // Programs that use the library rely on this type.
+    // This error type is public API, so changing it would break users of the library.
     type Err = String;
 
     fn from_str(text: &str) -> Result<AccessRole, String> {

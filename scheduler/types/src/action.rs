@@ -320,7 +320,7 @@ pub fn in_workspace(text: &str, workspace: &str) -> String {
     let mut fitted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let command = part.split_once('`').map_or("", |(command, _)| command);
-        // What follows `--` belongs to the user's program.
+        // Arguments after `--` belong to the user's program.
         let options = command.split_once(" -- ").map_or(command, |(options, _)| options);
         let is_scoped = SCOPED.iter().any(|start| format!("{options} ").starts_with(start));
         fitted.extend([START, options]);

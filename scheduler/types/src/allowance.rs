@@ -79,7 +79,7 @@ impl Period {
         let day = wall.0 / DAY;
         let (from, to) = match self {
             Period::Day => (day, day + 1),
-            // 1970 began on a Thursday.
+            // Day 0, 1970-01-01, was a Thursday.
             Period::Week => {
                 let monday = (day + 3) / 7 * 7;
                 (monday.saturating_sub(3), monday + 4)

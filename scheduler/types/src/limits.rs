@@ -109,7 +109,7 @@ pub mod agreed {
     /// it, `times`.
     pub fn gang_pause(times: u32) -> Millis {
         match times {
-            // Other nodes may be free or near enough soon.
+            // Retry quickly after the first failure, because other nodes may soon be free or close enough together.
             0 => BOOT_RETRY,
             more => Millis((GANG_RETRY.0 << (more - 1).min(16)).min(GANG_RETRY_MAX.0)),
         }

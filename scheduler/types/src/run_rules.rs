@@ -103,7 +103,8 @@ impl RunValues {
     #[doc(hidden)]
     pub fn of_run(need: Need, priority: u8, is_protected: bool, time: Option<Millis>) -> RunValues {
         let part = need.on(&Resources::default());
-        // A default is rounded up for a fraction of a GPU, so an amount counts as the least rate that rounds up to it.
+        // Per-GPU defaults are rounded up for a fraction of a GPU, so convert an amount to the lowest rate that rounds
+        // up to it.
         let per_gpu = |amount: u64| {
             let rate = amount.checked_sub(1)?.saturating_mul(1000).checked_div(part.gpu_milli.into())?;
             Some(rate.saturating_add(1))

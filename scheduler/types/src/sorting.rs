@@ -29,7 +29,7 @@ fn compute_swaps(length: usize, compare: &mut dyn FnMut(usize, usize) -> Orderin
     let mut sources: Vec<usize> = (0..length).collect();
     sources.sort_by(|one, other| compare(*one, *other));
     let mut swaps = Vec::new();
-    // Follow each cycle of the permutation. A place that has got its item becomes its own source.
+    // Follow each cycle of the permutation. A position that has received its item is marked as its own source.
     for start in 0..length {
         let mut place = start;
         loop {

@@ -29,7 +29,7 @@ impl Random {
     /// Creates an independent generator for one of many entities, such as a VM. `streams` is a random number that all
     /// the entities share, drawn once for each purpose.
     pub fn for_entity(streams: u64, entity: u64) -> Random {
-        // Not the step of splitmix, with which generators would repeat each other's numbers.
+        // The multiplier must differ from the splitmix increment, or the generators would repeat each other's numbers.
         Random::new(streams.wrapping_add(entity.wrapping_mul(0xd134_2543_de82_ef95)))
     }
 
@@ -48,7 +48,8 @@ impl Random {
 
     /// Returns a uniformly distributed number in `0..end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
-        // Lemire's method: the high half of a product. The few low halves that would cause a bias are drawn again.
+        // Lemire's method: return the high half of a product, and redraw for the few low halves that would cause a
+        // bias.
         let reject = if end == 0 { 0 } else { end.wrapping_neg() % end };
         loop {
             let product = u128::from(self.next_u64()) * u128::from(end);
@@ -121,7 +122,7 @@ const LN_2: u64 = 2_977_044_472;
 /// and sets a bit whenever the square reaches 2.
 fn negative_ln(x: u64) -> u64 {
     let zeros = x.leading_zeros();
-    // In [1, 2), with 63 fractional bits.
+    // The mantissa is in [1, 2), with 63 fractional bits.
     let mut mantissa = x << zeros;
     let mut log2 = 0u64;
     for bit in (0..20).rev() {

@@ -63,7 +63,7 @@ impl BackTest {
     /// sentences.
     pub fn list_failures(&self) -> Vec<String> {
         let failed = || self.pools.iter().filter(|waits| !waits.holds);
-        // All pools together say nothing new if one of them is to blame.
+        // If an individual pool fails, the failure of the total over all pools adds no information.
         let has_culprit = failed().any(|waits| waits.pool.is_some());
         let waits = failed()
             .filter(|waits| waits.pool.is_some() || !has_culprit)

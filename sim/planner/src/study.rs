@@ -161,9 +161,9 @@ pub fn simulate_cases(
             };
             let simulated = case.simulate(*seed, number < cases.len(), &watch);
             is_stopped.fetch_or(simulated.is_err(), Ordering::Relaxed);
-            // The last simulation to end is told too, so that the caller sees the whole as done.
+            // Report the end of every simulation, including the last, so that the caller's progress reaches 100%.
             let _ = report(number, 1_000_000);
-            // A thread that has panicked ends the whole call anyway.
+            // Ignore lock poisoning, because a panic in any thread aborts the whole call anyway.
             results.lock().unwrap_or_else(PoisonError::into_inner).push((number, simulated));
         }
     };

@@ -47,7 +47,7 @@ impl SimulatedAgent {
         };
         let Some(attempt) = self.attempts.get_mut(&fence).filter(leased) else { return };
         let cannot_begin = attempt.phase == Phase::Preparing && attempt.due <= now && !has_lease;
-        // Every fourth machine has no freezer.
+        // Every fourth machine lacks a cgroup freezer.
         let freezes = !self.node.0.is_multiple_of(4)
             && self.named.contains(&fence)
             && attempt.assignment.on_disconnect != OnDisconnect::Stop;

@@ -217,11 +217,12 @@ impl Requests {
             }
         }
         for (id, run) in after.runs().iter().filter(|(id, run)| before.run(*id) != Some(run)) {
-            // The run depends on one that did not end as required; both may have been submitted and ended in
-            // this entry.
+            // The run was cancelled because a dependency did not end as required. Both runs may have been submitted and
+            // ended within this entry.
             let waited = before.run(id).is_none_or(|run| run.pending > 0);
-            let in_vain = waited && run.ended.is_some() && cascade::has_unmet_dependency(after, run);
-            if in_vain {
+            let has_failed_dependency =
+                waited && run.ended.is_some() && cascade::has_unmet_dependency(after, run);
+            if has_failed_dependency {
                 let slots = (0..run.elements.count()).map(|element| Slot { run: id, element });
                 self.stopped.extend(slots.filter(|slot| before.element(*slot) != after.element(*slot)));
             }
@@ -260,7 +261,7 @@ impl Requests {
                 let made = |done: &CommittedRequest| done.effect == RequestEffect::Made(*run);
                 self.requested.is_made(*run, submit) && !done.is_empty() && (*known || done.iter().any(made))
             }
-            // The request is not in the log: controllers of an older release could not read it.
+            // The request never entered the log, because controllers of an older release could not read it.
             (Err(Refusal::NotUpgraded), _) => done.is_empty(),
             _ => done
                 .iter()

@@ -97,7 +97,8 @@ impl UndisturbedCluster {
             let Some(attempt) = state.attempt(*fence) else { continue };
             let pool = state.pool(state.run(attempt.slot.run)?.pool)?;
             let counts = match attempt.stopping {
-                // A workspace's limit may void a claim. The number of preemptions of an element bounds that.
+                // Ignore preemptions under a workspace limit, which may void a claim. The cap on preemptions per
+                // element bounds those repeats.
                 Some(StopCause::Preempted) => running_allowance(state, pool.workspace) == u32::MAX,
                 Some(StopCause::Relocated | StopCause::Growing | StopCause::Shrinking) => true,
                 _ => false,
@@ -165,7 +166,7 @@ impl Checker for StopsCease {
             return;
         }
         self.sampled = at.after.now();
-        // With few steps in a pass, the fork would need many more rounds.
+        // Use the default number of steps per pass, because a lower limit would need many more rounds.
         let limits =
             Limits { placements_per_pass: Limits::default().placements_per_pass, ..at.limits.clone() };
         let cycle = UndisturbedCluster { state: at.after.fork(), limits, scenes: BTreeMap::new() }

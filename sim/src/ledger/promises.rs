@@ -130,7 +130,7 @@ impl MoneyPromises {
             ));
         }
         let metered = state.rentals().account(ACCOUNT).map_or(0, |account| account.meter.month(wall));
-        // A meter counts the first moments of a VM for the month in which it learns of them.
+        // Allow some slack: a meter charges a VM's first moments to the month in which it learns of them.
         if metered.abs_diff(of_month) > self.excused * SECOND_PRICE {
             self.broken
                 .push(format!("M2 meters follow the ledger: the month costs {of_month}, not {metered}"));

@@ -16,7 +16,7 @@ impl LivenessDemand for ReplicasCatchUp {
         let members = world.healed_quorum.iter().filter(|id| world.members.contains(**id));
         let behind = members.filter_map(|id| {
             let applied = world.controllers.get(id)?.core.as_ref()?.state().applied();
-            // The log grows while a controller catches up.
+            // Allow some lag, because the log keeps growing while a controller catches up.
             (applied + 50 < newest).then(|| format!("controller {id} is at entry {applied} of {newest}"))
         });
         behind.into_iter().next().map(|what| format!("replicas catch up: {what}"))

@@ -8,7 +8,7 @@ pub(super) struct RequestsComplete;
 
 impl LivenessDemand for RequestsComplete {
     fn within(&self) -> Micros {
-        // Clients choose controllers at random, and most of seven may be dead.
+        // Clients pick controllers at random, and most of up to seven controllers may be dead, so allow many retries.
         Micros::seconds(180)
     }
 

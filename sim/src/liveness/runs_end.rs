@@ -45,13 +45,13 @@ fn reason<'a>(
     if state.nodes().any(|(_, node)| node.pool == run.pool && node.is_cordoned()) {
         return Some("a client drained a node of its pool, which may have no other".into());
     }
-    // Only a wall clock that was set back leaves these moments in the future for so long.
+    // These times can still be in the future only if the wall clock was set back.
     if run.begin().is_some_and(|begin| begin > wall)
         || list_upcoming(state, wall, &[]).iter().any(|booking| booking.pool == run.pool)
     {
         return Some("its earliest start or a booking of its pool is still to come".into());
     }
-    // The recursion ends: a run depends only on runs that were submitted before it.
+    // The recursion terminates, because a run depends only on runs that were submitted before it.
     let first = run
         .terms
         .iter()

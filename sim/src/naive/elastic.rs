@@ -49,7 +49,7 @@ pub(crate) fn count_kept_nodes(state: &State, id: PoolId, pool: &Pool, now: Mill
     let count = |run: &Run| {
         let (elastic, first) = (run.elastic()?, list_members(state, run).next()?);
         if list_members(state, run).any(|member| member.stopping.is_some()) {
-            // The run keeps the nodes of its claim, and enough others for any size.
+            // A restarting run keeps the nodes of its claim, plus enough other nodes for its maximum size.
             return Some(elastic.min + elastic.settings.max);
         }
         let may_grow = elastic.save_interval.is_some() || now < first.placed.after(find_gathering_time(pool));

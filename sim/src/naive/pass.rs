@@ -258,7 +258,7 @@ impl<'a> NaivePass<'a> {
         }
         let tries_next = self.record_blocked(at, &forbidden);
         if !borrowed.is_empty() {
-            // An owner may still borrow on other nodes, in its turn among the borrowers.
+            // An owner may still borrow on other nodes in the borrowers' round.
             self.change_equal_runs(at, |entry| entry.is_deferred = true);
         } else if self.pool.settings.policy.backfill == Backfill::None {
             self.waiting.iter_mut().for_each(|entry| entry.left = 0);
@@ -312,7 +312,8 @@ impl<'a> NaivePass<'a> {
         if !self.is_shortest_first() {
             return Some(next);
         }
-        // People with equal shares are ordered by their shortest runs, which is not modelled.
+        // The planner orders people with equal shares by their shortest runs. This model does not, so it accepts the
+        // planner's choice.
         let is_preferred = |at: usize| Some(self.waiting[at].id) == preferred;
         let turn =
             candidates().find(|at| is_preferred(*at) && self.order.compare_runs(*at, next).0).unwrap_or(next);
@@ -352,11 +353,12 @@ impl<'a> NaivePass<'a> {
         if !forbidden.is_empty() {
             usable.to_mut().nodes.retain(|node, _| !forbidden.contains(node));
         }
-        // A gang that has room is blocked by its constraints alone, and a reservation would not help it.
+        // A gang with enough free capacity is blocked only by its quota constraints, so a reservation would not help
+        // it.
         if demand.members > 1 && usable.is_enough(&demand, &usable.count_openings(&demand, self.now)) {
             return false;
         }
-        // There is enough free capacity, but in several domains: another node would not help.
+        // If there is enough free capacity but it spans several domains, another node would not help.
         let scattered = demand.topology == Topology::Required
             && usable.have(&NaiveDemand { topology: Topology::Any, ..demand }, &BTreeSet::new());
         let failed = self.pool.boot_failures > 0 || self.state.scarce().of(self.pool).is_some();
@@ -398,7 +400,7 @@ impl<'a> NaivePass<'a> {
         self.running_limit.take(next_start.run, next_start.demand.members);
         let size = self.pool.capacity();
         let part = next_start.demand.need.on(size).dominant_part(size);
-        // A start on a claim counts for the shares from the next pass on.
+        // A start on a claim affects the shares only from the next pass on.
         if !next_start.is_claimed {
             self.order.charge(next_start.at, u128::from(part) * u128::from(next_start.demand.members));
         }

@@ -202,7 +202,7 @@ impl NaiveQuota {
                 account.nominal = allowance.nominal as i64;
             }
             account.allowance = Some(allowance);
-            // Spending is taken from the state: a checker of its own judges it.
+            // Take the spending from the state, because a separate checker verifies it.
             let used = state.quota().spending(&key, state.moment());
             let hours =
                 |used: u64| used >= allowance.budget.map_or(u64::MAX, |budget| budget.vcpu_hours * 3_600_000);

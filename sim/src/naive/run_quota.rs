@@ -217,7 +217,7 @@ impl<'a> NaiveMeter<'a> {
 
     fn find_limit(&self, holder: &QuotaHolder) -> Option<u64> {
         let limit = self.list_allowances(holder).find_map(|own| Some(own.nominal + own.borrowing_limit?))?;
-        // A limit on all runs that the nodes cannot exceed keeps no run waiting.
+        // A limit on all runs that is at least the nodes' capacity never blocks a run.
         let is_void = |limit: &u64| {
             *holder == QuotaHolder::Everyone && self.capacity.is_some_and(|capacity| capacity <= *limit)
         };

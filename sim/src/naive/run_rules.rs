@@ -48,7 +48,7 @@ impl NaiveRules {
         let workspace = state.pool(pool).map_or("", |pool| &pool.settings.workspace);
         let is_exempt = settings.owner.as_ref().is_none_or(|owner| is_operator(state, owner, workspace));
         let find = |read: fn(&RunValues) -> Option<u64>| {
-            // The default of a class raises the limit of its pool, and its limit lowers the pool's default.
+            // A class's default raises the limit inherited from the pool, and its limit lowers the inherited default.
             let inherited =
                 read(&options.rules.limits).map(|limit| limit.max(read(&class.defaults).unwrap_or(0)));
             let limit = read(&class.limits).or(inherited);

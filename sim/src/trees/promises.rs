@@ -131,7 +131,7 @@ impl TreePromises {
             if self.step(id, position).is_some() {
                 return Some("T1 no step runs twice");
             }
-            // A step that has completed is open again while a user retries its own children.
+            // A completed step is reopened while a user retries its children, so accept any step that has not failed.
             let needs = &graphs[&parent.name].needs[position as usize];
             let may_be_met =
                 |need: &u32| self.step(id, *need).is_some_and(|run| run.ending != Some(Ending::Failed));

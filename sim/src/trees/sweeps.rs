@@ -158,7 +158,7 @@ impl SweepWorld {
         match (self.random.below(200), self.random.pick(&running).copied()) {
             (0, _) => self.request(ClientCommand::Cancel(which)),
             (1..5, _) => {
-                // The leader's own decisions that are under way count as stale ones.
+                // A retry makes the leader's in-flight decisions stale, so they may exceed the concurrency limit.
                 self.may_exceed_concurrency |= !self.decided.is_empty();
                 self.was_retried = true;
                 self.request(ClientCommand::Retry(which));

@@ -52,7 +52,7 @@ impl VmHealth {
         };
         self.is_noticed = has_rejection || (self.is_noticed && self.rejects(now));
         let problem = self.is_noticed.then(|| PROBLEM.to_owned());
-        // The receiver puts in its own clock, since simulated clocks jump only on controllers.
+        // The receiver substitutes its own clock, because simulated clocks jump only on controllers.
         is_due.then_some(FromWorker::Health { problem, clock: WallMicros(0) })
     }
 }

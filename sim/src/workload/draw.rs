@@ -42,7 +42,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     elastic::add_ranges(seed, &mut planned);
     planned.extend(people::draw_order_changes(seed, &planned));
     planned.extend(controls::draw(seed, mix, span, &draw.runs));
-    // One lab is enough for a simulation, which gets slower with each machine and each waiting run.
+    // Draw only one of the two labs, because each machine and each waiting run slows the simulation down.
     let lab =
         if people::is_drawn(seed) { people::draw(seed, mix, span) } else { machines::draw(seed, mix, span) };
     planned.extend(lab_features::add(seed, mix, span, lab));
@@ -108,7 +108,7 @@ impl Draw<'_> {
         if is(mix.storms) {
             self.storm(at);
         } else if is(mix.quotas) {
-            // Often at the moment of a submission, so that both may land in one entry.
+            // Often change the quota at the time of a submission, so that both commands may land in the same entry.
             let picked = self.random.below(self.runs.len().max(1) as u64 * 2) as usize;
             let at = self.runs.get(picked).map_or(at, |(_, submitted)| *submitted);
             let command = self.draw_quota();
@@ -144,7 +144,7 @@ impl Draw<'_> {
         key[8..].copy_from_slice(&self.random.next_u64().to_be_bytes());
         let action = ClientAction::Command { key: RequestKey(key), command };
         if self.random.chance(self.mix.again) {
-            // Repeated at once by another client, or much later.
+            // Repeat the request, either immediately from another client or much later.
             let later = if self.random.flip() {
                 Micros(self.random.below(5000))
             } else {
@@ -152,7 +152,7 @@ impl Draw<'_> {
             };
             self.push(at.after(later), action.clone());
         }
-        // Not counted: a controller is added only while there are few.
+        // `AddController` is not counted, because it is sent only while the cluster has few controllers.
         let is_made =
             !matches!(action, ClientAction::Command { command: ClientCommand::AddController { .. }, .. });
         self.commands += u64::from(is_made && at < self.span);
@@ -225,11 +225,12 @@ impl Draw<'_> {
         if let Need::Part(part) = &mut submit.need
             && self.mix.are_unlike
         {
-            // Up to nearly all of the smallest node, so that memory decides what fits. The modulus is a prime.
+            // Request up to nearly all memory of the smallest node, so that memory determines which runs fit. The
+            // modulus is a prime.
             part.memory_mib = 1 + number * 3571 % 8191;
         }
         self.runs.push((submit.clone(), at));
-        // Some clients use the older command, as releases are mixed.
+        // Some clients use the older `Submit` command, as in a cluster with mixed releases.
         self.push_command(
             at,
             match number / 4 % 3 {
@@ -249,7 +250,7 @@ impl Draw<'_> {
 
     fn draw_pool(&mut self, number: u64) -> PoolSettings {
         let vcpu = VCPU[number as usize % VCPU.len()];
-        // One, two or four GPUs.
+        // A GPU pool has one, two or four GPUs per node.
         let gpu_milli = if self.mix.gpu_pools >> number & 1 == 1 { vcpu * 500 } else { 0 };
         let max = self.random.between(1..=self.mix.max_instances);
         PoolSettings {
@@ -283,7 +284,7 @@ impl Draw<'_> {
                 ClientCommand::ApplyPool(Box::new(settings))
             }
             2 => {
-                // Of a VM size only the price may change.
+                // The price is the only property of a VM size that may change.
                 settings.size.hourly_price_micros *= self.random.between(1..=3);
                 ClientCommand::ApplyPool(Box::new(settings))
             }
@@ -354,7 +355,7 @@ impl Draw<'_> {
                     1 => settings.name = name,
                     2 => settings.min_instances = settings.max_instances - 1,
                     _ => {
-                        // A pool that is accepted, and never has a node.
+                        // This pool is accepted, but never gets a node.
                         settings.name = "pool-huge".into();
                         settings.size.capacity = Resources { gpu_milli: 16_000, ..huge };
                         settings.size.family = "huge".into();
@@ -393,7 +394,7 @@ impl Draw<'_> {
                 self.push_command(at, ClientCommand::Cancel(which));
             }
             _ => {
-                // Another run with a name that is taken.
+                // Submit a different run under a name that is already taken.
                 let digest = ContentId([0xee; 32]);
                 let picked = self.random.below(self.runs.len().max(1) as u64) as usize;
                 if let Some((known, _)) = self.runs.get(picked).cloned() {

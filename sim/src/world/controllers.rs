@@ -35,7 +35,8 @@ impl SimulatedWorld {
         let mixed = self.swarm.kinds.contains(&FaultKind::MixedVersions);
         let later = mixed && random.flip();
         let mut controller = SimulatedController::new(member, Disk::new(self.swarm.speed), clock, random);
-        // Up to the version that an older release supports, the newest release behaves like the older one.
+        // Simulate an older release by capping the supported machine version, up to which both releases behave the
+        // same.
         let mut releases = Random::stream(self.swarm.seed ^ id.rotate_left(40), "release");
         let older = version::FIRST + releases.below(u64::from(version::NEWEST - version::FIRST)) as u32;
         controller.release = if mixed && !later { older } else { version::NEWEST };
@@ -165,9 +166,11 @@ impl SimulatedWorld {
             ToController::Wake { life } if life == alive => self.wake(to),
             ToController::Synced { life } if life == alive && !controller.can_write() => self.hold_sync(to),
             ToController::Synced { life } if life == alive && controller.disk.sync_fails() => {
-                // The writes under way may be whole, torn or lost: a repeated sync would tell nothing.
+                // Crash instead of retrying: the pending writes may be complete, torn or lost, and a second sync would
+                // not reveal which.
                 let more = Micros(controller.random.exponential(5_000_000));
-                // A paused controller may learn of the error after all faults have ended: it then restarts at once.
+                // A paused controller may see the error after all faults have ended, in which case it restarts
+                // immediately.
                 let pause = Micros::millis(100).after(if self.healed { Micros::default() } else { more });
                 self.note_fault(FaultKind::SyncFails);
                 self.crash(to, "because a sync returned an error", Some(pause));
@@ -284,7 +287,7 @@ impl SimulatedWorld {
     fn wake(&mut self, id: u64) {
         let now = self.now();
         let Some(controller) = self.controllers.get_mut(&id) else { return };
-        // An earlier timer was set meanwhile. This one has no purpose, and setting it again would double it.
+        // This timer was superseded by an earlier one. Ignore it, because rescheduling would create a duplicate.
         if controller.armed.is_none_or(|armed| armed > now) {
             return;
         }

@@ -60,7 +60,7 @@ impl SimulatedWorld {
             }
             Effect::Provision { .. } | Effect::Release { .. } => self.run_provider_soon(id),
             Effect::Reply { token, result } => self.handle_reply(id, token, result),
-            // Checked in `observe`, against the events of the other controllers.
+            // `observe` checks events against those of the other controllers.
             Effect::Record(_) => {}
             Effect::Snapshot { point, state } => self.save_snapshot(id, point, &state),
             Effect::Compact { index } => {

@@ -53,7 +53,7 @@ impl SimulatedWorld {
             (FaultKind::ZoneOut, cloud.zone_out),
         ];
         for (kind, count) in counts {
-            // Messages may also arrive out of order without such a fault.
+            // Count only enabled fault kinds, because messages can also be reordered without a fault.
             if count > 0 && self.swarm.kinds.contains(&kind) {
                 self.note_fault(kind);
             }

@@ -160,7 +160,7 @@ impl SimulatedWorld {
         for _ in 0..paths {
             let from = *random.pick(&places)?;
             let to = *random.pick(&places)?;
-            // The paths are freed in another order than they were clogged.
+            // The paths are unclogged in a different order than they were clogged.
             let until = now.after(Micros(random.below(fault.span.0.max(1))));
             self.network.clog(fault.number, from, to, until);
         }

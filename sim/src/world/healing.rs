@@ -184,7 +184,7 @@ impl SimulatedWorld {
                 2 => self.network.block_all_from(host),
                 3 => self.network.block_all_to(host),
                 4 => {
-                    // It steps down by its own clock.
+                    // A leader with a hung disk steps down by its own clock, so make that clock run at the true rate.
                     let now = self.now();
                     self.controllers.entry(id).and_modify(|hung| hung.clock.set_rate(now, TRUE_RATE));
                     self.hang_disk(id);

@@ -29,7 +29,7 @@ impl SimulatedWorld {
         let known: Vec<NodeId> = state.nodes().map(|(id, _)| id).collect();
         let unknown = *random.pick(&[0, u64::MAX, u64::MAX - 1, 1 << 40]).unwrap_or(&0);
         let node = random.pick(&known).copied().filter(|_| random.flip()).unwrap_or(NodeId(unknown));
-        // An attempt of another node, or one that does not exist.
+        // Pick an attempt of another node, or an attempt that does not exist.
         let foreign: Vec<Fence> =
             state.attempts().filter(|(_, attempt)| attempt.node != node).map(|(fence, _)| fence).collect();
         let never = Fence(*random.pick(&[0, 1, u64::MAX]).unwrap_or(&0));

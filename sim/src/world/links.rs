@@ -85,7 +85,7 @@ impl SimulatedWorld {
     pub(super) fn link_up(&mut self, id: u64, node: NodeId, vm: u64, link: u64) {
         let Some(controller) = self.controllers.get_mut(&id) else { return };
         let before = controller.links.insert(node, (vm, link));
-        // A later link replaces an earlier one, which is closed.
+        // A new link replaces the node's earlier link, which is closed.
         if let Some((other, _)) = before.filter(|(other, _)| *other != vm) {
             self.lose_link(other, id);
         }

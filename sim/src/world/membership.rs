@@ -71,7 +71,7 @@ impl SimulatedWorld {
         self.add_controller(id);
         if self.healed {
             self.healed_quorum.insert(id);
-            // Some blocks name all controllers, also those that start later.
+            // Some network blocks cover all controllers, including those that start later, so heal the network again.
             self.heal_network();
         }
         self.start(id);

@@ -229,7 +229,8 @@ impl SimulatedWorld {
                 self.coverage.mark(Mark::FullDisk);
                 self.note_fault(FaultKind::FullDisk);
             }
-            // This refusal is in no log, and holds only now: another copy of the request may arrive after the upgrade.
+            // `NotUpgraded` is not logged and is valid only at this moment, so check it here. Another copy of the
+            // request may arrive after the upgrade.
             let request = &self.requests[call.request];
             if response == Err(Refusal::NotUpgraded)
                 && !request.has_response
@@ -291,7 +292,8 @@ impl SimulatedWorld {
             }
             return;
         }
-        // This refusal is in no log, so a later attempt may succeed. A real client has closed the earlier one's connection.
+        // Ignore a `NotUpgraded` response to an earlier attempt, whose connection a real client would have closed. The
+        // refusal is not logged, so a later attempt may succeed.
         if response == Err(Refusal::NotUpgraded) && request.attempt != attempt {
             return;
         }

@@ -147,7 +147,7 @@ impl SimulatedWorld {
         let seed = self.swarm.seed;
         let mix = &self.swarm.mix;
         let healed = self.healed;
-        // Earlier versions charge the rejections of a local node to its runs.
+        // Earlier machine versions count a local node's rejections against its runs.
         let rejects = vm.health.rejects(now) && self.reference.state().version() >= NODE_HEALTH;
         let mut script = |assignment: &tidegate_scheduler::message::Assignment| {
             let mut script = mix.script(seed, assignment);

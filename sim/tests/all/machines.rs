@@ -37,7 +37,7 @@ fn no_two_attempts_of_a_leased_run_overlap() {
         overlaps += cluster.allowed_overlaps();
         thaws += cluster.thaws();
     }
-    // Otherwise the faults were too mild to prove anything.
+    // Make sure that the faults were severe enough for the test to prove anything.
     assert!(lost > 20, "only {lost} attempts were lost");
     assert!(overlaps > 0, "no run that survives silence has overlapped");
     assert!(thaws > 5, "only {thaws} attempts were thawed");

@@ -14,7 +14,7 @@ fn with(mutant: Mutant) -> SimulationOptions {
 
 #[test]
 fn a_wrong_and_a_stuck_cluster_have_their_verdicts() {
-    // What a seed draws changes with the simulator, so the first seed with this verdict is used.
+    // A seed's scenario changes whenever the simulator does, so use the first seed that yields this verdict.
     let verdict = |mutant, code| {
         let mut verdicts = (1..20).map(|seed| simulate(seed, &with(mutant)).verdict);
         verdicts.find(|verdict| verdict.exit_code() == code).expect("a seed with this verdict")

@@ -32,25 +32,25 @@ impl CountingAllocator {
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         CountingAllocator::count(layout.size(), 0);
-        // SAFETY: the caller fulfils the contract.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         CountingAllocator::count(0, layout.size());
-        // SAFETY: the caller fulfils the contract.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
         unsafe { MiMalloc.dealloc(pointer, layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         CountingAllocator::count(layout.size(), 0);
-        // SAFETY: the caller fulfils the contract.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         CountingAllocator::count(size, layout.size());
-        // SAFETY: the caller fulfils the contract.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`.
         unsafe { MiMalloc.realloc(pointer, layout, size) }
     }
 }

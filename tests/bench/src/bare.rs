@@ -34,7 +34,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let (figures, machine) = MachineSpeed::around(|| measure_time(&name, || spawn_all(threads, RUNS)))?;
         report.add(&name, figures, Some(&machine))?;
     }
-    // Once with new folders for each command, and once with reused ones, as in our agent.
+    // The loop is measured twice: with new directories for each command, and with reused directories, as in the agent.
     for (name, reuse) in [("bare_loop", false), ("bare_loop_reusing", true)] {
         let folder = tempfile::Builder::new().prefix("tidegate-bench-").tempdir()?;
         let work = || loop_all(2, RUNS, folder.path(), reuse);

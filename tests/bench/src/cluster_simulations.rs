@@ -83,7 +83,7 @@ pub(crate) fn overload(report: &mut BenchReport) -> Result<()> {
             ensure!(waiting == 0, "{waiting} of {jobs} jobs still wait at the end of the simulation");
             Ok((own_micros() - before) as f64 / 1e6)
         };
-        // The short one is measured before and after, since the machine's speed changes.
+        // The small workload is measured before and after the large one, because the machine's speed drifts.
         let before = seconds(10_000)?;
         let long = seconds(100_000)?;
         let after = seconds(10_000)?;

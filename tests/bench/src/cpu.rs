@@ -56,7 +56,7 @@ impl ProcessCpu {
 
 /// Parses `PID (NAME) STATE ...`. The 14th to 17th fields are times in hundredths of a second.
 fn parse(stat: &str) -> Option<ProcessCpu> {
-    // The name may itself contain parentheses and spaces.
+    // The process name may itself contain parentheses and spaces.
     let (_, rest) = stat.rsplit_once(") ")?;
     let ticks: Vec<u64> = rest.split(' ').skip(11).take(4).map_while(|field| field.parse().ok()).collect();
     let [user, system, children_user, children_system] = ticks[..] else { return None };

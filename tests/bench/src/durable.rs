@@ -129,7 +129,7 @@ fn find_acknowledged(calls: &[TracedCall]) -> Vec<(f64, f64)> {
                 TracedCall::Received { fd: on, at: from } if on == fd => Some(*from),
                 _ => None,
             });
-            // Without a request, the interval is empty, so that no sync can lie in it.
+            // If no request was traced, the interval is empty, so that no sync can fall into it.
             Some((received.unwrap_or(*to), *to))
         }
         _ => None,

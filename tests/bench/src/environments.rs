@@ -52,7 +52,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         podman.trust(registry.address())?;
         let cluster = podman.server(&config)?.up()?;
         registry.log_in(&cluster, TestRegistry::LOGIN)?;
-        // The node's boot is no part of the figures.
+        // This first run boots the node, so that the measurements exclude the boot time.
         submit(&cluster, &json!({"command": "echo hello"}))?;
         for (kind, command, environment) in &jobs {
             for case in cases {
@@ -79,7 +79,7 @@ fn by_hand(author: &Podman, registry: &TestRegistry, image: &str, python: &Path)
     rattler.args(["-c", include_str!("rattler_run.py")]).arg(folder);
     let podman = Podman::new(NAME)?.context("podman is gone")?;
     podman.trust(registry.address())?;
-    // `run` of podman 4 takes a login only from a file.
+    // In podman 4, `run` reads registry credentials only from a file.
     let logins = folder.join("logins.json");
     let (user, password) = TestRegistry::LOGIN.split_once(':').context("the login has no password")?;
     let mut login = Command::new("podman");

@@ -44,7 +44,7 @@ fn start_busy_server() -> Result<MeasuredServer> {
     let server = MeasuredServer::start()?;
     server.warm_node()?;
     let connection = server.connect();
-    // It keeps the queued runs, which need all vCPUs, from starting. The short ones are backfilled.
+    // This long run blocks the queued runs, which need all vCPUs of the node. Short runs are backfilled beside it.
     connection.post("/runs", &run("long".into(), "sleep 86400", (1, 64), WEEK))?;
     Ok(server)
 }

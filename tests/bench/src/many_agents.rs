@@ -56,7 +56,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         })?;
         wait_for_ready(&server, "running")?;
         let again = started.elapsed();
-        // Long enough for a machine that was wrongly given up to get its run a second time.
+        // Waits long enough that, if the controller wrongly considered a machine lost, its run would be started a
+        // second time.
         thread::sleep(SPAN);
         wait_for_ready(&server, "running")?;
         let repeated = agents.attempts() - AGENTS;

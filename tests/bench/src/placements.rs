@@ -141,7 +141,7 @@ impl ChurnMeasurement {
 
     fn turn(&mut self) {
         let cluster = &mut self.cluster;
-        // Warms the processor's caches, which another cluster has used since.
+        // Warms the CPU caches, which another cluster has used since this cluster's last turn.
         cluster.complete(AT_ONCE);
         cluster.refill();
         let before = cluster.measured();

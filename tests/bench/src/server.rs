@@ -16,7 +16,7 @@ const BOOT: Duration = Duration::from_secs(60);
 
 /// A server. When dropped, it and everything that it started are killed and removed.
 pub(crate) struct MeasuredServer {
-    // Must be dropped before the cgroup in which its processes are.
+    // The cluster must be dropped before the cgroup that contains its processes.
     pub(crate) cluster: TestCluster,
     cpu_cgroup: Option<CpuCgroup>,
     token: String,

@@ -87,7 +87,8 @@ fn parse(text: &str) -> Vec<TracedCall> {
         let Some((time, call)) = rest.trim_start().split_once(' ') else { continue };
         let Ok(time) = time.parse::<f64>() else { continue };
         if let Some(first) = call.strip_suffix(" <unfinished ...>") {
-            // The time of a response is its beginning: the client may have it before the call returns.
+            // A response is timed at the start of its system call, because the client may receive it before the call
+            // returns.
             seen.extend(parse_response(first, time));
             unfinished.insert(thread, (time, first));
         } else if call.starts_with("<... ") {

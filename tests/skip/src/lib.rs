@@ -14,7 +14,7 @@ pub fn report_skipped(test: &str, why: &str) {
     assert!(!is_required, "{test}: {why}; it must not be skipped, because TIDEGATE_FAULTS is `required`");
     eprintln!("skipped: {test}: {why}");
     if let Some(list) = env::var_os("TIDEGATE_SKIPPED") {
-        // One write, since tests run side by side.
+        // The line is appended with a single write, because tests run in parallel.
         let noted = File::options()
             .append(true)
             .open(list)

@@ -52,7 +52,8 @@ impl FloodRequest {
             stream.set_write_timeout(Some(left()))?;
             stream.write_all(chunk)
         });
-        // A server that refuses may close the connection while the body is still sent. Its status tells why.
+        // A server that rejects the request may close the connection while the body is still being sent. The response
+        // status gives the reason.
         if sent.is_ok() {
             if self.pace == ClientPace::SlowSender {
                 thread::sleep(STALL.min(left()));
@@ -161,7 +162,7 @@ fn requests(user: &TestCaller) -> Result<Vec<FloodRequest>> {
 
 /// Submits a run ten times a second. Returns the median, the 99th percentile and the longest of the latencies, in milliseconds.
 fn submit_until(user: &TestCaller, end: Instant) -> Result<[f64; 3]> {
-    // It is long enough to need the budgets for bodies and for parsing.
+    // The description makes the request large enough to count against the server's budgets for bodies and for parsing.
     let run = json!({"job": {"command": "true", "compute": "none", "description": "x".repeat(20_000)}});
     let mut latencies = Vec::new();
     while Instant::now() < end {
@@ -222,7 +223,7 @@ fn one_user_cannot_take_the_server_from_another() -> Result<()> {
     );
     ensure!(peak_kib(&cluster)? < MEMORY_KIB, "the server has used more than 2 GiB");
     ensure!(statuses.values().all(|counts| !counts.contains_key("500")), "{}", cluster.log_tail());
-    // The work of clients that have left has ended, so their user has threads again.
+    // The server has ended the requests of disconnected clients, so threads are available to the flooding user again.
     let search = json!({"experiment_ids": ["0"], "max_results": 1});
     ensure!(TestCaller::new(address, &token).post_to(&format!("{RUNS}/search"), &search)?.status == 200);
     Ok(())

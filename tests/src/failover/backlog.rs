@@ -64,7 +64,8 @@ impl Backlog {
     /// of completed runs.
     pub fn demand(&mut self, caller: &TestCaller, one_in: usize) -> Result<usize> {
         let listed = caller.list("/runs")?;
-        // Read after the list, so that all runs that are completed in the list have written their start record.
+        // The start records are read after the list, so that every run that is listed as completed has written its
+        // record.
         self.stamps.take()?;
         let ours = |run: &&Value| run["name"].as_str().is_some_and(|name| name.starts_with("backlog-"));
         let listed: Vec<&Value> = listed.iter().filter(ours).collect();

@@ -35,7 +35,7 @@ impl OtherBoot {
         let (program, arguments) = boot.launcher();
         match run_checked(Command::new(program).args(arguments).args(["cat", BOOT_ID]), "") {
             Ok(seen) => ensure!(seen == OTHER_BOOT_ID, "the boot id is {seen:?}, not {OTHER_BOOT_ID:?}"),
-            // Root in a container may not be allowed to mount.
+            // In a container, even root may lack the permission to mount.
             Err(error) => {
                 tidegate_skip::report_skipped(test, &format!("{error:#}"));
                 return Ok(None);

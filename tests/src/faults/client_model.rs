@@ -321,7 +321,7 @@ impl ClientModel {
                     submission.name
                 ));
             }
-            // The server may be cut off.
+            // A failed request is not a violation, because the server may be cut off.
             Err(_) => {}
         }
     }

@@ -50,7 +50,7 @@ impl FakeClock {
             tidegate_skip::report_skipped(test, "needs the package faketime");
             return Ok(None);
         };
-        // A process that gets the id of a killed one would find its leftovers and refuse to start.
+        // A process that reuses the PID of a killed process would find its leftover files and refuse to start.
         remove_leftovers()?;
         let file = tempfile::Builder::new().prefix("clock-").disable_cleanup(true).tempfile_in(folder)?;
         let clock = FakeClock { library, file: file.path().to_owned(), faked };

@@ -96,7 +96,7 @@ impl Delay {
             let number = QUEUE.to_string();
             let mut command = Command::new("iptables");
             command.args(["--wait", change, "OUTPUT", "--out-interface", INTERFACE, "--jump", "NFQUEUE"]);
-            // With this option packets pass if the thread does not run.
+            // `--queue-bypass` lets packets through while the delaying thread is not running.
             command.args(["--queue-num", &number, "--queue-bypass"]);
             host.run_checked(&mut command, "")?;
         }

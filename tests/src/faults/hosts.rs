@@ -45,7 +45,7 @@ const TABLE: &str = "table bridge faults {
 #[derive(Debug)]
 pub struct NetworkHosts {
     pub(super) cuts: Mutex<Cuts>,
-    // Must be dropped before the hosts, because it holds packets of theirs.
+    // The delay must be dropped before the hosts, because it holds their packets.
     pub(super) delay: Mutex<Option<Delay>>,
     hosts: Vec<NetworkHost>,
     pub(super) bridge: Namespace,
@@ -70,7 +70,7 @@ impl NetworkHosts {
         let mut namespaces = match Namespace::add(&names(count)?) {
             Ok(namespaces) => namespaces,
             Err(error) => {
-                // Root in a container may not be allowed to create namespaces.
+                // In a container, even root may lack the permission to create namespaces.
                 tidegate_skip::report_skipped(test, &format!("{error:#}"));
                 return Ok(None);
             }

@@ -13,7 +13,8 @@ impl NetworkHosts {
     /// Drops `per_mille` of a thousand packets between hosts; 0 ends it.
     pub fn set_loss(&self, per_mille: u32) -> Result<()> {
         ensure!(per_mille <= 1000, "the loss must be at most 1000 per mille, not {per_mille}");
-        // Without this, a burst sent as one large packet would be lost as a whole.
+        // Segmentation offload is disabled during loss. Otherwise a burst would be sent as one large packet and lost as
+        // a whole.
         let segments = if per_mille > 0 { 1 } else { 65535 };
         for host in self.all() {
             host.namespace.ip(&format!("link set {INTERFACE} gso_max_segs {segments}\n"))?;

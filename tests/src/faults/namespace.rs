@@ -121,7 +121,7 @@ pub(super) fn sweep() -> Result<()> {
             .and_then(|name| name.to_str())
             .context("the name of a namespace is not valid UTF-8")?;
         let removed = open(&path).and_then(|file| remove(name, &file));
-        // Another test process may have removed it first, which is fine.
+        // A failure is ignored if another test process has removed the namespace first.
         if path.exists() {
             removed
                 .with_context(|| format!("cannot remove {}, which a dead test has left", path.display()))?;

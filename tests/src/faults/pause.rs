@@ -82,7 +82,7 @@ impl Paused {
     }
 
     fn continue_all(&mut self) -> Result<()> {
-        // Children first: a parent that finds a stopped child might conclude that it hangs.
+        // Children are resumed first, because a parent that finds a stopped child might conclude that the child hangs.
         while let Some(process) = self.processes.pop() {
             process.signal(Signal::CONT)?;
         }

@@ -30,13 +30,13 @@ impl SmallDisk {
         }
         sweep()?;
         fs::create_dir(at).with_context(|| format!("cannot create {}", at.display()))?;
-        // The source of a tmpfs is only a name, so it can identify the owner.
+        // The source of a tmpfs mount is an arbitrary label, so it is used to identify the test that owns the disk.
         let options = format!("size={mib}m,mode=700");
         let source = Namespace::new_name("disk")?;
         let mounted =
             run_checked(Command::new("mount").args(["-t", "tmpfs", "-o", &options, &source]).arg(at), "");
         if let Err(error) = mounted {
-            // Root in a container may not be allowed to mount.
+            // In a container, even root may lack the permission to mount.
             tidegate_skip::report_skipped(test, &format!("{error:#}"));
             return Ok(None);
         }
@@ -96,9 +96,9 @@ fn unmount(at: &Path) -> Result<()> {
 /// Unmounts the disks of dead test processes.
 fn sweep() -> Result<()> {
     for at in mounts_of_dead_tests()? {
-        // Processes of the dead test that still use the disk see it until they end.
+        // With a lazy unmount, processes of the dead test that still use the disk keep it until they exit.
         let unmounted = run_checked(Command::new("umount").args(["--lazy", &at]), "");
-        // Another test process may have unmounted it first.
+        // A failure is ignored if another test process has unmounted the disk first.
         if mounts_of_dead_tests()?.contains(&at) {
             unmounted?;
         }

@@ -196,7 +196,7 @@ fn longest_silence(submissions: &[ClientSubmission]) -> Duration {
         })
         .collect();
     requests.sort();
-    // Each submission gets the earliest start of all submissions that ended at the same time or later.
+    // Replaces each submission's start with the earliest start of all submissions that ended at the same time or later.
     let mut first = Duration::MAX;
     for (_, from, _) in requests.iter_mut().rev() {
         first = first.min(*from);

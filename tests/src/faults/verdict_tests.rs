@@ -28,9 +28,9 @@ fn silence_counts_only_while_a_client_waits() {
     assert_eq!(longest_silence(&[submission(0, 2, true), submission(10, 11, true)]), at(2));
     // The second client has waited since 1; the first was acknowledged at 2.
     assert_eq!(longest_silence(&[submission(0, 2, true), submission(1, 7, true)]), at(5));
-    // A submission that is given up does not end a silence.
+    // An abandoned submission does not end a period without acknowledgements.
     assert_eq!(longest_silence(&[submission(0, 9, false), submission(8, 12, true)]), at(12));
-    // A client that starts later does not shorten it.
+    // A client that starts later does not shorten the period without acknowledgements.
     assert_eq!(longest_silence(&[submission(0, 9, true), submission(8, 10, true)]), at(9));
 }
 

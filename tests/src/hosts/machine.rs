@@ -109,7 +109,7 @@ impl TestMachine {
         match first.and_then(|first| first) {
             Ok(first) => *running = Some(RunningMachine { launcher, first }),
             Err(error) => {
-                // Ends the first process too, if there is one.
+                // Killing the launcher also ends the machine's init process, if that has started.
                 launcher.kill()?;
                 launcher.wait()?;
                 return Err(error);
@@ -122,7 +122,8 @@ impl TestMachine {
     pub fn lose_power(&self) -> Result<()> {
         let Some(mut machine) = self.running().take() else { bail!("{} is not running", self.name) };
         machine.first.kill()?;
-        // The kernel reports the end of the first process only after that of all others.
+        // This waits for all processes of the machine: the kernel reports the exit of its init process only after all
+        // others have exited.
         machine.launcher.wait()?;
         let mut folders = Vec::new();
         for part in AGENT_FOLDERS {
@@ -210,7 +211,7 @@ impl TestMachine {
 fn first_process(launcher: i32) -> Result<Option<ProcessHandle>> {
     let is_first = |pid: &i32| handle::stat(*pid).is_some_and(|stat| stat.parent == launcher);
     let first = handle::all()?.into_iter().find(is_first);
-    // Before it has booted, it still sees this machine's root folder, where there is no such file.
+    // Until the machine has booted, its init process still sees the host's root directory, which has no `/run/booted`.
     let booted = first.filter(|pid| Path::new(&format!("/proc/{pid}/root/run/booted")).exists());
     Ok(booted.and_then(ProcessHandle::of))
 }

@@ -25,7 +25,7 @@ pub struct TestMachines {
     machines: Vec<TestMachine>,
     finished: bool,
     shared: PathBuf,
-    // Dropped after the machines, which use both.
+    // The network and the directory must be dropped after the machines, which use both.
     network: NetworkHosts,
     _folder: TempDir,
 }
@@ -63,7 +63,7 @@ impl TestMachines {
         let machines = TestMachines { machines, finished: false, shared, network, _folder: folder };
         for (at, machine) in machines.machines.iter().enumerate() {
             match machine.boot() {
-                // Root in a container may not be allowed to mount.
+                // In a container, even root may lack the permission to mount.
                 Err(error) if at == 0 => {
                     tidegate_skip::report_skipped(test, &format!("{error:#}"));
                     return Ok(None);
@@ -71,7 +71,8 @@ impl TestMachines {
                 booted => booted?,
             }
             if with_tidegate {
-                // As the Debian package does. Machines inherit the users of a host that has it installed.
+                // Creates the `tidegate` user as the Debian package does. The user exists already if the host has the
+                // package installed, because machines inherit the host's users.
                 machine.run(
                     "id tidegate && install -d -o tidegate -g tidegate /var/lib/tidegate || \
                      useradd --system --create-home --home-dir /var/lib/tidegate tidegate",
@@ -134,7 +135,7 @@ impl TestMachines {
         if !requirements::has(test, &["linux.uml"], "user-mode-linux")? {
             return Ok(None);
         }
-        // The kernel's network driver takes no packets that are joined into a large one.
+        // The guest kernel's network driver does not accept packets that were coalesced into one large packet.
         self.network.split_packets_to(self.index(name)?)?;
         VirtualMachine::boot(self.get(name)?, with_systemd).map(Some)
     }

@@ -28,7 +28,7 @@ impl Lab {
     /// Runs two instances with two ranks each: on two workers, then on one. `variables` select the Open MPI, whose major
     /// version is returned.
     pub fn check_mpi(&self, variables: &Value) -> Result<String> {
-        // Without `cpus` each instance takes a whole node; with it, both are packed on the same.
+        // Without `cpus`, each instance takes a whole node. With `cpus`, both instances are packed onto one node.
         self.run_ranks("apart", &json!({"instance_count": 2}), variables, 2)?;
         self.run_ranks("together", &json!({"instance_count": 2, "cpus": 1}), variables, 1)
     }
@@ -42,7 +42,7 @@ impl Lab {
             "command": "python3 probe.py", "code": ".", "compute": format!("azureml:{POOL}"),
             "distribution": {"type": "mpi", "process_count_per_instance": 2},
             "resources": resources, "environment_variables": variables,
-            // Ranks that do not reach each other wait for ever.
+            // Ranks that cannot reach each other would wait forever without a timeout.
             "limits": {"timeout": 45},
         });
         fs::write(folder.join("job.json"), job.to_string())?;
@@ -56,7 +56,8 @@ impl Lab {
         ensure!(ranks.len() == 4 && ranks.iter().all(|rank| rank.len() == 3), "{name}: {output}");
         let addresses: BTreeSet<&str> = ranks[0][0].split(',').collect();
         ensure!(addresses.len() == hosts, "{name} is not on {hosts} hosts: {output}");
-        // The machines are chroots, in which the workers' user can make no namespace.
+        // The test machines are chroots, in which the worker's user cannot create namespaces. So a warning about wrong
+        // groups is accepted.
         let log = client.run(&format!("tidegate run logs {name} --instance 1 2>&1"))?;
         let is_warned = hosts == 1 && log.contains("MPI_COMM_TYPE_SHARED will give wrong groups");
         ensure!(is_warned || ranks.iter().all(|rank| rank[2] == "2"), "{name} has wrong groups: {output}");

@@ -92,7 +92,8 @@ fn what_a_program_below_a_shell_saves_when_it_is_cancelled_goes_to_the_same_inde
 #[test]
 fn a_forced_stop_gives_notice_and_keeps_what_a_program_saves_then() -> Result<()> {
     let mut cluster = TestCluster::up()?;
-    // Without its `tee`, the program dies of its first line after SIGTERM. The line `ready` has passed through it.
+    // If `tee` were killed too, the program would die when it prints its first line after SIGTERM. The line `ready`
+    // shows that `tee` is running.
     let program = "cd $TIDEGATE_CHECKPOINT_DIR; cat .metadata 2>/dev/null && exit; \
         trap \"sleep 0.1; echo saving; cp $TIDEGATE_NOTICE_FILE .new; mv .new .metadata; exit\" TERM; \
         sleep 1000 & echo ready; wait";

@@ -78,14 +78,14 @@ fn tmpdir_is_short_and_ends_with_the_run_like_its_shared_memory() -> Result<()> 
         TestCluster::options().data(temp.path().join("homes/institute/firstname.lastname/data")).up()?;
     let script = cluster.home().write("leaves.py", LEAVES)?;
     let earlier = earlier.path().display();
-    let own = format!("{earlier}-of-run");
-    let file = cluster.job(&format!("command: python3 {} {own} {earlier}\n", script.display()))?;
+    let run_segment = format!("{earlier}-of-run");
+    let file = cluster.job(&format!("command: python3 {} {run_segment} {earlier}\n", script.display()))?;
     cluster.tidegate(["submit", &file, "--name", "leaves"])?.succeeded()?;
-    // The check that has stored the checkpoint has seen the segments.
+    // Once the checkpoint is stored, the same periodic check has also recorded the run's shared memory segments.
     wait::until_value("the checkpoint", || cluster.run("leaves"), |run| run["checkpointed_at"].is_string())?;
     let foreign = tempfile::NamedTempFile::new_in("/dev/shm")?;
     let tmpdir = cluster.tidegate(["run", "logs", "leaves"])?.succeeded()?.stdout;
-    let left = [own.as_str(), tmpdir.trim_end()];
+    let left = [run_segment.as_str(), tmpdir.trim_end()];
     assert!(left.iter().all(|path| Path::new(path).exists()), "{left:?}");
     cluster.tidegate(["run", "cancel", "leaves"])?.succeeded()?;
     wait::until("its files to go", || {

@@ -115,14 +115,14 @@ fn public_jobs_with_data_run_unchanged() -> Result<()> {
     }
     register(&cluster, &rows)?;
 
-    // The pipelines with registered components alone have a test of their own, and so have sweeps.
+    // Sweeps, and pipelines that need only registered components, are covered by other tests.
     let is_wanted =
         |row: &&Vec<&str>| row[1] != "job.sweep" && (row[2].ends_with("+data") || row[2] == "R1+registered");
     let files: Vec<&str> = rows.iter().filter(is_wanted).map(|row| row[0]).collect();
     assert_eq!(files.len(), EXPECTED.len());
     for (number, file) in files.iter().enumerate() {
         stand_ins::make(&root.join(file), root)?;
-        // That file leaves its input to the submission.
+        // The scoring pipeline expects its input to be given at submission.
         let input = if file.starts_with(SCORING) { " --input input_data=azureml:sampledata:1" } else { "" };
         run_stdout(&cluster, &format!("submit {file} --name j{number}{input}"))?;
     }

@@ -207,11 +207,11 @@ fn every_example_job_is_tested() -> Result<()> {
     }
     found.sort();
     let mut expected: Vec<_> = EXPECTED.iter().map(|expected| expected.file.to_owned()).collect();
-    // It needs a machine with a GPU that has joined.
+    // This example needs a joined machine with a GPU.
     expected.push("gpu-model.yml".to_owned());
-    // It needs its parent, so `check_child` submits it.
+    // This example needs a parent run, so `check_child` submits it.
     expected.push("child.yml".to_owned());
-    // They need Open MPI and Ray; other tests start their programs on several hosts.
+    // These examples need Open MPI and Ray. Other tests start their programs on several hosts.
     expected.extend(["mpi.yml".to_owned(), "ray.yml".to_owned()]);
     expected.sort();
     assert_eq!(found, expected);

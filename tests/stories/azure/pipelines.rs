@@ -15,7 +15,7 @@ fn public_pipelines_run_unchanged() -> Result<()> {
     let Some(shared) = find_shared_folder("public_pipelines_run_unchanged", "azureml") else { return Ok(()) };
     let table = fs::read_to_string(shared.join("dev.tsv"))?;
     let rows: Vec<Vec<&str>> = table.lines().skip(1).map(|line| line.split('\t').collect()).collect();
-    // A host need not have `python`, and the programs of the files are stand-ins too.
+    // The host may have no `python`, and the examples' scripts are only stubs, so a stub replaces the interpreter too.
     let programs = tempfile::tempdir()?;
     fs::write(programs.path().join("python"), "#!/bin/sh\ntest -f \"$1\"\n")?;
     fs::set_permissions(programs.path().join("python"), fs::Permissions::from_mode(0o755))?;

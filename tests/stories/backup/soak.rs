@@ -248,7 +248,8 @@ impl LoopbackSite {
 
 impl Drop for LoopbackSite {
     fn drop(&mut self) {
-        // Leaving ends the keepers and their runs. Machines that have left already refuse it.
+        // `worker leave` stops the keepers and their runs. It fails on machines that have already left, which is
+        // ignored.
         for (machine, _) in &self.agents {
             drop(self.run(&format!("worker leave --data {machine}")));
         }

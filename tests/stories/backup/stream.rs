@@ -87,7 +87,7 @@ fn a_backup_that_breaks_off_leaves_the_last_one_whole() -> Result<()> {
     ensure!(verify_backup(&folder)? == (2, vec![new], 0));
     ensure!(StoredBackup::open(&folder)?.open_unchecked(&old).is_err(), "unused content is removed");
 
-    // A blob that is damaged on the controller is counted, and keeps nothing else out.
+    // A blob that is corrupt on the controller is counted as lost, and the rest is still backed up.
     let hex = store.put(vec![1; 600_000])?.hex();
     let place = std::fs::read_dir(store.folder().join("blobs").join(&hex[..2]))?
         .next()

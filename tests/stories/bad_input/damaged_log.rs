@@ -93,9 +93,9 @@ fn an_incomplete_last_write_is_dropped_and_reported() -> Result<()> {
 #[test]
 fn damaged_acknowledged_data_is_refused_and_not_changed() -> Result<()> {
     let mut cluster = kill_with_runs(8)?;
-    let (file, whole, end) = newest_file(&cluster)?;
+    let (file, original, end) = newest_file(&cluster)?;
     for position in [end / 3, end / 2] {
-        let mut bytes = whole.clone();
+        let mut bytes = original.clone();
         bytes[position] ^= 0x10;
         fs::write(&file, &bytes)?;
         let before = contents(cluster.data())?;
@@ -117,7 +117,7 @@ fn damaged_acknowledged_data_is_refused_and_not_changed() -> Result<()> {
         assert!(changed.is_empty() && after.len() == before.len(), "changed: {changed:?}");
     }
     // With the original file, the server starts again and has all runs.
-    fs::write(&file, whole)?;
+    fs::write(&file, original)?;
     cluster.restart()?;
     for at in 0..8 {
         assert_eq!(cluster.state(&format!("run-{at}"))?, "Queued");

@@ -69,7 +69,7 @@ fn files_that_fill_the_only_disk_can_be_fetched_and_discarded() -> Result<()> {
 
     cluster.tidegate(["run", "delete", "fills", "--yes"])?.succeeded()?;
     let free = || Ok(rustix::fs::statvfs(disk.path()).map(|found| found.f_bavail * found.f_frsize)?);
-    // The reserve for results takes some of the space again.
+    // The space that is reserved for results takes up part of the freed space again.
     wait::until_value("the space to be free again", free, |free| *free > model_bytes - (8 << 20))?;
     complete_next_run(&cluster)?;
     drop(cluster);

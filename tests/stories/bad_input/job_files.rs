@@ -64,7 +64,7 @@ fn job_files_that_are_too_large_or_not_text_are_refused() -> Result<()> {
     let refused = cluster.tidegate(["submit", &path])?.ended_with(2)?;
     assert_contains(&refused.stderr, &["job.yml", "too large", "limit"]);
 
-    // A small file that expands to an enormous one.
+    // A YAML bomb: a small file whose aliases expand to an enormous document.
     let mut bomb = "a0: &a0 [x,x,x,x,x,x,x,x,x,x]\n".to_owned();
     for level in 1..12 {
         let before = format!("*a{},", level - 1).repeat(10);

@@ -27,7 +27,7 @@ fn broken_links_and_missing_paths_are_refused() -> Result<()> {
         assert_contains(&refused.stderr, &["src/link", why, ".amlignore"]);
         fs::remove_file(src.join("link"))?;
     }
-    // A link that leaves the folder through another link.
+    // A symlink that escapes the directory through another symlink must be refused too.
     symlink(".", src.join("here"))?;
     symlink("here/../..", src.join("out"))?;
     let refused = cluster.tidegate(["submit", &file])?.ended_with(2)?;
@@ -86,7 +86,7 @@ fn an_uploaded_folder_with_a_path_outside_of_it_is_refused() -> Result<()> {
         assert_eq!(response.status, 422, "{response:?}");
         assert_contains(&response.body, &["`.` or `..`", &format!("job.{key}"), &tree.to_string()]);
     }
-    // Content that does not match its digest, invalid digests, and a digest that is not stored.
+    // The server must reject content that does not match its digest, invalid digests, and a digest that is not stored.
     let other = Digest::of(b"other");
     let response = caller.send(&format!("PUT /api/v1/blobs/{other}"), b"something else")?;
     assert_eq!(response.status, 422, "{response:?}");
@@ -131,7 +131,7 @@ fn a_download_never_writes_outside_of_its_folder() -> Result<()> {
     assert_eq!(fs::read_to_string(fetched.join("d/f"))?, "x\n");
     assert!(!fetched.join("absolute").exists() && fs::symlink_metadata(fetched.join("up")).is_err());
 
-    // The download must not follow a link in its target folder.
+    // The download must not follow a symlink in its target directory.
     let trap = cluster.home().path().join("trap");
     fs::create_dir(&trap)?;
     symlink(&outside, trap.join("outputs"))?;

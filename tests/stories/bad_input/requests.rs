@@ -137,7 +137,7 @@ fn too_large_bodies_and_garbage_do_no_harm() -> Result<()> {
         drop(stream.read_to_end(&mut response));
         assert!(!response.starts_with(b"HTTP/1.1 2"), "{}", String::from_utf8_lossy(&response));
     }
-    // An incomplete request must not delay others.
+    // An incomplete request must not delay other requests.
     let mut silent = TcpStream::connect(cluster.address())?;
     silent.write_all(b"POST /api/v1/runs HTTP/1.1\r\nHost: x\r\nContent-Le")?;
     assert_eq!(cluster.json(["status"])?["leader"], true);

@@ -30,7 +30,7 @@ fn commands_run_as_they_do_elsewhere() -> Result<()> {
     what_cannot_start_fails_once(&cluster).context("what cannot start")?;
     files_keep_their_names(&cluster).context("names of files")?;
     writes_to_dev_stdout_keep_their_order(&cluster).context("/dev/stdout")?;
-    // Must be last, because it stops the node's keeper.
+    // This case must be last, because it stops the node's keeper.
     what_is_stopped_with_its_node_runs_again(&cluster).context("SIGTERM to all processes")?;
     Ok(())
 }
@@ -66,7 +66,7 @@ fn thread_counts_follow_the_requested_cpus(cluster: &TestCluster) -> Result<()> 
 
 fn what_cannot_start_fails_once(cluster: &TestCluster) -> Result<()> {
     let mut other = fs::read("/bin/true")?;
-    // Changes the processor type in the program's header to one that this machine does not have.
+    // Changes the CPU architecture in the ELF header to one that this machine cannot execute.
     other[18] = if other[18] == 183 { 62 } else { 183 };
     let programs: [(&str, &[u8], &str); 3] = [
         ("windows", b"#!/bin/bash\r\necho hello\r\n", "Windows"),
@@ -103,7 +103,8 @@ fn files_keep_their_names(cluster: &TestCluster) -> Result<()> {
     let seen = cluster.tidegate(["submit", &file, "--name", "tables", "--stream"])?.succeeded()?;
     assert_eq!(seen.stdout, "prices.csv.gz\nmy_table__1_.csv\n12");
 
-    // As 0037fe1 sent it, without the file names. Submitting the file again returns the same run.
+    // Submits the job as release 0037fe1 sent it, without the input file names. Submitting the job file again must
+    // return the same run.
     let mut earlier = cluster.run("tables")?["job"].take();
     earlier["inputs"]["a"] = json!({"type": "uri_file", "path": format!("blob:{}", Digest::of(b"1"))});
     earlier["inputs"]["b"] = json!({"path": format!("blob:{}", Digest::of(b"2"))});
@@ -134,13 +135,13 @@ fn what_is_stopped_with_its_node_runs_again(cluster: &TestCluster) -> Result<()>
         let runs = cluster.run_processes()?;
         Ok((cluster.state("stopped")? == "Running" && !runs.is_empty()).then_some(runs))
     })?;
-    // As a service manager does with all processes of a unit.
+    // Sends SIGTERM to the run's processes and the keepers together, as a service manager does when it stops a unit.
     let keepers = cluster.keepers()?;
     for process in runs.iter().chain(&keepers) {
         process.signal(Signal::TERM)?;
     }
     assert_eq!(cluster.wait_for_end_of("stopped")?, "Completed");
-    // The next attempt can begin on another node whose keeper was told to stop too.
+    // There can be more than two attempts: the second may start on another node whose keeper also got SIGTERM.
     let attempts = cluster.run("stopped")?["attempts"].as_array().map_or(0, Vec::len);
     assert!(attempts > 1, "{attempts}");
     Ok(())
@@ -160,7 +161,8 @@ fn a_data_folder_may_have_any_name() -> Result<()> {
     let seen = cluster.tidegate(["submit", &file, "--name", "blanks", "--stream"])?.succeeded()?;
     let output = seen.stdout.strip_prefix("a b\n").with_context(|| seen.to_string())?;
     drop(cluster);
-    // The server keeps the link `/var/tmp/NAME` for later starts with this folder, but there will be none.
+    // The server keeps the symlink `/var/tmp/NAME` for later starts with this data directory, so the test has to remove
+    // it.
     let link: PathBuf = Path::new(output).components().take(4).collect();
     fs::remove_file(&link).with_context(|| link.display().to_string())
 }

@@ -52,7 +52,7 @@ fn after_the_grace_period_a_run_is_killed_with_all_its_processes() -> Result<()>
     let cluster = TestCluster::up()?;
     cluster.apply(ONE_NODE)?;
     let pids = cluster.home().path().join("pids");
-    // A child, a grandchild and one in its own session, all of which ignore SIGTERM.
+    // The command starts a child, a grandchild and a process in its own session, all of which ignore SIGTERM.
     let command = format!(
         "trap '' TERM HUP INT\n\
          deaf='trap \"\" TERM HUP INT; echo $$ >> {pids}; while true; do sleep 1; done'\n\

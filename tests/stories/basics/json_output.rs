@@ -53,7 +53,7 @@ fn the_json_output_of_all_commands_has_the_documented_keys() -> Result<()> {
     has(&cluster.json(["quota", "list"])?["items"][0], &["family", "tier", "region", "used"]);
     let status = cluster.json(["status"])?;
     has(&status, &["version", "data", "leader", "applied", "uptime_seconds", "pools", "nodes", "open_runs"]);
-    // Sources without git give a program without a commit.
+    // The program reports no commit if it was built outside a git repository.
     let commit = status["commit"].as_str().map(|commit| format!(" ({commit})")).unwrap_or_default();
     let version = cluster.tidegate(["--version"])?.succeeded()?.stdout;
     assert_eq!(version.trim(), format!("tidegate {}{commit}", env!("CARGO_PKG_VERSION")));

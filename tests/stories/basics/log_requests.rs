@@ -68,7 +68,7 @@ fn parts_of_a_log_can_be_requested_during_and_after_the_run() -> Result<()> {
 
     std::fs::write(&gate, "")?;
     let all = lines(1, LINES + 5);
-    // As a browser that was disconnected in the middle.
+    // Resumes the stream from the middle, like a browser that reconnects.
     let rest = events(&cluster, "follow=true&tail=3", middle)?;
     let before = stdout(&early[..=early.len() / 2]);
     assert!(before.clone() + &stdout(&rest) == all, "{} + {}", before.len(), stdout(&rest).len());
@@ -124,7 +124,8 @@ fn an_offset_is_not_applied_to_the_next_attempt_and_a_download_ends_with_its_use
     let mut download = begin(&cluster, "/runs/talker/outputs/default/outputs/big", &token)?;
     cluster.tidegate(["user", "delete", "ann"])?.succeeded()?;
     let mut received = 0;
-    // A slow client: the whole file would take many times as long as the server may need to notice.
+    // The client reads slowly, so that the whole download would take far longer than the server needs to notice that
+    // the user was deleted.
     wait::until("the end of the download", || {
         let bytes_read = download.by_ref().take(256 << 10).read_to_end(&mut Vec::new()).unwrap_or(0);
         received += bytes_read;

@@ -48,10 +48,11 @@ fn another_user_logs_in_by_fingerprint_and_works_over_https() -> Result<()> {
     let url = format!("https://{}", cluster.address());
     let token = cluster.data().join("token");
 
-    // The server's own user needs no login.
-    let mut own = cluster.command();
-    let own = CommandResult::run(own.env_remove("TIDEGATE_SERVER").args(["status", "-o", "json"]))?;
-    let status: Value = own.succeeded()?.json()?;
+    // The Unix user who runs the server does not need to log in.
+    let mut owner_status = cluster.command();
+    let owner_status =
+        CommandResult::run(owner_status.env_remove("TIDEGATE_SERVER").args(["status", "-o", "json"]))?;
+    let status: Value = owner_status.succeeded()?.json()?;
     let fingerprint = status["authority"]["fingerprint"].as_str().unwrap_or_default();
     assert_eq!(fingerprint.len(), 64, "{status}");
 

@@ -14,7 +14,7 @@ fn a_command_finds_what_its_preparation_has_made() -> Result<()> {
     let file = cluster.job(&job("cat part; echo \"lost=$LOST\"", &more))?;
     for rank in ["0", "1"] {
         let ran = cluster.tidegate(["submit", &file, "--stream", "--rank", rank])?.succeeded()?;
-        // The gang starts again if the server of another test has its port, and the stream then shows both attempts.
+        // The gang restarts if another test's server occupies its port, and the stream then shows both attempts.
         let last = cluster.tidegate(["run", "logs", "last", "--rank", rank])?.succeeded()?.stdout;
         assert_eq!(last, "preparing it\nmade\nlost=\n");
         assert!(ran.stdout.ends_with(&last), "{ran}");

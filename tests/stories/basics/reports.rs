@@ -75,7 +75,7 @@ fn texts_of_users_cannot_disturb_a_terminal() -> Result<()> {
 fn following_a_log_ends_when_its_pipe_is_closed() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    // The run prints nothing more, so the command cannot notice the closed pipe by writing.
+    // The run prints nothing after its first line, so the CLI cannot detect the closed pipe through a failed write.
     let file = cluster.job(&job("echo first; sleep 1000", "resources: {cpus: 1}\n"))?;
     let follow = ["run", "logs", "-f", "quiet"];
     let stream = ["submit", &file, "--name", "quiet", "--stream"];

@@ -48,7 +48,7 @@ fn arrays_are_downloaded_completely_and_logs_name_their_element() -> Result<()> 
     assert_eq!(first.stdout, "element 0\n");
     assert!(first.stderr.contains("element 0 of 3") && first.stderr.contains("--element"), "{first}");
 
-    // Likewise, logs name their attempt.
+    // `run logs` also points out that there are other attempts.
     let command = "echo try $TIDEGATE_ATTEMPT; [ $TIDEGATE_ATTEMPT = 2 ]";
     let file = cluster.job(&job(command, "tidegate: {retries: 1}\n"))?;
     cluster.tidegate(["submit", &file, "--name", "twice", "--wait"])?.succeeded()?;

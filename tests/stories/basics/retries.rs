@@ -21,7 +21,7 @@ fn a_failing_command_is_retried_up_to_the_jobs_limit() -> Result<()> {
         "by default the log of the last attempt is shown"
     );
 
-    // The first attempts are over before the client can connect.
+    // The first attempts end before the client can connect, and their output must still be streamed.
     let streamed = cluster.tidegate(["submit", &lucky, "--name", "streamed", "--stream"])?.succeeded()?;
     assert_eq!(streamed.stdout, "try 1\ntry 2\ntry 3\n", "of all attempts, in order");
 

@@ -64,7 +64,7 @@ fn a_pool_can_be_changed_by_name_without_its_file() -> Result<()> {
     let command = explained["suggestions"][0]["commands"][0].as_str().unwrap_or_default().to_owned();
     assert_eq!(command, "tidegate pool apply --name small --set max_instances=1", "{explained}");
     cluster.tidegate(command.split(' ').skip(1))?.succeeded()?;
-    // The run's command `tidegate` must be this program, whatever its name and path.
+    // The run calls `tidegate`, which must resolve to the program under test, whatever its file name and path.
     assert_eq!(cluster.wait_for_end_of("waits")?, "Completed");
     let pool = cluster.json(["pool", "show", "small"])?;
     assert_eq!(

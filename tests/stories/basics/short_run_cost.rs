@@ -81,7 +81,7 @@ impl CallCounter {
 
 impl Drop for CallCounter {
     fn drop(&mut self) {
-        // The traced process goes on when its tracer dies.
+        // Killing the tracer does not affect the traced process.
         drop(self.child.kill().and_then(|()| self.child.wait()));
     }
 }
@@ -130,7 +130,7 @@ fn a_short_run_stays_within_its_budget() -> Result<()> {
     let cluster = TestCluster::up()?;
     let home = cluster.home().path();
     if home.metadata()?.dev() != fs::metadata("/var/tmp")?.dev() {
-        // Each run then needs a link to its checkpoint directory.
+        // On another file system, each run needs a symlink to its checkpoint directory, which adds system calls.
         report_skipped(TEST, "needs its temporary directory on the file system of /var/tmp");
         return Ok(());
     }

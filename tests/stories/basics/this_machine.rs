@@ -33,7 +33,7 @@ fn four_runs_that_want_one_gpu_each_share_two() -> Result<()> {
     let before = cluster.tidegate(["submit", &sees, "--stream"])?.succeeded()?;
     assert_eq!(before.stdout, "all\n", "no GPU is in use");
 
-    // A run fails if another one has its GPU.
+    // Each run locks its GPU with `mkdir`, so it fails if another run was given the same GPU.
     let used = cluster.home().path().join("used");
     fs::create_dir(&used)?;
     let command = format!(
@@ -62,7 +62,7 @@ fn four_runs_that_want_one_gpu_each_share_two() -> Result<()> {
 fn runs_get_the_cores_of_this_machine() -> Result<()> {
     let cluster = TestCluster::up()?;
     let cores = thread::available_parallelism()?.get();
-    // The smallest imitated node has two cores, whatever the machine has.
+    // The request must also exceed two cores, because the smallest imitated node has two cores on any machine.
     let too_many = cluster.job(&job("true", &format!("resources: {{cpus: {}}}\n", cores.max(2) + 1)))?;
     let refused = cluster.tidegate(["submit", &too_many])?.ended_with(3)?;
     assert!(refused.stderr.contains(&format!("pool default have {cores} vCPU")), "{refused}");
@@ -158,7 +158,7 @@ fn a_pool_file_with_imitated_vms_is_accepted_and_does_not_overbook_the_machine()
     let pool = cluster.json(["pool", "show", "default"])?;
     assert!(pool["size"] == "this-machine" && pool["max_instances"] == 1, "{pool}");
     assert_eq!(pool["idle_time_before_scale_down"], 9.0);
-    // No release has given the pool this size.
+    // This size is refused, because no earlier release gave it to the default pool.
     apply("Standard_D2s_v3")?.ended_with(3)?;
     Ok(())
 }

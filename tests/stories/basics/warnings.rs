@@ -25,7 +25,7 @@ fn submit_warns_about_what_users_do_not_expect() -> Result<()> {
     let cluster = TestCluster::options().argument("--config").argument(config.path()).up()?;
     cluster.apply(POOL)?;
 
-    // An environment whose name is one letter off.
+    // The job misspells the name of the environment by one letter.
     let misspelt = "command: echo ${{inputs.rate}}\ninputs: {rate: 1}\nenvironment: azureml:sklern@latest\ncompute: small\n";
     let file = cluster.job(misspelt)?;
     for how in ["--dry-run", "--wait", "--stream"] {
@@ -74,7 +74,7 @@ fn a_waiting_client_is_told_each_new_reason() -> Result<()> {
     let second = next_reason()?;
     assert!(first != second && second.contains("quota"), "{first}\n{second}");
     cluster.tidegate(["quota", "set", &family, "none"])?.succeeded()?;
-    // Keep reading, so that the command can print.
+    // Drains the rest of the output, so that the client can keep writing to its pipe.
     lines.by_ref().for_each(drop);
     let ended = client.wait_with_output()?;
     assert!(ended.status.success() && ended.stdout == b"started\n", "{ended:?}");

@@ -40,7 +40,7 @@ fn an_elastic_run_survives_a_loss_grows_and_gives_instances_back() -> Result<()>
     cluster.tidegate(["submit", &job, "--name", "train", "--nodes", "1-8"])?.succeeded()?;
     wait_for_parts(&cluster, 3)?;
 
-    // The lost node is not replaced.
+    // Limits the pool to two nodes, so that the evicted node is not replaced.
     limit_pool(&cluster, 2)?;
     let run = cluster.run("train")?;
     let first_node = run["attempts"][0]["node"].as_str().context("rank 0 has a node")?;

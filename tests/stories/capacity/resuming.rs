@@ -180,7 +180,7 @@ until [ -s part-1 ]; do sleep 0.05; done
 #[test]
 fn both_instances_on_a_machine_rename_files_into_their_directories() -> Result<()> {
     let cluster = TestCluster::up()?;
-    // `mv` would copy a file that it cannot rename, whereas `ln` fails across mounts as `rename` does.
+    // The command uses `ln`, which fails across mounts as `rename` does. `mv` would fall back to copying.
     let command = "echo $RANK > new; ln new $TIDEGATE_CHECKPOINT_DIR/state-$RANK";
     cluster
         .tidegate(["submit", "--name", "train", "--nodes", "2", "--wait", "--", "sh", "-c", command])?
@@ -230,7 +230,7 @@ fn the_checkpoints_of_a_pool_go_to_its_datastore() -> Result<()> {
     )?;
     submit(&cluster, REPLACING, json!({"tidegate": {"retries": 3}}))?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Failed");
-    // A name begins with the attempt that has sent the file.
+    // Each stored file's name starts with the number of the attempt that uploaded it.
     let senders: String = names_below(&files)?.iter().map(|name| &name[..1]).collect();
     assert_eq!(senders, "134");
     wait_for_stored(&cluster, "state", "4")?;

@@ -101,7 +101,8 @@ fn workers_reach_their_parameter_servers_which_end_with_the_job() -> Result<()> 
     for (index, role) in ["master", "worker", "worker"].iter().enumerate() {
         assert_eq!(pair.lines("good", &format!("stdout-wk-{index}.txt"))?, [format!("{role} 0 1")]);
     }
-    // Only the server on the second node fails, and all workers would wait for it.
+    // Only the parameter server on the second node fails. The job must fail, or all workers would keep waiting for that
+    // server.
     job["tensorFlowSettings"]["parameterServerCommandLineArgs"] = "ps 0".into();
     pair.submit("bad", job)?;
     assert_eq!(pair.cluster.state("bad")?, "Failed");
@@ -130,7 +131,8 @@ fn toolkits_start_their_processes_on_prepared_nodes() -> Result<()> {
     for (rank, line) in expected.into_iter().enumerate() {
         assert_eq!(pair.lines("torch", &format!("stdout-{rank}.txt"))?, [line]);
     }
-    // Nodes are prepared again if the server of another test has their port.
+    // Only the first line is checked, because the preparation runs again if another test's server occupies the nodes'
+    // port.
     assert_eq!(pair.lines("torch", "stdout-job_prep-1.txt")?[0], "1");
     if Command::new("mpirun").arg("--version").output().is_err() {
         tidegate_skip::report_skipped(

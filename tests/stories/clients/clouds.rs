@@ -57,7 +57,8 @@ impl RentingCluster {
         ensure!(checks["items"].to_string().contains("permissions"), "{checks}");
         self.cloud.set(json!({"throttle": 4}))?;
         self.submit("five", "spot", &self.gated_command("five-end"), 5)?;
-        // The back-off after throttling can take half of the time that one wait has.
+        // The VMs and the nodes are awaited separately, because the backoff after throttling can use half of one wait's
+        // timeout.
         self.cloud.wait_until("five VMs", |now| now.billed().count() == 5)?;
         self.wait_for("pool show spot", |pool| pool["nodes"]["running"] == 5)?;
         let report = self.cloud.set(json!({"empty_lists": true}))?;
@@ -78,7 +79,7 @@ impl RentingCluster {
     }
 
     fn survives_lost_responses(&self) -> Result<()> {
-        // The listing shows the VM only after the request was repeated.
+        // The cloud drops one response, and lists the new VM only after the controller has retried its request.
         let before =
             self.cloud.set(json!({"lose_answers": 1, "forget_tokens": true, "empty_lists": true}))?.vms.len();
         self.submit("lost", "spot", &self.gated_command("lost-end"), 1)?;
@@ -184,7 +185,8 @@ fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static
     renting.pool("other", sizes[1], json!({}))?;
     renting.pool("spot", sizes[0], json!({}))?;
     renting.grows_and_shrinks().context("0, 5, 0")?;
-    // The fallback is added only now: throttling can fail the first nodes, whose runs would then move to it.
+    // The fallback pool is added only at this point: throttling can fail the first nodes, whose runs would then move to
+    // the fallback.
     renting.pool("spot", sizes[0], json!({"fallbacks": ["other"]}))?;
     renting.survives_its_leaders().context("leaders")?;
     renting.survives_lost_responses().context("lost answers")?;

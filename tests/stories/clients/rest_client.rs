@@ -57,7 +57,7 @@ fn a_generated_client_submits_code_and_gets_its_results() -> Result<()> {
     fs::write(&file, document(&cluster)?)?;
     run_checked(Command::new(validator).arg(&file))?;
 
-    // The hooks would only format the client.
+    // The generator's post hooks are disabled, because they only format the generated code.
     let settings = work.path().join("settings.yml");
     fs::write(&settings, "post_hooks: []\n")?;
     run_checked(

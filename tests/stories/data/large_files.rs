@@ -178,7 +178,7 @@ fn a_lost_file_fails_backups_that_lack_it_until_its_loss_is_acknowledged() -> Re
     cluster.home().write("write.yml", WRITE)?;
     run_stdout(&cluster, "submit write.yml --name write --wait")?;
     run_stdout(&cluster, "model register net azureml://jobs/write/outputs/m")?;
-    // A digest that a job merely mentions is no loss.
+    // A digest that merely appears in a job's command must not count as a lost file.
     run_stdout(&cluster, &format!("submit --wait -- echo {}", Digest::of(b"never stored")))?;
     run_stdout(&cluster, "backup create earlier")?;
     let digest = Digest::of(&content()).hex();

@@ -27,7 +27,7 @@ outputs:
     assert_refused(&cluster, "submit job.yml --set outputs.o.version=2", "made:2 exists")?;
     assert_refused(&cluster, "submit job.yml --count 2", "each element")?;
 
-    // Neither a change of an old run nor another leader writes its files again.
+    // Neither modifying an old run nor a change of leader publishes the run's outputs again.
     run_stdout(&cluster, "data rm workspaceblobstore/same")?;
     run_stdout(&cluster, "run keep one")?;
     cluster.kill_controller()?;
@@ -35,14 +35,15 @@ outputs:
     assert_refused(&cluster, "data ls workspaceblobstore/same", "has no file")?;
     assert_eq!(cluster.json(["data", "list"])?["items"].as_array().map(Vec::len), Some(2));
 
-    // A file is in the way of one output.
+    // An existing file blocks the destination of one output, so the run fails.
     run_stdout(&cluster, &format!("data cp job.yml {OWN}/same"))?;
     run_line(&cluster, "submit job.yml --name late --env A=late --wait")?.ended_with(1)?;
     assert!(run_stdout(&cluster, "run show late")?.contains("output `o` cannot be published"));
     assert_refused(&cluster, "data ls workspaceblobstore/late", "has no file")?;
     assert_eq!(run_stdout(&cluster, "data cp azureml://jobs/late/outputs/o/paths/f -")?, "late\n");
 
-    // A version is taken while the command runs, and others have nothing that could become one.
+    // Three outputs cannot be registered: the version of the first is taken after submission, the second is empty, and
+    // the third has no `MLTable` file.
     let job = "command: echo > ${{outputs.taken}}/f; echo > ${{outputs.table}}/f
 outputs: {taken: {name: made, version: '7'}, empty: {name: none}, table: {name: table, type: mltable}}";
     cluster.home().write("job.yml", job)?;

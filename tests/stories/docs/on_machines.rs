@@ -69,7 +69,7 @@ pub(super) fn run(test: &str, page: &str) -> Result<Option<String>> {
     }
     let mut output = String::new();
     for block in blocks {
-        // Copied once for all machines of the block.
+        // Lines from earlier output are substituted once, so that all machines of the block run the same text.
         let text = with_copied_lines(&block.text, &output)?;
         for name in &block.machines {
             let printed = run_block(&block, &text, machines.get(name)?)
@@ -120,7 +120,7 @@ fn package(machines: &TestMachines) -> Result<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the tests are in the repository")?;
     let home = TestHome::new()?;
     let mut pack: Command = home.command(&root.join("packaging/deb.sh"));
-    // Compression would take most of the time.
+    // Compression is disabled, because it would take most of the test's time.
     pack.env("DPKG_DEB_COMPRESSOR_TYPE", "none").arg(tidegate_binary()?).arg(machines.shared());
     CommandResult::run(&mut pack)?.succeeded()?;
     for entry in fs::read_dir(machines.shared())? {

@@ -42,7 +42,7 @@ fn public_files_of_endpoints_are_accepted_or_refused_by_name() -> Result<()> {
     }
     run(&format!("environment apply {}", cluster.job("{name: my-env, image: python}")?))?;
     run(&format!("endpoint apply {}", cluster.job("name: e")?))?;
-    // No instance is to start.
+    // The server is drained, so that the deployments start no instances.
     run("drain")?;
     let mut accepted = 0;
     let mut refused = 0;

@@ -35,12 +35,12 @@ fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leade
             let response = callers[at].call(json!({}))?;
             ensure!(response.status == 200, "{response:?}");
             *last[at].lock().unwrap() = response.body;
-            // Leaves the processor to other tests.
+            // Pauses between requests, to leave CPU time to other tests.
             std::thread::park_timeout(std::time::Duration::from_millis(10));
         }
         Ok(())
     };
-    // Waits for a new answer of each controller.
+    // Waits until each controller has returned a new response from the deployment `colour`.
     let served_by = |colour: &str| {
         last.iter().try_for_each(|last| {
             last.lock().unwrap().take();

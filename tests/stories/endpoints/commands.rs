@@ -105,7 +105,7 @@ fn the_proxy_passes_on_addresses_redirects_a_callers_leaving_and_websockets() ->
     drop(leaving);
     wait_for_marker(&cluster, "left")?;
 
-    // Each of these needs the only slot.
+    // The deployment has a single request slot, so each of these requests must release it for the next one.
     let upgrade = "\nupgrade: websocket";
     assert!(send("GET chat/other", upgrade)?.rest()?.starts_with("HTTP/1.1 404"));
     assert!(send("GET chat/v1/realtime", upgrade)?.head()?.starts_with("HTTP/1.1 101"));
@@ -182,7 +182,7 @@ fn deploying_again_keeps_the_settings_and_a_rollback_undoes_it() -> Result<()> {
     );
     assert_eq!(again.matches("changed").count(), 1, "{again}");
     assert!(show_deployment(&cluster)?["min_instances"] == 2 && model()? == "two");
-    // Neither a repeated command, nor scaling, nor a version that fails takes the place of the former one.
+    // A repeated deploy, scaling and a failed version must not replace the version that a rollback returns to.
     assert!(!run_ok(&cluster, "deploy chat")?.stderr.contains("changed"));
     run_ok(&cluster, "deploy chat --instances 2-4")?;
     run_ok(&cluster, "endpoint rollback chat")?;
@@ -256,7 +256,7 @@ fn a_local_file_keeps_its_name_for_a_command_and_for_the_script_that_replaces_it
     assert!(run_ok(&cluster, &line)?.stderr.contains("per_instance: 64 -> (not set)"));
     assert_eq!(invoke()?, "one");
 
-    // A client repeats a rollback whose answer it has not got.
+    // A client that has lost the response retries the rollback with the same idempotency key.
     run_ok(&cluster, "deploy chat --env EXTRA=1")?;
     let deployment = show_deployment(&cluster)?["name"].take();
     let rollback =

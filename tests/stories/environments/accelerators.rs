@@ -125,7 +125,7 @@ impl MachineWithDevices {
     /// Renames a device file, and waits until the node reports `problem`.
     fn lose(&mut self, file: &str, problem: &str) -> Result<()> {
         CommandResult::run(self.inside()?.args(["mv", file, "/dev/fpga1"]))?.succeeded()?;
-        // An agent checks at once when it starts.
+        // The agents are restarted, because an agent checks its devices immediately at startup.
         self.start_agents()?;
         self.wait_until_shown(problem)
     }

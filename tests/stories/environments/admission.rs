@@ -20,7 +20,8 @@ fn plain_registry() -> Result<String> {
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let mut reader = BufReader::new(&stream);
-            // A TLS handshake begins with this byte.
+            // A TLS handshake starts with the byte 0x16. This registry speaks only plain HTTP, so it drops the
+            // connection.
             if reader.fill_buf().is_ok_and(|bytes| bytes.first() == Some(&0x16)) {
                 continue;
             }
@@ -34,7 +35,7 @@ fn plain_registry() -> Result<String> {
                 Some("plain") => ("200 OK".to_owned(), MANIFEST),
                 Some("moved") => moved("/v2/y/manifests/plain"),
                 Some("circle") => moved(&format!("http://{address}/v2/x/manifests/circle")),
-                // This registry too, under another name.
+                // Redirects to this same registry under a different host name.
                 Some("away") => moved(&format!("http://localhost:{}/v2/x/manifests/plain", address.port())),
                 _ => ("200 OK".to_owned(), "<html>"),
             };

@@ -89,10 +89,10 @@ fn isolated_gpus_of_amd_count_from_zero_in_the_chosen_variable() -> Result<()> {
 #[test]
 fn a_sick_gpu_gets_no_run_and_a_run_on_a_foreign_one_is_told() -> Result<()> {
     let mock = TestHome::new()?;
-    let stranger = std::process::id();
+    let foreign_pid = std::process::id();
     mock.write("sick", "")?;
     mock.write("used", "79000")?;
-    let processes = mock.write("processes", format!("GPU-a, {stranger}, 79000\n"))?;
+    let processes = mock.write("processes", format!("GPU-a, {foreign_pid}, 79000\n"))?;
     let Some(machine) = join(&mock, "nvidia")? else { return Ok(()) };
     let cluster = &machine.cluster;
     let (processes, end) = (processes.display(), mock.path().join("end"));
@@ -103,12 +103,16 @@ fn a_sick_gpu_gets_no_run_and_a_run_on_a_foreign_one_is_told() -> Result<()> {
     );
     submit(cluster, "train", &["--gpus", "1"], &script)?;
     let gpus = || Ok(cluster.run("train")?["attempts"][0]["usage"]["gpus"].clone());
-    let own = wait::until_value("the run on both GPUs", gpus, |gpus| gpus[1].is_object())?[0].clone();
-    ensure!(own["memory_mib"]["peak"] == 700.0 && own["load_percent"].is_null(), "{own}");
+    let assigned_gpu =
+        wait::until_value("the run on both GPUs", gpus, |gpus| gpus[1].is_object())?[0].clone();
+    ensure!(
+        assigned_gpu["memory_mib"]["peak"] == 700.0 && assigned_gpu["load_percent"].is_null(),
+        "{assigned_gpu}"
+    );
     machine.wait_until_shown("waiting to be remapped")?;
     fs::write(end, "")?;
     let notes = cluster.tidegate(["run", "wait", "train"])?.succeeded()?.to_string();
-    ensure!(notes.contains(&format!("GPU 0 of the node was in use by process {stranger} (")), "{notes}");
+    ensure!(notes.contains(&format!("GPU 0 of the node was in use by process {foreign_pid} (")), "{notes}");
     ensure!(notes.contains("used GPU 1 of its machine, which it was not given"), "{notes}");
     assert_eq!(cluster.tidegate(["run", "logs", "train"])?.stdout, "0\n");
     Ok(())

@@ -68,7 +68,7 @@ fn the_gpus_of_amd_are_counted_and_given_out() -> Result<()> {
         return Ok(());
     }
     let folder = TestHome::new()?;
-    // A processor, three GPUs, and one without a device file.
+    // The fake topology has a CPU, three GPUs, and a fourth GPU without a device file.
     for (node, (simd, minor)) in
         [(0, 0), (416, 128), (416, 129), (416, 130), (416, 131)].into_iter().enumerate()
     {

@@ -39,7 +39,7 @@ pub(super) fn names_and_filters_select_runs(cluster: &TestCluster) -> Result<()>
     cluster.tidegate(["run", "cancel", "parts", "--element", "1"])?.succeeded()?;
     let elements = &cluster.run("parts")?["elements"];
     assert_eq!((&elements["canceled"], &elements["queued"]), (&1.into(), &2.into()), "{elements}");
-    // The first run has ended, so it is refused. The second one is cancelled all the same.
+    // Cancelling the first run is refused because it has ended. The second run must still be cancelled.
     cluster.tidegate(["run", "cancel", "mnist-by-ada-0", "parts"])?.ended_with(3)?;
     assert_eq!(cluster.wait_for_end_of("parts")?, "Canceled");
     Ok(())

@@ -54,7 +54,7 @@ pub(super) fn the_number_of_running_elements_is_limited(cluster: &TestCluster) -
     cluster.tidegate(["run", "set", "pair", "max_concurrent=1"])?.succeeded()?;
     cluster.tidegate(["pool", "resume", "small"])?.succeeded()?;
     cluster.wait_for_state("pair", "Running")?;
-    // The pool's other node is free for a later run.
+    // The limit leaves the pool's second node free, so a later run can use it.
     submit(cluster, "beside", "true", &["--wait"])?;
     assert_eq!(count_running(cluster, "pair")?, 1);
     cluster.tidegate(["run", "set", "pair", "max_concurrent=none"])?.succeeded()?;

@@ -103,7 +103,7 @@ fn the_examples_use_every_key_of_pools() {
         .filter(|key| !refused::POOL.iter().any(|(name, _)| name == key) && !used.contains(*key))
         .collect();
     assert!(missing.is_empty(), "no pool file in examples/ uses {missing:?}");
-    // Of the map `tidegate`, only the pool's own keys are checked; the others belong to the provider.
+    // Under `tidegate`, only the pool's own keys are checked. The remaining keys belong to the provider.
     let used = collect_keys(&documents(true), "tidegate");
     let missing: Vec<&str> = POOL_SETTINGS
         .into_iter()

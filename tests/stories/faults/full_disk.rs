@@ -43,7 +43,8 @@ fn leadership_moves_away_from_full_disks() -> Result<()> {
         })?;
         model.wait_for_more(60).context("after leadership has moved to a controller with free disk space")?;
 
-        // New runs need space on most disks. Leadership still moves to the only controller with free space.
+        // With two of three disks full, no majority can store new runs. Leadership must still move to the only
+        // controller with free space.
         replicas.disk(next.at)?.fill()?;
         let last = (0..CONTROLLERS)
             .find(|at| ![leader.at, next.at].contains(at))

@@ -44,7 +44,7 @@ fn runs_of_a_lost_node_are_repeated_and_have_one_result() -> Result<()> {
     let hosts = replicas.hosts().context("the controllers do not run in hosts")?;
     hosts.cut_off(worker)?;
     wait::until_value("the node to be silent", || nodes(&replicas, "silent"), |silent| *silent == 1)?;
-    // The leader is lost meanwhile. The next leader trusts every node for a full lease again.
+    // The leader is killed while the node is silent. The next leader grants every node a full lease again.
     let leader = replicas.leader()?;
     replicas.kill(leader.at)?;
     replicas.wait_for_lead_after(leader.term)?;

@@ -47,7 +47,7 @@ fn a_typed_command_takes_the_files_that_git_lists() -> Result<()> {
     let other = sh(&cluster, &format!("echo 1 > app/train.py; {named} x"))?.ended_with(3)?;
     assert_contains(&other.stderr, &["What differs: code (train.py), command"]);
 
-    // Without a repository, the files within the folder still count.
+    // Without a git repository, the ignore files inside the directory still apply.
     let plain = run_stdout(&cluster, &format!("rm -rf .git; cd app; {FILES}"))?;
     assert!(
         plain.contains("data/small.csv") && !plain.contains("big.csv") && plain.contains(".env"),

@@ -31,7 +31,7 @@ fn a_command_is_executed_as_it_is_meant() -> Result<()> {
             sh(&cluster, &format!("SEED=5 tidegate submit --cpus 1 --stream {typed}"))?.succeeded()?;
         assert!(ended.stdout == expected && !ended.stderr.contains("warning"), "{ended}");
     }
-    // An array of one can be repeated with more elements.
+    // An array with a single element can be resubmitted with more elements.
     let more = "tidegate submit --count 1 --name one -- echo '$TIDEGATE_ARRAY_INDEX' >&2
                 tidegate submit --like one --count 2 --wait >&2; tidegate logs last --all";
     assert_eq!(run_stdout(&cluster, more)?, "0\n1\n");

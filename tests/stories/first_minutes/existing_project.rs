@@ -86,7 +86,7 @@ fn a_failure_names_what_the_upload_left_out_and_its_remedy_works() -> Result<()>
     let above = sh(&cluster, "cd sub; tidegate submit --wait -- cat ../pyproject.toml")?.ended_with(1)?;
     assert_contains(&above.stderr, &["lacks ../pyproject.toml, because only the directory"]);
 
-    // Neither history nor credentials travel, and the same commit is the same code.
+    // `--include .git` uploads neither the history nor credentials, and the same commit gives the same code digest.
     let submit = "tidegate submit --name shallow --stream --include .git -- \
                   'git rev-list --count HEAD; git remote -v; git cat-file -e HEAD:.env || tail -n 1 PKG-INFO'";
     let commit = run_stdout(&cluster, "git rev-parse HEAD")?;

@@ -16,8 +16,8 @@ fn a_short_name_changes_a_run_only_after_a_question() -> Result<()> {
         &cluster,
         "for name in train train-long test; do tidegate submit --hold -n $name -- true; done",
     )?;
-    for (short, whole) in [("train", "train"), ("train-", "train-long"), ("last", "test")] {
-        assert_eq!(cluster.run(short)?["name"], whole);
+    for (short, full_name) in [("train", "train"), ("train-", "train-long"), ("last", "test")] {
+        assert_eq!(cluster.run(short)?["name"], full_name);
     }
     assert_contains(&sh(&cluster, "tidegate show t")?.ended_with(3)?.stderr, &["test, train-long, train"]);
     assert_contains(
@@ -41,7 +41,8 @@ fn a_short_name_changes_a_run_only_after_a_question() -> Result<()> {
 fn a_terminal_gets_logs_in_the_order_of_printing() -> Result<()> {
     let cluster = TestCluster::up()?;
     let gate = cluster.home().path().join("gate");
-    // The command goes on when its last piece is in the log, which lies beside its folder.
+    // After each line, the script waits until the line is in the log file, which is next to its working directory. That
+    // fixes the order.
     let script = format!(
         r#"logged() {{ until grep -q "$1" ../$2; do sleep 0.01; done; }}
         echo one; logged one stdout; echo two >&2; logged two stderr; echo three; logged three stdout

@@ -119,7 +119,7 @@ fn an_index_of_packages_needs_an_absolute_address() -> Result<()> {
     for (file, text, absolute) in [
         ("requirements.txt", "--pre --extra-index-url ../idx\nlib", "file:///idx"),
         ("pyproject.toml", project, "file:///idx"),
-        // uv writes a `file://` index as a path.
+        // In its lock file, uv writes a `file://` index as a plain path.
         ("uv.lock", lock, "/idx"),
     ] {
         assert_contains(

@@ -188,7 +188,7 @@ fn srun_makes_a_job_and_scancel_signals_an_array_task_by_its_own_id() -> Result<
         tidegate run wait $array >&2 || true; cat out"#;
     let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
     assert_eq!(output.stdout, "0: input\ncode 7\nFAILED|7:0\n4 RUNNING\nsignal\n");
-    // Only the array has a log to follow.
+    // The hint about following the log is printed only for the array, not for `srun`.
     assert_eq!(output.stderr.matches("for its output").count(), 1, "{output}");
     Ok(())
 }

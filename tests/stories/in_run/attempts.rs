@@ -41,7 +41,8 @@ fn a_later_attempt_replaces_points_and_parameters() -> Result<()> {
 fn a_superseded_attempt_cannot_write() -> Result<()> {
     let cluster = TestCluster::up()?;
     let first = GatedRun::start(&cluster, "train", json!({"tidegate": {"retries": 1}}))?;
-    // The agent accepts the token of this request, whose body comes late. So the controller must refuse it.
+    // The agent checks this request's token while the attempt is current, but the body arrives after the attempt was
+    // superseded. So the controller must reject the write.
     let body = json!({"run_id": first.id, "key": "loss", "value": 9, "timestamp": 1}).to_string();
     let mut late = TcpStream::connect(first.port.address())?;
     let headers = format!("Authorization: Bearer {}\r\nContent-Length: {}", first.token, body.len());

@@ -30,13 +30,14 @@ impl PersonAtClient<'_> {
         let ssh_config = replicas.home().path().join(format!("ssh_config_{controller}"));
         let person = PersonAtClient { replicas, controller, ssh_config };
         person.tidegate(&["ssh-config", "--path", person.config()?])?;
-        // The person's own file follows. No host that is taken for a real one is ever reached.
+        // Appends the user's own SSH configuration. `ProxyCommand false` ensures that the test never connects to a host
+        // that is not a run.
         let known = replicas.home().write("known_hosts", format!("tidegate-inside+0 {HOST_KEY}\n"))?;
-        let own = format!(
+        let user_config = format!(
             "Host tidegate-inside+00\nHostName lab\nHost *\nProxyCommand false\nUserKnownHostsFile {}\n",
             known.display()
         );
-        fs::write(&person.ssh_config, fs::read_to_string(&person.ssh_config)? + &own)?;
+        fs::write(&person.ssh_config, fs::read_to_string(&person.ssh_config)? + &user_config)?;
         let script = format!(
             "#!/bin/sh\nPATH=${{PATH#*:}}; ssh=$(command -v ssh); PATH=${{0%/*}}:$PATH\nexec $ssh -F {} \"$@\"\n",
             person.config()?
@@ -84,13 +85,14 @@ fn start_run(replicas: &Replicas) -> Result<()> {
     let pool =
         json!({"type": "amlcompute", "size": "Standard_D2s_v3", "min_instances": 1, "max_instances": 1});
     replicas.caller(0).apply_pool("default", &pool)?;
-    // The run gets a copy of the folder, which must not be the one that the nodes work in.
+    // The run uploads the current directory, so the test submits from one that does not contain the nodes' files.
     let code = replicas.home().write("code/readme", "")?;
     let line = ["submit", "--name", RUN, "--env", "MODEL=a b", "--", "sleep", "100000"];
     let mut submit = replicas.command(0, &line);
     submit.current_dir(code.parent().context("a file is in a directory")?);
     CommandResult::run(&mut submit)?.succeeded()?;
-    // The state alone does not tell that every controller knows it.
+    // Waits until `run exec` succeeds, because the state `Running` does not prove that every controller knows about the
+    // attempt.
     wait::until("the run to be entered", || {
         let entered = replicas.tidegate(0, &["run", "exec", RUN, "--", "true"])?;
         Ok((entered.code == Some(0)).then_some(()))
@@ -103,7 +105,7 @@ fn ssh_programs_work(person: &PersonAtClient<'_>) -> Result<()> {
     assert_eq!(person.ssh("echo $MODEL in $TIDEGATE_RUN")?, "a b in inside\n");
     person.output("ssh", &["-F", config, HOST, "exit 9"], 9)?;
 
-    // Longer than all windows and buffers on the way.
+    // The file is larger than all flow-control windows and buffers between the client and the run.
     let content: Vec<u8> =
         (0..3_500_000_u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     home.write("data/deep/file", &content)?;
@@ -123,7 +125,7 @@ fn ssh_programs_work(person: &PersonAtClient<'_>) -> Result<()> {
     same("sftp-back")?;
     assert_eq!(person.ssh("ls by-s*; true")?, "");
 
-    // Both directions at once, with new keys in between.
+    // Streams data in both directions at once, with SSH rekeying during the transfer.
     let mut filter = person.command("ssh", &["-F", config, "-o", "RekeyLimit=1M", HOST, "cat"]);
     let mut filter = filter.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut input = filter.stdin.take().context("the input is piped")?;
@@ -141,7 +143,7 @@ fn ssh_behaves_as_with_sshd(person: &PersonAtClient<'_>) -> Result<()> {
     let printed = |line: &str| -> Result<String> {
         Ok(String::from_utf8(person.output("sh", &["-c", line], 0)?.stdout)?)
     };
-    // These are the ciphers of paramiko.
+    // These are the ciphers that paramiko uses.
     for cipher in ["aes128-gcm", "aes256-gcm"] {
         let line = format!(
             "head -c 3000000 /dev/zero | ssh -c {cipher}@openssh.com -o RekeyLimit=1M {HOST} cat | wc -c"
@@ -154,7 +156,8 @@ fn ssh_behaves_as_with_sshd(person: &PersonAtClient<'_>) -> Result<()> {
     let listed = printed(&format!("echo ls -l | sftp -F {} -b - {HOST}", person.config()?))?;
     ensure!(listed.contains(" Feb  3  2001 old"), "{listed}");
 
-    // The first is no run. The next two would be the run, but the person's files know hosts of their names.
+    // The first host name matches no run. The next two would match the run, but the user's `known_hosts` and SSH
+    // configuration already define them.
     for (host, is_run) in
         [("tidegate-lab", false), ("tidegate-inside+0", false), ("tidegate-inside+00", false), (HOST, true)]
     {
@@ -175,7 +178,7 @@ fn people_enter_a_run_over_any_controller_and_after_the_leader_is_lost() -> Resu
     ssh_programs_work(&PersonAtClient::at(&replicas, follower)?)?;
     ssh_behaves_as_with_sshd(&PersonAtClient::at(&replicas, follower)?)?;
 
-    // The connection of one person goes over the leader, which is killed.
+    // One user is connected through the leader when the leader is killed.
     let program = tidegate_tests::tidegate_binary()?;
     let line = "echo $$ > left; exec sleep 100000";
     let cut = PersonAtClient::at(&replicas, leader.at)?

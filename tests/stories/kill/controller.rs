@@ -95,7 +95,7 @@ fn killing_the_controller_twenty_times_under_load_loses_or_repeats_no_run() -> R
     let seen = CompletedRuns::default();
     thread::scope(|scope| -> Result<()> {
         let watcher = scope.spawn(|| seen.watch(&caller, &tally, &stop));
-        // This command must keep waiting through all crashes.
+        // This CLI process must keep waiting for its run through all crashes of the controller.
         let waiting = scope.spawn(|| wait_with_cli(&command, "lasts-0"));
         let submitters: Vec<_> = (0..SUBMITTERS)
             .map(|_| {

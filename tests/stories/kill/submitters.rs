@@ -82,7 +82,7 @@ impl CompletedRuns {
     /// Reads all runs repeatedly until `stop` is set, then once more, which must succeed.
     pub(crate) fn watch(&self, caller: &TestCaller, tally: &ExecutionTally, stop: &AtomicBool) -> Result<()> {
         while !stop.load(Ordering::Acquire) {
-            // The server may be down.
+            // Errors are ignored, because the server may be down.
             drop(self.look(caller, tally));
             thread::sleep(POLL);
         }

@@ -19,7 +19,7 @@ pub(crate) fn a_run_outlives_its_agent(lab: &Lab) -> Result<()> {
     }
     wait_for_agent(lab, machine)?;
 
-    // A package puts the new program in the place of the old one, which still runs.
+    // Replaces the binary while the old one is still running, as a package upgrade does.
     machine
         .run("cp /usr/bin/tidegate /usr/bin/tidegate.new && mv /usr/bin/tidegate.new /usr/bin/tidegate")?;
     let old = agents(machine)?;

@@ -34,7 +34,7 @@ fn runs_outlast_the_only_controller_and_a_replaced_attempt_never_executes_again(
     let test = "runs_outlast_the_only_controller_and_a_replaced_attempt_never_executes_again";
     let plan = LabPlan { controllers: &["c1"], workers: &WORKERS, lost_after: 8, ..LabPlan::default() };
     let Some(lab) = Lab::start(test, plan)? else { return Ok(()) };
-    // These machines have no systemd that delegates cgroups.
+    // The workers are restarted as root, because these machines have no systemd that could delegate cgroups to them.
     for name in WORKERS {
         let machine = lab.machines().get(name)?;
         machine.run("systemctl stop tidegate-worker")?;
@@ -51,7 +51,7 @@ fn runs_outlast_the_only_controller_and_a_replaced_attempt_never_executes_again(
         places.push(lab.wait_for_attempt(run, 0, 1)?.name());
     }
     let controller = lab.machines().get("c1")?;
-    // Only a lease from after their start is sure to name the runs.
+    // Lets the runs make progress first, because only a lease that was granted after they started is sure to list them.
     for run in ["a", "b"] {
         let lines = || Ok(std::fs::read_to_string(lab.machines().shared().join(run))?.lines().count());
         wait::until_value("the run to make thirty steps", lines, |lines| *lines > 30)?;

@@ -14,7 +14,7 @@ pub(crate) fn a_cut_network_moves_runs_to_the_half_with_the_leader(lab: &Lab) ->
         lab.submit(run, &lab.journal().until_released("halves"), one_cpu())?;
         busy.push(lab.wait_for_attempt(run, 0, 1)?.name());
     }
-    // The leader keeps one other controller. The machine of the first run is cut off with two more workers.
+    // The leader's side keeps one other controller. The first run's machine is cut off together with two more workers.
     let leader = lab.leader()?;
     let controller = CONTROLLERS.iter().rfind(|name| **name != leader).copied();
     let workers = WORKERS.iter().filter(|name| **name != busy[0]).take(2).copied();

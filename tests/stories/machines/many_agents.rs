@@ -29,7 +29,8 @@ fn no_agent_of_100_is_lost_when_the_controller_is_killed() -> Result<()> {
     let submitted = cluster.caller()?.post("/runs", &json!({"name": "all", "job": job, "count": AGENTS}))?;
     assert_eq!(submitted.status, 201, "{submitted:?}");
     wait_for_nodes(&cluster, "running")?;
-    // The controller counts a run as running before its agent has read the order.
+    // The controller counts a run as running before the agent has received the order to start it, so the test also
+    // waits for the agents.
     wait::until_value("all agents to start a run", || Ok(agents.attempts()), |runs| *runs == AGENTS)?;
 
     cluster.kill_controller()?;

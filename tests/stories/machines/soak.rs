@@ -63,7 +63,8 @@ fn controllers_are_installed_found_by_clients_and_replaced_by_one_command() -> R
 
     machines.cut_off("a")?;
     a.lose_power()?;
-    // A warning at first, and a failure once its links have timed out.
+    // `doctor` may exit with 0 or 1: the lost controller is a warning at first, and a failure once its connections have
+    // timed out.
     expect_output(laptop, "tidegate doctor || [ $? = 1 ]", 0, &["c1 ", "at https://10.77.0.1:8770"])?;
     expect_output(
         laptop,

@@ -51,7 +51,7 @@ impl Prometheus {
         let fetch = || {
             let response = TestCaller::new(self.address, "none")
                 .send(&format!("GET /api/v1/query?query={encoded}"), b"");
-            // It may not listen yet.
+            // Errors are retried, because Prometheus may not be listening yet.
             Ok(response
                 .and_then(|response| response.json::<Value>())
                 .unwrap_or_else(|error| error.to_string().into()))

@@ -62,7 +62,8 @@ fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
         }
     }
 
-    // The browser gets a private file, so the code is in no list of processes.
+    // The browser is given a private file instead of the URL, so that the login code does not appear in the process
+    // list.
     let browser = cluster.home().write("browser", "#!/bin/sh\nln -s \"$1\" \"$0.opened\"\n")?;
     fs::set_permissions(&browser, fs::Permissions::from_mode(0o755))?;
     let link =
@@ -175,7 +176,7 @@ fn failures_are_grouped_and_the_planner_responds(cluster: &TestCluster) -> Resul
 
     let response = get(cluster, "/plan?question=p90+wait+%3C+1h")?;
     assert!(response["sentence"].as_str().is_some_and(|text| text.contains("D4s_v5")), "{response}");
-    // A question is never taken for a file of the server.
+    // The server must never interpret the question as the path of one of its files.
     let file = cluster.home().write("scenario.yml", "private: 1")?;
     let refused = get(cluster, &format!("/plan?question={}", file.display()))?;
     assert!(refused["status"] == 400 && !refused.to_string().contains("private"), "{refused}");

@@ -16,7 +16,7 @@ fn the_debian_package_has_a_program_that_runs_and_the_libraries_that_it_needs() 
     let home = TestHome::new()?;
     let packages = home.path().join("packages");
     let unpacked = home.path().join("unpacked");
-    // Compression would take most of the time.
+    // Compression is disabled, because it would take most of the test's time.
     let mut pack = home.command(&repository()?.join("packaging/deb.sh"));
     output(pack.env("DPKG_DEB_COMPRESSOR_TYPE", "none").arg(tidegate_binary()?).arg(&packages))?;
     let made: Vec<PathBuf> =

@@ -27,7 +27,7 @@ fn jobs_keep_their_digests_and_steps_their_marks_for_reuse() -> Result<()> {
     CommandResult::run(&mut script)?.succeeded()?;
 
     let expected = fs::read_to_string(files.join("expected.txt"))?;
-    // The leader submits trials and instances in its own time.
+    // The leader submits trials and instances asynchronously, so the test waits for all of them.
     let has_all = |lines: &Vec<String>| lines.len() >= expected.lines().count();
     let found = wait::until_value("all runs", || read_stored_digests(&cluster), has_all)?.join("\n");
     assert!(found == expected.trim_end(), "the digests differ from expected.txt:\n{found}");

@@ -114,7 +114,7 @@ fn data_acknowledged_by_a_killed_leader_is_identical_on_the_other_controllers() 
             .context("the output `both.bin` is missing")?;
         assert!(*both == made_by(0), "the output differs from what the command wrote");
 
-        // Acknowledged immediately before the kill.
+        // This run and these uploads are acknowledged immediately before the leader is killed.
         let last = submit(&replicas, before.at, RUNS)?;
         let uploads: Vec<String> = (100..110).map(content).collect();
         let paths = uploads.iter().map(|content| upload(&old, content)).collect::<Result<Vec<_>>>()?;

@@ -75,12 +75,12 @@ fn a_controller_with_a_lost_or_damaged_folder_can_only_join_as_a_new_one() -> Re
         refuses(&mut replicas, leader.at, 1, &expected)?;
         refuses(&mut replicas, leader.at, 1, &expected)?;
         replace(&mut replicas, &model, leader.at, &mut voters)?;
-        // Repairing the file afterwards does not help.
+        // The controller cannot rejoin even if the file is repaired afterwards.
         fs::write(&file, bytes)?;
         refuses(&mut replicas, leader.at, 0, &["was removed from cluster"])
     })?;
     demand_all(&replicas, &model)?;
-    // The new controllers can carry the cluster: together they are the majority if the third is down.
+    // The two new controllers must form a working majority when the last original controller is down.
     let last = voters.iter().copied().min().context("there is no controller")?;
     replicas.kill(last)?;
     let callers = replicas.running().into_iter().map(|at| replicas.caller(at));

@@ -57,7 +57,7 @@ fn leadership_can_be_moved_to_any_controller() -> Result<()> {
             assert_eq!(replicas.leader()?.at, to);
             model.wait_for_more(5)?;
         }
-        // A new leader may not have heard from all others yet.
+        // A new leader may not have received a message from every follower yet.
         replicas.wait_for_all()?;
         let listed = replicas.tidegate(0, &["controller", "list"])?.succeeded()?.stdout;
         assert_eq!(listed.matches("follows").count(), 2, "{listed}");

@@ -13,7 +13,7 @@ fn replace_the_leader(controllers: usize) -> Result<()> {
     let mut replicas = Replicas::create(controllers)?;
     replicas.start_all()?;
     let old = replicas.wait_for_all()?.at;
-    // Invited first, so that the clients know it. It starts later.
+    // The new controller is added first, so that the clients know its address. It is started later.
     let new = replicas.add(old, Some(old))?;
     let model = clients(&replicas)?;
     let caller = replicas.caller(old);

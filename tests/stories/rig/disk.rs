@@ -60,7 +60,7 @@ fn the_next_test_unmounts_the_disk_of_a_killed_one() -> Result<()> {
         1,
     )?);
     assert!(!is_mounted()?);
-    // The folder of a killed test remains, like its other files.
+    // A killed test leaves its temporary directory behind, so it is removed here.
     fs::remove_dir_all(std::path::Path::new(&at).parent().context("the path has no parent directory")?)?;
     Ok(())
 }
@@ -71,7 +71,7 @@ fn mounts_a_disk_and_is_killed() -> Result<()> {
     let home = TestHome::new()?;
     let disk = SmallDisk::mount("mounts_a_disk_and_is_killed", &home.path().join("disk"), 1)?;
     println!("left: {}", disk.context("mounting is not possible")?.path().display());
-    // Waits until it is killed.
+    // Blocks on standard input until the parent test kills this process.
     std::io::stdin().lines().for_each(drop);
     Ok(())
 }

@@ -94,7 +94,7 @@ impl Drop for FakeServers {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Release);
         for (address, thread) in self.addresses.iter().zip(self.threads.drain(..)) {
-            // The thread checks `stop` only after it has accepted a connection.
+            // A connection wakes the server thread, which checks `stop` only after `accept` returns.
             drop(TcpStream::connect(address));
             let ended = thread.join();
             assert!(matches!(ended, Ok(Ok(()))) || thread::panicking(), "{ended:?}");

@@ -34,7 +34,7 @@ fn machines_see_only_their_own_files_and_processes() -> Result<()> {
     a.spawn("exec -a mine sleep 1000")?;
     wait::until("the process to start", || Ok((!a.processes("mine")?.is_empty()).then_some(())))?;
     assert_eq!(b.output("pgrep --full '^mine'")?.stdout, b"");
-    // Agents need the cgroups.
+    // The machine must see the cgroup hierarchy, because agents need it.
     assert!(!a.run("ls /sys/fs/cgroup")?.is_empty());
     machines.finish();
     Ok(())

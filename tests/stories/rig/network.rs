@@ -140,7 +140,7 @@ fn packets_are_delayed_as_requested_and_stay_in_order() -> Result<()> {
     let Some(net) = HostSockets::new("packets_are_delayed_as_requested_and_stay_in_order", 3)? else {
         return Ok(());
     };
-    // The shortest of five round trips.
+    // Returns the shortest of five round-trip times.
     let round_trip = || -> Result<Duration> {
         let mut best = Duration::MAX;
         for _ in 0..5 {
@@ -169,7 +169,7 @@ fn packets_are_delayed_as_requested_and_stay_in_order() -> Result<()> {
     for number in 0..1000 {
         assert_eq!(net.next(1)?, number.to_string());
     }
-    // Packets that are delayed when the delay ends are not lost.
+    // Packets that are still held back when the delay is removed must not be lost.
     net.send(0, 2, "held")?;
     net.hosts.set_delay(Duration::ZERO)?;
     assert_eq!(net.next(2)?, "held");

@@ -20,7 +20,7 @@ impl UniqueSecret {
     pub(super) fn random() -> UniqueSecret {
         let value = format!("{:032x}", rand::random::<u128>());
         let digits: String = value.bytes().map(|byte| format!("{byte:02x}")).collect();
-        // Within a longer text, the value can begin at any of three positions in a group of Base64.
+        // Base64 encodes groups of three bytes, so inside a longer text the value has three possible encodings.
         let forms = (0..3).map(|skipped| base64(&value.as_bytes()[skipped..]));
         let forms = forms.chain([value.clone(), digits.to_uppercase(), digits]).collect();
         UniqueSecret { value, forms }
@@ -44,11 +44,11 @@ impl UniqueSecret {
             .stdout(Stdio::piped())
             .spawn()
             .context("cannot start grep")?;
-        // Not as an argument: the secret would then be in a command line.
+        // The patterns go to standard input, because as arguments they would put the secret into a command line.
         let mut forms = grep.stdin.take().context("standard input is piped")?;
         forms.write_all(self.forms.join("\n").as_bytes())?;
         drop(forms);
-        // The exit code says nothing, because files can disappear during the search.
+        // grep's exit code is ignored, because files can disappear during the search.
         let found = grep.wait_with_output()?.stdout;
         Ok(String::from_utf8_lossy(&found).lines().map(str::to_owned).collect())
     }
@@ -57,7 +57,7 @@ impl UniqueSecret {
     pub(super) fn command_lines(&self) -> Result<Vec<String>> {
         let mut found = Vec::new();
         for entry in fs::read_dir("/proc")? {
-            // Not every entry is a process, and processes end meanwhile.
+            // Read errors are ignored: not every entry is a process, and processes may exit during the scan.
             let line = fs::read(entry?.path().join("cmdline")).unwrap_or_default();
             found.push(String::from_utf8_lossy(&line).replace('\0', " "));
         }

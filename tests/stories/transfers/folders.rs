@@ -26,7 +26,7 @@ fn a_folder_is_read_and_written_but_no_link_leads_out_of_it() -> Result<()> {
     lab.run("copy", change, &download, &["first"])?;
     lab.run("again", change, &download, &["first", "from the cache of this machine"])?;
 
-    // Neither size nor time shows this change.
+    // Changes the file's content but keeps its size and modification time.
     let file = allowed.join("set/a");
     let time = fs::metadata(&file)?.modified()?;
     fs::write(&file, "other\n")?;
@@ -48,7 +48,7 @@ fn a_folder_is_read_and_written_but_no_link_leads_out_of_it() -> Result<()> {
     assert_eq!(printed("stdout")?.stdout, "first\n");
     ensure!(printed("stderr")?.to_string().contains("1 file, "));
 
-    // A table has the files that it names, in a datastore and as an upload.
+    // An `mltable` input contains only the files that its `MLTable` lists, both from a datastore and as an upload.
     lab.home.write("allowed/table/MLTable", "paths: [{file: ./a}, {pattern: '**/?*.csv'}]")?;
     for file in ["a", "ab", "b/c/d.csv", "b/d.txt"] {
         lab.home.write(&format!("allowed/table/{file}"), "x")?;

@@ -18,7 +18,7 @@ fn each_step_runs_once_although_the_leader_is_killed() -> Result<()> {
     let mut job = json!({"type": "pipeline"});
     for number in 0..STEPS {
         let need = number.checked_sub(WIDTH).map(|earlier| format!("s{earlier}"));
-        // The number keeps it from being reused for another step.
+        // The number makes each command unique, so that no step reuses the result of another step.
         let mut one =
             step(&format!("{}: {number}", ExecutionTally::counted("true")), need.as_deref().as_slice());
         one["environment_variables"] = json!({"TALLY": tally.folder()});

@@ -163,7 +163,8 @@ fn a_pipeline_fails_if_a_file_that_is_its_output_was_not_written() -> Result<()>
 #[test]
 fn an_incomplete_output_keeps_no_other_from_being_published() -> Result<()> {
     let cluster = TestCluster::up()?;
-    // Each link stays inside its own part of `broken`, but together they lead out of it.
+    // Each instance's symlink stays inside its own part of the output `broken`, but in the merged output they escape
+    // it.
     let job = json!({
         "command": "echo 1 > ${{outputs.whole}}/a; cd ${{outputs.broken}}; \
             case $AZUREML_CR_NODE_RANK in 0) ln -s . a;; *) mkdir a; ln -s a/.. b;; esac",

@@ -66,7 +66,7 @@ fn rows_are_whole_and_in_order_after_an_eviction_and_a_killed_leader() -> Result
     let squares: String = (0..100_000_u64).map(|row| format!("{}\n", row * row)).collect();
     assert!(fs::read_to_string(home.join("got/named/squares/squares"))? == squares);
     assert_eq!(fs::read_dir(home.join("got/named/notes"))?.count(), 200);
-    // Only the mini-batch that the eviction has interrupted began twice.
+    // Only the mini-batch that the eviction interrupted was started twice.
     assert_eq!((started().lines().count(), started().matches("151").count()), (201, 2));
     replicas.finish()
 }
@@ -196,7 +196,7 @@ fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
             home.write(&format!("{folder}/{code}/batch_driver.py"), "")?;
         }
         let apply = format!("batch-deployment apply {file} --endpoint e --name d");
-        // Their scripts give these files a model of Azure's catalogue.
+        // In Azure's examples, accompanying scripts give these deployments a model from Azure's catalogue.
         if file.contains("foundation-models") {
             let ended = run_line(
                 &cluster,

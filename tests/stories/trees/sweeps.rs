@@ -137,7 +137,8 @@ fn a_sweep_ends_at_its_limits_and_says_which_metrics_were_logged() -> Result<()>
 #[test]
 fn a_trial_that_loses_its_node_goes_on_from_its_checkpoint_and_counts_once() -> Result<()> {
     let cluster = server()?;
-    // A file that was written in place just before the signal would count as incomplete, so it is renamed.
+    // The checkpoint is written under another name and renamed, because a file written in place just before the signal
+    // would count as incomplete.
     let command = "cd $TIDEGATE_CHECKPOINT_DIR; if test -e step; then tidegate metric loss=5 --step $(cat step); else \
         tidegate metric loss=7 --step 1; echo 2 > .step; mv .step step; tidegate metric loss=0 --step 2; exec sleep 600; fi";
     let mut job = grid(command, &[1, 2]);
@@ -240,7 +241,7 @@ fn the_example_and_public_sweeps_run_unchanged() -> Result<()> {
     let Some(shared) = find_shared_folder("the_example_and_public_sweeps_run_unchanged", "azureml") else {
         return Ok(());
     };
-    // The stand-in for `python` and the programs logs the last number among its arguments.
+    // A stub replaces `python` and the examples' programs. It logs the last number among its arguments as the metric.
     let programs = tempfile::tempdir()?;
     let python = "#!/bin/sh\nfor word; do case $word in 0.*) v=$word; esac; done\ntest -f $1 && tidegate metric random_metric=$v test-multi_logloss=$v\n";
     fs::write(programs.path().join("python"), python)?;

@@ -14,7 +14,7 @@ fn column(list: &Value, key: &str) -> Value {
 fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
     let cluster = server()?;
     let mut train = step("true", &["prep"]);
-    // It does not fit beside `side`.
+    // With 4 CPUs, the step `train` does not fit on the node while the step `side` runs.
     train["resources"]["cpus"] = 4.into();
     let jobs = json!({"prep": step("true", &[]), "side": step("sleep 600", &[]), "train": train, "eval": step("true", &["train"])});
     submit(&cluster, "p", json!({"jobs": jobs, "tidegate": {"hold": true}}))?;

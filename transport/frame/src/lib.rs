@@ -104,7 +104,7 @@ fn append<T: Serialize + ?Sized>(buffer: &mut Vec<u8>, value: &T, max: usize) ->
     }
     written?;
     let (header, body) = buffer[start..].split_at_mut(HEADER_BYTES);
-    // Check what the receiver will check: a frame that it refuses would close the connection.
+    // Run the receiver's check here too, because a frame that the receiver rejects would close the connection.
     shape::check(body)?;
     let len = u32::try_from(body.len()).map_err(|_| FrameError::TooLargeToSend { max })?;
     header.copy_from_slice(&len.to_be_bytes());
@@ -253,7 +253,7 @@ pub fn read_frame<T: DeserializeOwned>(mut input: impl Read, max: usize) -> Resu
         }
     }
     let len = parse_body_len(header, max)?;
-    // Memory grows with the bytes that arrive, not with the claimed length.
+    // Allocate as bytes arrive instead of trusting the claimed length.
     let mut body = Vec::with_capacity(len.min(KEEP_BYTES));
     input.take(len as u64).read_to_end(&mut body)?;
     if body.len() < len {

@@ -47,7 +47,8 @@ enum MarkerPayload {
 ///
 /// The first violation, with its offset.
 pub fn check(body: &[u8]) -> Result<(), ShapeError> {
-    // Values still expected at each open level; level 0 is the body itself, which holds one value.
+    // The number of values still expected at each open nesting level. Level 0 is the body itself, which holds one
+    // value.
     let mut open = [0usize; MAX_DEPTH + 1];
     let mut depth = 0;
     open[0] = 1;

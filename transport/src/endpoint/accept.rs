@@ -22,7 +22,7 @@ pub(super) async fn run(
     while let Some(incoming) = quic.accept().await {
         let address = incoming.remote_address();
         let Ok(slot) = slots.clone().try_acquire_owned() else {
-            // Logged once each time the limit is reached, so that strangers cannot fill the log.
+            // Warn only once each time the limit is reached, so that unauthenticated peers cannot flood the log.
             if !has_warned {
                 has_warned = true;
                 let limit = shared.config.max_handshakes;
@@ -39,7 +39,7 @@ pub(super) async fn run(
             }
             continue;
         }
-        // Garbage that looks like a first packet fails here. It is not reported as a refused peer.
+        // Garbage that looks like an initial packet fails here, and is not reported as a refused peer.
         let connecting = match incoming.accept() {
             Ok(connecting) => connecting,
             Err(error) => {
@@ -52,7 +52,7 @@ pub(super) async fn run(
         tokio::spawn(async move {
             let accepted =
                 handshake(connecting, &shared).await.map_err(|source| AcceptError { address, source });
-            // Fails only if the endpoint was dropped.
+            // Sending fails only if the endpoint was dropped.
             let _dropped = done.send(accepted).await;
             drop(slot);
         });

@@ -20,7 +20,7 @@ const JUMBO_PACKET_BYTES: u16 = 6400;
 pub(super) fn transport(config: &Config) -> TransportConfig {
     let window = config.stream_window as u64;
     let bulk = u64::from(config.max_bulk_streams);
-    // Large enough for the windows of all streams at once, so that unread bulk streams cannot block messages.
+    // The connection window covers the windows of all streams, so that unread bulk streams cannot block messages.
     let connection_window = window * (bulk + FIXED_STREAMS);
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(JUMBO_PACKET_BYTES);
@@ -56,7 +56,8 @@ pub(super) fn endpoint(identity: &Identity, settings: &Config) -> EndpointConfig
     let ids = ring::hmac::sign(&identity.derive_key(b"quic connection ids"), b"key");
     let id_key = ids.as_ref().iter().take(8).fold(0, |key, &byte| key << 8 | u64::from(byte));
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
-    // The receive buffer grows with the packets, which only pays where the results of many nodes arrive.
+    // Larger packets need a larger receive buffer, which only pays off on endpoints that accept results from many
+    // nodes.
     if !settings.accept.is_empty() {
         config.max_udp_payload_size(JUMBO_PACKET_BYTES).expect("QUIC allows packets of this size");
     }

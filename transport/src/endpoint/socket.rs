@@ -21,7 +21,7 @@ pub(super) fn bind(address: SocketAddr, buffer_bytes: usize) -> Result<UdpSocket
 fn open(address: SocketAddr, buffer_bytes: usize) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.is_ipv6() {
-        // Accepts IPv4 peers on the same socket.
+        // Also accept IPv4 peers on this socket.
         socket.set_only_v6(false)?;
     }
     // Best effort: the system may grant less (net.core.rmem_max), which only costs throughput.

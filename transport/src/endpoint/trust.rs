@@ -37,7 +37,7 @@ impl Trust {
         if !table.trusts(link) {
             return close(link);
         }
-        // The table would have to grow: first forget links that are no longer used.
+        // Before the table has to grow, remove the links that were dropped.
         if table.links.len() == table.links.capacity() {
             table.links.retain(|known| known.link().is_some());
         }

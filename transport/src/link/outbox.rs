@@ -69,7 +69,7 @@ impl Outbox {
     /// Queues `frame`, waiting until the queue has space. Returns `false` if the stream has ended.
     pub(super) async fn push(&self, frame: &[u8]) -> bool {
         loop {
-            // Created before the attempt, so that a notification in between is not missed.
+            // Create the future before trying to push, so that a notification in between is not missed.
             let changed = self.changed.notified();
             match self.try_push(frame) {
                 PushResult::Taken => return true,

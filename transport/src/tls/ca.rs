@@ -192,12 +192,12 @@ impl ClusterCa {
         let key = private_file::read_secret(&dir.join(KEY_FILE))?;
         let copy = dir.join(CERT_FILE);
         let read = || -> Result<Self, TlsError> {
-            // Folders of older releases have the certificate only in its own file.
+            // Directories written by older releases have the certificate only in a separate file, not next to the key.
             if !key.contains(BEGIN_CERTIFICATE) {
                 return Self::from_pem(&private_file::read(&copy)?, &key);
             }
             let authority = Self::from_pem(&key, &key)?;
-            // A crash can have left no copy, or that of the former CA.
+            // After a crash, the certificate's copy may be missing or belong to the previous CA.
             let copy = copy.exists().then(|| CaCert::load(&copy)).transpose()?;
             let fits = |copy: &CaCert| authority.trusted().contains(copy);
             if copy.as_ref().is_none_or(fits) { Ok(authority) } else { Err(do_not_match()) }

@@ -25,7 +25,8 @@ impl ClusterCa {
         let key = KeyPair::generate()?;
         let mut params = build_ca_params(self.cert.cluster())?;
         let cert = CaCert::from_pem(&params.self_signed(&key)?.pem())?;
-        // Both certificates over the new key have the same name, so that either is found as the issuer of another one.
+        // The self-signed and the cross-signed certificate of the new key have the same name, so that either can be
+        // found as an issuer.
         params.use_authority_key_identifier_extension = true;
         let proof = self.sign(&params, &key)?.pem();
         Ok(Self { cert, key, previous: Some(PreviousCa { cert: self.cert.clone(), proof }) })
@@ -115,7 +116,7 @@ mod tests {
         assert_eq!((read.key_pem(), read.certificates()), (new.key_pem(), new.certificates()));
         assert_eq!(read.previous(), Some(old.cert()));
         assert_eq!(read.without_previous().unwrap().trusted(), [new.cert().clone()]);
-        // The key of secrets is encrypted anew.
+        // The secrets key has to be wrapped again for the new CA.
         let key = SealingKey::generate().unwrap();
         assert!(new.unwrap_key(&old.wrap_key(&key).unwrap()).is_err());
         assert!(read.unwrap_key(&new.wrap_key(&key).unwrap()).is_ok());
@@ -152,7 +153,7 @@ mod tests {
         assert_eq!(&CaCert::load(&copy).unwrap(), new.cert());
         read.without_previous().unwrap().save(dir.path()).unwrap();
         assert_eq!(ClusterCa::load(dir.path()).unwrap().trusted(), [new.cert().clone()]);
-        // A new folder, before the copy was written.
+        // Simulate a crash in a new directory, before the certificate's copy was written.
         fs::remove_file(&copy).unwrap();
         assert_eq!(ClusterCa::load(dir.path()).unwrap().fingerprint(), new.fingerprint());
     }

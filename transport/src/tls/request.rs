@@ -182,7 +182,7 @@ mod tests {
         for damaged in ["", "-----BEGIN CERTIFICATE REQUEST-----", &request[..200]] {
             assert!(request_key(damaged).is_err(), "{damaged}");
         }
-        // One changed name: the signature no longer fits.
+        // Changing one byte of the name invalidates the signature.
         let der =
             rustls::pki_types::CertificateSigningRequestDer::from_pem_slice(request.as_bytes()).unwrap();
         let mut changed = der.to_vec();
@@ -192,7 +192,7 @@ mod tests {
         let foreign = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
         let foreign = CertificateParams::default().serialize_request(&foreign).unwrap().pem().unwrap();
         assert!(request_key(&foreign).unwrap_err().to_string().contains("P-256"));
-        // A certificate is no request.
+        // A certificate is not accepted as a signing request.
         let ca = ClusterCa::create("sea").unwrap();
         assert!(request_key(ca.cert().pem()).is_err());
     }

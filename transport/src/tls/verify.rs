@@ -93,7 +93,7 @@ pub(crate) fn identify(chain: &[CertificateDer<'_>], trusted: &[CaCert]) -> Resu
     let unusable = |reason: &str| TlsError::Certificate { reason: reason.to_owned() };
     let (leaf, rest) = chain.split_first().ok_or_else(|| unusable("the peer sent no certificate"))?;
     let authority = trusted.iter().find(|authority| is_issued_by(leaf, rest, authority.der()));
-    // The trusted CAs can have changed during the handshake.
+    // The trusted CAs may have changed during the handshake.
     let authority = authority.ok_or_else(|| unusable("its authority is not trusted any more"))?;
     Ok(VerifiedPeer { id: peer_id(leaf)?, authority: authority.fingerprint() })
 }
@@ -198,7 +198,7 @@ impl ServerCertVerifier for VerifyServer {
         let algorithms = self.provider.signature_verification_algorithms.all;
         let parsed = ParsedCertificate::try_from(cert)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
-        // The host name is not checked: nodes come and go on the same addresses.
+        // The host name is not checked, because different nodes reuse the same addresses.
         self.expected.check(cert)?;
         Ok(ServerCertVerified::assertion())
     }

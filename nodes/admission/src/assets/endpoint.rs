@@ -64,7 +64,7 @@ impl Submissions<'_> {
                 "resources.instance_type",
                 format!("the pool's size is {size}, not {named:.100}; remove `instance_type` or `compute`"),
             )),
-            // The core refuses a pool that does not exist.
+            // An unknown pool is not an error here, because the core refuses it later.
             _ => Ok(()),
         }
     }

@@ -94,7 +94,7 @@ pub(crate) async fn pin(
     for (name, input) in job.data_inputs() {
         pinner.pin_version(job, &name, &input).map_err(at(format!("inputs.{name}.path")))?;
     }
-    // The address of a version may have a local copy too.
+    // Mirrors are resolved after versions are pinned, because a data version's address may have a local mirror too.
     local_inputs::fill(admission, uploader, job).await?;
     for (name, input) in job.data_inputs() {
         pinner.pin_input(job, &name, &input).await.map_err(at(format!("inputs.{name}.path")))?;
@@ -164,7 +164,8 @@ impl DataPinner<'_> {
         let holds = |input: &str, pinned: Option<&str>| {
             let path = job.inputs.get(input).and_then(JobInput::data).map_or("", |data| data.path.as_str());
             let is_tree = ContentAddress::parse_tree(path).is_some();
-            // A local copy of a version's address is stored content too.
+            // An input also matches the pinned version if it is stored content and the version's address has a local
+            // mirror.
             let is_copy = |address: &str| is_tree && self.admission.config.outside.mirror(address).is_some();
             match pinned.and_then(split_version).map(|(name, version)| self.places.find_data(name, version)) {
                 Some(Ok((_, data))) => data.path == path || is_copy(&data.path),
@@ -288,7 +289,8 @@ impl DataPinner<'_> {
     fn versions_at(&self, path: &RemotePath) -> Option<String> {
         let written = PathBuf::from(path.url());
         let mut versions = self.places.remote_versions();
-        // A step may be a sweep, whose trials get new directories below the path. It is admitted again with its final path.
+        // For a pipeline step, ignore versions below the path: the step may be a sweep, whose trials write to new
+        // subdirectories. The step is admitted again with its final path.
         versions
             .retain(|(_, files)| written.starts_with(files) || !self.is_step && files.starts_with(&written));
         let (last, _) = versions.pop()?;
@@ -310,7 +312,7 @@ impl DataPinner<'_> {
                 return Err(AdmissionFault::JobTooLarge(repeated).into());
             }
             let address = path.replace("${{output_name}}", name);
-            // Only an address of Azure's storage can be a folder on the web.
+            // A web URL is resolved as a folder only if it points to Azure storage.
             let is_web = DataAddress::parse(&address) == Some(DataAddress::Web)
                 && DataAddress::bucket(&address).is_none();
             match self.places.place(&address, output.kind() != DataKind::UriFile && !is_web)? {

@@ -143,7 +143,7 @@ impl DataPlaces {
         self.assets.of_kind(&self.workspace, AssetKind::DATASTORE).filter_map(|(name, asset)| {
             let definition = serde_json::from_slice(&asset.version(LATEST)?.definition).ok();
             let spec = definition.and_then(|definition| DatastoreSpec::from_json(&definition).ok());
-            // One damaged datastore must not stop the jobs that use the others.
+            // Skip a corrupt datastore definition, so that jobs that use other datastores still run.
             if spec.is_none() {
                 let workspace = &self.workspace;
                 tracing::warn!(%workspace, datastore = name, "the stored definition cannot be read");

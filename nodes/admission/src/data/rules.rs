@@ -107,7 +107,7 @@ pub(crate) fn forbidden(allowed: &AllowedPlaces, store: &RemoteStore) -> Option<
         }
         RemoteStore::Nfs { server, port, .. } => (server.clone(), port.unwrap_or(2049)),
         RemoteStore::Sftp { host, port, .. } => (host.clone(), *port),
-        // The host depends on the bucket and its region.
+        // The S3 host depends on the bucket and its region, so accept any entry that could match an AWS host.
         RemoteStore::S3 { endpoint: None, .. } => {
             let may_pass =
                 allowed.hosts.iter().any(|entry| entry.contains("amazonaws.com") || entry.ends_with("/0"));
@@ -123,7 +123,8 @@ pub(crate) fn forbidden(allowed: &AllowedPlaces, store: &RemoteStore) -> Option<
     let list = HostList::parse(&entries).unwrap_or_default();
     let may_pass = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => list.check(&host, SocketAddr::new(address, port)).is_ok(),
-        // A name that is listed is refused as private at this address. Another name may resolve into a listed network.
+        // Hostnames are not resolved here, so probe with the loopback address: only an unlisted name gives `NotListed`.
+        // An unlisted name may still resolve into a listed network.
         Err(_) => {
             list.check(&host, (Ipv4Addr::LOCALHOST, port).into()) != Err(HostRefusal::NotListed)
                 || list.has_networks()

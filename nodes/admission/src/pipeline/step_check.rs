@@ -39,7 +39,8 @@ impl<'a> StepCheck<'a> {
             let has_class = submit.scheduling.serverless.is_none()
                 && pool.is_some_and(|(id, _)| self.state.pool_options(id).classes.contains_key(class));
             self.has_found_class |= has_class || settings.class.is_some();
-            // Only steps whose pool has the class inherit it. If there is none, the core explains that for the last step.
+            // A step inherits the class only if its pool defines it. If no pool does, set it on the last step so that
+            // the core reports the error.
             if has_class || (is_last && !self.has_found_class) {
                 settings.class.get_or_insert_with(|| class.clone());
             }

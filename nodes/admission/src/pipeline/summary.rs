@@ -58,7 +58,7 @@ impl DocumentSummary {
         };
         let mut request = json!([without_commit(&shown), work, written.get("component")]);
         request.sort_all_objects();
-        // With its prefix it would be taken for the address of a blob.
+        // Strip the `sha256-` prefix, or the digest would be mistaken for a blob address.
         let submitted = Digest::of(request.to_string().as_bytes()).to_string().replace("sha256-", "");
 
         let is_short = |value: &Value| value.to_string().len() <= BODY_BYTES / 4;

@@ -23,7 +23,8 @@ pub(crate) async fn reserve_whole_nodes(
         return Ok(None);
     }
     let Some((pool, version)) = find_pool(controller, submit).await? else { return Ok(None) };
-    // Scripts name the CPUs and the memory of the nodes for which they were written, and mean all that a node has.
+    // A Slurm script states the CPUs and memory of the nodes that it was written for, and means a whole node. If no
+    // node is that large, match only the GPUs.
     let only_gpus = Resources { gpu_milli: requested.gpu_milli, ..Resources::default() };
     let Some(min) = [requested, only_gpus].into_iter().find(|min| pool.can_hold(&Need::Part(*min))) else {
         return Ok(None);
@@ -42,12 +43,14 @@ pub(crate) async fn reserve_whole_nodes(
         submit.need = Need::Part(min);
         return Ok(Some(format!("pool {name} is one machine, so the nodes of the run share it")));
     }
-    // A need for a whole node means only a share of the server's machine, and fits any pool to which the run may move.
+    // Request explicit amounts where `WholeNode` is too weak: on the server's machine it gives only a share, and it
+    // fits any pool that the run may move to, even one without GPUs.
     let may_move = !pool.settings.policy.fallbacks.is_empty()
         || submit.scheduling.dedicated_after.is_some()
         || submit.scheduling.deadline.is_some();
-    let names_amounts = pool.is_this_machine() && !is_gang || may_move && has_gpus && !picks_machines;
-    submit.need = if names_amounts { Need::Part(*pool.capacity()) } else { Need::WholeNode };
+    let needs_explicit_amounts =
+        pool.is_this_machine() && !is_gang || may_move && has_gpus && !picks_machines;
+    submit.need = if needs_explicit_amounts { Need::Part(*pool.capacity()) } else { Need::WholeNode };
     settings.least_machine = picks_machines.then(|| Box::new(min));
     Ok((min != requested).then(|| {
         format!(

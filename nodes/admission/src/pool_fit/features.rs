@@ -67,7 +67,7 @@ impl PoolFeatures<'_> {
             if !is_by_model && !self.require_label(&known, settings) {
                 self.require_names(&known, settings)?;
             }
-            // Brackets ask for the same alternative on all nodes.
+            // In a Slurm constraint, brackets require the same alternative on all nodes.
             if term.starts_with('[') && known.len() > 1 {
                 settings.gpus.is_uniform |= is_by_model;
                 warnings.extend((!is_by_model).then(|| {

@@ -101,10 +101,11 @@ impl MachineChooser {
             .filter(|(id, machine)| state.is_own_machine(*id) && !machine.is_revoked && is_reachable(*id))
             .collect();
         let is_on_machines = pool.is_some_and(|(id, _)| state.machines().has_pool(id));
-        // A run in a pool of VMs can avoid the machines of a fallback, but cannot insist on them.
+        // A run in a VM pool can exclude machines of a fallback pool, but cannot require them.
         let choices = if is_on_machines { machines.as_slice() } else { &[] };
         self.check_names(pool_name, choices, &machines);
-        // A `--nodelist` with fewer names than nodes must be part of the job's machines, and does not restrict the others.
+        // If `--nodelist` has fewer names than the job has nodes, the job must include those machines, but its other
+        // nodes are unrestricted.
         let is_short = self.request.is_script && self.settings.machines.only.len() < self.members;
         let listed =
             if is_short { std::mem::take(&mut self.settings.machines.only) } else { BTreeSet::new() };

@@ -24,7 +24,7 @@ fn define(word: &str) -> Option<Command> {
         "transfer" => transfer::TransferArgs::augment_args(Command::new("transfer")),
         "ranks" => ranks::RanksCommand::augment_subcommands(Command::new("ranks")),
         "inside" => inside::InsideCommand::augment_subcommands(Command::new("inside")),
-        // A word that is no command may be a verb of `run`, without that noun.
+        // An unknown first argument may be a subcommand of `run` with the `run` omitted.
         _ if word == "run" || !CliCommand::has_subcommand(word) => {
             run::RunCommand::augment_subcommands(Command::new("run"))
         }

@@ -51,7 +51,7 @@ pub(crate) fn short_forms(program: &Command) -> impl Iterator<Item = (&str, &Com
     let all =
         program.get_subcommands().flat_map(|noun| noun.get_subcommands().map(|verb| (noun.get_name(), verb)));
     all.filter(|(noun, verb)| match (*noun, verb.get_name()) {
-        // `tidegate delete pool small` must not delete the run `small`.
+        // These verbs have no short form, because `tidegate delete pool small` must not delete the run `small`.
         ("run", "delete" | "set" | "move") => false,
         ("run", _) | ("user", "whoami") => true,
         _ => false,
@@ -157,7 +157,7 @@ pub(crate) fn read() -> Result<Option<Cli>, CliError> {
     let line = TypedLine::read(&documented, &typed);
     match error.kind() {
         ErrorKind::DisplayHelp => help::print(&help::text(line.command, HelpDetail::Brief)).map(|()| None),
-        // Clap's own list of the missing commands would have the hidden ones.
+        // Print our own help, because clap's list of subcommands would include the hidden ones.
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
             note(help::text(line.command, HelpDetail::Brief).to_string().trim_end());
             Err(CliError::Reported(2))

@@ -303,7 +303,7 @@ fn wrong_command_lines_are_usage_errors() {
 /// A script for Slurm takes arguments, so the file decides.
 #[test]
 fn a_job_file_takes_no_command() {
-    // `Cli::run` would compile every command into the unit tests.
+    // Call the subcommand directly, because `Cli::run` would compile every command into the unit tests.
     let cli = parse("tidegate submit a.yml -- true").unwrap();
     let CliCommand::Submit(submit) = cli.command else { panic!("another command was parsed") };
     let refused = submit.run(crate::output::OutputFormat::Table, &cli.global).unwrap_err();

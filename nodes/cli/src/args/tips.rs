@@ -15,7 +15,7 @@ pub(super) fn with_tip(mut error: clap::Error, line: &TypedLine<'_>) -> clap::Er
     for kind in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::Suggested] {
         error.remove(kind);
     }
-    // Clap puts the option that it has guessed into the usage line, as if it were required.
+    // Replace the usage line, in which clap shows its suggested option as if it were required.
     if error.kind() == ErrorKind::UnknownArgument {
         error.insert(ContextKind::Usage, ContextValue::StyledStr(line.command.clone().render_usage()));
     }
@@ -92,7 +92,8 @@ pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
     }
     let similar = || {
         let short = short_forms(line.command).map(|(_, verb)| verb);
-        // A word before one of our verbs is a noun, and only a noun with that verb can be meant.
+        // If the next argument is a known verb, the unknown command is a noun, so suggest only nouns that have that
+        // verb.
         let has_verb = |noun: &Command, verb: &str| noun.find_subcommand(verb).is_some();
         let verb =
             line.rest.get(1).filter(|verb| listed_commands(line.command).any(|noun| has_verb(noun, verb)));
@@ -139,7 +140,7 @@ fn for_skypilot_task(line: &TypedLine<'_>, file: &str) -> Option<String> {
 /// Returns `true` if `arg`, an argument of another tool's command, means the same to the `tidegate` command and can be
 /// passed on.
 fn means_the_same(arg: &str) -> bool {
-    // `-n` counts tasks in Slurm, and is the name here.
+    // Only some short flags match Slurm's. For example, `-n` is the task count in Slurm but the name here.
     let is_other_short_flag = arg.starts_with('-')
         && !arg.starts_with("--")
         && !["-c", "-f", "-G", "-J", "-N", "-p", "-u"].contains(&arg);
@@ -192,7 +193,7 @@ impl<'a> TypedLine<'a> {
         if is_document(rest[first]) {
             return None;
         }
-        // A script for Slurm is a job file, and what follows are its arguments.
+        // A Slurm batch script is a job file, so the separator goes after it, before the script's arguments.
         Some(first + usize::from(is_batch_script(Path::new(rest[first])))).filter(is_positional).map(split_at)
     }
 
@@ -208,7 +209,8 @@ impl<'a> TypedLine<'a> {
     fn as_submission(&self) -> Option<String> {
         let first = *self.rest.first().filter(|_| matches!(self.path[..], [] | ["run"]))?;
         let is_command_like = |arg: &str| arg.starts_with('-') || arg.contains(['.', '/', ' ']);
-        // Many verbs, such as `diff` and `install`, are also programs, so that alone does not make a submission.
+        // Many verbs, such as `diff` and `install`, are also programs, so a match on `PATH` alone does not suggest a
+        // submission.
         let has_arguments = self.rest[1..].iter().any(|arg| is_command_like(arg));
         let can_run = is_command_like(first)
             || LAUNCHERS.contains(&first)

@@ -59,7 +59,8 @@ pub(super) async fn supervise(supervisor: Rc<Supervisor>, number: u32) -> Result
                 set_data_aside(&supervisor, &slot)?;
             }
             ProcessEnd::Exited => report_exit(number, "has stopped", pause, None),
-            // A process that was ended by a signal has not logged an error.
+            // Show the last log line only if there is an exit code: a process that was killed by a signal has not
+            // logged an error.
             ProcessEnd::Failed(how) => {
                 report_exit(number, &format!("died ({how})"), pause, status.code().map(|_| &*last_line))
             }
@@ -100,7 +101,7 @@ async fn make_ready(supervisor: &Supervisor, number: u32) -> Result<(), CliError
     let bundle = slot.bundle(supervisor.path());
     let known = membership(&data).map_err(anyhow::Error::from)?;
     if known.is_none() && !bundle.exists() {
-        // An incomplete data folder is of no use to a new controller.
+        // Move an incomplete data folder aside, since a new controller cannot use it.
         if fs::read_dir(&data).is_ok_and(|mut entries| entries.next().is_some()) {
             set_data_aside(supervisor, &slot)?;
         }

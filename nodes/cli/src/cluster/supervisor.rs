@@ -62,7 +62,8 @@ impl Supervisor {
         if self.fingerprint.get().is_none() {
             return client;
         }
-        // The CA can have been renewed. If it cannot be read now, the known one may still do.
+        // Reload the CA, which may have been renewed. If it cannot be read, keep the cached CA, which may still be
+        // valid.
         let Ok(authority) = self.cluster_file.borrow().load_authority(&self.folder) else { return client };
         if self.fingerprint.replace(Some(authority.fingerprint())) == Some(authority.fingerprint()) {
             return client;
@@ -162,7 +163,7 @@ impl Supervisor {
     }
 
     pub(super) async fn wait_for_stop(&self) {
-        // `wait_for` cannot fail, since this value holds the sender.
+        // `wait_for` cannot fail, because `self` owns the sender.
         drop(self.stopping.subscribe().wait_for(|stopping| *stopping).await);
     }
 

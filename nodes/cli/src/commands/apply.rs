@@ -90,7 +90,7 @@ impl ApplyArgs {
             applied.items.push(report);
             Ok(())
         });
-        // After a failure, too: a program must learn what was changed.
+        // Print the report even after a failure, so that a calling program learns what was changed.
         format.print(&applied, |_| String::new())?;
         done
     }

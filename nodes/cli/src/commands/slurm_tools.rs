@@ -80,11 +80,12 @@ impl SlurmToolArgs {
             _ if args == ["--version"] || args == ["-V"] => {
                 print_line(concat!("tidegate ", env!("BUILD_VERSION")))
             }
-            // A script may have put the link first in its `PATH`.
+            // Inside a batch script, delegate to the job's own `srun`. The script may have put this symlink first in
+            // its `PATH`.
             "srun" if is_in_batch_script() => run_slurm_part("srun", args).repeat(),
             "srun" | "salloc" => srun::run(name, args, global),
             _ => match self.run_tool(global) {
-                // Scripts end with reports, and must not fail for one that does not exist here.
+                // Batch scripts often end with a report command, and must not fail because Tidegate lacks that report.
                 Err(CliError::Usage(text)) if self.is_report() && is_in_batch_script() => {
                     let run = std::env::var(TIDEGATE_RUN).unwrap_or_default();
                     note(format_args!("{text}\n{name}: there is no report here; see `tidegate show {run}`"));

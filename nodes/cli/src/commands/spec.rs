@@ -18,7 +18,7 @@ pub(crate) struct SpecArgs {
 impl SpecArgs {
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
         let format = if format == OutputFormat::Yaml { format } else { OutputFormat::Json };
-        // The readers below report what is wrong with a file of no known kind.
+        // Ignore a detection error: the readers below explain what is wrong with a file of unknown kind.
         if let Ok(Some(detected)) = detect_file_kind(&self.file)
             && let Some(kind) = kind_of_file(&detected)
             && let Some(body) = kind.rest_body(&self.file)?
@@ -27,11 +27,12 @@ impl SpecArgs {
         }
         super::convert::report_notes(Converted::from_file(&self.file)?)?;
         let document = read_file(&self.file).map_err(not_printed)?;
-        // The settings of AutoML for images and text are not known here.
+        // For AutoML, unsupported keys are errors too, because its image and text settings are not known here.
         let is_automl =
             matches!(&document, Document::Pipeline(pipeline) if PipelineDocument::is_automl(&pipeline.json));
         let findings = document.findings();
-        // The reader of a command job refuses such errors itself.
+        // Only pipelines and components need this check, because the reader of a command job already rejects such
+        // errors.
         if matches!(document, Document::Pipeline(_) | Document::Component(_))
             && findings.iter().any(|finding| is_automl || !finding.is_unsupported())
         {

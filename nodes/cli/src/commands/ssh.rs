@@ -85,7 +85,7 @@ fn check_config_value(arg: &str) -> Result<(), CliError> {
 fn build_config(program: &Path, global: &GlobalOptions) -> Result<String, CliError> {
     check_config_value(&program.to_string_lossy())?;
     let mut command = quoted(&program.to_string_lossy()).into_owned();
-    // The token stays where it is: ssh passes it on in the environment, or it is in the context.
+    // Do not write the token into the config: ssh passes it through the environment, or it is read from the context.
     for (option, value) in
         [("context", &global.context), ("server", &global.server), ("workspace", &global.workspace)]
     {
@@ -94,7 +94,7 @@ fn build_config(program: &Path, global: &GlobalOptions) -> Result<String, CliErr
             command.push_str(&format!(" --{option} {}", quoted(value)));
         }
     }
-    // In such a line, % begins what ssh fills in.
+    // Escape `%`, which starts a token that ssh expands in this line.
     let command = command.replace('%', "%%");
     let hosts = if command.contains(['"', '\\']) {
         note(format_args!(
@@ -151,7 +151,7 @@ impl SshProxyArgs {
 
 fn parse_host(host: &str) -> Result<EnteredRun<'_>, CliError> {
     let name = host.strip_prefix(PREFIX).unwrap_or(host);
-    // Names of runs have no `+`.
+    // `+` is a safe separator, because run names cannot contain it.
     let Some((name, element)) = name.split_once('+') else { return Ok(EnteredRun { name, element: None }) };
     match element.parse() {
         Ok(element) => Ok(EnteredRun { name, element: Some(element) }),

@@ -227,7 +227,7 @@ impl SubmitArgs {
         global: &GlobalOptions,
         connected: Option<Client>,
     ) -> Result<(), CliError> {
-        // Errors in the job are reported without a server.
+        // Read the job before connecting, so that its errors are reported even without a server.
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let (job, count) = match (source, &self.like) {
             (Some(source), _) => {
@@ -308,7 +308,7 @@ impl SubmitArgs {
         job: &CommandJob,
         count: Option<u32>,
     ) -> Result<SubmitRequest, CliError> {
-        // The client chooses the name, so that a repeated request cannot create a second run.
+        // The client chooses the name, so that a retried request cannot create a second run.
         let name = self.name.clone().or_else(|| job.name.clone());
         Ok(SubmitRequest {
             name: name.or_else(|| sbatch::job_number(client, job)).or_else(|| Some(friendly_name())),
@@ -383,7 +383,7 @@ impl SubmitArgs {
             run_warnings::note_defaults(&run);
             run_warnings::note_deferral(&run);
         }
-        // A command that waits prints the reasons as they change.
+        // With `--wait` or `--stream`, the wait reasons are printed as they change, so no warning is needed.
         if !self.wait && !self.stream {
             run_warnings::warn_about_gang(client, &response.name, job);
         }
@@ -392,9 +392,9 @@ impl SubmitArgs {
             let workspace = client.workspace_option();
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
         }
-        // Inside a batch script, the hint would end up in that job's output file.
+        // Omit the hint inside a batch script, where it would end up in that job's output file.
         let is_in_script = std::env::var_os(SLURM_JOB_ID).is_some();
-        // The job of `srun` has no output, because its step prints to the caller.
+        // A job from `srun` has no output of its own, because its step prints to the caller.
         let has_output =
             job.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.output.as_deref() != Some("/dev/null"));
         if has_output && !self.stream && !self.is_quiet && !is_in_script {
@@ -422,7 +422,7 @@ impl SubmitArgs {
         response: &SubmitAnswer,
         job: &CommandJob,
     ) -> Result<(), CliError> {
-        // PSI/J reads both outputs of `sbatch` together, and takes the last word for the job's ID.
+        // For `sbatch`, print warnings first: PSI/J merges stdout and stderr, and takes the last word as the job ID.
         if self.repeats_exit_code {
             self.warn(client, response, job);
         }

@@ -88,8 +88,8 @@ impl TensorBoardArgs {
 
     fn show(&self, program: &Path, folder: &Path) -> anyhow::Result<()> {
         let mut command = tokio::process::Command::new(program);
-        // By default it keeps 1,000 points of each chart, also in what it exports. Its help says that 0 keeps all, but that
-        // shows none.
+        // By default, TensorBoard keeps 1,000 points per chart, including in exports. Its help says that 0 keeps all
+        // points, but 0 shows none.
         command.args(["--samples_per_plugin", "scalars=100000000", "--logdir"]).arg(folder);
         command.args(self.port.map(|port| format!("--port={port}"))).args(&self.options);
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
@@ -142,6 +142,6 @@ fn append(folder: &Path, name: &Path, records: &[u8]) -> io::Result<()> {
     let mut file =
         OpenOptions::new().append(true).create(true).open(place.join("events.out.tfevents.0.tidegate"))?;
     let version = if file.metadata()?.len() == 0 { version_record() } else { Vec::new() };
-    // In one piece, since two threads may write the file.
+    // Use a single write, since two threads may append to the file.
     file.write_all(&[&version, records].concat())
 }

@@ -55,7 +55,7 @@ impl TopArgs {
     pub(crate) fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         if let Some(name) = &mut self.name {
             resolve_name(client, name, NameUse::Read)?;
-            // A name that does not exist is an error, not an empty table.
+            // Look the run up, so that an unknown name gives an error instead of an empty table.
             client.run_status(name)?;
         }
         let first = self.fetch(client)?;
@@ -104,7 +104,7 @@ impl TopScreen {
     /// Formats the tables of nodes and runs to fit in `rows` terminal rows. If not everything fits, runs get two thirds
     /// of the rows.
     fn text(&self, rows: usize) -> String {
-        // Two headings, two lines about the rest, an empty line, and the line of the cursor.
+        // Reserve six lines: two headings, two lines about omitted rows, an empty line, and the cursor's line.
         let rows = rows.saturating_sub(6).max(2);
         let node_rows = self.nodes.len().min((rows / 3).max(rows.saturating_sub(self.runs.len())));
         let nodes = table(

@@ -19,7 +19,7 @@ impl ClusterNames {
     pub(crate) fn warn(client: &Client, warnings: impl FnOnce(&ClusterNames) -> Vec<String>) {
         match ClusterNames::fetch(&client.in_workspace(None)) {
             Ok(known) => warnings(&known).into_iter().for_each(note),
-            // The request was accepted, so this is not an error.
+            // The request was already accepted, so a failed check is only a note.
             Err(error) => note(format_args!("cannot check the names in the request: {error}")),
         }
     }
@@ -119,7 +119,7 @@ impl ClusterNames {
         let is_teams = |workspace: Option<&str>, of: &Option<String>| {
             workspace == Some(&*run.workspace) && of.as_deref() == Some(team)
         };
-        // On static pools, a team's quota counts its runs in any pool.
+        // Check only VM quotas, because on static pools a team's quota counts its runs in any pool.
         let mut of_vms = self.quotas.iter().filter(|quota| quota.region != MACHINES_REGION);
         of_vms.find(|quota| is_teams(quota.workspace.as_deref(), &quota.team))?;
         let pools = self.pools.iter().filter(|pool| is_teams(Some(&pool.workspace), &pool.team));

@@ -21,7 +21,7 @@ pub(crate) fn write(error: &CliError) {
     };
     let report = json!({"problem": error.refusal(), "findings": findings});
     let file = File::options().write(true).truncate(true).open(&path);
-    // A server that was started in the background inherits the variable, and outlives the file.
+    // Ignore a missing file: a server started in the background inherits the variable and outlives the report file.
     if let Err(error) = file.and_then(|mut file| file.write_all(report.to_string().as_bytes()))
         && error.kind() != ErrorKind::NotFound
     {

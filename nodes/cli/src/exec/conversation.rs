@@ -83,7 +83,7 @@ impl Conversation<'_> {
                 Some(ServerMessage::Binary(bytes)) => {
                     let Some((stream, text)) = bytes.split_first() else { continue };
                     let to = if *stream == STDERR_BYTE { &self.stderr } else { &self.stdout };
-                    // Writing has failed. `exec` returns that error when it joins the writer thread.
+                    // The writer thread has failed. `exec` returns its error when it joins that thread.
                     if to.send(text.to_vec()).await.is_err() {
                         return Ok(0);
                     }
@@ -161,7 +161,7 @@ async fn send_input(
             _ = beat.tick() => to.beat().await,
         };
         if sent.is_err() {
-            // `receive_output` reports why the connection has ended.
+            // Wait forever, so that `receive_output` gets to report why the connection ended.
             std::future::pending::<()>().await;
         }
     }
@@ -192,7 +192,7 @@ impl ExecSignals {
 
 async fn next(signal: &mut Option<Signal>) {
     match signal {
-        // `None` cannot happen while this process lives.
+        // `recv` never returns `None` while this process is running.
         Some(signal) => drop(signal.recv().await),
         None => std::future::pending().await,
     }

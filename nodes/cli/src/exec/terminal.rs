@@ -20,7 +20,7 @@ impl RawTerminal {
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
-        // Fails only if the terminal is gone.
+        // Restoring the settings fails only if the terminal is gone.
         let _gone = tcsetattr(rustix::stdio::stdin(), OptionalActions::Now, &self.0);
     }
 }

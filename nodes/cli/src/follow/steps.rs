@@ -62,7 +62,7 @@ pub(crate) fn wait(
     name: &str,
     logs: Option<StepLogPrinter<'_>>,
 ) -> Result<RunStatus, CliError> {
-    // The waiting thread is not joined, so that an error in printing ends the command.
+    // Do not join the waiting thread, so that a print error ends the command immediately.
     let (sender, ended) = mpsc::channel();
     let waiter = client.clone();
     let run = name.to_owned();
@@ -71,7 +71,7 @@ pub(crate) fn wait(
     std::thread::scope(|scope| {
         let mut steps = FollowedSteps { logs, scope, states: HashMap::new(), following: HashMap::new() };
         loop {
-            // The thread that waits reports a server that does not answer.
+            // Ignore errors: the waiting thread reports an unreachable server.
             let tree = quiet.run_tree(name).unwrap_or_default();
             steps.report(client, &tree)?;
             match ended.recv_timeout(PAUSE + Duration::from_millis(tree.len() as u64)) {
@@ -121,7 +121,7 @@ impl FollowedSteps<'_, '_> {
                     "{kind} {label} {}",
                     describe_ending(child, state, self.logs.is_none().then_some(client))
                 ));
-                // Files that were not kept are missing in the next step.
+                // Print the step's notes, which mention files that were not kept and will be missing in the next step.
                 let status = child.pool.as_ref().and_then(|_| client.run_status(run).ok());
                 status
                     .iter()

@@ -27,7 +27,7 @@ pub(super) fn find(client: &Client, sweep: &SweepView) -> Option<String> {
         log.truncate(LOG_BYTES);
         Ok(())
     });
-    // The caller looks again.
+    // On a read error, return `None`. The caller tries again later.
     read.ok()?;
     let log = String::from_utf8_lossy(&log);
     let (report, _) = log[log.find(HEADING)?..].split_once("\n\n")?;

@@ -51,7 +51,7 @@ pub(crate) fn in_state(client: &Client, name: &str, state: TrialState, rows: usi
 /// Waits until a sweep has ended. On a terminal, shows a live table meanwhile. Otherwise prints a line whenever more
 /// trials have ended.
 pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
-    // The waiting thread is not joined, so that an error in printing ends the command.
+    // Do not join the waiting thread, so that a print error ends the command immediately.
     let (sender, ended) = mpsc::channel();
     let waiter = client.clone();
     let run = name.to_owned();
@@ -71,7 +71,7 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
         let height =
             terminal_size::terminal_size_of(std::io::stderr()).map_or(24, |(_, rows)| usize::from(rows.0));
         let rows = height.saturating_sub(8).clamp(2, 50);
-        // The thread that waits reports a server that does not answer.
+        // Ignore errors: the waiting thread reports an unreachable server.
         if let Ok(mut sweep) = best(&quiet, name, rows) {
             if awaits_report && let Some(report) = table_report::find(&quiet, &sweep) {
                 awaits_report = false;
@@ -82,7 +82,7 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
                 screen.suspend(|| report_failure(&quiet, name))?;
             }
             if !screen.is_hidden() {
-                // Those that run are shown although they are not among the best.
+                // Also show running trials that are not among the best.
                 let mut running = in_state(&quiet, name, TrialState::Running, rows / 2);
                 running.retain(|trial| {
                     sweep.items.iter().take(rows - rows / 2).all(|shown| shown.number != trial.number)
@@ -94,7 +94,8 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
             } else if status.is_none() && count_ended_trials(&sweep) != reported {
                 reported = count_ended_trials(&sweep);
                 note(summary(&sweep));
-                // Without a best trial, a note says why none has a value. The user should not wait for all trials to learn that.
+                // If there is no best trial yet, print the note that says why no trial has a value, instead of waiting
+                // for all trials.
                 if sweep.best.is_none() && !sweep.state.is_over() && !has_reported_notes {
                     has_reported_notes = !sweep.notes.is_empty();
                     sweep.notes.iter().for_each(note);
@@ -125,7 +126,7 @@ fn report_failure(client: &Client, sweep: &str) -> Result<(), CliError> {
     let target = LogTarget { name, element: None, rank: None, attempts, tail, label: Some(name) };
     match print_log(client, target, RunOutputStream::Stderr, false) {
         done @ (Ok(()) | Err(CliError::OutputClosed)) => done,
-        // The sweep goes on, so waiting for it does too.
+        // The sweep is still running, so keep waiting despite the error.
         Err(error) => {
             note(format_args!("its log cannot be read now: {error}"));
             Ok(())
@@ -162,7 +163,7 @@ fn summary(sweep: &SweepView) -> String {
             best.number
         ))
     });
-    // Only time limits a sweep with that many.
+    // A sweep that plans `TRIAL_LIMIT` trials is limited only by time, so omit the total.
     let planned = if sweep.planned < TRIAL_LIMIT { format!(" of {}", sweep.planned) } else { String::new() };
     let parts = [
         Some(format!("{}{planned} trials ended", count_ended_trials(sweep))),

@@ -42,7 +42,7 @@ pub(super) fn attach(mut command: Command, name: &str) -> Command {
 /// Returns the space-separated long names of the options that `--help` describes for `command`, or `None` if it
 /// describes all of them.
 pub(super) fn common_options(command: &Command) -> Option<&'static str> {
-    // A short form has the page of its long form.
+    // A short form such as `tidegate logs` uses the help page of `tidegate run logs`.
     page(full_name(command)).or_else(|| page(&full_name(command).replacen(' ', " run ", 1)))?.0
 }
 

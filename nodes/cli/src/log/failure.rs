@@ -26,7 +26,7 @@ pub(crate) fn last_lines(client: &Client, run: &RunDetails, element: Option<u32>
     if run.summary.state != RunState::Failed {
         return None;
     }
-    // The run's result matters more than its log, so the command goes on.
+    // Do not fail if the log is unavailable, because reporting the run's result matters more.
     quote(&client.clone().without_retries(), run, element).unwrap_or_else(|error| {
         let logs = format!("tidegate logs {}{}", run.summary.name, client.workspace_option());
         Some(format!("the log cannot be read now ({error}); try `{logs}`"))
@@ -46,10 +46,10 @@ pub(crate) fn note_cause(client: &Client, run: &RunDetails, quotes_log: bool) {
 pub(crate) fn suggest_remedies(run: &RunDetails, last_lines: &str) -> Vec<String> {
     let log = last_lines.lines().filter_map(|line| line.strip_prefix(QUOTE)).collect::<Vec<_>>().join("\n");
     let mut record = ShellRecord::from_properties(&run.properties);
-    // A copy has the record of its original, but may have been given an environment.
+    // A copied run inherits the original's shell record, so ignore the recorded environment if the run had its own.
     record.environment.take_if(|_| !run.attempts.is_empty() && !is_on_host(run));
     let mut remedies = record.explain_failure(&log);
-    // If the shell had no environment either, only the log shows that packages are missing.
+    // If the submitting shell had no active environment either, only the log reveals that packages are missing.
     if record.environment.is_none()
         && is_on_host(run)
         && !allows_venv(run)
@@ -113,7 +113,7 @@ fn quote(client: &Client, run: &RunDetails, element: Option<u32>) -> Result<Opti
         None => fetch_failures(client, name)?.first().and_then(|group| group.elements.first().copied()),
         chosen => chosen,
     };
-    // The result of a failed build has the last lines already.
+    // The result of a failed build already includes the last log lines.
     let is_quoted = run.summary.result.as_ref().is_some_and(|result| result.contains('\n'));
     if is_quoted || (element.is_none() && run.attempts.is_empty()) {
         return Ok(None);

@@ -60,8 +60,8 @@ impl<'a> LogPrinter<'a> {
     /// Prints the existing output that has not been printed yet, and with `follow` also later output.
     pub(super) fn print(mut self, follow: bool) -> Result<(), CliError> {
         let LogTarget { tail, rank, label, .. } = self.lines.target;
-        // The server does not know which of the last lines are those of a rank. And only the length of the whole log tells where
-        // to follow it.
+        // Read the whole log for a rank, because the server cannot filter the tail by rank. Following needs the whole
+        // log too, to know the offset to continue from.
         let is_read_whole = follow || rank.is_some();
         if !self.has_printed_present && (self.is_at_terminal || (tail.is_some() && is_read_whole)) {
             let present = self.read_present(follow, tail.filter(|_| !is_read_whole))?;
@@ -100,7 +100,7 @@ impl<'a> LogPrinter<'a> {
         }
         self.log.read_present::<CliError>(requested, |offset, chunk| {
             end.bytes.extend(self.lines.select(offset, chunk));
-            // Cut now and then, so that a long log needs little memory and time.
+            // Trim the buffer only occasionally, so that a long log takes little memory and time.
             if end.bytes.len() > max {
                 cut(&mut end);
                 max = TAIL_BUFFER.max(2 * end.bytes.len());
@@ -158,11 +158,11 @@ impl PrintedLines<'_> {
 /// Prints the existing output of stdout and stderr in the order in which the run printed it. Does nothing unless both
 /// go to a terminal and the order is known.
 pub(super) fn print_in_order(mut both: [&mut LogPrinter<'_>; 2], follow: bool) -> Result<(), CliError> {
-    // The order counts the bytes of all ranks.
+    // The recorded order counts the bytes of all ranks, so it cannot be used when filtering by rank.
     if !both.iter().all(|one| one.is_at_terminal && one.lines.target.rank.is_none()) {
         return Ok(());
     }
-    // Earlier releases record no order. What else can fail here fails again when the logs are read.
+    // Ignore errors: earlier releases record no order, and any other failure recurs when the logs are read.
     let order = both[0].log.order().unwrap_or_default();
     if order.is_empty() && !follow {
         return Ok(());
@@ -187,7 +187,7 @@ fn as_shown(bytes: &[u8]) -> Vec<u8> {
     let mut shown = Vec::new();
     for (at, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
         let text = &line[..line.iter().rposition(|byte| !is_return(byte)).unwrap_or(0)];
-        // The first line may have begun earlier, so it keeps the return that overwrites that part.
+        // The first line may continue earlier output, so keep its carriage return, which overwrites that output.
         let start = text.iter().rposition(is_return).map_or(0, |last| last + usize::from(at > 0));
         shown.extend(&line[start..]);
     }

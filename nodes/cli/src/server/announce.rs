@@ -48,7 +48,7 @@ pub(crate) fn announce_up(
         OutputFormat::Json | OutputFormat::Yaml => {
             let server = servers.first().map_or("", String::as_str);
             let up = ServerAnnouncement { server, servers, data, pid: std::process::id() };
-            // On one line, so that a program can wait for this line.
+            // Print the JSON on one line, so that a program can wait for that line.
             match format {
                 OutputFormat::Json => output::print_line(&serde_json::json!(up).to_string()),
                 OutputFormat::Table | OutputFormat::Yaml => format.print(&up, |_| String::new()),

@@ -46,7 +46,7 @@ pub(crate) async fn run_controller(
         Ok(()) => serve_until_stopped(&server, &mut signals, supervised, &member, &file.data).await,
         Err(failure) => Err(failure),
     };
-    // Transfer leadership first, so that another controller leads while the last requests are answered.
+    // Transfer leadership first, so that another controller leads while the last requests finish.
     controller.transfer(None).await;
     ended.and(server.stop().await.map_err(CliError::from))
 }
@@ -65,7 +65,7 @@ fn announce(
     let up = ControllerAnnouncement { server, data: &file.data, pid: std::process::id(), id: *id, cluster };
     match format {
         OutputFormat::Table => Ok(()),
-        // On one line, so that a program can wait for this line.
+        // Print the JSON on one line, so that a program can wait for that line.
         OutputFormat::Json => output::print_line(&serde_json::json!(up).to_string()),
         OutputFormat::Yaml => format.print(&up, |_| String::new()),
     }
@@ -102,7 +102,7 @@ async fn wait_for_supervisor_exit(supervised: bool) {
         return std::future::pending().await;
     }
     let (ended, is_ended) = oneshot::channel::<()>();
-    // Nothing can interrupt this read. On a thread of its own it does not delay the end of the process.
+    // A read from stdin cannot be cancelled, so use a detached thread, which does not delay the process's exit.
     std::thread::spawn(move || {
         // A read error also means that the supervisor has ended.
         drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));

@@ -28,7 +28,8 @@ pub(crate) async fn run_standalone(
     };
     let count = |core: &Core| core.state().runs().len() > core.state().runs().count_ended();
     let are_runs_left = server.running.controller.read(count).await.unwrap_or(true);
-    // Commands about runs that are left must not reach another server.
+    // Switch the CLI to another server only if no runs remain, or commands about those runs would go to the wrong
+    // server.
     if ended.is_ok() && !are_runs_left {
         other_servers::hand_over(vec![server.url.clone()]).await;
     }
@@ -79,7 +80,7 @@ async fn serve_until_stopped(
 ) -> Result<(), CliError> {
     let stop = async {
         let signal = signals.next().await;
-        // One of several controllers that does not lead has no nodes to drain, and would wait for ever.
+        // A follower has no nodes to drain, and would wait forever.
         if !server.running.controller.leadership().borrow().leading {
             return Ok(());
         }

@@ -75,7 +75,7 @@ pub(super) fn widths(columns: &[TableColumn<'_>], terminal: usize) -> Vec<Option
             free = rest;
         }
     }
-    // The columns that were cut share what is left.
+    // Distribute the remaining width among the truncated columns.
     for _ in 0..free {
         let cut = widths
             .iter_mut()

@@ -84,7 +84,7 @@ fn spec_prints_the_rest_body() {
 #[test]
 fn a_controller_that_joins_checks_its_directory_before_its_token() {
     let home = StoryHome::new();
-    // Permissions would not stop root.
+    // Use a dangling symlink to make the directory unusable, because permissions would not stop root.
     std::os::unix::fs::symlink("unmounted", home.path().join("disk")).unwrap();
     let done = home.run("controller join unread --data disk/controller");
     assert!(done.code != 0 && done.err.contains("cannot create"), "{done:?}");

@@ -66,7 +66,7 @@ fn a_high_priority_run_preempts_a_low_priority_one() {
     home.job("high.yml", "echo urgent", "compute: one\nqueue_settings: {priority: high}");
     home.run("submit low.yml --name low").ok();
     home.until("run show low -o json", is_running);
-    // The pool has only one node, and the first run does not end by itself.
+    // The pool has one node and the first run never ends, so this run can only start by preempting it.
     assert_eq!(home.run("submit high.yml --name high --stream").ok(), "urgent\n");
     let low = home.until("run show low -o json", is_running);
     assert_eq!((&low["preemptions"], &low["evictions"]), (&json!(1), &json!(0)), "{low}");

@@ -23,7 +23,7 @@ pub(crate) fn pid(up: &UpProcess<'_>, slot: &str) -> String {
 }
 
 fn is_alive(pid: &str) -> bool {
-    // A zombie no longer runs.
+    // A zombie process counts as dead.
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(')').is_some_and(|(_, rest)| !rest.trim_start().starts_with('Z'))
 }
@@ -133,7 +133,7 @@ fn controllers_share_a_context_and_a_token_and_their_count_stays() {
         let refused = home.run(&format!("up --controllers {other} --data {}", data.display()));
         assert!(refused.code == 2 && refused.err.contains("tidegate controller add"), "{refused:?}");
     }
-    // Without --controllers, the number stays the same.
+    // Without `--controllers`, the cluster keeps its number of controllers.
     let up = home.up(&format!("--data {}", data.display()));
     assert_eq!(up.server, context["server"].as_str().unwrap());
     home.until("controller list -o json", |list| voters(list) == [1, 2, 3]);
@@ -161,7 +161,8 @@ fn a_controller_without_data_is_replaced() {
     let c2_pid = pid(&up, "c2");
     fs::rename(up.data.join("c2"), home.path().join("robbed")).unwrap();
     kill(&c2_pid);
-    // Until c2 is off the list there are four voters, and the two that this story leaves would be no majority.
+    // Wait until c2 is removed. Before that there are four voters, and the two that this test leaves running would not
+    // be a majority.
     let is_replaced = |list: &Value| list["items"].as_array().map(Vec::len) == Some(3);
     home.until("controller list -o json", |list| voters(list) == [1, 3, 4] && is_replaced(list));
     assert!(up.log().contains("c4 in place of c2"), "{}", up.log());

@@ -107,7 +107,7 @@ fn two_teams_share_quota_of_a_family() {
         home.run(&format!("submit j.yml --name {team} --count 4 --team {team}")).ok();
         home.until(&format!("run explain {team} -o json"), |explanation| has_reason(explanation, "quota"));
     }
-    // 8 vCPU are 4 nodes. They must be shared equally, although one team has asked first.
+    // 8 vCPU are 4 nodes. The teams must get two each, although one team submitted first.
     home.run(&format!("quota set {family} 8")).ok();
     for team in ["nlp", "vision"] {
         home.until(&format!("pool show {team} -o json"), |pool| pool["nodes"]["running"] == 2);
@@ -119,11 +119,11 @@ fn two_teams_share_quota_of_a_family() {
     let line = quotas["items"].as_array().unwrap().iter().find(is_wanted).unwrap();
     assert_eq!((&line["used"], &line["limit"]), (&json!(8), &json!(8)), "{quotas}");
 
-    // Nominal quota of a team.
+    // Give a team a nominal quota.
     let kept = format!("quota set {family} --for-workspace default --for-team nlp --nominal 4 --weight 3");
     let kept = home.run(&kept).ok();
     assert!(kept.contains("nlp"), "{kept}");
-    // Settings without an option stay as they are.
+    // Settings that are not on the command line keep their values.
     let more = format!("quota set {family} --for-workspace default --for-team nlp --budget 500/week -o json");
     let allowance = &home.run(&more).json()["allowance"];
     assert_eq!((&allowance["nominal"], &allowance["weight"]), (&json!(4), &json!(3)), "{allowance}");
@@ -202,7 +202,7 @@ fn workspace_limits_are_enforced_and_explained() {
         workspaces["items"],
         json!([{"name": "default", "running": 1, "open": 2, "max_running": 1, "max_open": 2}])
     );
-    // Limits without an option stay as they are.
+    // Limits that are not on the command line keep their values.
     home.run("workspace set default --max-running none").ok();
     let kept = &home.run("workspace list -o json").json()["items"][0];
     assert_eq!((kept.get("max_running"), &kept["max_open"]), (None, &json!(2)));

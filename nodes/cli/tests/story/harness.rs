@@ -75,11 +75,11 @@ impl StoryHome {
         let program = self.path().join(PROGRAM);
         let new = self.path().join("bin/new");
         fs::create_dir_all(program.parent().unwrap()).unwrap();
-        // Folders on different file systems cannot share a file.
+        // Fall back to a copy, because hard links cannot cross file systems.
         if fs::hard_link(BINARY, &new).is_err() {
             fs::copy(BINARY, &new).unwrap();
         }
-        // Renaming one link of a file to another one does nothing.
+        // Remove the target first, because `rename` does nothing if both paths are hard links to the same file.
         if program.exists() {
             fs::remove_file(&program).unwrap();
         }
@@ -127,7 +127,7 @@ impl StoryHome {
     /// Starts a server and waits until it is up.
     pub(crate) fn up(&self, more: &str) -> UpProcess<'_> {
         let log = self.path().join("up.log");
-        // If a test fails, the agents end soon.
+        // Use a short timeout, so that the agents exit soon after a failed test.
         self.write("server.toml", "workers.leave_after = 20\n");
         let config = if more.contains("--config") { "" } else { "--config server.toml" };
         let http = if more.contains("--http") { "" } else { "--http 127.0.0.1:0" };
@@ -191,7 +191,7 @@ impl Drop for UpProcess<'_> {
         if self.child.is_some() {
             self.signal("TERM");
             self.signal("TERM");
-            // A second panic would abort the test program.
+            // Skip the wait while panicking, because a second panic would abort the test binary.
             if !std::thread::panicking() {
                 self.wait_for_exit();
             }

@@ -136,7 +136,8 @@ fn runs_continue_when_a_killed_server_is_restarted() {
     home.until("run show j -o json", |run| run["state"] == "Running");
     let follow = home.command("run logs -f j").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let wait = home.command("run wait j").stderr(Stdio::piped()).spawn().unwrap();
-    // A command that never reached a server does not wait for one.
+    // Wait until both commands have connected, because a command that never reached a server does not wait for a
+    // restart.
     let has_connected = |pid: u32| {
         let files = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
         files
@@ -168,7 +169,7 @@ fn ctrl_c_while_following_does_not_stop_the_run() {
     let child = command.unwrap();
     home.until("run show j -o json", |run| run["state"] == "Running");
     let pid = child.id().to_string();
-    // The signal handler is set after the run was submitted.
+    // Wait for the signal handler, which the command installs only after submitting the run.
     until("the command handles SIGINT", || {
         const SIGINT_BIT: u64 = 1 << 1;
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
@@ -204,7 +205,7 @@ fn a_folder_or_port_in_use_is_refused() {
 #[test]
 fn a_log_line_that_cannot_be_written_causes_no_panic() {
     let home = StoryHome::new();
-    // The unknown format is logged before the command fails for its missing file.
+    // The unknown log format causes a log line before the command fails on the missing config file.
     let mut up = home.command("up --http 127.0.0.1:0 --config missing.toml");
     let logged = up.env("TIDEGATE_LOG_FORMAT", "unknown").output().unwrap();
     assert!(String::from_utf8_lossy(&logged.stderr).contains("WARN"), "{logged:?}");

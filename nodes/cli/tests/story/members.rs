@@ -92,7 +92,7 @@ impl Drop for MemberProcess<'_> {
     fn drop(&mut self) {
         self.terminate();
         match &mut self.child {
-            // A second panic would abort the test program.
+            // Only kill the child while panicking, because a second panic would abort the test binary.
             Some(child) if std::thread::panicking() => drop(child.kill()),
             Some(_) => drop(self.wait_for_exit()),
             None => {}
@@ -133,7 +133,7 @@ fn init_writes_all_bundles_or_none(home: &StoryHome, at: &[SocketAddr]) {
 }
 
 fn add_needs_a_writable_bundle_file(home: &StoryHome, options: &str) {
-    // If the bundle cannot be written, no number is used up: the next controller is still c4.
+    // If the bundle cannot be written, no controller ID is consumed: the next controller is still c4.
     for out in ["absent/c4.join", "c1.toml"] {
         let refused = home.run(&format!("controller add --out {out} {options}"));
         assert!(refused.code == 2 && refused.err.contains(out), "{refused:?}");
@@ -183,14 +183,14 @@ fn controllers_join_lead_and_leave() {
     assert!(c1.log().contains("was removed from cluster sea"), "{}", c1.log());
     home.until(&list, |list| reachable_roles(list).starts_with(&voters(&[2, 3, 4])));
 
-    // A restarted controller keeps its number and does not need its bundle.
+    // A restarted controller keeps its ID and does not need its bundle.
     c2.terminate();
     assert_eq!(c2.wait_for_exit(), 0);
     drop(c2);
     let c2 = start("c2", at[1], "b/c2.join");
     assert!(c2.log().contains("--join is not needed"), "{}", c2.log());
 
-    // A controller that has lost its folder must not start with its old number.
+    // A controller that has lost its data folder must not start with its old ID.
     c4.terminate();
     assert_eq!(c4.wait_for_exit(), 0);
     fs::remove_dir_all(home.path().join("c4")).unwrap();
@@ -255,7 +255,7 @@ fn a_machine_can_leave_after_the_only_controller_was_replaced() {
     assert_eq!(c1.wait_for_exit(), 0);
     login(&c2.server);
     home.run("submit job.yml --wait").ok();
-    // Dropping the machine runs `worker leave`, which only c2 is left to accept.
+    // Dropping the machine runs `worker leave`, which must succeed with only c2 left.
     drop(machine);
 }
 
@@ -280,7 +280,7 @@ fn a_single_controller_runs_jobs_and_keeps_its_folder() {
     home.run(&format!("pool apply pool.yml {options}")).ok();
     home.job("j.yml", "echo done", "compute: p");
     assert_eq!(home.run(&format!("submit j.yml --stream {options}")).ok(), "done\n");
-    // Nodes continue without their controller, so release them first.
+    // Nodes keep running without their controller, so release them first.
     home.run(&format!("pool delete p {options}")).ok();
     home.until(&format!("node list -o json {options}"), |list| {
         list["items"].as_array().is_some_and(Vec::is_empty)
@@ -311,7 +311,7 @@ fn a_controller_answers_503_while_it_reads_its_log() {
     home.run(&format!("controller init --out b {listen}")).ok();
     let token = fs::read_to_string(home.path().join("b/c1.token")).unwrap();
     home.write("c1.toml", &format!("data = \"c1\"\nlisten = \"{listen}\"\nhttp = \"{http}\"\n"));
-    // Nothing reads this record yet, so the start blocks after the controller has read its log.
+    // Record to a FIFO without a reader, so that startup blocks after the controller has read its log.
     let record = home.path().join("record");
     assert!(Command::new("mkfifo").arg(&record).status().unwrap().success());
     let line = "controller run -o json --config c1.toml --join b/c1.join --record record";

@@ -40,7 +40,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for PanickingLogger {
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let is_chosen =
             context.event_span(event).is_some_and(|span| span.extensions().get::<ChosenSpan>().is_some());
-        // The line that reports the panic has a reason.
+        // Do not panic again on the event that reports the panic, which has a `reason` field.
         let is_report = event.metadata().fields().field("reason").is_some();
         if is_chosen && !is_report && self.is_armed.load(Ordering::SeqCst) {
             panic!("a planted bug");
@@ -62,7 +62,8 @@ impl BuggyServer {
         let options =
             StandaloneOptions { program: BINARY.into(), ..StandaloneOptions::new(home.path().join("data")) };
         let logger = PanickingLogger { name, is_armed: Arc::new(true.into()) };
-        // With a single subscriber, `tracing` lets the first thread that reaches a line decide whether anyone wants it.
+        // Register a second subscriber. With only one, `tracing` caches the interest of the first thread that reaches a
+        // callsite for all threads.
         let _second = tracing::Dispatch::new(tracing_subscriber::registry());
         let _on_this_thread =
             tracing::subscriber::set_default(tracing_subscriber::registry().with(logger.clone()));
@@ -137,7 +138,7 @@ fn a_loop_that_panics_is_named_and_comes_back_while_the_others_go_on() {
         assert!(down["text"].as_str().unwrap().ends_with("it panicked: a planted bug"), "{down}");
         home.run("submit job/pipeline.yml --name waits").ok();
 
-        // Two other loops check and publish this output.
+        // Two other reconcilers must still check and publish this output.
         home.write(
             "job/data.yml",
             "command: touch ${{outputs.out}}/file\noutputs:\n  out: {type: uri_folder, name: made}\n",

@@ -38,7 +38,7 @@ impl Drop for MachineAgents<'_> {
         let left = self.home.run("worker leave --data m1");
         let Some(mut agents) = self.process.take() else { return };
         if std::thread::panicking() {
-            // A second panic would abort the test program.
+            // Only kill the agents, because a second panic would abort the test binary.
             drop(agents.kill());
         } else {
             left.ok();
@@ -94,7 +94,7 @@ fn assert_previous_key_refused(home: &StoryHome, up: &UpProcess<'_>, previous: &
     for controller in list["items"].as_array().unwrap() {
         let address: SocketAddr = controller["address"].as_str().unwrap().parse().unwrap();
         for role in [PeerRole::Worker, PeerRole::Controller] {
-            // A follower learns of the end a moment later.
+            // Poll, because a follower learns a moment later that the renewal has ended.
             until("the former authority is refused", || connect(previous, &present, role, address).is_err());
             let refused = connect(previous, &present, role, address).unwrap_err();
             assert!(refused.contains("does not accept our certificate"), "{refused}");
@@ -121,10 +121,11 @@ fn the_key_of_the_cluster_is_replaced_under_its_runs() {
     let again = home.run("controller renew-authority -o json").json();
     assert_eq!(again["fingerprint"], renewed["fingerprint"], "one renewal at a time");
     home.until("status -o json", |status| status["authority"]["renewal"]["missing_count"] == 0);
-    // A client that knows only the former authority goes on, and learns the new one.
+    // A client that knows only the previous CA still works, and learns the new CA.
     let learnt = frequent.run("run list");
     assert!(learnt.code == 0 && learnt.err.contains("has a new authority"), "{learnt:?}");
-    // A client that began earlier could not connect again after the end of the renewal, as it must when the leader changes.
+    // Start following only at this point. A client started earlier could not reconnect after the renewal ends, which a
+    // leader change requires.
     let mut follow = home.command("run logs -f joined").stdout(Stdio::piped()).spawn().unwrap();
     follow.stdout.as_mut().unwrap().read_exact(&mut [0; "one\n".len()]).unwrap();
 
@@ -136,7 +137,7 @@ fn the_key_of_the_cluster_is_replaced_under_its_runs() {
     let late = seldom.run("run list");
     assert!(late.code == 4 && late.err.contains("repeat `tidegate login"), "{late:?}");
 
-    // A controller that starts again has the new authority on its disk.
+    // A restarted controller finds the new CA on its disk.
     kill(&pid(&up, "c2"));
     home.until("controller list -o json", |list| {
         list["items"].as_array().is_some_and(|all| all.iter().all(|controller| controller["heard"] == true))

@@ -13,7 +13,7 @@ fn commands_use_the_server_before_the_one_that_stopped() {
     assert_eq!(second.wait_for_exit(), 0, "{}", second.log());
     assert_eq!(used(), first.data.to_str().unwrap());
 
-    // The next start continues the run, so commands must not look for it elsewhere.
+    // A server that stops with an unfinished run stays the current server, because its next start continues that run.
     let mut third = home.up("--data third --on-sigterm leave");
     home.job("j.yml", "true", "");
     home.run("pool apply --name default --set max_instances=0").ok();
@@ -29,7 +29,7 @@ fn commands_use_the_server_before_the_one_that_stopped() {
     ] {
         assert!(gone.err.contains(expected), "{expected}: {gone:?}");
     }
-    // Of two other servers, none is suggested.
+    // With two other servers running, neither is suggested.
     let _fourth = home.up("--data fourth");
     let gone = home.run(&format!("status --server {}", third.server));
     assert!(gone.code == 4 && !gone.err.contains("another server"), "{gone:?}");

@@ -36,7 +36,7 @@ fn a_sweep_sums_up_all_threads() {
         "each simulation must have at least 200 commands: {report}"
     );
     assert!(report["seen"]["a controller began to lead"].as_u64().unwrap() >= 3);
-    // A build without known bugs must refuse to enable one.
+    // A build without the `mutants` feature must refuse to enable a mutant.
     let mutant = home.run("sim fuzz --seeds 1 --mutant DropFence");
     if cfg!(feature = "mutants") {
         assert_ne!(mutant.code, 2, "{mutant:?}")

@@ -139,7 +139,7 @@ impl Client {
     /// the cluster.
     pub fn wait_reasons(&self, name: &str) -> Result<Explanation, ClientError> {
         match self.get(&format!("/runs/{}/explain", segment(name)), &[("reasons_only", "true".to_owned())]) {
-            // Servers of earlier releases refuse the parameter.
+            // Servers of earlier releases reject `reasons_only`, so fall back to the full explanation.
             Err(ClientError::Refused(problem)) if problem.status == 400 => self.explain_run(name),
             result => result,
         }
@@ -206,7 +206,8 @@ impl Client {
             ("cursor", cursor),
         ]));
         match self.get("/runs", &query) {
-            // Servers of earlier releases refuse `details`. A request that is wrong otherwise is refused again.
+            // Servers of earlier releases reject `details`, so retry without it. An otherwise invalid request fails
+            // again.
             Err(ClientError::Refused(problem)) if details && problem.status == 400 => {
                 query.retain(|(key, _)| *key != "details");
                 self.get("/runs", &query)

@@ -54,7 +54,8 @@ impl Client {
             ("cursor", cursor),
         ]);
         match self.unescaped().get("/tracked-runs", &query) {
-            // A server of an earlier release refuses `trials`. Any other mistake is refused again.
+            // Servers of earlier releases reject `trials`, so retry without it. An otherwise invalid request fails
+            // again.
             Err(ClientError::Refused(problem)) if has_job && problem.status == 400 => {
                 self.unescaped().get("/tracked-runs", &query[1..])
             }

@@ -19,9 +19,9 @@ pub fn gather_pipeline(
     let mut upload = Upload::default();
     let mut gathered: HashMap<String, CommandJob> = HashMap::new();
     for mut part in document.parts() {
-        // Many steps may have the same component.
-        let same = json!([part.job, part.includes]).to_string();
-        if let Some(job) = gathered.get(&same) {
+        // Cache the gathered files, because many steps may use the same component.
+        let cache_key = json!([part.job, part.includes]).to_string();
+        if let Some(job) = gathered.get(&cache_key) {
             part.job = job.clone();
         } else {
             let key = part.key.clone();
@@ -35,7 +35,7 @@ pub fn gather_pipeline(
                 ClientError::Spec(error) => locate(error).into(),
                 error => error,
             })?;
-            gathered.insert(same, part.job.clone());
+            gathered.insert(cache_key, part.job.clone());
         }
         document.set_part(&part);
     }
@@ -59,7 +59,7 @@ impl Upload {
         for (index, written) in part.includes.iter().enumerate() {
             let refuse = |problem| SpecError::at_key(&format!("additional_includes[{index}]"), problem);
             let path = DataPath::Local(written.clone());
-            let whole = path.resolve(folder).unwrap_or_default();
+            let full_path = path.resolve(folder).unwrap_or_default();
             let mut job = part.job.clone();
             job.code = Some(path);
             let mut added = self.add_job(&mut job, folder, CodeOptions::default(), report).map_err(
@@ -68,11 +68,12 @@ impl Upload {
                     error => error,
                 },
             )?;
-            // A folder is put beside the code under its own name.
-            if whole.is_dir() {
-                let named = whole.file_name().map_or_else(|| whole.canonicalize(), |_| Ok(whole.clone()));
-                let named = named.map_err(UploadError::read(&whole))?;
-                let name = super::name(&named).ok_or_else(|| UploadError::Name(whole.clone()))?;
+            // An included folder is placed next to the code under its own name.
+            if full_path.is_dir() {
+                let named =
+                    full_path.file_name().map_or_else(|| full_path.canonicalize(), |_| Ok(full_path.clone()));
+                let named = named.map_err(UploadError::read(&full_path))?;
+                let name = super::name(&named).ok_or_else(|| UploadError::Name(full_path.clone()))?;
                 added.iter_mut().for_each(|entry| entry.path = format!("{name}/{}", entry.path));
                 added.push(TreeEntry { path: name.to_owned(), kind: TreeKind::Dir });
             }

@@ -79,12 +79,12 @@ impl SingleUpload<'_> {
                 failing_since = None;
             }
             let may_succeed = match &failure {
-                // The server's earlier bytes were gone or damaged, so the next try begins anew.
+                // The server's partial upload was lost or corrupt, so a retry starts from the beginning.
                 ClientError::Refused(problem) => {
                     problem.word() == "upload-offset"
                         || problem.word() == "digest-mismatch" && self.offset.get() > 0
                 }
-                // With several servers, the request has already been repeated for long enough.
+                // Retry only with a single server. With several, the request has already been retried for long enough.
                 failure => {
                     failure.is_transient()
                         && self.length >= LARGE_FILE_BYTES
@@ -135,7 +135,7 @@ impl SingleUpload<'_> {
         }
         match self.client.post::<BlobUpload>(&format!("{}/upload", self.path), &[], &serde_json::json!({})) {
             Ok(upload) => Ok(Some(upload.offset.min(self.length))),
-            // If there is another reason, the upload itself is refused for it.
+            // Treat any refusal as "cannot resume". If it has another cause, the upload itself fails with that cause.
             Err(ClientError::Refused(problem)) if problem.status < 500 => Ok(None),
             Err(failure) => Err(failure),
         }

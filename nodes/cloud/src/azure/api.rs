@@ -33,7 +33,7 @@ pub(super) struct ArmApi {
 fn failure(status: u16, error: &Value, wait: Millis) -> CallFailure {
     let code = text(&error["code"]);
     let message = text(&error["message"]);
-    // A validation wraps the error that the request itself would get.
+    // Template validation wraps the error that the request itself would have returned, so unwrap it.
     if let ("InvalidTemplateDeployment", Some(cause)) = (code, items(&error["details"]).first()) {
         return failure(status, cause, wait);
     }
@@ -46,9 +46,9 @@ fn failure(status: u16, error: &Value, wait: Millis) -> CallFailure {
         | "SubnetIsFull" => FailureKind::StockOut,
         _ if status == 429 => FailureKind::Throttled { wait },
         "QuotaExceeded" => FailureKind::Quota,
-        // Azure has no code of its own for the quota of a family.
+        // Azure has no dedicated error code for an exceeded VM family quota.
         "OperationNotAllowed" if message.to_lowercase().contains("quota") => FailureKind::Quota,
-        // An earlier leader has made the VM, with other user data.
+        // A previous leader has already created the VM, with different user data.
         "PropertyChangeNotAllowed" => FailureKind::Uncertain,
         _ if status >= 500 => FailureKind::Uncertain,
         _ => FailureKind::Refused,
@@ -115,7 +115,7 @@ impl ArmApi {
             Some(Credentials::Profile(_) | Credentials::Kubeconfig(_) | Credentials::ServiceAccount)
             | None => Value::Null,
         };
-        // What `az ad sp create-for-rbac` prints.
+        // These credentials are in the format that `az ad sp create-for-rbac` prints.
         if let Some(secret) = found["password"].as_str() {
             let login = self
                 .settings
@@ -147,7 +147,7 @@ impl ArmApi {
     /// Sends an authenticated request. Fails if `url` is outside Resource Manager, so that the token goes nowhere else,
     /// whichever address a response names.
     pub(super) fn send(&self, method: &str, url: &str, body: &str) -> CloudResult<CloudResponse> {
-        // Its links name the default port.
+        // Links in Azure's responses include the default port, so ignore it in the comparison.
         if !url.replacen(":443/", "/", 1).starts_with(&format!("{}/", self.base)) {
             return Err(uncertain(format!("an answer leads away from {}", self.base)));
         }

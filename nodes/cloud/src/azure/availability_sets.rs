@@ -82,7 +82,8 @@ impl AvailabilitySets {
             return Ok(Vec::new());
         }
         let sets = match api.all(&api.in_group(SETS), COMPUTE) {
-            // A role that has never had a fast network need not have this right. `provider check` names it for one that has.
+            // Only pools with a fast network need permission to list availability sets. For those, `provider check`
+            // reports a missing permission.
             Err(failure) if failure.kind == FailureKind::Refused => return Ok(Vec::new()),
             listed => listed?,
         };

@@ -55,7 +55,7 @@ pub(super) fn fetch_prices(api: &ArmApi, sizes: &mut [SizeOffer]) -> CloudResult
         for item in items(&page["Items"]) {
             let product = text(&item["productName"]);
             let sku = text(&item["skuName"]);
-            // "Low Priority" is the price of Azure Batch.
+            // Skip "Low Priority" prices, which apply only to Azure Batch.
             if !product.contains("Windows")
                 && !product.replace(' ', "").contains("CloudServices")
                 && !sku.ends_with("Low Priority")

@@ -21,7 +21,8 @@ pub(super) fn all(api: &ArmApi) -> CloudResult<Vec<SizeOffer>> {
     match fetch_skus(api) {
         Ok(skus) if !skus.is_empty() => Ok(skus.iter().filter_map(parse_offer).collect()),
         Err(failure) if failure.kind != FailureKind::Refused => Err(failure),
-        // `provider check` warns of this. The catalogue's prices are those of one region on one day.
+        // `provider check` warns about this fallback. Drop the catalogue's prices, which are valid only for one region
+        // on one day.
         _ => Ok(AZURE_SIZES
             .sizes()
             .map(|size| offer(VmSize { hourly_price_micros: 0, ..size.clone() }))
@@ -48,7 +49,7 @@ fn parse_offer(sku: &Value) -> Option<SizeOffer> {
         return None;
     }
     let name = text(&sku["name"]).to_owned();
-    // Azure counts FPGAs as GPUs, and some parts of a GPU as none. The catalogue corrects both.
+    // Azure counts FPGAs as GPUs, and some fractional GPUs as zero. The built-in catalogue corrects both.
     let gpu_milli = match AZURE_SIZES.gpu_model(&name).and_then(|_| AZURE_SIZES.find(&name).ok()) {
         Some(known) => known.capacity.gpu_milli,
         None => 1000 * capability("GPUs").and_then(|count| count.parse::<u8>().ok()).map_or(0, u32::from),
@@ -73,7 +74,7 @@ pub(super) fn offer(size: VmSize) -> SizeOffer {
     let has_gpus = size.capacity.gpu_milli > 0;
     let driver = if has_gpus { driver(&size.name) } else { ImageDriver::NoGpu };
     SizeOffer {
-        // A run that names no model expects a GPU on which the usual builds of PyTorch work.
+        // A run that requests no specific GPU model expects one that standard PyTorch builds support.
         is_general: is_general_purpose(&size.name)
             && matches!(driver, ImageDriver::NoGpu | ImageDriver::Nvidia),
         has_default_image: default_image(driver, IS_ARM).is_ok(),
@@ -107,7 +108,7 @@ fn gpu_model(size: &str) -> Option<&str> {
 /// Returns the driver that the GPUs of `size` need.
 pub(super) fn driver(size: &str) -> ImageDriver {
     match gpu_model(size).and_then(|model| model.split('-').next()) {
-        // Confidential VMs have images of their own.
+        // Confidential VMs need dedicated images.
         _ if size.starts_with("Standard_NCC") => ImageDriver::Special,
         Some("T4" | "A100" | "H100" | "H200") => ImageDriver::Nvidia,
         Some("V100") => ImageDriver::Volta,

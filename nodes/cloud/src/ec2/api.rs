@@ -80,11 +80,11 @@ fn failure(action: &str, status: u16, code: &str, message: &str) -> CallFailure 
     let kind = match code {
         "InsufficientInstanceCapacity" | "UnfulfillableCapacity" | "InsufficientFreeAddressesInSubnet" | "InsufficientCapacity"
         | "ReservationCapacityExceeded"
-        // The zone does not have the size at all.
+        // `Unsupported` means that the zone does not offer the instance type at all.
         | "Unsupported" | "SpotMaxPriceTooLow" => FailureKind::StockOut,
         "VcpuLimitExceeded" | "MaxSpotInstanceCountExceeded" | "InstanceLimitExceeded" => FailureKind::Quota,
         "RequestLimitExceeded" | "ThrottlingException" | "TooManyRequestsException" => FailureKind::Throttled { wait: Millis(0) },
-        // An earlier leader has made the VM, with other user data.
+        // A previous leader has already created the VM, with different user data.
         "IdempotentParameterMismatch" => FailureKind::Uncertain,
         _ if status >= 500 => FailureKind::Uncertain,
         _ => FailureKind::Refused,
@@ -116,7 +116,7 @@ impl AwsApi {
             }
             Some(Credentials::Kubeconfig(_) | Credentials::ServiceAccount) | None => Value::Null,
         };
-        // `aws iam create-access-key` and `aws sts` wrap the keys.
+        // The output of `aws iam create-access-key` and `aws sts` nests the keys in an outer object.
         let keys = ["AccessKey", "Credentials"].iter().find_map(|name| found.get(name)).unwrap_or(&found);
         let field = |name: &str| text(&keys[name]).to_owned();
         let keys = AwsKeys {
@@ -142,7 +142,7 @@ impl AwsApi {
         let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
         let moment = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
         let host = service.url.split("://").last().unwrap_or_default();
-        // In the order of their names.
+        // The request signature requires the headers to be sorted by name.
         let headers = [
             ("content-type", content_type),
             ("host", host),
@@ -171,7 +171,7 @@ impl AwsApi {
         headers.push(("authorization", &authorization));
         let response = self.http.send("POST", &format!("{}/", service.url), &headers, body)?;
         if matches!(response.status, 401 | 403) {
-            // The operator may have replaced them.
+            // Drop the cached keys, because the operator may have rotated them.
             self.keys.set(None);
         }
         Ok(response)
@@ -203,7 +203,7 @@ impl AwsApi {
         )?;
         let document = XmlNode::parse(&response.text);
         if response.is_ok() {
-            // The page of a proxy must not pass for an empty listing.
+            // Check the root element, so that a proxy's error page is not mistaken for an empty listing.
             let document = document.filter(|document| document.name == format!("{action}Response"));
             return document
                 .ok_or_else(|| uncertain(format!("the answer to {action} is cut short, or not of EC2")));

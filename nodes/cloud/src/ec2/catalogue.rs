@@ -37,7 +37,7 @@ const P5_SPOT_QUOTA: &str = "L-C4BD4855";
 pub(super) fn driver(size: &str) -> ImageDriver {
     match size.split('.').next() {
         Some("p3" | "p3dn") => ImageDriver::Volta,
-        // Retired GPUs, and parts of one.
+        // These families have retired or fractional GPUs.
         Some("p2" | "g2" | "g3" | "g3s" | "g6f" | "gr6f") => ImageDriver::Special,
         _ => ImageDriver::Nvidia,
     }
@@ -61,7 +61,7 @@ pub(super) fn offer(size: VmSize) -> SizeOffer {
 /// it has no name.
 fn gpu_model(gpu: &XmlNode) -> Option<String> {
     let name = Some(gpu.text("name")).filter(|name| !name.is_empty())?;
-    // EC2 gives the memory of some models in binary units, and that of others in decimal ones.
+    // EC2 reports the memory of some GPU models in binary units, and of others in decimal units.
     Some(match gpu.text("memoryInfo/sizeInMiB").parse::<u32>() {
         Ok(mib) if mib % 1024 == 0 => format!("{name}-{}GB", mib / 1024),
         Ok(mib) => format!("{name}-{:.0}GB", f64::from(mib) * 1024.0 * 1024.0 / 1e9),
@@ -108,7 +108,7 @@ pub(super) fn fetch_prices(api: &AwsApi, sizes: &mut [SizeOffer]) -> CloudResult
     let body = json!({"ServiceCode": "AmazonEC2", "Filters": filters, "MaxResults": 100});
     let service = AwsService { name: "pricing", region: "us-east-1", url };
     for product in api.all_json(&service, "AWSPriceListService.GetProducts", body, "PriceList")? {
-        // Each product is JSON within a string.
+        // Each product is a JSON document encoded as a string.
         let product: Value = serde_json::from_str(text(&product)).unwrap_or_default();
         let values = |map: &Value| {
             map.as_object().into_iter().flat_map(|map| map.values().cloned()).collect::<Vec<_>>()

@@ -22,7 +22,8 @@ pub(super) fn plan_efa_interfaces(size: &XmlNode) -> Vec<EfaInterface> {
     };
     let plan = |info: &XmlNode| {
         let card = info.text("networkCardIndex").parse().ok()?;
-        // Further interfaces need no address, and so cannot confuse the routes of the primary one.
+        // Secondary interfaces need no IP address. Without one, they cannot interfere with the primary interface's
+        // routes.
         let kind = if card > 0 && supports(info, "efa-only") { "efa-only" } else { "efa" };
         let device = u32::from(card > 0 && info.text("maximumNetworkInterfaces") != "1");
         Some(EfaInterface { card, device, kind })
@@ -79,7 +80,7 @@ pub(super) fn build_interfaces(api: &AwsApi, order: &VmOrder) -> CloudResult<Par
         } else {
             set("DeviceIndex", (number - 1).to_string());
         }
-        // EC2 refuses this field with several interfaces, and then gives no public address anyway.
+        // With several interfaces, EC2 rejects this field and assigns no public address anyway.
         if number == 1 && (count == 1 || order.public_ip) {
             set("AssociatePublicIpAddress", order.public_ip.to_string());
         }

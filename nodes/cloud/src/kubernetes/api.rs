@@ -47,7 +47,7 @@ impl KubernetesApi {
 
     /// Creates `object`. Succeeds if the object already exists.
     pub(super) fn create(&self, kind: &str, object: &Value, is_dry_run: bool) -> CloudResult<()> {
-        // By default the server drops a mistyped key.
+        // Request strict validation, because by default the API server silently drops a misspelled field.
         let path = format!("{kind}?fieldValidation=Strict{}", if is_dry_run { "&dryRun=All" } else { "" });
         self.call("POST", &path, &object.to_string(), "AlreadyExists").map(drop)
     }
@@ -73,22 +73,23 @@ impl KubernetesApi {
     ) -> CloudResult<Option<CloudResponse>> {
         let mut response = self.send(method, path, body)?;
         if response.status == 401 {
-            // A plugin may have handed out a token shortly before its end.
+            // Retry once, because a credential plugin may have returned a token that was about to expire.
             response = self.send(method, path, body)?;
         }
         if response.is_ok() {
             return Ok(Some(response));
         }
-        // A proxy in between answers with other text.
+        // The body may not be JSON if the response comes from a proxy.
         let status = response.json().unwrap_or_default();
         if status["reason"] == expected {
             return Ok(None);
         }
         let message = text(&status["message"]);
         let kind = match response.status {
-            // Kubernetes has no code of its own for this.
+            // Kubernetes has no dedicated status code for an exceeded quota.
             403 if message.contains("exceeded quota") => FailureKind::Quota,
-            // Requests that come together conflict on the counters of a quota.
+            // Concurrent requests can conflict (409) when they update a quota's counters, so treat that like
+            // throttling.
             409 | 429 => {
                 let seconds = response.header("retry-after").and_then(|seconds| seconds.parse::<u32>().ok());
                 FailureKind::Throttled { wait: Millis::seconds(seconds.unwrap_or_default().into()) }
@@ -110,7 +111,7 @@ impl KubernetesApi {
         let mut headers = vec![("Content-Type", "application/json")];
         headers.extend(login.authorization.as_deref().map(|value| ("Authorization", value)));
         let response = login.http.send(method, &url, &headers, body);
-        // A file that was mended or renewed takes effect with the next request.
+        // Drop the cached login, so that the next request picks up a fixed or renewed credentials file.
         if !response.as_ref().is_ok_and(|response| ![401, 403].contains(&response.status)) {
             self.login.set(None);
         }

@@ -56,7 +56,7 @@ impl ClusterLogin {
     }
 
     fn from_file(path: &Path, context: Option<&str>) -> CloudResult<ClusterLogin> {
-        // The parser's message could quote a secret.
+        // Discard the parser's error message, which could quote a secret.
         let file = tidegate_spec::read_keys(path)
             .map_err(|_| refused("it is no map in YAML; `kubectl config view` says why"));
         let file = Value::Object(file?);

@@ -96,7 +96,7 @@ impl PodSize {
         let price = micros(self.price);
         let size =
             VmSize { name: name.to_owned(), family: name.to_owned(), capacity, hourly_price_micros: price };
-        // A run that asks for a GPU and names no size expects one of NVIDIA.
+        // A run that requests a GPU but no specific size expects an NVIDIA GPU.
         let is_general = self.gpu_resource() == NVIDIA_GPU;
         Ok(SizeOffer {
             low_priority_price: price,
@@ -112,7 +112,7 @@ pub(super) fn name(order: &VmOrder) -> String {
 }
 
 fn metadata(order: &VmOrder) -> Value {
-    // A label cannot have every value: not the `/` of a pool's name, for one.
+    // Tags that are not valid label values, such as a pool name with a `/`, become annotations.
     let (labels, annotations): (BTreeMap<_, _>, BTreeMap<_, _>) =
         order.all_tags().into_iter().partition(|(key, value)| key == OWNER_TAG || is_label(value));
     json!({"name": name(order), "labels": labels, "annotations": annotations})
@@ -177,7 +177,7 @@ fn fill(mut pod: Value, settings: &AccountSettings, order: &VmOrder) -> CloudRes
     if !order.zone.is_empty() {
         own["spec"]["nodeSelector"][ZONE_LABEL] = json!(order.zone);
     }
-    // Runs are users' code, so they get these only if the template says so.
+    // Runs execute user code, so disable the service account token and service links unless the template enables them.
     for key in ["automountServiceAccountToken", "enableServiceLinks"] {
         if pod["spec"][key].is_null() {
             own["spec"][key] = false.into();
@@ -186,7 +186,7 @@ fn fill(mut pod: Value, settings: &AccountSettings, order: &VmOrder) -> CloudRes
     if let Some(class) = settings.low_priority_class.as_ref().filter(|_| order.tier == Tier::LowPriority) {
         pod["spec"]["priorityClassName"] = json!(class);
     }
-    // Tools that check a manifest want it to have a name.
+    // Drop the template's name, which is there only because manifest validators require one.
     if let Some(metadata) = pod["metadata"].as_object_mut() {
         metadata.remove("name");
     }
@@ -202,7 +202,7 @@ fn build_container(size: &PodSize, order: &VmOrder, grace: u64) -> CloudResult<V
     }
     let mut env = Vec::new();
     match size.gpus {
-        // CUDA's images ask NVIDIA's runtime for all GPUs of the machine.
+        // Hide the GPUs explicitly, because CUDA images request all of the machine's GPUs from NVIDIA's runtime.
         0 => env.push(json!({"name": env_vars::NVIDIA_VISIBLE_DEVICES, "value": "void"})),
         gpus => amounts[size.gpu_resource()] = gpus.into(),
     }
@@ -267,7 +267,7 @@ pub(super) fn troubles(pod: &Value) -> String {
 pub(super) fn as_vm(pod: &Value) -> Option<TaggedVm> {
     let metadata = &pod["metadata"];
     let status = &pod["status"];
-    // A sidecar keeps a Pod running after its agent has ended.
+    // Check the containers rather than the Pod, because a sidecar keeps the Pod running after the agent has exited.
     let has_ended = |container: &Value| {
         CANNOT_START.contains(&text(&container["state"]["waiting"]["reason"])) && status["phase"] == "Pending"
             || container["name"] == agent_container(pod) && container["state"]["terminated"].is_object()

@@ -69,11 +69,11 @@ impl CoreActor {
 
     /// Carries out all effects of a step, and sets the timer for the next one.
     fn run_effects(&mut self, ctx: &mut Context<CoreActor>) {
-        // The folder's format must rise before anything is written that an older release cannot read.
+        // Raise the data directory's format version before writing anything that an older release cannot read.
         if let Err(error) = self.effects.follow_version(self.core.state().version()) {
             return self.effects.handles().fatal.report(error.to_string());
         }
-        // Before the effects: a reader that they wake must see these too.
+        // Publish the tables before running the effects, because a reader that an effect wakes must see the new tables.
         self.publish_tables();
         while let Some(effect) = self.core.poll_effect() {
             if let Some(recorder) = &mut self.recorder {
@@ -123,7 +123,8 @@ impl CoreActor {
             ctx.cancel_future(timer);
         }
         if let Some(at) = wanted {
-            // One millisecond more: a timer that fires earlier within the same millisecond would only be set again.
+            // Add one millisecond, because a timer that fires early within the same millisecond would only have to be
+            // set again.
             let pause = Duration::from_millis(at.since(self.clock.moment().elapsed).0 + 1);
             let timer = ctx.run_later(pause, |actor, ctx| {
                 actor.timer = None;
@@ -173,14 +174,15 @@ impl CoreActor {
             return link.link.close(code, &reason);
         }
         send_setup(self.core.state(), node, &link);
-        // The link may have closed already.
+        // Sending fails if the link has already closed.
         let _closed = admit.send(may_transfer(self.core.state(), node));
         self.step(Input::WorkerConnected { node }, ctx);
     }
 
     fn controller_connected(&self, id: ControllerId, link: &Link) {
         if self.core.state().has_left(id) && self.core.state().is_standby() {
-            // It may belong to a majority that still runs, and would stop if it were told that it was removed.
+            // The peer may belong to a majority that is still running, and would stop if it were told that it was
+            // removed.
             link.close(CloseCode::Done, "this cluster was restored, and has not taken over");
         } else if self.core.state().has_left(id) {
             let reason = "this controller was removed from the cluster";

@@ -56,24 +56,26 @@ impl DiskActor {
             Ok(()) => self.handles.core.input(Input::Persisted { number: last }),
             Err(error) => self.handles.fatal.report(format!("the durable log cannot be written: {error}")),
         }
-        // A write without a sync only records what is committed.
+        // A write without a sync only records the commit index.
         if must_sync {
             self.handles.clone().disk.time(|| self.report_pressure());
         }
     }
 
     fn check_disk(&mut self) {
-        // Only a write shows that a disk hangs. A single controller has nobody to give way to, and lets its disk sleep.
+        // Probe the disk with a write, because only a write detects a hang. A single controller skips the probe and
+        // lets its disk sleep, since no other controller could take over.
         if !std::mem::take(&mut self.has_synced) && self.handles.roster.borrow().voters.len() > 1 {
             let touch =
                 |folder: File| folder.set_modified(SystemTime::now()).and_then(|()| folder.sync_all());
             if let Err(error) = File::open(&self.folder).and_then(touch) {
-                // The call has returned, and a disk that cannot be written stops the controller at its next entry.
+                // The probe returned, so the disk does not hang. An unwritable disk stops the controller at its next
+                // log entry.
                 tracing::debug!(%error, "the disk cannot be probed");
             }
         }
         self.report_pressure();
-        // If they cannot be listed, the next repair reports that.
+        // If the quarantined blobs cannot be listed, the next repair reports the error.
         if let Ok(quarantined) = self.handles.blobs.local().all_quarantined()
             && quarantined != self.quarantined
         {
@@ -84,7 +86,7 @@ impl DiskActor {
 
     fn report_pressure(&mut self) {
         let Handles { core, blobs, leadership, .. } = &*self.handles;
-        // The log has its reserve, but a run is refused if its results could not be stored.
+        // The log has reserved disk space, but runs are refused if there is no space for their results.
         let disk_full = || blobs.local().check_disk_space().err().map(|error| error.to_string());
         // The disk is not full, but a blob did not fit: another controller may have space for it.
         let blob_refused = || blobs.should_yield(leadership.borrow().leading);
@@ -112,7 +114,7 @@ impl Handler<WriteLog> for DiskActor {
     fn handle(&mut self, WriteLog(persist): WriteLog, ctx: &mut Context<DiskActor>) {
         self.waiting.push(persist);
         if self.waiting.len() == 1 {
-            // `Flush` goes to the end of the mailbox, so the writes that are in it now share the sync.
+            // `Flush` goes to the end of the mailbox, so all writes that are already queued share one sync.
             ctx.notify(Flush);
         }
     }

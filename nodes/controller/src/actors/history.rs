@@ -95,7 +95,8 @@ impl HistoryActor {
                 })));
             }
             Ok(_) => {}
-            // Replacing the file needs no source first, because the gap can only be filled from another controller anyway.
+            // Replace the damaged file without first finding a source, because only another controller can fill the gap
+            // anyway.
             Err(error) if self.history.note_damage(&error) && !self.has_no_peers() => {
                 self.replace(index, ctx)
             }
@@ -157,7 +158,7 @@ impl HistoryActor {
         match replaced.and_then(|replaced| self.history.apply(self.pending.events()).map(|()| replaced)) {
             Ok(replaced) => {
                 if let Some(freeing) = &self.replaced {
-                    // Without that task the sweep frees them.
+                    // If the task that frees replaced checkpoints has ended, the periodic sweep frees them.
                     let _has_ended = replaced.into_iter().try_for_each(|checkpoint| freeing.send(checkpoint));
                 }
                 self.pending.clear();
@@ -170,9 +171,9 @@ impl HistoryActor {
                     tracing::warn!(%error, "the disk is full: run history waits for free space");
                 }
             }
-            // The events wait until the file is replaced.
+            // The events stay pending until the damaged history file is replaced.
             Err(error) if self.history.note_damage(&error) && !self.has_no_peers() => {}
-            // The log still has the events, and a restart writes them again. Until then history would be out of date.
+            // Stop rather than serve outdated history. The log still has the events, and a restart writes them again.
             Err(error) => self.fatal.report(format!("run history cannot be written: {error}")),
         }
     }

@@ -118,7 +118,8 @@ impl Handler<SendToNode> for NodeLinkActor {
     type Result = ();
 
     fn handle(&mut self, SendToNode(mut message): SendToNode, ctx: &mut Context<NodeLinkActor>) {
-        // An older agent would close its link. It runs the job as its own release does.
+        // An older agent would close its link on messages that it does not know. Such an agent runs the job without the
+        // newer settings.
         if self.link.protocol() < ATTEMPT_SETTINGS_PROTOCOL {
             match &mut message {
                 ToWorker::Start(assignment) => assignment.settings = AttemptSettings::default(),

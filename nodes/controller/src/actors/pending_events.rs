@@ -20,7 +20,7 @@ impl PendingEvents {
             self.events.push(event);
             return false;
         }
-        // History needs all events of an entry or none.
+        // History must get all events of a log entry or none, so drop the entry's earlier events too.
         while self.events.last().is_some_and(|last| last.index == event.index) {
             self.events.pop();
         }

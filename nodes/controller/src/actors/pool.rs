@@ -82,7 +82,8 @@ impl Handler<DetachProvider> for PoolActor {
         }
         self.wanted = Vec::new();
         self.released = Vec::new();
-        // Otherwise a timer would keep this actor alive, and it would drive nodes that belong to the next leader.
+        // Stop the actor explicitly, or a timer would keep it alive and it would manage nodes that belong to the next
+        // leader.
         ctx.stop();
         self.provider.shutdown(true)
     }
@@ -133,7 +134,7 @@ impl Pools {
         if !self.leads || state.is_standby() {
             return self.changed.clear();
         }
-        // Skip rented pools, which `rentals` drives. Here `report_failed` would declare their VMs gone.
+        // Skip rented pools, which `rentals` manages. Here, `report_failed` would wrongly report their VMs as gone.
         for id in
             std::mem::take(&mut self.changed).into_iter().filter(|id| state.rentals().pool(*id).is_none())
         {
@@ -200,7 +201,7 @@ fn collect_desired_nodes(state: &State, pool: PoolId) -> DesiredNodes {
                 desired.released.push(node);
                 continue;
             }
-            // The provider must not make a draining node again if it is gone.
+            // The provider must not recreate a draining node that has disappeared.
             NodePhase::Draining { .. } => false,
             NodePhase::Requested
             | NodePhase::Booting

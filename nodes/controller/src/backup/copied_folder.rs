@@ -53,7 +53,7 @@ pub(crate) fn skip_ids_if_copied(
             );
         }
     }
-    // A controller starts on a full disk too.
+    // Only warn, because a controller must also start on a full disk.
     if let Err(error) = stamp(folder) {
         tracing::warn!(%error, file = %folder.store().join(STAMP).display(), "this start cannot be noted");
     }

@@ -84,7 +84,7 @@ impl RestorableCluster {
         let ClusterKeys { ca, ca_key, token } = rmp_serde::from_slice(&keys)?;
         let ca = ClusterCa::from_pem(&ca, &ca_key).map_err(|error| failed(NetworkError::from(error)))?;
         let mut state = State::decode(&image).map_err(failed)?;
-        // This refuses the state of a later release.
+        // Replaying no entries rejects a state that was written by a later release.
         replay(&mut state, &[]).map_err(failed)?;
         let listed = backup.read_blob_list()?;
         let mut blobs = backup.list_files()?;
@@ -129,7 +129,7 @@ impl RestorableCluster {
                 wanted: self.subject.to_string(),
             });
         }
-        // The controller's configuration may be there already.
+        // The target directory may already contain the controller's configuration.
         let mut entries = std::fs::read_dir(data).into_iter().flatten().flatten();
         if entries.any(|entry| entry.file_name() != "lost+found" && entry.file_name() != "controller.toml") {
             return Err(RestoreError::NotEmpty(data.to_owned()));
@@ -153,7 +153,8 @@ impl RestorableCluster {
         copied: &dyn Fn(u64),
     ) -> Result<usize, RestoreError> {
         let id = self.state.found_again(takes_over);
-        // The membership comes first and the log last: no controller starts on a folder that has lost its log.
+        // Write the membership first and the log last. A controller refuses a directory with a membership but no log,
+        // so it cannot start on a partial restore.
         let member =
             Membership { id: id.0, founders: vec![id.0], cluster: self.subject.cluster.clone(), begun: true };
         membership::write(folder.path(), &member).map_err(failed)?;

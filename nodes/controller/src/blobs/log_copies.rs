@@ -32,7 +32,7 @@ async fn run_blocking<T: Send + 'static>(
 
 /// Requests chunks of logs from `node`, and receives them until the link closes.
 pub(crate) async fn receive(node: NodeId, link: Link, handles: Arc<Handles>) {
-    // An agent of an earlier release drops the request.
+    // An agent of an earlier release drops the request for logs, so an error is no cause for a warning.
     if let Err(error) = receive_chunks(node, &link, &handles).await {
         tracing::debug!(%node, %error, "logs are no longer copied on this link");
     }
@@ -98,7 +98,7 @@ async fn settle_once(handles: &Arc<Handles>) -> Result<(), TransferError> {
         (fences, state.version() >= version::LATE_REPORTS)
     };
     let Ok((fences, is_supported)) = handles.core.read(ended).await else { return Ok(()) };
-    // Only a complete history tells that a run is gone.
+    // Only a complete history can show that a run no longer exists.
     if fences.is_empty() || !matches!(handles.history_writer.send(SettleHistory).await, Ok(true)) {
         return Ok(());
     }

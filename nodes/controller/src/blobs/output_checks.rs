@@ -51,7 +51,8 @@ impl Controller {
 /// Returns `report`, marked as failed if an output cannot be published. Returns `None` if the check itself fails.
 pub(super) async fn check_report(mut report: Box<Report>, handles: &Handles) -> Option<Box<Report>> {
     let Artifacts { named, stderr, .. } = Artifacts::decode(&report.artifacts).ok()?;
-    // An output in a datastore is not stored, but has a line in the standard error. So most short runs cost the core nothing here.
+    // Skip the query to the core if the run has no outputs, like most short runs. An output in a datastore is not in
+    // `named`, but leaves a line in stderr.
     if report.end != End::Succeeded || named.is_empty() && stderr.is_none() {
         return Some(report);
     }
@@ -66,7 +67,7 @@ pub(super) async fn check_report(mut report: Box<Report>, handles: &Handles) -> 
         None => {
             handles.history_writer.send(SettleHistory).await.ok()?;
             match handles.blobs.get(Digest::from(digest)).await {
-                // Without its job, a run has nothing to publish.
+                // A run whose job specification is missing has nothing to publish.
                 Ok(job) => job.unwrap_or_default().into(),
                 Err(error) => {
                     tracing::warn!(%fence, %error, "outputs cannot be checked without the run's specification");

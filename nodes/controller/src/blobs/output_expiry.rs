@@ -29,7 +29,7 @@ fn select_expired(core: &Core, runs: &[RunId], retention: Millis) -> HashSet<Run
     let state = core.state();
     let now = core.cluster_now();
     let is_expired = |run: &RunId| {
-        // Later steps read the outputs of earlier ones, so they expire with their tree.
+        // Later steps read the outputs of earlier steps, so outputs expire together with the root of their run tree.
         let root = state.trees().ancestors(*run).last().unwrap_or(*run);
         let ended = state.run(root).and_then(|run| run.ended);
         let keep_until = state.settings(*run).and_then(|settings| settings.keep_until);

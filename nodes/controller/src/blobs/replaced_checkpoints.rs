@@ -70,7 +70,8 @@ pub(crate) async fn free(
             match files {
                 ReleasedFiles::OfDeletedRuns(files) => candidates.extend(files),
                 ReleasedFiles::Replaced { old, new } => {
-                    // Without the new tree, the files that it shares with the old one would seem unused.
+                    // If the new checkpoint's tree is unavailable, the files that it shares with the old tree would
+                    // seem unused.
                     if blobs.open_blob(new).await.is_ok_and(|tree| tree.is_some()) {
                         known.push((old, new));
                     }

@@ -92,7 +92,7 @@ async fn handle_node_request(
             stream.send.send_message(&reply).await?;
             return stream.send.wait_delivered().await;
         }
-        // This renews the blobs that are there, which writes to the store.
+        // `hold` renews the protection of existing blobs, which writes to the store and so may block.
         BulkRequest::HasBlobs { digests } if digests.len() <= MAX_DIGESTS => {
             let local = blobs.local().clone();
             let missing = run_blocking(move || local.hold(&digests)).await;
@@ -125,7 +125,8 @@ async fn fetch_for_node(digest: Digest, protocol: u32, handles: &Handles) -> Opt
     if !run_blocking(move || local.find_missing(&[digest])).await.is_ok_and(|missing| !missing.is_empty()) {
         return None;
     }
-    // A controller that connects or disconnects during the fetch may not be asked.
+    // Check connectivity before the fetch too, because the fetch may miss a controller that connects or disconnects
+    // meanwhile.
     let reached_all = blobs.reaches_all();
     match blobs.fetch(digest).await {
         Ok(false)
@@ -152,7 +153,7 @@ async fn take_and_spread(
                 .inspect_err(|error| blobs.not_stored(error, 0))
                 .map_or_else(refused, |()| BulkReply::Stored)
         }
-        // Nothing is wrong with the store, and the node sends the rest if it still wants to.
+        // A link error is not a store failure. The node can resume the upload later.
         Err(TransferError::Link(error)) => return Err(error),
         Err(error) => {
             if part.digest.is_some() {
@@ -275,7 +276,7 @@ fn find_first_missing_byte(blobs: &BlobStore, part: &BlobPart) -> Result<Option<
         return Ok(None);
     }
     let received = blobs.received_len(&part.name)?.min(part.len);
-    // A blob that does not fit is refused before it is sent, because its bytes would take the space of others.
+    // Reject a blob that does not fit before it is sent, because its partial data would take space from other blobs.
     blobs.check_disk_space_for_part(part.name, part.len - received)?;
     Ok(Some(received))
 }

@@ -62,12 +62,12 @@ async fn store_with_retries(
         match store_once(report, blobs.clone(), &handles.blobs).await {
             Err(reason) if reason.is_disk_full() => {
                 handles.blobs.not_stored(&reason, 0);
-                // An agent leaves this phase out if the report follows at once.
+                // Record the `Finalizing` phase here, because an agent omits it when the report follows immediately.
                 let message =
                     FromWorker::Phase { fence: report.fence, phase: Phase::Finalizing, at: report.ended };
                 handles.core.input(Input::Worker { node, message });
                 tokio::time::sleep(RETRY_AFTER).await;
-                // The node sends the report again on a new link, and to a new leader.
+                // Stop retrying: the node sends the report again after it reconnects, and after a leader change.
                 if link.close_reason().is_some() || !handles.leadership.borrow().leading {
                     return Err(reason);
                 }
@@ -95,7 +95,8 @@ async fn store_once(
     let contents = list_folder_blobs(store.local().clone(), artifacts).await?;
     hold(store, &contents).await?;
     digests.extend(contents);
-    // Blobs that came with the report are only on this controller, and so may be those that the node has put before.
+    // Replicate all blobs: those that came with the report exist only on this controller, and the node's earlier
+    // uploads may too.
     store.spread(&digests).await.map_err(TransferError::from)
 }
 

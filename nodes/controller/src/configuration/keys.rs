@@ -154,7 +154,7 @@ fn is_environment(value: &Value) -> bool {
 fn validate_value(key: &str, value: &Value) -> Result<Value, InvalidConfig> {
     let (min, max) = match key {
         LOST_AFTER => (Limits::default().lease.0 / 1000, LOST_AFTER_MAX),
-        // For other keys 0 means no limit. Here it would delete all ended runs at once.
+        // For other keys 0 means no limit, but for these keys 0 would delete all ended runs immediately.
         RETENTION_DAYS | RETENTION_RUNS => (1, NUMBER_MAX),
         _ => (0, NUMBER_MAX),
     };

@@ -61,7 +61,7 @@ impl Controller {
             return Err(AcknowledgeError::NotLost(*digest));
         }
         let mut all = run_blocking(move || load(&handles)).await?;
-        // A file that has come back could be lost again, and that would be news.
+        // Drop the acknowledgements of recovered files, so that a second loss is reported again.
         all.retain(|digest| missing.contains_key(digest));
         all.extend(&digests);
         let list: Vec<u8> = all.iter().flat_map(|digest| *digest.as_bytes()).collect();

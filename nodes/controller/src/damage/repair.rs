@@ -39,9 +39,10 @@ pub(crate) async fn run(handles: Arc<Handles>) {
 /// Fetches as many damaged or missing files as possible, and returns the new list of those that remain.
 pub(crate) async fn repair(handles: &Handles) -> Result<Arc<MissingFiles>, TransferError> {
     let _repairing = handles.damage.repairing.lock().await;
-    // For each file that was not fetched, whether it is lost.
+    // Maps each file that could not be fetched to whether it is lost.
     let mut remaining = BTreeMap::new();
-    // A fetched folder names more files. Runs that end meanwhile must not keep this going.
+    // Repeat, because a fetched folder tree references more files. The limit keeps runs that end meanwhile from
+    // prolonging the loop forever.
     for _ in 0..MAX_NESTING {
         let mut fetched = 0;
         for digest in find_wanted(handles).await? {
@@ -80,7 +81,7 @@ async fn find_wanted(handles: &Handles) -> Result<BTreeSet<Digest>, TransferErro
     let store = handles.blobs.local().clone();
     let suspects = locked(&handles.damage.unreadable).clone();
     let find = move || {
-        // The error may have passed, or the blob may have been stored again or removed.
+        // Check again: the read error may have been transient, or the blob may have been rewritten or removed.
         let readable: Vec<Digest> =
             suspects.into_iter().filter(|digest| store.check(digest).is_ok()).collect();
         let mut wanted = BTreeSet::from_iter(history.find_missing_blobs()?);

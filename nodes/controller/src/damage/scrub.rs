@@ -36,7 +36,7 @@ pub(super) struct ScrubStatus {
 
 pub(crate) async fn run(handles: Arc<Handles>, file: PathBuf) {
     let path = file.clone();
-    // Without a readable file, a new pass starts.
+    // If the progress file cannot be read, a new scrub pass starts.
     let stored = run_blocking(move || std::fs::read(path)).await.unwrap_or_default();
     *locked(&handles.damage.scrub) = serde_json::from_slice(&stored).unwrap_or_default();
     sleep(FIRST_PAUSE).await;

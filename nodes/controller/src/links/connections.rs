@@ -30,7 +30,7 @@ pub(crate) async fn accept(endpoint: Endpoint, handles: Arc<Handles>) {
             Ok(link) => {
                 number += 1;
                 match link.peer().role {
-                    // A machine that has just joined checks that it reaches this port.
+                    // A machine that has just joined sends an empty hello to check that it can reach this port.
                     PeerRole::Worker if link.hello().payload.is_empty() => {
                         link.close(CloseCode::Done, "the controller can be reached");
                     }
@@ -38,7 +38,7 @@ pub(crate) async fn accept(endpoint: Endpoint, handles: Arc<Handles>) {
                     PeerRole::Controller => accept_controller(link, &handles),
                 }
             }
-            // The IP address alone: a peer that restarts has another port each time.
+            // Report only the IP address, because a peer uses a different port after each restart.
             Err(error) => handles.peers.refusals().report(error.address.ip(), &error.source),
         }
     }

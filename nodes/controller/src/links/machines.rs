@@ -70,7 +70,7 @@ pub(crate) fn send_setup(state: &State, node: NodeId, link: &NodeLink) {
     let Some(pool) = state.node(node).map(|node| node.pool) else {
         return;
     };
-    // Settings that cannot be read fail the pool's nodes, with that reason.
+    // Invalid provider settings are reported elsewhere: they fail the pool's nodes with the parse error.
     let settings = ProviderSettings::of(state, pool).ok();
     let Some(command) = settings.and_then(|settings| settings.setup().map(str::to_owned)) else { return };
     if let Err(error) = link.link.try_send(MessageClass::Control, &ToNode::SetUp { command }) {

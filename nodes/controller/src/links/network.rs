@@ -57,7 +57,8 @@ pub(crate) async fn open(
     let known = seeds.iter().find(|(id, _)| *id == member.id).and_then(|(_, at)| at.parse().ok());
     let address = SocketAddr::new(config.listen.ip(), port(config.listen, known));
     let endpoint = match bind(address, identity, &authority, thread).await {
-        // Another process may have taken the last port. Nodes read the file with the addresses again before they connect.
+        // Another process may have taken the previous port, so bind any free port. Nodes reread the address file before
+        // they connect.
         Err(NetworkError::Bind(_)) if config.listen.port() == 0 && address.port() != 0 => {
             bind(config.listen, identity, &authority, thread).await?
         }
@@ -89,7 +90,7 @@ impl ControllersFile {
         if std::fs::read_to_string(&self.path).is_ok_and(|known| known == text) {
             return Ok(());
         }
-        // The folder of nodes may not exist yet, whether it is shared or not.
+        // The nodes directory may not exist yet, whether or not it is shared.
         if let Some(nodes) = self.path.parent() {
             let made = DirBuilder::new().recursive(true).mode(0o711).create(nodes);
             made.map_err(|source| file("make", nodes, source))?;
@@ -139,7 +140,8 @@ async fn bind(
     let ca = ca.cert().clone();
     thread.spawn(async move {
         let accept = vec![PeerRole::Worker, PeerRole::Controller];
-        // Each forwarded request holds a stream until its response ends, and clients that follow logs hold theirs for long.
+        // The limit is high because each forwarded request holds a stream until its response ends, which takes long for
+        // clients that follow logs.
         let max_bulk_streams = 2048;
         let build = crate::BUILD.to_owned();
         let config = Config { accept, build, max_bulk_streams, ..Config::default() };
@@ -147,7 +149,7 @@ async fn bind(
             endpoint.set_authorities(&identity, &trusted)?;
             Ok(endpoint)
         });
-        // `bind` waits for the result.
+        // `bind` awaits this result, so a failed send needs no handling.
         drop(done.send(bound));
     });
     Ok(bound.await.map_err(|_| NetworkError::Thread)??)

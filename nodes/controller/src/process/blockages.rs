@@ -89,9 +89,10 @@ impl Controller {
     /// follower, they are as of its last query to the leader.
     pub fn blockage_warnings(&self, subject: &BlockageSubject) -> Vec<String> {
         let warnings = |blockages: &[BlockageView]| -> Vec<String> {
-            let own = blockages.iter().filter(|blockage| blockage.subject.as_ref() == Some(subject));
-            // Without the exact time, because a client that waits prints each text that it has not seen yet.
-            own.map(|blockage| format!("{subject} has been blocked for over a minute: {}", blockage.reason))
+            let matching = blockages.iter().filter(|blockage| blockage.subject.as_ref() == Some(subject));
+            // Omit the exact duration, because a waiting client prints every warning whose text has changed.
+            matching
+                .map(|blockage| format!("{subject} has been blocked for over a minute: {}", blockage.reason))
                 .collect()
         };
         if self.leadership().borrow().leading {

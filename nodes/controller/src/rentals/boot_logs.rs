@@ -32,7 +32,7 @@ fn store(directory: &Path, node: NodeId, console: &[u8]) -> io::Result<()> {
     for old in earlier.iter().rev().skip(KEPT_LOGS - 1) {
         match fs::remove_file(directory.join(old.to_string())) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            // VMs fail together, so another thread may have removed it.
+            // VMs often fail together, so another thread may have removed the file already.
             _ => {}
         }
     }

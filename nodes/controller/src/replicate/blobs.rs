@@ -251,7 +251,8 @@ impl ReplicatedBlobs {
         }
         let mut seen = 0;
         let mut why = TransferError::Protocol("no other controller has answered");
-        // Copies on voters that leave are soon gone. The wait is for a majority without them, while voters can give it.
+        // Copies on leaving voters will soon be gone, so wait for a majority of the remaining voters, as long as pushes
+        // are still pending.
         let leaving = voters.iter().filter(|voter| leaving.contains(voter)).count();
         let wanted = needed.max((voters.len() - leaving) / 2 + 1 + leaving);
         while have < wanted {
@@ -259,12 +260,12 @@ impl ReplicatedBlobs {
                 Ok(Some(Ok(Ok(())))) => have += 1,
                 Ok(Some(Ok(Err(reason)))) => {
                     tracing::debug!(%reason, "blobs were not pushed");
-                    // A full disk is the most useful reason to show: people can free space.
+                    // Prefer to report a full disk, because an operator can fix that by freeing space.
                     why = if why.is_disk_full() { why } else { reason };
                 }
                 Ok(Some(Err(panicked))) => why = panicked.into(),
                 Ok(None) => break,
-                // A large blob takes long. The wait goes on while bytes are sent.
+                // A large blob can take longer than the timeout, so keep waiting while the transfer makes progress.
                 Err(_) => match progress.load(Ordering::Relaxed) {
                     sent if sent > seen => seen = sent,
                     _ => break,
@@ -283,7 +284,7 @@ impl ReplicatedBlobs {
     fn no_majority(&self, have: usize, needed: usize, why: TransferError) -> BlobError {
         let is_disk_full = why.is_disk_full();
         let error = BlobError::NoMajority { have, needed, why: Box::new(why) };
-        // The disks of other controllers are full, not this one.
+        // The full disks are those of other controllers, so record no local need for space.
         if is_disk_full {
             self.results.add(&error.to_string(), 0, Instant::now());
         }
@@ -321,7 +322,7 @@ impl ReplicatedBlobs {
             BulkReply::Missing => return Ok(false),
             other => return Err(TransferError::unexpected(other)),
         };
-        // A leader without space for the blob gives leadership away.
+        // A leader without space for the blob hands over leadership.
         self.check_space_for(len.saturating_sub(offset)).await?;
         let part = BlobPart::of(digest, len);
         let stored =
@@ -375,7 +376,7 @@ fn take_small(store: &BlobStore, digests: &mut VecDeque<Digest>) -> Result<Vec<B
     let mut small = Vec::new();
     let mut left = MAX_DATA as u64;
     while let Some(digest) = digests.front() {
-        // `push_one` reports a blob that is no longer here.
+        // Stop at a blob that no longer exists locally; `push_one` reports that error.
         let Some(rest) = store.len(digest)?.and_then(|length| left.checked_sub(length)) else { break };
         let Some(bytes) = store.get(digest)? else { break };
         left = rest;
@@ -420,14 +421,14 @@ async fn push_one(
     let BulkReply::Resume { offset } = first else { return expect_stored(first) };
     let mut read = chunks::read(reader, offset, link.protocol());
     while let Some(chunk) = read.recv().await {
-        // The receiver stops reading if it has the blob already, or cannot store it. Its reply says which.
+        // The receiver stops reading if it already has the blob or cannot store it. Its reply gives the reason.
         if stream.send.send_message(&BlobData(chunk?)).await.is_err() {
             return expect_stored(stream.recv.message().await?);
         }
         progress.fetch_add(1, Ordering::Relaxed);
     }
     let pushed = expect_stored(stream.recv.message().await?);
-    // All bytes were sent and then refused, so this copy may be damaged.
+    // The receiver rejected the blob after all bytes were sent, so check whether the local copy is damaged.
     if resumes && pushed.as_ref().is_err_and(|error| !error.is_disk_full()) {
         let local = store.clone();
         run_blocking(move || local.check(&digest)).await?;

@@ -47,7 +47,8 @@ impl ControllerAddresses {
             }
         }
         if is_listed {
-            // Until the state lists this controller, its table can be too old to remove addresses.
+            // Remove addresses only once the state lists this controller. Before that, the state's list of controllers
+            // may be outdated.
             self.known.retain(|id, _| state.controller(ControllerId(*id)).is_some());
         }
         let addresses: Vec<(u64, String)> = self.known.clone().into_iter().collect();
@@ -68,7 +69,7 @@ impl ControllerAddresses {
             && let Err(error) = self.controllers.write(&addresses)
         {
             tracing::warn!(%error, "cannot write the controllers' addresses for the nodes on this machine");
-            // `written` stays as it is, so the next change tries again.
+            // Leave `written` unchanged, so that the next change retries the write.
             return;
         }
         self.written = addresses;

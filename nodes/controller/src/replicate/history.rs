@@ -110,7 +110,7 @@ pub(super) async fn reaches(link: &Link, cursor: CopyCursor) -> Result<bool, Tra
     let reply: PeerReply = stream.recv.message().await?;
     reply.check()?;
     let PeerReply::Piece { len } = reply else { return Ok(false) };
-    // The other controller would warn of a piece that is not read.
+    // Read and discard the body, or the other controller would log a warning.
     let mut body = stream.recv.start_body(len).await?;
     tokio::io::copy(&mut body, &mut tokio::io::sink()).await?;
     Ok(true)

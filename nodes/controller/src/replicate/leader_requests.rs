@@ -84,7 +84,8 @@ impl Controller {
         let outcome =
             self.on_leader(request, async || self.execute(key, command.clone()).await, read).await?;
         if !self.leadership().borrow().leading {
-            // The change is made in any case. If no leader confirms the latest entry in time, only a read after it is stale.
+            // The change has been applied either way. If no leader confirms the latest entry in time, the only effect
+            // is that a following read may be stale.
             let _in_time = timeout(LEADER_TIMEOUT, self.readable()).await;
         }
         Ok(outcome)
@@ -94,7 +95,7 @@ impl Controller {
     /// the previous release cannot refuse such a command itself, because it would ignore the unknown fields.
     async fn is_too_new(&self, command: &ClientCommand) -> bool {
         let is_mixed = async || self.read(|core| core.state().version() < NEWEST).await.unwrap_or(false);
-        // This follower may merely lag, so it catches up before it refuses.
+        // This follower may only be lagging, so catch up before refusing the command.
         command.since() == NEWEST
             && is_mixed().await
             && timeout(LEADER_TIMEOUT, self.readable()).await.is_ok()
@@ -126,7 +127,7 @@ impl Controller {
             let now = watch.current();
             let reply = match now.leader {
                 Some(leader) if leader != now.own => {
-                    // In a box, since its size would count for each of the thousand commands of a batch.
+                    // Box the future, because its size would be multiplied by the thousand commands of a batch.
                     let reply = Box::pin(watch.while_leading(leader, self.send_to(leader, &request()))).await;
                     reply.unwrap_or(Err(Refusal::Uncertain)).and_then(&read)
                 }
@@ -175,7 +176,7 @@ pub(super) async fn carry_out(order: LeaderOrder, handles: &Handles) -> Option<b
     }
     Some(match order {
         LeaderOrder::Drain { force } => {
-            // Its end is not awaited.
+            // Nothing waits for the drain to complete, so the receiver is dropped.
             let (drained, _) = oneshot::channel();
             handles.core.send(CoreMessage::Drain { force, drained });
             true

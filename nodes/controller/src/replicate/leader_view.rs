@@ -155,7 +155,7 @@ impl Controller {
         let _phases_guard = self.0.questions.phases.lock().await;
         while !self.leadership().borrow().leading {
             sleep(PHASE_INTERVAL).await;
-            // Without a leader there are no phases.
+            // Ignore errors: without a leader there are no phases to report.
             let _caught_up = self.catch_up().await;
         }
         pending().await

@@ -41,7 +41,7 @@ impl MajorityCache {
     /// Records that a majority of `voters` has the blobs `digests`.
     pub(crate) fn add(&self, voters: Vec<u64>, digests: &[Digest], now: Instant) {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Entries do not hold for another set of voters.
+        // Cached entries are valid only for the same set of voters.
         if cached.voters != voters || cached.seen.len() + digests.len() > MAX_ENTRIES {
             *cached = CachedMajority { voters, seen: HashMap::new() };
         }

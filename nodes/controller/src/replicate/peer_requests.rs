@@ -96,12 +96,13 @@ async fn reply(
 
 /// Returns the index of the last log entry up to which history has all events.
 async fn complete_up_to(handles: &Handles) -> Result<u64, TransferError> {
-    // Otherwise controllers that are all damaged would give up their files for each other's.
+    // Refuse if the local history is damaged. Otherwise, controllers that are all damaged would replace their files
+    // with each other's.
     if let Some(damage) = handles.history.damage() {
         return Err(damage.into());
     }
     let applied = handles.core.read(|core| core.state().applied()).await?;
-    // Events that still wait to be written are not in history.
+    // Flush pending events first, because they are not in history yet.
     let is_settled = handles.history_writer.send(SettleHistory).await.map_err(|_| Stopping)?;
     if is_settled { Ok(applied) } else { Err(TransferError::Behind) }
 }

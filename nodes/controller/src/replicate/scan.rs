@@ -35,7 +35,7 @@ const BATCH: usize = 256;
 /// connected controllers change.
 pub(crate) async fn run(handles: Arc<Handles>) {
     let mut rosters = handles.roster.subscribe();
-    // Also true for the first survey after a change: it finds the blobs that arrived during the change.
+    // Stays `true` for the first scan after a membership change, which finds the blobs that arrived during the change.
     let mut is_changing = false;
     loop {
         let roster = rosters.borrow_and_update().clone();
@@ -159,7 +159,7 @@ impl<'a> Surveyor<'a> {
             wanted.extend(stores().flatten());
         }
         let missing_from = |store: &HashSet<Digest>| wanted.difference(store).copied().collect::<Vec<_>>();
-        // One report for all: the core must not act on a part.
+        // Report all controllers in one update, because the core must not act on partial results.
         self.report(|scan| {
             let theirs = others.iter().map(|(id, _, blobs, has_history)| (*id, blobs, !has_history));
             for (id, blobs, history) in theirs.chain([(own, &here, is_behind)]) {
@@ -171,7 +171,7 @@ impl<'a> Surveyor<'a> {
         let fetched = missing_from(&here);
         self.fetch(&fetched).await;
         join_all(others.iter().map(|(id, link, blobs, _)| self.send(*id, link, missing_from(blobs)))).await;
-        // A fetched folder tree names files that were not looked for yet.
+        // A fetched folder tree references files that this scan has not checked yet.
         let is_final = are_all_listed && (all || fetched.is_empty());
         Ok(is_final && self.scan.borrow().missing.values().all(Missing::is_nothing))
     }

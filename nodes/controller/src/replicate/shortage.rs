@@ -68,7 +68,8 @@ impl Shortage {
         if !leads {
             return (since < YIELD_AGAIN_AFTER).then_some(known.needed);
         }
-        // A short loss of leadership does not begin a new period, or controllers without space would take turns forever.
+        // A brief loss of leadership does not start a new yield period, or controllers without space would pass
+        // leadership around forever.
         let current = known.yields.filter(|yields| now.duration_since(yields.last) < YIELD_FOR);
         if since >= REPORTED_FOR {
             known.yields = current.map(|yields| YieldPeriod { last: now, ..yields });
@@ -110,7 +111,7 @@ mod tests {
         let at = |seconds| started + Duration::from_secs(seconds);
         shortage.add("the disks of others are full", 0, started);
         assert_eq!(shortage.space_needed_elsewhere(true, started), None);
-        // Before it leads, it refuses copies from the leader for a while.
+        // The controller has been refusing the leader's blobs for a while before it becomes the leader itself.
         shortage.add("no space left", 100, started);
         let started = at(100);
         let at = |seconds| started + Duration::from_secs(seconds);

@@ -85,7 +85,7 @@ pub(crate) fn open_history(
     let consent = folder.store().join("accept-history-loss");
     let open = || {
         let history = RunHistory::open(&path, blobs.clone())?;
-        // No blob is removed while history has a gap.
+        // Setting the gap also keeps blobs from being removed until the gap is filled.
         history.set_gap(snapshot).map(|is_behind| (history, is_behind))
     };
     let (history, is_behind) = match open() {
@@ -103,7 +103,7 @@ pub(crate) fn open_history(
             history.accept_loss(snapshot)?;
             history.flush()?;
         }
-        // The consent is used once, so that it does not cover a later loss.
+        // Remove the consent file after one use, so that it does not cover a later loss.
         std::fs::remove_file(&consent).map_err(|source| StartError::Consent { path: consent, source })?;
     } else if is_behind && is_alone {
         return Err(StartError::HistoryLost { path, consent });

@@ -105,7 +105,7 @@ impl JoinBundle {
             return Err(unreadable(format!("the file is too large ({length} bytes)")));
         }
         let text = fs::read_to_string(path).map_err(file("read", path))?;
-        // Only the message: the whole error would quote the line, which can be a key.
+        // Report only the message, because the full error quotes the offending line, which may contain a private key.
         toml::from_str(&text).map_err(|error| unreadable(error.message().to_owned()))
     }
 
@@ -116,7 +116,7 @@ impl JoinBundle {
             return Err(BundleError::Taken { path: data.to_owned(), of });
         }
         fs::DirBuilder::new().recursive(true).mode(0o700).create(data).map_err(file("make", data))?;
-        // Opening the folder creates its parts, and locks it against other processes.
+        // Opening the data directory creates its subdirectories, and locks it against other processes.
         let folder = crate::disk::DataFolder::open(data)
             .map_err(|error| BundleError::Unreadable { path: data.to_owned(), reason: error.to_string() })?;
         ClusterCa::from_pem(&self.ca, &self.ca_key)?.save(&folder.tls())?;

@@ -70,7 +70,8 @@ impl Controller {
             secrets_key,
             new_secrets_key: new.wrap_key(&key)?,
         };
-        // Without the client's idempotency key, since each call makes another CA. The state takes only one.
+        // Omit the client's idempotency key, because each call generates a different CA. The state accepts only one
+        // renewal at a time.
         let renew = ClientCommand::RenewAuthority(Box::new(new)).requested_by(requester);
         match self.execute_on_leader(None, renew).await {
             Ok(_) | Err(Refusal::AuthorityRenewing) => Ok(()),
@@ -105,7 +106,7 @@ impl CertificateKeeper {
     pub(crate) async fn run(mut self) {
         let mut agreed = self.handles.agreed_authority.subscribe();
         loop {
-            // A time-out is no error: it repeats the checks.
+            // A timeout is not an error; it just repeats the checks.
             let _changed = timeout(CHECK_EVERY, agreed.changed()).await;
             let now = agreed.borrow_and_update().clone();
             if let Err(error) = self.follow(&now) {
@@ -127,7 +128,7 @@ impl CertificateKeeper {
     fn follow(&mut self, agreed: &Authority) -> Result<(), TlsError> {
         let held = self.handles.authority.now();
         let Some(next) = next(agreed, &held)? else { return Ok(()) };
-        // First on disk: from here on nobody has to keep the former key for this controller.
+        // Save the new CA first, because after this step no other controller has to keep the previous key for this one.
         next.save(&self.folder)?;
         self.certificate.renew(&next, &self.endpoint)?;
         let id = id_of(&next);
@@ -175,7 +176,7 @@ pub(crate) fn request_renewal(
     nodes: impl IntoIterator<Item = NodeId>,
 ) {
     let present = held.now().fingerprint();
-    // Until this controller has the new CA, it issues certificates of the former one.
+    // Wait until this controller has the new CA, because until then it issues certificates from the previous CA.
     if state.authority().renewal().is_none_or(|renewal| renewal.new.id.0 != present.0) {
         return;
     }
@@ -183,7 +184,7 @@ pub(crate) fn request_renewal(
         let link = links.link(node).filter(|link| link.authority() != present);
         let Some(link) = link.filter(|_| state.machines().node(node).is_some()) else { continue };
         if let Err(error) = link.try_send(MessageClass::Control, &ToNode::RenewCertificates) {
-            // The next connection repeats it.
+            // The request is sent again on the next connection.
             tracing::debug!(%node, %error, "a machine was not asked to renew its certificates");
         }
     }

@@ -28,7 +28,7 @@ impl Certificate {
         let path = folder.join(FILE);
         if path.exists() {
             let certificate = Certificate { identity: Identity::load(&path)?, path: path.clone(), id };
-            // A crash can have left one of the former CA.
+            // A crash may have left a certificate from the previous CA.
             let is_usable = certificate.identity.is_from(authority.cert());
             if is_usable && !certificate.is_due(SystemTime::now()) {
                 return Ok(certificate);
@@ -55,7 +55,7 @@ impl Certificate {
         self.identity = identity;
         tracing::info!("the controller's certificate is renewed");
         if let Err(error) = self.identity.save(&self.path) {
-            // The new certificate is in use all the same.
+            // The new certificate is already in use, so a failure to save it is not fatal.
             tracing::warn!(%error, "cannot store the controller's new certificate; the next start makes another");
         }
         Ok(())
@@ -106,7 +106,7 @@ mod tests {
         create_expired_identity(&ca).save(&temp.path().join("controller.pem")).unwrap();
         let renewed = Certificate::open(temp.path(), &ca, 3).unwrap();
         assert!(renewed.identity().not_after() > SystemTime::now() + VALID / 2);
-        // The CA was renewed, and the certificate not yet.
+        // The CA has been renewed, but the certificate has not.
         let new = ca.create_successor().unwrap();
         assert!(Certificate::open(temp.path(), &new, 3).unwrap().identity().is_from(new.cert()));
     }

@@ -214,7 +214,7 @@ impl Controller {
         let ca = self.authority();
         let known = ca.cert().clone();
         let described = self.read(move |core| describe(core, first, &known)).await?;
-        // The machine can have been revoked meanwhile.
+        // The machine may have been revoked in the meantime.
         let mut joined = described.ok_or(MachineError::Unknown)?;
         for node in nodes {
             let signed = ca.sign_request(request, PeerRole::Worker, &node_name(node), VALID)?;
@@ -257,7 +257,7 @@ pub(crate) fn notify_node(node: NodeId, state: &State, links: &NodeLinks) {
     let addresses =
         addresses(state).into_iter().chain(urls.map(|url| format!("{CONTROLLER_URL}{url}"))).collect();
     if let Err(error) = link.try_send(MessageClass::Control, &ToNode::Controllers { addresses }) {
-        // The next change, or the next connection, repeats it.
+        // The addresses are sent again on the next change or the next connection.
         tracing::debug!(%node, %error, "a node was not told where the controllers are");
     }
 }

@@ -51,8 +51,8 @@ impl Controller {
         let Err(refusal) = self.execute_on_leader(Some(key), set.requested_by(requester)).await else {
             return Ok(());
         };
-        // Colleagues apply the same files, and the core cannot see that a value stays the same. The answer tells a contributor
-        // nothing that a run could not read.
+        // Let a non-owner set the same value again, since colleagues apply the same files and the core cannot compare
+        // encrypted values. The response reveals nothing that a contributor's run could not read.
         let is_unchanged = matches!(refusal, Refusal::NotTheOwner { .. })
             && self.read_secret(&workspace, &name).await?.is_some_and(|stored| stored.0 == value);
         if is_unchanged { Ok(()) } else { Err(refusal.into()) }
@@ -61,7 +61,7 @@ impl Controller {
     /// Returns the key that encrypts all secrets, and its wrapped form. If the state has no key yet, generates a new
     /// one, which the caller must store with a command.
     pub(crate) async fn load_sealing_key(&self) -> Result<(SealingKey, Vec<u8>), SecretError> {
-        // Read before the state, which then has the key for this CA.
+        // Read the CA before the state, so that the state is sure to have the secrets key for that CA.
         let ca = self.authority();
         let id = id_of(&ca);
         let stored = self.read(move |core| {
@@ -79,7 +79,7 @@ impl Controller {
     /// Returns the decrypted value of a secret, for a request that the controller makes on behalf of a run in
     /// `workspace`. Returns `None` if there is no such secret.
     pub async fn read_secret(&self, workspace: &str, name: &str) -> Result<Option<SecretText>, SecretError> {
-        // Read before the state, which then has the key for this CA.
+        // Read the CA before the state, so that the state is sure to have the secrets key for that CA.
         let ca = self.authority();
         let id = id_of(&ca);
         let of = workspace.to_owned();
@@ -117,7 +117,7 @@ pub(crate) async fn handle_request(
         };
     }
     let wanted = names.clone();
-    // Read before the state, which then has the key for this CA.
+    // Read the CA before the state, so that the state is sure to have the secrets key for that CA.
     let authority = handles.authority.now();
     let id = id_of(&authority);
     let found = handles.core.read(move |core| read_sealed(core, node, fence, &wanted, id)).await;

@@ -80,7 +80,7 @@ impl Controller {
             value: Vec::new(),
         };
         match self.execute_on_leader(None, set).await {
-            // Another request was faster.
+            // A concurrent request has stored a key first.
             Err(Refusal::OtherSecretsKey)
                 if self.read(|core| core.state().secrets().key().is_some()).await? =>
             {
@@ -101,7 +101,7 @@ pub(super) async fn open_for(
     address: &str,
     handles: &Handles,
 ) -> Result<Option<SecretText>, UnreadShell> {
-    // Read before the state, which then has the key for this CA.
+    // Read the CA before the state, so that the state is sure to have the secrets key for that CA.
     let authority = handles.authority.now();
     let id = id_of(&authority);
     let find = move |core: &Core| {
@@ -114,7 +114,7 @@ pub(super) async fn open_for(
     let (context, key) = handles.core.read(find).await?.ok_or(UnreadShell::OtherNode(fence))?;
     let (Some(key), Some(digest)) = (key, ContentAddress::parse_blob(address)) else { return Ok(None) };
     let Some(blob) = handles.blobs.open_blob(digest).await? else { return Ok(None) };
-    // A job can name a blob of any size.
+    // Limit the read, because a job can reference a blob of any size.
     let read = move || {
         let mut sealed = Vec::new();
         Ok(blob.take(2 * MAX_SHELL_BYTES as u64).read_to_end(&mut sealed).map(|_| sealed))

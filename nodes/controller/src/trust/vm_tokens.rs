@@ -16,7 +16,7 @@ impl Controller {
         let requested = self.read(move |core| Some(core.state().rentals().vm(node)?.requested)).await?;
         let Some(requested) = requested else { return Ok(None) };
         let (key, _) = self.load_sealing_key().await?;
-        // The slashes keep this apart from the names of secrets.
+        // The slashes keep this context from colliding with the name of a secret.
         let sealed = key.seal(b"/vm/token", format!("{node} {}", requested.0).as_bytes())?;
         let mut secret = *Digest::of(&sealed).as_bytes();
         secret[..NODE_BYTES].copy_from_slice(&node.0.to_be_bytes());

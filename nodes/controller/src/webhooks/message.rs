@@ -17,7 +17,7 @@ pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMess
             json!({"type": message.event.kind, "timestamp": format_wall(message.happened), "data": data})
         }
         WebhookFormat::Slack => {
-            // Other chats that take this form read `@channel` in plain text too.
+            // Escape `@` too, because other Slack-compatible chat services interpret `@channel` even in plain text.
             let text = text
                 .replace('&', "&amp;")
                 .replace('<', "&lt;")
@@ -26,7 +26,7 @@ pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMess
             json!({"text": text, "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false})
         }
         WebhookFormat::Teams => {
-            // A `TextRun` is not read as Markdown, unlike a `TextBlock`.
+            // Unlike a `TextBlock`, a `TextRun` is not rendered as Markdown.
             let block = json!({"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": text}]});
             let card = json!({"type": "AdaptiveCard", "version": "1.2", "body": [block]});
             let attachment =

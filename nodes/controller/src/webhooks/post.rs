@@ -57,7 +57,7 @@ impl WebhookTarget {
         key: Option<&str>,
         format: WebhookFormat,
     ) -> Result<WebhookTarget, DeliveryError> {
-        // The client itself would follow a redirect without the message.
+        // Disable automatic redirects, because the HTTP client would follow them without the request body.
         let config = ureq::Agent::config_builder()
             .max_redirects(0)
             .http_status_as_error(false)
@@ -113,7 +113,7 @@ fn failure(error: ureq::Error, redirected: bool) -> DeliveryError {
             None => untrusted.to_owned(),
         },
         ureq::Error::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => untrusted.to_owned(),
-        // Only texts of the operating system are sure to name no host.
+        // Only error messages from the operating system are guaranteed not to contain a host name.
         ureq::Error::Io(error) if error.raw_os_error().is_some() => error.to_string(),
         ureq::Error::Io(_) => "the name of its host was not found, or the connection broke".to_owned(),
         ureq::Error::Timeout(_) => format!("it has taken more than {} s", TIMEOUT.as_secs()),

@@ -31,7 +31,8 @@ fn a_controller_that_was_away_gets_the_new_authority() {
             running.push(install_and_start(&data(bundle.id), bundle, *listen, Limits::default()).await);
         }
         let at = wait_for_leader(&running).await;
-        // The version rises once all controllers have reported theirs, so none may stop before then.
+        // The cluster version is raised only after all controllers have reported theirs, so no controller may stop
+        // before then.
         let leader = running[at].controller.clone();
         let risen = async {
             while leader.read(|core| core.state().version()).await.unwrap() < NEWEST {
@@ -42,7 +43,7 @@ fn a_controller_that_was_away_gets_the_new_authority() {
         let away = running.remove((at + 1) % 3);
         let id = away.controller.membership().id;
         let previous = away.controller.authority().fingerprint();
-        // The invited controller gets a bundle with the former CA, and joins only during the renewal.
+        // The invited controller gets a bundle with the previous CA, and joins only during the renewal.
         let leader = running[wait_for_leader(&running).await].controller.clone();
         let invited = leader.invite(None, None, false, None).await.unwrap();
         away.stop().await;
@@ -63,7 +64,7 @@ fn a_controller_that_was_away_gets_the_new_authority() {
         }
         let leader = running[wait_for_leader(&running).await].controller.clone();
         let end = async {
-            // This is refused until every connected controller has confirmed the new CA.
+            // Ending the renewal is refused until every connected controller has confirmed the new CA.
             while leader.end_renewal(None).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -72,7 +73,7 @@ fn a_controller_that_was_away_gets_the_new_authority() {
         for member in &running {
             wait_for_authority(member, new, false).await;
         }
-        // They still reach each other, and start again.
+        // After the renewal, a controller can restart and still reach its peers.
         let last = running.pop().unwrap();
         last.stop().await;
         let last = start_controller(&data(4), addresses[3], Limits::default()).await;

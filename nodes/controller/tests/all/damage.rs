@@ -20,7 +20,7 @@ fn a_flipped_bit_in_history_is_repaired_while_runs_are_submitted() {
         }
         wait_for_leader(&running).await;
         let first = running[0].controller.clone();
-        // History has checksums only at the newest version.
+        // History has checksums only once the cluster is at the newest version.
         while first.read(|core| core.state().version()).await.unwrap() < tidegate_scheduler::version::NEWEST {
             first.readable().await.unwrap();
         }
@@ -30,7 +30,7 @@ fn a_flipped_bit_in_history_is_repaired_while_runs_are_submitted() {
         wait_for_history(&running[2], 1).await;
         running.remove(2).stop().await;
 
-        // Opening the file moves the write-ahead log into it.
+        // Opening the database checkpoints its write-ahead log into the main file.
         let file = data(2).join("store/history.db");
         let blobs = tidegate_store::BlobStore::open(temp.path().join("blobs"), Default::default()).unwrap();
         drop(tidegate_store::RunHistory::open(&file, blobs).unwrap());

@@ -54,7 +54,7 @@ fn a_follower_knows_the_phase_and_the_progress_of_a_run() {
         };
         tokio::select! {
             never = follower.follow_phases() => match never {},
-            // Those who watch the run are told a moment after the core.
+            // Watchers of the run are notified slightly later than the core.
             notified = async {
                 until(&follower, "the follower knows the phase", is_known).await;
                 phases.changed().await

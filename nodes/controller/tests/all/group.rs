@@ -173,7 +173,7 @@ fn three_controllers_replicate_fail_over_and_replace_one() {
     let addresses = free_addresses(4);
     let address_texts: Vec<String> = addresses.iter().take(3).map(ToString::to_string).collect();
     let bundles = create_cluster("test", &address_texts).unwrap();
-    // Frequent snapshots and a short log in memory, so that a controller that joins later needs a snapshot.
+    // Take frequent snapshots and keep a short log in memory, so that a controller that joins later needs a snapshot.
     let limits = || Limits {
         entries_per_snapshot: 5,
         replicated_tail_bytes: 0,
@@ -246,7 +246,7 @@ fn new_voters_have_all_files_and_a_deleted_history_is_copied() {
         let mut running = vec![install_and_start(&data(1), bundle, addresses[0], limits()).await];
         let first = running[0].controller.clone();
         wait_for_address(&running[0], 1).await;
-        // No run names them yet.
+        // No run references these blobs yet.
         let uploads = first.blobs().put_many(vec![b"small".to_vec(), vec![7; 3 << 20]]).await.unwrap();
         for id in [2, 3] {
             let invite = first.invite(None, None, true, None).await.unwrap();

@@ -135,7 +135,7 @@ fn a_copy_of_a_connected_machine_is_refused_and_a_reboot_is_not() {
         // The agent of the first machine starts again.
         attach(&first, address).await.unwrap();
         assert_eq!(refusal(link.closed().await).0, CloseCode::Replaced);
-        // After a reboot the machine dials until its earlier link is known to be closed.
+        // After a reboot, the machine retries until the controller has noticed that the old link is closed.
         first.close("the machine reboots").await;
         let redial = async { while attach(&copy, address).await.is_err() {} };
         tokio::time::timeout(TIME_LIMIT, redial).await.expect("the rebooted machine is accepted in time");
@@ -171,7 +171,7 @@ fn a_copy_cannot_leave_while_the_original_is_connected() {
 fn a_revoked_machine_is_refused_by_every_controller_and_is_released() {
     let temp = tempfile::tempdir().unwrap();
     let data = |id: u64| temp.path().join(format!("c{id}"));
-    // Once its links are closed the machine is silent, and loses its run soon after.
+    // Use short timeouts, so that the machine loses its run soon after its links are closed.
     let limits = Limits { lease: Millis(2000), lost_after: Millis(3000), ..Limits::default() };
     let addresses = free_addresses(3);
     actix::System::new().block_on(async {
@@ -218,8 +218,8 @@ fn a_revoked_machine_is_refused_by_every_controller_and_is_released() {
             assert_eq!(code, CloseCode::Removed);
             assert!(reason.contains("n1 was removed"), "{reason}");
         }
-        // First its run is lost. Then its provider confirms that it is gone, although these controllers share no folder of
-        // nodes.
+        // First the node's run is lost. Then the provider confirms that the node is gone, although these controllers
+        // share no nodes directory.
         until(&leader, "the node is gone", |core| core.state().node(NODE).is_none()).await;
         for member in running {
             member.stop().await;

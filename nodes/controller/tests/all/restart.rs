@@ -16,7 +16,7 @@ async fn runs(running: &RunningController) -> Vec<String> {
 fn acknowledged_runs_survive_restarts() {
     let folder = tempfile::tempdir().unwrap();
     for start_number in 0..4 {
-        // Frequent snapshots, so that each start loads a snapshot and the log after it.
+        // Take frequent snapshots, so that each start loads a snapshot and the log after it.
         let limits = Limits { entries_per_snapshot: 5, ..Limits::default() };
         actix::System::new().block_on(async {
             let running = start(config(folder.path(), limits)).await.unwrap();

@@ -48,7 +48,8 @@ fn acknowledged_entries_survive_a_kill_during_writes() {
         let lines = BufReader::new(child.stdout.take().expect("the output is piped")).lines();
         let mut acknowledged = 0;
         let mut left = random.random_range(1..80);
-        // The child is killed shortly after this many acknowledgements. Later ones that it still prints count too.
+        // The child is killed shortly after this many acknowledgements. Any acknowledgements that it prints before it
+        // dies count too.
         for line in lines {
             if let Some(index) = line.expect("the output is text").strip_prefix("acknowledged ") {
                 acknowledged = index.parse().expect("the line ends with an index");

@@ -27,10 +27,10 @@ fn a_flipped_bit_before_the_last_record_is_refused() {
     let files = several_files(source.path());
     for (position, file) in files.iter().enumerate() {
         let is_last_file = position + 1 == files.len();
-        let whole = fs::read(file).expect("the file can be read");
+        let original = fs::read(file).expect("the file can be read");
         let starts = record_starts(file);
-        // Positions in the file's header, and in the first, a middle and the last record: length, compression type, offset,
-        // content and checksums.
+        // Flip bits in the file header, and in each field of the first, a middle and the last record: length,
+        // compression type, offset, content and checksums.
         let ends = if is_last_file { starts.len() - 2 } else { starts.len() - 1 };
         let mut places = vec![0, 54, 68];
         for record in [0, ends / 2, ends - 1] {
@@ -48,7 +48,7 @@ fn a_flipped_bit_before_the_last_record_is_refused() {
             ]);
         }
         for at in places {
-            let mut bytes = whole.clone();
+            let mut bytes = original.clone();
             bytes[at] ^= 1 << (at % 8);
             fs::write(file, &bytes).expect("the file can be written");
             let error = refused_and_unchanged(source.path());
@@ -74,7 +74,7 @@ fn a_flipped_bit_before_the_last_record_is_refused() {
             }
             assert!(next_valid.is_some(), "{error}");
         }
-        fs::write(file, &whole).expect("the file can be written");
+        fs::write(file, &original).expect("the file can be written");
     }
     let (_folder, log, recovered) = open(source.path());
     assert_eq!((recovered.last_index, recovered.torn_tail), (120, None));
@@ -141,9 +141,9 @@ fn a_log_that_lacks_a_committed_entry_is_refused() {
     drop((log, folder));
     let file = record_files(source.path()).remove(0);
     let starts = record_starts(&file);
-    let whole = fs::read(&file).expect("the file can be read");
+    let original = fs::read(&file).expect("the file can be read");
     let [.., start, end, _] = starts[..] else { panic!("{starts:?}") };
-    let without_the_fifth = [&whole[..start], &whole[end..]].concat();
+    let without_the_fifth = [&original[..start], &original[end..]].concat();
     fs::write(&file, without_the_fifth).expect("the file can be written");
     let error = refused_and_unchanged(source.path());
     assert!(error.to_string().contains("ends at entry 4, but entry 5 was committed"), "{error}");

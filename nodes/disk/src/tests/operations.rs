@@ -222,7 +222,7 @@ fn random_operations_match_a_plain_list() {
                     let recovered;
                     (log, recovered) = DurableLog::open(&folder, small_options()).expect("the log opens");
                     assert_eq!((recovered.first_index, recovered.last_index), (first, last));
-                    // A batch that only moved `commit` may not be on disk.
+                    // A batch that only advanced `commit` is not synced, so it may be missing from the disk.
                     assert!(recovered.hard_state.commit <= commit);
                     commit = recovered.hard_state.commit;
                 }

@@ -17,18 +17,23 @@ fn a_last_record_cut_at_any_byte_is_removed() {
     let source = tempfile::tempdir().expect("a temporary directory");
     let (file, start, end) = three_entries(source.path());
     let name = file.file_name().expect("the file has a name");
-    let whole = fs::read(&file).expect("the file can be read");
-    assert!(end == whole.len() && end - start > 40, "the last record is {start}..{end} of {}", whole.len());
+    let original = fs::read(&file).expect("the file can be read");
+    assert!(
+        end == original.len() && end - start > 40,
+        "the last record is {start}..{end} of {}",
+        original.len()
+    );
     for cut in start..end {
         let case = tempfile::tempdir().expect("a temporary directory");
         copy(source.path(), case.path());
         let torn = case.path().join("log").join(name);
-        fs::write(&torn, &whole[..cut]).expect("the file can be written");
+        fs::write(&torn, &original[..cut]).expect("the file can be written");
         let (folder, mut log, recovered) = open(case.path());
         assert_eq!((recovered.first_index, recovered.last_index), (1, 2), "cut at {cut}");
         assert_eq!(all(&log), [entry(1, 1), entry(2, 1)], "cut at {cut}");
-        // A remainder that consists of zeros looks like allocated space and is not reported. It holds no data.
-        let remainder = whole[start..cut].iter().rposition(|&byte| byte != 0).map_or(0, |at| at as u64 + 1);
+        // A remainder of only zeros holds no data and looks like preallocated space, so it is not reported.
+        let remainder =
+            original[start..cut].iter().rposition(|&byte| byte != 0).map_or(0, |at| at as u64 + 1);
         let reported = recovered.torn_tail.map(|tail| (tail.file, tail.offset, tail.bytes_dropped));
         let expected =
             (remainder > 0).then(|| (torn.canonicalize().expect("the file exists"), start as u64, remainder));
@@ -45,10 +50,10 @@ fn a_last_record_cut_at_any_byte_is_removed() {
 fn a_last_record_with_missing_pages_is_removed() {
     let source = tempfile::tempdir().expect("a temporary directory");
     let (file, start, end) = three_entries(source.path());
-    let whole = fs::read(&file).expect("the file can be read");
-    // Any part of the record can still be zeros while the rest is on disk, followed by allocated zeros.
+    let original = fs::read(&file).expect("the file can be read");
+    // Any part of the record can still be zeros while the rest is on disk, followed by preallocated zeros.
     for (from, to) in [(start, start + 16), (start + 16, end - 8), (end - 8, end)] {
-        let mut bytes = whole.clone();
+        let mut bytes = original.clone();
         bytes[from..to].fill(0);
         bytes.resize(end + 300, 0);
         fs::write(&file, &bytes).expect("the file can be written");

@@ -28,7 +28,7 @@ impl EmbeddedDriver {
     }
 
     pub(super) fn delete_retired_pools(&mut self) {
-        // A command that is on its way may name the pool again.
+        // A command that is still in flight may use a retired pool again.
         if !self.leading.askers.is_empty() {
             return;
         }

@@ -98,7 +98,8 @@ impl EmbeddedDriver {
             let is_requested =
                 self.core.state().attempt(*fence).is_some_and(|attempt| attempt.stopping.is_some());
             if !is_own {
-                // It may start elsewhere at any moment, so there is no grace.
+                // This process no longer owns the call, which may start elsewhere at any moment, so there is no grace
+                // period.
                 call.stopping = Some((End::Stopped, now));
             } else if is_requested || self.closing.is_some() {
                 call.stopping.get_or_insert((End::Stopped, now.after(call.grace)));
@@ -194,7 +195,8 @@ impl EmbeddedDriver {
                 (Err(Err(_)), None) => with(End::Stopped),
             };
             let is_own = self.ledger.callers.get(&call.slot) == Some(&(fence, Some(self.process)));
-            // While it is in the roster, a process that shuts down could get the same call again.
+            // Do not report calls that a shutdown has stopped. This process is still in the roster, and could be
+            // assigned them again.
             if is_own && (self.closing.is_none() || report.end != End::Stopped) {
                 self.report(report);
             }

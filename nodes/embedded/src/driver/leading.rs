@@ -64,16 +64,17 @@ impl EmbeddedDriver {
                 self.alive(process, sent);
                 self.leading.waits.insert(from, waits);
                 let all = self.leading.waits.values().flatten().copied();
-                // Only the waits of the sender are fresh. Another replica is told after its own heartbeat.
+                // Only the sender's waits are up to date, so notify only the sender. Other replicas are notified after
+                // their own heartbeats.
                 if let Some(fence) = deadlocks::youngest_stuck(self.core.state(), all)
-                    && self.leading.waits[&from].iter().any(|(own, _)| *own == fence)
+                    && self.leading.waits[&from].iter().any(|(waiter, _)| *waiter == fence)
                 {
                     self.send_to(from, ReplicaMessage::Deadlock(fence));
                 }
             }
             ReplicaMessage::Leave(process) => self.note(LedgerNote::ShutDown(process)),
             ReplicaMessage::Adopt { run, by } => {
-                // In this order: if only the first is committed, the work is still parked, and is adopted again.
+                // The order matters: if only the release is committed, the work is still parked, and is adopted again.
                 if self.ledger.parked.contains_key(&run) {
                     self.hold(run, false);
                     self.note(LedgerNote::Adopted { run, by });
@@ -96,12 +97,12 @@ impl EmbeddedDriver {
         let Some(attempt) = self.core.state().attempt(report.fence) else { return };
         let run = attempt.slot.run;
         if attempt.stopping == Some(StopCause::Canceled) {
-            // The core would take a result, but `cancel` has promised otherwise.
+            // The core would accept the result, but `cancel` has promised that the work ends as canceled.
             *report = ledger::report(report.fence, End::Stopped);
         } else if ledger::unreadable_reason(&report).is_some() {
             self.hold(run, true);
         } else if let Some(pause) = self.pause_after(&report) {
-            // In this order: if only the first is committed, a release follows that changes nothing.
+            // The order matters: if only the note is committed, the later release is a harmless no-op.
             let until = WallMicros(wall().0.saturating_add(pause.0.saturating_mul(1000)));
             self.note(LedgerNote::Paused { run, until });
             self.hold(run, true);
@@ -155,7 +156,8 @@ impl EmbeddedDriver {
         if !self.ledger.roster.contains_key(&process) {
             self.note(LedgerNote::Joined(process));
         }
-        // A leader that is deposed does not know it, so the lease waits until a majority has confirmed this one.
+        // A deposed leader may not know that it was deposed, so grant the lease only after a majority has confirmed
+        // this leader.
         let term = self.core.term();
         self.read(Box::new(move |driver| {
             if let Some(driver) =

@@ -105,7 +105,8 @@ impl EmbeddedDriver {
                     gone();
                 });
             }
-            // A node that never had an address was never ready, and is given up.
+            // Keep the node until its source is available. A node without an address was never ready, so it is dropped
+            // below.
             Some((wanted, NodeOrigin::Missing))
                 if self.core.state().node(node).is_some_and(|node| !node.address.is_empty()) =>
             {

@@ -128,7 +128,7 @@ impl EmbeddedDriver {
 
     pub(crate) fn submit_command(&mut self, command: ClientCommand, responder: Responder<Outcome>) {
         let number = self.requests.next_number();
-        // A submission has its name as key, for as long as the work is kept.
+        // A submission needs no idempotency key, because its name serves as one for as long as the work is retained.
         let key = || RequestKey(((u128::from(random()) << 64) | u128::from(number)).to_be_bytes());
         let key = command.submission().is_none().then(key);
         self.request(
@@ -187,7 +187,8 @@ impl EmbeddedDriver {
     }
 
     pub(super) fn handle_response(&mut self, number: u64, result: Result<Outcome, Refusal>) {
-        // The builder names a pool again that an earlier start has dropped. It is made anew once its nodes are gone.
+        // The builder may declare a pool that an earlier start has dropped. Retry, so that the pool is recreated once
+        // its nodes are gone.
         let is_early =
             matches!(result, Err(Refusal::PoolDeleting(_))) && self.requests.setup.contains(&number);
         if is_early || matches!(result, Err(Refusal::NotLeader | Refusal::Uncertain)) {
@@ -229,13 +230,13 @@ impl EmbeddedDriver {
         if let Ok(run) = self.find(&id) {
             let call = task.and_then(|task| self.calls.fences.get(&task)).copied();
             if call.is_some() {
-                // The leader looks for deadlocks at a heartbeat.
+                // Send the next heartbeat soon, because the leader checks for deadlocks on each heartbeat.
                 self.next_alive = self.next_alive.min(self.now.after(TICK));
             }
             self.requests.waiters.entry(run).or_insert((id, Vec::new())).1.push((responder, call));
             return self.notify_waiters(run);
         }
-        // This replica may only be behind.
+        // This replica may just be lagging, so catch up before reporting that the work is unknown.
         self.read(Box::new(move |driver| match driver.and_then(|driver| driver.find(&id).map(|_| driver)) {
             Ok(driver) => driver.wait(id, task, responder),
             Err(error) => drop(responder.send(Err(error))),

@@ -36,7 +36,7 @@ mod web_service {
     #[test]
     #[ignore = "started by each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn"]
     fn replica() -> Result<(), BoxError> {
-        // The pipe closes with the test, however that ends.
+        // Exit when stdin closes, which happens however the parent test ends.
         std::thread::spawn(|| {
             std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).unwrap();
             std::process::exit(0)
@@ -92,7 +92,7 @@ fn each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn() -
         for report in (0..).take_while(|_| !is_over.load(Ordering::SeqCst)) {
             let path = format!("/users/u{user}/reports/r{report}");
             send_request(user + report, 1, &path, Some(&"word ".repeat(report)));
-            // Another replica must know what one has acknowledged.
+            // A report that one replica has acknowledged must be visible on another replica.
             let result = send_request(user + report + 1, 1, &path, None);
             assert!(result.contains(&format!("\"words\":{report},")), "{path}: {result}");
             seen.lock().unwrap().insert(path, result);
@@ -106,7 +106,7 @@ fn each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn() -
                 std::thread::sleep(Duration::from_millis(5));
             }
         };
-        // Two rounds. The leader changes only when it is killed, so each round hits it.
+        // Kill each replica twice. The leader changes only when it is killed, so each round kills the leader too.
         for at in (0..6).map(|turn| turn % 3) {
             progress(16);
             replicas[at] = None;
@@ -120,7 +120,7 @@ fn each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn() -
     let _again: Vec<_> = (0..3).map(|at| ServiceProcess::start(root.path(), at)).collect();
     let seen = seen.into_inner()?;
     for (path, result) in &seen {
-        // A result names its replica and attempt, so a second accepted one would differ.
+        // A result includes its replica and attempt, so a second accepted result would differ from the first.
         for at in 0..3 {
             assert_eq!(send_request(at, 0, path, None), *result, "{path} at replica {}", at + 1);
         }

@@ -73,7 +73,7 @@ async fn work_that_cannot_be_read_waits_for_a_program_that_can() -> Tested {
     let id = scheduler.submit(Work::new("greet", "Ada").held()).await?;
     scheduler.shutdown().await?;
 
-    // More starts than a run may lose attempts.
+    // Restart more often than the number of attempts that a run may lose.
     for start in 0..11 {
         let scheduler =
             builder().function("greet", |number: u64, _| async move { Ok(number) }).start().await?;

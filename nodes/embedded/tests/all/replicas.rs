@@ -43,7 +43,7 @@ async fn all_replicas_return_on_new_ports_and_a_late_one_gets_results_by_a_snaps
         one.submit(echo(number).key(format!("n{number}"))).await?;
         assert_eq!(two.wait::<u64>(&format!("n{number}").into()).await?, number);
     }
-    // Each replica has one of the calls, and the second to shut down has no majority to record that.
+    // Each replica runs one of the calls. The second replica to shut down has no majority left to record its shutdown.
     one.submit(Work::new("hangs", ()).array(2)).await?;
     until_interrupted_for_free(&two, 2, 0).await;
     one.shutdown().await?;
@@ -89,7 +89,7 @@ fn the_calls_of_a_dead_replica_start_elsewhere_and_one_without_a_majority_stops_
     let mut next_start = || runtime.block_on(starts.recv()).expect("a sender is left");
     let (dead, _) = next_start();
     let mut events = replicas[&(dead % 3 + 1)].1.events();
-    // The end of its runtime gives a replica no chance to tell the others.
+    // Dropping the runtime simulates a crash: the replica cannot notify its peers.
     drop(replicas.remove(&dead));
     let (heir, is_dropped) = std::iter::repeat_with(next_start).find(|(number, _)| *number != dead).unwrap();
     runtime.block_on(async {

@@ -38,7 +38,7 @@ impl CallerCredential {
             CallerCredential::EndpointKey { endpoint, id, digest } => {
                 let table = app.serving.table();
                 let stored = table.endpoints.get(endpoint).map(|routed| &routed.stored);
-                // Only digests are compared, so the time of the answer tells nothing about a key.
+                // Only digests are compared, so the response time reveals nothing about a key.
                 let opened = stored.filter(|stored| {
                     let known = stored.asset.labels().get(&format!("{KEY}{id}"));
                     stored.spec.takes_keys && known == Some(&digest.to_string())
@@ -61,7 +61,7 @@ pub(crate) async fn find_attempt_owner(app: &App, node: NodeId, fence: Fence) ->
     };
     let mut found = app.read(find).await?;
     if found.is_none() {
-        // A node can hear of an attempt before this controller does.
+        // A node can learn of an attempt before this controller does, so catch up and look again.
         app.catch_up().await?;
         found = app.read(find).await?;
     }

@@ -57,13 +57,14 @@ impl AllowedHosts {
             return true;
         }
         let bare = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(&name);
-        // A foreign page can name this server by a host name that it controls, but not by an address.
+        // IP addresses are safe from DNS rebinding: a malicious page can reach this server only under a host name that
+        // it controls.
         bare.parse::<IpAddr>().is_ok_and(|ip| self.secure || ip.is_loopback() || ip == self.listen.ip())
     }
 
     /// Returns `true` if `origin` is a page that this server delivered at `host`.
     fn is_same_origin(&self, origin: &str, host: &str) -> bool {
-        // Without TLS, a proxy on this machine may offer HTTPS.
+        // If this server has no TLS, a proxy on the same machine may still serve it over HTTPS.
         let plain = origin.strip_prefix("http://").filter(|_| !self.secure);
         let rest = plain.or_else(|| origin.strip_prefix("https://"));
         rest.is_some_and(|rest| rest.eq_ignore_ascii_case(host))

@@ -144,7 +144,7 @@ impl Permit {
     /// other clients get the reason with their next request.
     fn watch_response(self, response: HttpResponse) -> HttpResponse {
         let size = response.body().size();
-        // A WebSocket watches its right itself, and says why it ends.
+        // A WebSocket session monitors its own permission, so that it can tell the client why it ends.
         if matches!(size, BodySize::None | BodySize::Sized(..SENT_AT_ONCE))
             || response.status() == StatusCode::SWITCHING_PROTOCOLS
         {

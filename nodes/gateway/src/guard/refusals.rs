@@ -46,7 +46,7 @@ pub(crate) fn note(app: &App, request: &RequestHead, peer: Option<IpAddr>, respo
     }
     let route = table::find(&request.method, request.path());
     let path = if route.is_some() || is_served { request.path() } else { "(another path)" };
-    // What follows a semicolon is advice for the caller, and may name the caller's other workspaces.
+    // Drop the text after a semicolon: it is advice for the caller, and may name the caller's other workspaces.
     let reason = problem.and_then(|problem| problem.detail.split("; ").next());
     let reason = reason.or(response.status().canonical_reason()).unwrap_or_default();
     let what = format!("{:.10} {path:.200}: {reason}", request.method.as_str());
@@ -69,7 +69,8 @@ fn find_workspace(app: &App, request: &RequestHead, need: RouteNeed, caller: &Ca
         RouteNeed::InWorkspace(_) => named.or_else(|| Some(DEFAULT_WORKSPACE.to_owned())),
         RouteNeed::InWorkspaces(_) => named,
         RouteNeed::Anywhere(_) => named.or_else(|| {
-            // A caller who has the role somewhere got as far as the body, which may have named any workspace.
+            // A caller who has the role in some workspace was refused only after the body was read, and the body may
+            // have named any workspace.
             let is_missing_role = check_right(need, caller.user(), None, &users).is_err();
             let is_member = users.role(caller.user(), Some(DEFAULT_WORKSPACE)).is_some();
             (is_missing_role && is_member).then(|| DEFAULT_WORKSPACE.to_owned())

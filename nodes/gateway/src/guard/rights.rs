@@ -65,7 +65,7 @@ pub(crate) fn check(
             if users.roles(user).highest() >= Some(role) {
                 return Ok(());
             }
-            // The role in one workspace is enough.
+            // The role in any one workspace would be enough, so the error names a single workspace.
             (role, Some(workspace.unwrap_or(DEFAULT_WORKSPACE)))
         }
         RouteNeed::InWorkspace(role) => (role, Some(workspace.unwrap_or(DEFAULT_WORKSPACE))),

@@ -14,7 +14,8 @@ pub(super) async fn refuse(mut stream: TcpStream) {
     let send = async {
         stream.write_all(build_response().as_bytes()).await?;
         stream.shutdown().await?;
-        // If unread bytes were left, the system would reset the connection, and the client could lose the answer.
+        // Drain the request. With unread bytes left, the kernel would reset the connection, and the client could lose
+        // the response.
         let mut unread = [0; 4096];
         while stream.read(&mut unread).await? > 0 {}
         io::Result::Ok(())

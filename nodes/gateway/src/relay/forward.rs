@@ -48,7 +48,7 @@ async fn send_until_response(
     tokio::select! {
         result = &mut response => return result,
         sent = send(out, body) => {
-            // A controller that has already responded reads no more of the body.
+            // Sending may fail because a controller that has already responded stops reading the body.
             if let Err(error) = sent {
                 tracing::debug!(%error, "a request's body was not forwarded completely");
             }

@@ -36,7 +36,7 @@ impl ForwardedRequests {
     pub(crate) fn start(app: web::Data<App>, local_address: SocketAddr) -> ForwardedRequests {
         let (sender, receiver) = mpsc::unbounded_channel::<ForwardedRequest>();
         app.controller.on_forwarded(Arc::new(move |forwarded| {
-            // If the thread has ended, the request is dropped. That breaks its stream off, which the sender notices.
+            // If the thread has ended, the request is dropped. That aborts its stream, which the sender notices.
             let _taken = sender.send(forwarded);
             std::future::ready(()).boxed()
         }));
@@ -90,7 +90,7 @@ async fn handle_request(
     };
     let span = request_span::open(&request.method, request.path());
     request_span::name_user(&span, request.caller.as_ref());
-    // A change is always completed, even if its client disconnects. A read is stopped.
+    // A write request always runs to completion, even if its client disconnects. A read request is canceled.
     let client_left =
         if request.only_reads() { Either::Right(reply.left()) } else { Either::Left(pending()) };
     let responding = async {

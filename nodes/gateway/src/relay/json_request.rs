@@ -47,7 +47,8 @@ impl JsonRules {
             {
                 None
             }
-            // These become other requests, and so must keep nothing of the budgets that those need.
+            // Azure requests are translated into internal requests, so they must not hold the memory budgets that those
+            // requests need.
             Dialect::Azure => {
                 Some(JsonRules { arriving: &budgets::BATCHES, parsed: Some(&budgets::TRANSLATED), ..default })
             }
@@ -136,13 +137,13 @@ async fn on_own_thread(
             () = sender.closed() => return,
             response = call.scope.clone().enter(routes.call_handler(&call, Payload::from(body))) => response,
         };
-        // The caller may have left a moment ago.
+        // The caller may have just disconnected.
         drop(sender.send(response.and_then(DetachedResponse::of)));
     };
     let runtime = Handle::current();
     let span = Span::current();
     let work = move || {
-        // The set ends with the last task that the handler has spawned on this thread.
+        // The `LocalSet` completes when the last task that the handler spawned on this thread has ended.
         let tasks = LocalSet::new();
         tasks.spawn_local(respond().instrument(span));
         runtime.block_on(tasks);

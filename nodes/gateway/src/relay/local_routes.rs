@@ -149,7 +149,8 @@ impl LocalRoutes {
             return respond_unmatched(&request.method, request.path());
         };
         let mut right = self.check_right(route, request);
-        // A new leader takes changes before it has applied all entries, and one of those may give the role.
+        // A new leader accepts writes before it has applied all log entries, and a pending entry may grant the role, so
+        // check again.
         if right.is_err() && idempotency_key::is_change(&request.method) && self.app.refresh_users().await {
             right = self.check_right(route, request);
         }
@@ -163,7 +164,8 @@ impl LocalRoutes {
     async fn call(&self, call: RouteCall, body: Payload) -> Result<HttpResponse, ApiError> {
         run_token::check_route(&self.app, call.request.caller.as_ref(), call.route).await?;
         call.route.check_query(call.request.path(), call.request.query())?;
-        // The answer to a change is never refused, because the change was made.
+        // Only responses to reads count against the memory budget. The response to a write is never refused, because
+        // the write has happened.
         let reader = call.scope.only_reads.then(|| call.request.holder());
         let response = match JsonRules::of(call.route, self.app.config.limits) {
             Some(rules) => json_request::handle_request(self, call, rules, body).await?,

@@ -125,7 +125,7 @@ impl RequestHead {
         if let Some(workspace) = workspace {
             let separator = if self.query().is_empty() { "" } else { "&" };
             let target = format!("{}?{}{separator}workspace={workspace}", head.uri.path(), self.query());
-            // Names of workspaces have only characters that need no escapes, but the target may become too long.
+            // Workspace names never need escaping, but parsing can fail if the URI becomes too long.
             head.uri =
                 Uri::from_str(&target).map_err(|error| bad_request(format!("invalid query: {error}")))?;
         }

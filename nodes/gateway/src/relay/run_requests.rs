@@ -70,12 +70,12 @@ async fn admit(
     local_address: SocketAddr,
 ) -> Result<RequestHead, ApiError> {
     let (owner, workspace) = find_attempt_owner(app, node, fence).await?;
-    // A request that names another workspace then has two, and is refused.
-    let own = format!("workspace={workspace}");
+    // Append the attempt's workspace. A request that names a different workspace then has two, and is rejected.
+    let workspace_param = format!("workspace={workspace}");
     let query = head.path_and_query.split_once('?');
-    if !query.is_some_and(|(_, query)| query.split('&').any(|pair| pair == own)) {
+    if !query.is_some_and(|(_, query)| query.split('&').any(|pair| pair == workspace_param)) {
         let separator = if query.is_some() { '&' } else { '?' };
-        head.path_and_query.push_str(&format!("{separator}{own}"));
+        head.path_and_query.push_str(&format!("{separator}{workspace_param}"));
     }
     let (mut request, _) = RequestHead::from_peer(head, local_address)?;
     request.caller = Some(Caller::of_attempt(&owner, fence));

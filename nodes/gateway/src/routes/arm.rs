@@ -76,7 +76,7 @@ pub(crate) fn no_route(method: &Method, path: &str) -> ApiError {
 /// Rewrites a problem document as `{"error": {"code": ..., "message": ...}}`. Any other response stays as it is.
 pub(crate) fn in_azure_form(response: HttpResponse) -> HttpResponse {
     problem::rewrite(response, |head, problem| {
-        // The client of Blob Storage reads the code here, also after HEAD.
+        // The Blob Storage client reads the error code from this header, which also works for HEAD requests.
         if let Ok(code) = HeaderValue::from_str(code(&problem)) {
             head.headers.insert(HeaderName::from_static("x-ms-error-code"), code);
         }

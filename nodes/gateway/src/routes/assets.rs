@@ -149,7 +149,8 @@ async fn delete(
         .is_some_and(|stored| stored.versions().iter().all(|known| known.version != version));
     let change = AssetChange::Delete { version: Some(version) };
     owners::permit(&app, &caller, &asset, &change).await?;
-    // A deletion that the core will refuse must change nothing. The core is still asked, since this may be a repeated request.
+    // Skip the hook if the core will refuse the deletion. Still send the command, because this may be a retried
+    // request.
     if !is_missing_version {
         handler.before_delete(AssetCall { app: &app, caller: &caller, asset: &asset }, key).await?;
     }

@@ -84,12 +84,12 @@ pub(crate) fn is_path(path: &str) -> bool {
 /// to the query, because MLflow's clients cannot add a query parameter, and replaces the prefix `ajax-api` that its web
 /// page uses.
 pub(crate) fn canonical(uri: &Uri) -> Uri {
-    // A URI that ends with a slash, joined with a path.
-    let whole = uri.path().strip_prefix('/').filter(|rest| is_path(rest)).unwrap_or(uri.path());
-    let named = whole.strip_prefix("/mlflow/").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
+    // Strip the double slash that results when a client joins a path to a URI with a trailing slash.
+    let full_path = uri.path().strip_prefix('/').filter(|rest| is_path(rest)).unwrap_or(uri.path());
+    let named = full_path.strip_prefix("/mlflow/").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
     let (workspace, path) =
         named.filter(|(workspace, path)| check::is_workspace(workspace) && is_path(path)).unzip();
-    let path = path.unwrap_or(whole);
+    let path = path.unwrap_or(full_path);
     let path = match path.strip_prefix("/ajax-") {
         Some(rest) if rest.starts_with("api/2.0/") => format!("/{rest}"),
         _ if path == uri.path() => return uri.clone(),
@@ -97,7 +97,7 @@ pub(crate) fn canonical(uri: &Uri) -> Uri {
     };
     let query =
         uri.query().map(str::to_owned).into_iter().chain(workspace.map(|name| format!("workspace={name}")));
-    // It fails only if it has become too long, and then the original has no route.
+    // Parsing fails only if the URI has become too long. The original URI then matches no route.
     format!("{path}?{}", query.collect::<Vec<_>>().join("&")).parse().unwrap_or_else(|_| uri.clone())
 }
 

@@ -158,7 +158,7 @@ async fn build_command(
     spec: &PoolSpec,
 ) -> ApiResult<ClientCommand> {
     let spec = &with_order(app, &workspace, spec).await?;
-    // The core refuses other users, with an answer that tells nothing about the pool.
+    // Leave non-operators to the core, whose refusal reveals nothing about the pool.
     if app.require(caller, AccessRole::Operator, &workspace).is_ok() {
         accelerators::refuse_change(app, workspace.clone(), spec).await?;
     }
@@ -168,7 +168,8 @@ async fn build_command(
     let command = match spec.machines() {
         Some(machines) => machine_pools::build_command(app, workspace, spec, machines).await?,
         None => {
-            // A mistyped `provider` is told before a size that only a cloud has.
+            // Check the provider first, so that a mistyped `provider` is reported instead of a size that only a cloud
+            // offers.
             let provider =
                 check_provider_settings(app, spec.provider()).map_err(|error| with_accounts(app, error))?;
             let size = find_catalogue_size(app, spec).map_err(|error| with_accounts(app, error))?;
@@ -344,7 +345,7 @@ fn with_original_capacity(state: &State, mut settings: PoolSettings) -> PoolSett
         && pool.settings.size.name == settings.size.name
     {
         settings.size.capacity = pool.settings.size.capacity;
-        // A change by its alias must not rename it.
+        // Changing the pool through its alias must not rename it.
         if pool.is_this_machine() {
             settings.name.clone_from(&pool.settings.name);
         }
@@ -407,9 +408,10 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
     let rented = core.state().rentals().pool(id);
     let of_provider = match ProviderSettings::of(core.state(), id) {
         Ok(ProviderSettings::Machines(machines)) => machine_pools::file_settings(machines),
-        Ok(ProviderSettings::Rented(own)) => rented
-            .map_or(Value::Null, |rented| rented_pools::file_settings(&settings.region, &own, &rented.terms)),
-        // As they are stored, also if this release cannot use them.
+        Ok(ProviderSettings::Rented(rented_settings)) => rented.map_or(Value::Null, |rented| {
+            rented_pools::file_settings(&settings.region, &rented_settings, &rented.terms)
+        }),
+        // Show the settings as stored, even if this release cannot use them.
         Ok(ProviderSettings::Local(_)) | Err(_) => {
             serde_json::from_slice(&settings.provider).unwrap_or(Value::Null)
         }

@@ -63,7 +63,7 @@ fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
 /// Compresses a complete JSON response with gzip. Streams are left unchanged, so that each event arrives immediately.
 async fn compress_response(response: HttpResponse) -> Result<HttpResponse, ApiError> {
     let is_long = matches!(response.body().size(), BodySize::Sized(COMPRESSED_FROM..));
-    // The server of a model may have compressed its answer itself.
+    // A model server may have compressed its response already.
     let is_encoded = response.headers().contains_key(header::CONTENT_ENCODING);
     if !is_long || is_encoded || !has_type(response.headers(), "application/json") {
         return Ok(response);

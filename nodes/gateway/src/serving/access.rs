@@ -60,10 +60,10 @@ impl<'a> ServedAddress<'a> {
                 let label = format!("{KEY}{id}");
                 let stored = digest.to_string();
                 endpoints.retain(|endpoint| endpoint.stored.asset.labels().get(&label) == Some(&stored));
-                // The permit watches one endpoint.
+                // Keep only the first match, because a permit monitors a single endpoint.
                 endpoints.truncate(1);
                 let endpoint = endpoints.first().ok_or_else(|| self.unknown_key(app))?.stored.key.clone();
-                // A key is a right of its own, which does not end with the role of the endpoint's owner.
+                // An endpoint key grants access by itself, even after the endpoint's owner has lost their role.
                 (CallerCredential::EndpointKey { endpoint, id: id.to_owned(), digest }, RouteNeed::User)
             }
             None => (

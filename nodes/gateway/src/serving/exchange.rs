@@ -228,7 +228,7 @@ impl Exchange {
         let stream = self.take_slot(slot, &head, body);
         let chunks = body.chunks(MAX_DATA).map(|chunk| ToInstance::Data(BlobData(chunk.to_vec())));
         for message in [ToInstance::Request(head)].into_iter().chain(chunks).chain([ToInstance::End]) {
-            // The reading below tells what has happened.
+            // If sending fails, the read below reports the cause.
             if stream.send.send_message(&message).await.is_err() {
                 break;
             }
@@ -268,13 +268,13 @@ impl Exchange {
         let inwards = async {
             while let Some(Ok(bytes)) = from_caller.next().await {
                 for chunk in bytes.chunks(MAX_DATA) {
-                    // If the instance has closed, its last bytes are still passed on.
+                    // Ignore send errors, so that the last bytes from an instance that has closed are still forwarded.
                     if send.send_message(&ToInstance::Data(BlobData(chunk.to_vec()))).await.is_ok() {
                         last_byte.set(Instant::now());
                     }
                 }
             }
-            // Dropping the stream would discard what is still on its way.
+            // Wait for delivery, because dropping the stream would discard data that is still in flight.
             let _closed = send.wait_delivered().await;
         };
         let outwards = async {
@@ -323,7 +323,8 @@ impl Exchange {
         let started_at = Instant::now();
         let mut reservations = FuturesUnordered::new();
         let mut last_cold = None;
-        // The instances that were asked. One that has refused has the time from which it may be asked again.
+        // The instances that were sent a reservation request. For an instance that refused, the entry holds the
+        // earliest retry time.
         let mut requested: Vec<(Fence, Option<Instant>)> = Vec::new();
         loop {
             let Some(now) = app.serving.table().deployments.get(&self.deployment.stored.key).cloned() else {
@@ -345,11 +346,11 @@ impl Exchange {
                 last_cold = Some(Instant::now());
                 self.wait_for_start(&now, started_at)?;
             }
-            // The time that it takes to reserve a free slot does not count against the limit on queueing.
+            // The time to reserve a free slot does not count against the queue timeout.
             let is_queued = now.ready().all(|link| link.pressure() > self.limits.concurrency);
-            let way = if is_queued { Duration::ZERO } else { RESERVE_TIMEOUT };
+            let reserve_time = if is_queued { Duration::ZERO } else { RESERVE_TIMEOUT };
             if last_cold.unwrap_or(started_at).elapsed()
-                > Duration::from_millis(self.limits.queue_wait_ms) + way
+                > Duration::from_millis(self.limits.queue_wait_ms) + reserve_time
             {
                 let limit = self.limits.queue_wait_ms;
                 return Err(self.fail(
@@ -406,7 +407,7 @@ impl Exchange {
             };
             let controller = self.app.controller.clone();
             let wake = command(stored.key.clone(), change);
-            // Without a leader this fails, and the request asks again in a second.
+            // Without a leader the wake-up fails, and the waiting request retries it after a second.
             actix_rt::spawn(async move { controller.execute_on_leader(None, wake).await });
         }
         drop(counts);

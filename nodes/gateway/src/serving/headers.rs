@@ -65,8 +65,8 @@ pub(super) fn for_server(app: &App, request: &HttpRequest, prefix: &str, path: &
     let protocols: Vec<&str> =
         items(request, PROTOCOLS).filter(|protocol| !protocol.starts_with(KEY_PROTOCOL)).collect();
     let protocols = protocols.join(", ");
-    // These replace what the caller has sent. One that is empty is left out.
-    let mut own = vec![
+    // These headers replace the caller's. A header with an empty value is removed.
+    let mut overrides = vec![
         ("x-forwarded-for", callers.as_str()),
         ("x-forwarded-host", text(request, "host").unwrap_or_default()),
         ("x-forwarded-proto", if app.url.starts_with("https:") { "https" } else { "http" }),
@@ -75,21 +75,23 @@ pub(super) fn for_server(app: &App, request: &HttpRequest, prefix: &str, path: &
         (PROTOCOLS, protocols.as_str()),
     ];
     if is_websocket(request) {
-        own.extend([("connection", "Upgrade"), ("upgrade", "websocket")]);
+        overrides.extend([("connection", "Upgrade"), ("upgrade", "websocket")]);
     }
-    // Any other key in those headers is meant for the server.
+    // Strip only Tidegate's credentials. Any other API key in those headers is meant for the model server.
     let is_secret = |value: &[u8]| {
         value.starts_with(KEY_PREFIX.as_bytes()) || extract_secret(request).map(str::as_bytes) == Some(value)
     };
     let is_dropped = |name: &str, value: &[u8]| {
         NOT_PASSED.contains(&name)
-            || own.iter().any(|(replaced, _)| *replaced == name)
+            || overrides.iter().any(|(replaced, _)| *replaced == name)
             || items(request, "connection").any(|listed| listed.eq_ignore_ascii_case(name))
             || KEY_HEADERS.contains(&name) && is_secret(value)
     };
     let given = request.headers().iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
-    let added =
-        own.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (*name, value.as_bytes()));
+    let added = overrides
+        .iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| (*name, value.as_bytes()));
     let headers = given.filter(|(name, value)| !is_dropped(name, value)).chain(added);
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     peer::HttpRequest {
@@ -107,7 +109,7 @@ pub(super) fn for_caller(
 ) -> HttpResponseBuilder {
     let mut response =
         HttpResponse::build(StatusCode::from_u16(head.status).unwrap_or(StatusCode::BAD_GATEWAY));
-    // A model must not tell clients where the controllers are.
+    // Drop `tidegate-` headers, so that a model server cannot send clients false controller addresses.
     let is_passed = |name: &str| !NOT_PASSED.contains(&name) && !name.starts_with("tidegate-");
     for (name, BlobData(value)) in head.headers.iter().filter(|(name, _)| is_passed(name)) {
         let value = if name == "location" {

@@ -46,7 +46,7 @@ pub(super) async fn handle_request(
     let limits = deployments.map(|deployment| deployment.stored.serving().spec.limits.body_bytes);
     let endpoint = match (read_requested_model(call, limits.max().unwrap_or(SMALL_BODY)).await?, endpoints) {
         (Some(name), _) => find(endpoints, &name)?,
-        // Some calls have no model, such as that for a stored response.
+        // Some calls name no model, such as fetching a stored response.
         (None, [only]) => *only,
         (None, _) => {
             let why =

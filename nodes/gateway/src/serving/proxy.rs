@@ -62,7 +62,7 @@ pub(crate) async fn handle_request(
     };
     cors::add_headers(request, &endpoints, response.headers_mut());
     let Some(endpoint) = named else { return openai::reword_error(response) };
-    // A deployment counts its own requests.
+    // Count only requests that reached no deployment, because each deployment counts its own.
     if !response.headers().contains_key(DEPLOYMENT_HEADER) {
         endpoint.meter.count(response.status().as_u16(), Duration::ZERO);
     }
@@ -90,7 +90,7 @@ async fn handle_admitted(
 ) -> HttpResponse {
     let permit = &access.permit;
     let respond = async |payload| {
-        // The payload of a WebSocket is the rest of its connection.
+        // Do not read a WebSocket's payload as a body, because it is the rest of the connection.
         let body = is_websocket(request).then(Bytes::new);
         let mut call = AdmittedCall { app, permit, workspace: address.workspace, request, payload, body };
         let result = match address.named {
@@ -120,7 +120,7 @@ impl AdmittedCall<'_> {
         if let Ok(name) = named {
             headers.insert(HeaderName::from_static(DEPLOYMENT_HEADER), name);
         }
-        // The portal has this origin too, so nothing that a model answers may act as a page of it.
+        // The portal shares this origin, so sandbox the response to keep a model's output from acting as a portal page.
         headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         Ok(response)
@@ -136,7 +136,7 @@ impl AdmittedCall<'_> {
                 413 => exchange.fail(413, format!("refuses this request: {}", problem.detail)),
                 _ => exchange.fail(429, format!("has no room for this request: {}", problem.detail)),
             })?;
-        // A copy of a handshake would hold a slot, and never get a message.
+        // Do not mirror a WebSocket handshake, because the copy would hold a slot and never receive a message.
         if is_websocket(self.request) {
             mirrors.clear();
         }
@@ -199,7 +199,7 @@ fn route(
     }
     let mut shares: Vec<(Chosen, u32)> =
         endpoint.traffic.iter().filter_map(|(name, share)| Some((find(name)?, *share))).collect();
-    // One that has never been ready leaves its share to those that have.
+    // A deployment that has never been ready leaves its traffic share to those that have been.
     if shares.iter().any(|(deployment, _)| deployment.stored.ledger.proven.is_some()) {
         shares.retain(|(deployment, _)| deployment.stored.ledger.proven.is_some());
     }

@@ -32,7 +32,7 @@ pub(super) async fn with_body(
         read_body(&mut exchange).await?;
         return Ok(response.body(SizedStream::new(length, stream::empty::<Result<Bytes, Infallible>>())));
     }
-    // The connection of a refused handshake can carry neither chunks nor another request.
+    // After a rejected WebSocket handshake, the connection supports neither a chunked body nor another request.
     if is_websocket(request) {
         return Ok(response.force_close().body(read_body(&mut exchange).await?));
     }
@@ -42,7 +42,7 @@ pub(super) async fn with_body(
     Ok(response.streaming(stream::try_unfold(exchange, |mut exchange| async move {
         let chunk = exchange.next_chunk().await;
         if chunk.is_err() {
-            // The connection breaks with the error, and the pieces before it must be out by then.
+            // The error aborts the connection, so give the earlier chunks time to be flushed.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         chunk.map(|chunk| chunk.map(|chunk| (chunk, exchange))).map_err(|problem| problem.0)

@@ -85,7 +85,7 @@ fn a_folder_is_uploaded_in_one_request() {
     job["code"] = folder["path"].clone();
     assert_eq!(server.post("/runs", &json!({"name": "a", "job": job})).status, 201);
 
-    // A file is refused as code although it is stored.
+    // A single file is rejected as code, even though it is stored.
     job["code"] = json!(format!("blob:{}", Digest::of(b"code")));
     for path in ["/runs", "/runs:dry-run"] {
         let refused = server.post(path, &json!({"name": "b", "job": job}));

@@ -70,7 +70,7 @@ fn an_upload_belongs_to_its_user_until_a_run_names_it() {
     assert_eq!(ann.upload("data", ""), 201);
     assert!(ann_elsewhere.reads("data") && !abe.reads("data") && !bob.reads("data"));
     let (status, response) = ann_elsewhere.submit("a", "inputs", input("data"));
-    // If the leader changes meanwhile, the command is sent again and finds its run.
+    // The status is 200 if the leader changed meanwhile, because the resent command then finds the existing run.
     assert!(matches!(status, 200 | 201), "{response}");
     assert!(abe.reads("data") && !bob.reads("data"));
     assert_eq!((ann.upload("shared", "?workspace=a"), ann.upload("shared", "?workspace=b")), (201, 403));

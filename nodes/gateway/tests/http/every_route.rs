@@ -30,7 +30,7 @@ fn head_is_answered_like_get_but_without_a_body() {
     let server = TestGateway::with_pool();
     assert_eq!(server.post("/runs", &json!({"name": "r", "job": job()})).status, 201);
     for (method, path, _) in operations(&server) {
-        // Waiting has its own test.
+        // Skip `/wait`, which blocks and is tested separately.
         if method != "GET" || path.ends_with("/wait") {
             continue;
         }
@@ -39,10 +39,10 @@ fn head_is_answered_like_get_but_without_a_body() {
         assert_eq!(head, get, "{path}: {text}");
         assert_eq!(text.split_once("\r\n\r\n").map(|(_, body)| body), Some(""), "{path}: {text}");
     }
-    // Health checks have no token.
+    // Health checks send no token.
     let (status, text) = server.raw(&format!("HEAD /healthz HTTP/1.1\nHost: {}", server.address));
     assert!(status == 200 && text.contains("content-length: 3"), "{text}");
-    // The log of a queued run has no end yet.
+    // HEAD must return even though the log of a queued run has not ended.
     assert_eq!(send(&server, "HEAD", "/api/v1/runs/r/logs?follow=true", "").0, 200);
     assert_eq!(send(&server, "HEAD", "/api/v1/runs/r/wait?timeout_s=0", "").0, 200);
 }

@@ -74,8 +74,8 @@ fn the_openapi_document_lists_exactly_the_served_routes() {
                 server.address
             );
             let (status, text) = server.raw(&request);
-            // A listed route gives its own answer, which may be an error. Other paths and methods say that they
-            // do not exist.
+            // A listed route gives its own response, which may be an error. Unlisted paths and methods are reported as
+            // nonexistent.
             let nowhere =
                 status == 405 || text.contains("problem:not-found\"") && text.contains("/openapi.json");
             assert_eq!(listed, !nowhere, "{method} {template}: {text}");

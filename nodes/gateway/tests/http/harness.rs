@@ -74,7 +74,7 @@ pub(crate) fn config(data: &Path, listen: SocketAddr) -> ControllerConfig {
         log: Default::default(),
         catalogue: Catalogue::builtin(),
         clouds: Default::default(),
-        // Not used: no pool in these tests ever gets a node.
+        // The program is never started, because no pool in these tests gets a node.
         worker_program: ("/nonexistent".into(), Vec::new()),
         set_up_node: Arc::new(|_| Err("these tests have no nodes".into())),
     }

@@ -44,7 +44,7 @@ fn clients_that_know_the_authority_are_served_with_a_token() {
     let refused = |head: &str| send_request(&server, authority(&server), head).unwrap();
     assert!(refused(status).starts_with("HTTP/1.1 401"));
     assert!(refused(&format!("{status}\nAuthorization: Bearer wrong")).starts_with("HTTP/1.1 401"));
-    // A page of another site, through a name that leads to this server.
+    // Simulate DNS rebinding: a page of another site uses a host name that resolves to this server.
     assert!(refused(&format!("{with_token}\nSec-Fetch-Site: cross-site")).starts_with("HTTP/1.1 421"));
 }
 

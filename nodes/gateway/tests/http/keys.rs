@@ -19,7 +19,7 @@ fn a_change_with_the_same_key_is_made_once_and_gets_the_same_answer() {
     let reused = server.post_as("cancel-a", "/runs/b/cancel", &json!({}));
     assert_eq!((reused.status, reused.problem().as_str()), (422, "key-reused"));
     assert_eq!(server.get("/runs/b").json()["state"], "Queued");
-    // A refusal is remembered with its key, too.
+    // A refusal is also cached under its idempotency key.
     assert_eq!(server.post_as("retry-b", "/runs/b/retry", &json!({})).problem(), "nothing-to-retry");
     assert_eq!(server.post("/runs/b/cancel", &json!({})).status, 200);
     assert_eq!(server.post_as("retry-b", "/runs/b/retry", &json!({})).problem(), "nothing-to-retry");
@@ -72,7 +72,7 @@ fn invalid_keys_are_refused() {
 /// Methods and paths of the routes whose handlers take an idempotency key, from the source text.
 fn routes_with_a_key() -> Vec<(String, String)> {
     let mut found = Vec::new();
-    // The routes of assets are registered by kind.
+    // Asset routes are registered per kind, so the search of the source below cannot find them.
     for kind in tidegate_scheduler::asset::AssetKind::ALL {
         found.push(("put".to_owned(), format!("/api/v1/{}/{{name}}", kind.plural)));
         found.push(("delete".to_owned(), format!("/api/v1/{}/{{name}}/versions/{{version}}", kind.plural)));
@@ -83,7 +83,7 @@ fn routes_with_a_key() -> Vec<(String, String)> {
             paths.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         }
         let text = if path.is_file() { fs::read_to_string(&path).unwrap() } else { String::new() };
-        // Such as `post("/api/v1/runs")]`, and the handler.
+        // Each item is an attribute such as `post("/api/v1/runs")]`, followed by its handler.
         for route in text.split("\n#[").skip(1) {
             let Some((method, (path, handler))) =
                 route.split_once("(\"").and_then(|(method, rest)| Some((method, rest.split_once("\")]")?)))

@@ -142,7 +142,7 @@ fn wrong_requests_are_refused_with_the_reason() {
     let huge = "x".repeat(200_000);
     assert_eq!(server.post_openly("/join", &json!({"secret": huge})).problem(), "too-large");
     assert_eq!(server.post_openly("/join", &join_request(&secret, "m 1", &request)).problem(), "bad-name");
-    // None of them has used the token.
+    // None of the rejected requests has consumed the token.
     assert_eq!(server.post_openly("/join", &join_request(&secret, "m1", &request)).status, 200);
 }
 

@@ -373,7 +373,7 @@ fn each_call_adds_one_version_while_the_leader_changes() {
     let followers = cluster.followers(leader);
     call_ok(cluster.any(), "POST registered-models/create", json!({"name": "m"}));
     let register = |server| loop {
-        // Clients repeat a call after 429, and some do not after 503.
+        // Retry only on 429, because some MLflow clients do not retry on 503.
         let (status, response) = send(
             server,
             (TOKEN, ""),

@@ -52,7 +52,7 @@ fn a_contributor_changes_only_its_own_things() {
     }
     for (line, body) in changes {
         let (status, problem) = ben.send(&line, &body);
-        // Released versions answer `not-allowed` for these two kinds, and clients may rely on that.
+        // Released versions return `not-allowed` for endpoints and schedules, and clients may rely on that.
         let is_released = line.contains("/endpoints/") || line.contains("/schedules/");
         let code = if is_released { "not-allowed" } else { "not-yours" };
         assert!(status == 403 && problem["type"].as_str().unwrap().ends_with(code), "{line}: {problem}");

@@ -6,7 +6,7 @@ use serde_json::json;
 #[test]
 fn a_line_of_the_log_names_the_route_and_the_user_but_not_the_path() {
     let log = tempfile::NamedTempFile::new().unwrap();
-    // The server has threads of its own, so the subscriber must be the global one.
+    // The server runs on its own threads, so the subscriber must be installed globally.
     let subscriber = tracing_subscriber::fmt().with_env_filter("tidegate_gateway=debug").with_ansi(false);
     subscriber.with_writer(log.reopen().unwrap()).init();
     let server = TestGateway::with_pool();

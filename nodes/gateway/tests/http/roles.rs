@@ -71,13 +71,13 @@ fn every_route_refuses_every_user_who_lacks_its_role() {
         let min_rank = ROLES.iter().position(|known| *known == role);
         let unauthorized = users.iter().filter(|(_, rank, place)| *rank < min_rank || !counts(place));
         let (same, others) = spellings(&path);
-        // Each user tries several spellings, and each spelling is tried.
+        // Each user tries several spellings of the path, and every spelling is tried at least once.
         let mut all = same.iter().chain(&others).cycle();
         let per_user = (same.len() + others.len()).div_ceil(unauthorized.clone().count()).max(2);
         for (token, rank, place) in unauthorized {
             for spelling in all.by_ref().take(per_user).chain([&path]) {
                 let server = servers[refused % 2];
-                // The body never comes, so the answer shows that it was not read.
+                // The body is never sent, so getting a response proves that the server did not read it.
                 let target = format!("{spelling}?workspace=default");
                 let got = status(
                     &mut server.begin(&(head(server, token, &method, &target) + "\nContent-Length: 9")),

@@ -51,7 +51,7 @@ fn impossible_runs_are_refused_with_a_reason() {
 #[test]
 fn a_batch_keeps_its_order_when_later_runs_are_checked_faster() {
     let server = TestGateway::with_pool();
-    // The first half needs more memory than a user's share, and the second half asks for the same names.
+    // The first 70 runs need more memory than a user's share, and the last 70 reuse their names.
     let run = |at: usize| {
         let command = if at < 70 { format!("echo {}", "x".repeat(20_000)) } else { "true".to_owned() };
         json!({"name": format!("r{}", at % 70), "job": {"command": command, "environment": "azureml:e@latest"}})

@@ -68,7 +68,7 @@ fn reads_and_changes_go_on_when_the_leader_dies_before_it_answers() {
     let cluster = GatewayCluster::start();
     let leader = cluster.leader();
     submit(cluster.any(), "one", 3);
-    // The leader's core stands still, as if its machine did: its links stay open, and it answers nothing.
+    // Block the leader's core, as if its machine had frozen: its links stay open, but it never responds.
     let (go_on, waiting) = mpsc::channel::<()>();
     let (stand, stands) = mpsc::channel();
     let controller = cluster.server(leader).controller().clone();
@@ -76,7 +76,7 @@ fn reads_and_changes_go_on_when_the_leader_dies_before_it_answers() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let stand = move |_: &tidegate_scheduler::Core| {
             stand.send(()).unwrap();
-            // It fails once the test lets the core go on.
+            // `recv` fails once the test drops the sender to unblock the core.
             waiting.recv().unwrap_err();
         };
         runtime.block_on(controller.read(stand)).unwrap();

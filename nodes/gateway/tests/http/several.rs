@@ -23,7 +23,7 @@ fn every_controller_answers_every_request() {
         assert_eq!((status["controller"].as_u64(), status["leader"].as_bool()), (Some(leader), Some(true)));
         let name = format!("r{at}");
         submit(follower, &name, 1);
-        // Every controller shows what another one has acknowledged.
+        // A run that one controller has acknowledged is visible on every controller.
         for other in 1..=3 {
             assert_eq!(cluster.server(other).get(&format!("/runs/{name}")).json()["state"], "Queued");
         }
@@ -108,7 +108,7 @@ fn forwarded_requests_are_never_forwarded_again() {
     assert!(matches!(follower, Err(ForwardError::NotLeading)), "{follower:?}");
     let as_follower = forward(from, others[1], &[user, ("tidegate-relay", "as-you-are")]).unwrap();
     assert!(as_follower.0 == 200 && as_follower.1.contains("\"leader\":false"), "{as_follower:?}");
-    // A controller's certificate does not stand for a user.
+    // A controller's certificate does not authenticate a user.
     assert_eq!(forward(from, leader, &[]).unwrap().0, 401);
 }
 
@@ -124,7 +124,7 @@ fn changes_are_made_once_while_the_leader_changes() {
         let followers = cluster.followers(leader);
         let one = followers[0];
         let two = followers[1];
-        // Retrying an element twice fails, so a repeated change would be noticed.
+        // Retrying an element twice fails, so a change that is applied twice would be noticed.
         let retrying = scope.spawn(|| {
             let mut retried = 0;
             while !stopped.load(Ordering::Relaxed) || retried < 20 {
@@ -163,7 +163,7 @@ fn changes_are_made_once_while_the_leader_changes() {
         run["elements"]
     );
     assert_eq!(cluster.any().get("/status").json()["open_runs"].as_u64(), Some(submitted + 1));
-    // The next leader knows the key, too.
+    // The next leader also knows the idempotency key.
     cluster.start_again(leader);
     let first = cluster.any().post_as("k", "/runs/many/cancel?element=1", &json!({}));
     let by_leader = cluster.leader();

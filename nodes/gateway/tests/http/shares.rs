@@ -77,7 +77,7 @@ fn pipelines_that_expand_beyond_the_limits_are_refused() {
     let repeating = json!({"command": "true", "inputs": many(1000, &json!("${{parent.inputs.x}}"))});
     for (mut pipeline, error) in [
         (json!({"settings": defaults, "jobs": many(1000, &step)}), "values together"),
-        // The key shows that it ends at an expression, before the whole step is made.
+        // The key in the error shows that expansion stops at one expression, before the whole step is built.
         (json!({"inputs": {"x": "x".repeat(30_000)}, "jobs": {"a": repeating}}), "job.jobs.a.inputs.v559"),
         (json!({"jobs": {"a".repeat(30_000): step}}), "a…a"),
     ] {

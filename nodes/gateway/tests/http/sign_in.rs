@@ -137,7 +137,7 @@ fn a_code_works_once_and_only_in_its_own_sign_in() {
     assert_refused(&changed(json!({"flow": "forged"})), "unknown");
     assert!(!rig.issuer.has_received("/token"));
     let token = granted(&rig.finish(&own), "token");
-    // This issuer would accept the code again.
+    // The mock issuer would accept the code again, so the server itself must reject it.
     assert_refused(&rig.finish(&own), "used before");
     assert_refused(&rig.finish(&other), "nonce");
     assert_eq!(rig.get(&token, "/runs").0, 200);
@@ -206,7 +206,7 @@ fn a_sign_in_expires_without_the_issuer_and_returns_with_it() {
     let token = granted(&rig.sign_in(&json!({})), "token");
     let wait_for_text =
         |text: &str| wait_for(text, || rig.get(&token, "/whoami").1.contains(text).then_some(()));
-    // The refresh token is replaced, but the groups cannot be read.
+    // The issuer rotates the refresh token, but the groups cannot be read.
     rig.issuer.set_response("/token", 200, json!({"access_token": "a", "refresh_token": "second"}));
     wait_for_text("expired");
     wait_for("the new refresh token is used", || {

@@ -46,7 +46,7 @@ fn a_pool_of_machines_is_made_changed_and_kept() {
     assert_eq!((&made["provider"], &made["vcpu"], &made["gpus"]), (&json!("static"), &json!(8), &json!(1.0)));
     assert_eq!(made["tidegate"], json!({"provider": "static", "setup": "make"}));
     join(&server);
-    // What a node offers stays, and the number of nodes follows from the machines.
+    // The node size is unchanged, and the number of nodes follows from the machines that have joined.
     let changed =
         server.put("/pools/lab", &pool(json!({"provider": "static", "preemption": "bands"}))).json();
     assert_eq!((&changed["vcpu"], &changed["max_instances"]), (&json!(8), &json!(2)));

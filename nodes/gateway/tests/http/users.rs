@@ -76,13 +76,13 @@ fn changes_of_assets_and_cluster() -> Vec<(&'static str, &'static str, Value, Op
             json!({"definition": {"trigger": {"type": "cron", "expression": "0 0 29 2 *"}, "create_job": job()}}),
             Some("contributor"),
         ),
-        // That run belongs to its caller, and the schedule does not change.
+        // The triggered run belongs to the caller, and the schedule does not change.
         ("POST", "/schedules/s/trigger", nothing(), Some("contributor")),
-        // The schedule now belongs to the owner, who has applied it last.
+        // At this point the schedule belongs to the user with the `owner` role, who applied it last.
         ("POST", "/schedules/s/pause", nothing(), Some("operator")),
         ("POST", "/schedules/s/resume", nothing(), Some("operator")),
         ("DELETE", "/schedules/s", Value::Null, Some("operator")),
-        // The endpoint stays that of the contributor, who has made it.
+        // The endpoint still belongs to the contributor who created it.
         ("PUT", "/endpoints/e", json!({"definition": {}}), Some("contributor")),
         (
             "PUT",
@@ -194,7 +194,7 @@ fn a_user_sees_nothing_outside_its_workspaces() {
     assert!(refused > 10, "{refused}");
     assert_eq!(send(&server, &far, "GET", "/runs?workspace=lab", &Value::Null).0, 200);
     assert_eq!(send(&server, &near, "GET", "/runs/theirs", &Value::Null).0, 200);
-    // A list without a workspace covers those that the user may see.
+    // A list request without a workspace covers the workspaces that the user may see.
     let (status, text) = send(&server, &near, "GET", "/runs", &Value::Null);
     assert!(status == 200 && text.contains("theirs"), "{text}");
     let (status, text) = send(&server, &far, "GET", "/runs?limit=5", &Value::Null);
@@ -253,7 +253,7 @@ fn a_token_ends_at_once_on_every_controller() {
         serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap()
     };
     let renewed = renewed["token"].as_str().unwrap();
-    // The first token can go, because the cluster has another owner.
+    // The initial `admin` user can be deleted, because the cluster has another owner.
     assert_eq!(follower.delete("/users/admin").status, 204);
     for server in (1..=3).map(|id| cluster.server(id)) {
         let refused = |token: &str| send(server, token, "GET", "/whoami", &Value::Null).0 == 401;

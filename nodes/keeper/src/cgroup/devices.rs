@@ -65,7 +65,8 @@ fn build_program(devices: &[(u32, u32)]) -> Vec<BpfInstruction> {
             if cfg!(target_endian = "little") { target | (source << 4) } else { (target << 4) | source };
         BpfInstruction { code, registers, offset, value }
     };
-    // Register 1 points to three 32-bit values: the access with the device's type in its low half, the major and the minor.
+    // Register 1 points to three 32-bit values: the access type (with the device type in its low half), the major and
+    // the minor number.
     let load = |register, offset| instruction(0x61, register, 1, offset, 0);
     let mask = |register, bits| instruction(0x57, register, 0, 0, bits);
     let skip_unless = |register, value, count| instruction(0x55, register, 0, count, value);
@@ -110,7 +111,7 @@ pub(super) fn deny_in_v2(cgroup: BorrowedFd<'_>, files: &[PathBuf]) -> io::Resul
         instructions: instructions.as_ptr() as u64,
         license: c"MIT".as_ptr() as u64,
     };
-    // SAFETY: the request and what it points to outlive the call, which returns a new descriptor.
+    // SAFETY: the request and the data that it points to outlive the call, which returns a new file descriptor.
     let program = unsafe { OwnedFd::from_raw_fd(call_bpf(BPF_PROG_LOAD, &load)?) };
     let attach = BpfAttachRequest {
         cgroup: cgroup.as_raw_fd(),
@@ -128,7 +129,7 @@ pub(super) fn deny_in_v2(cgroup: BorrowedFd<'_>, files: &[PathBuf]) -> io::Resul
 ///
 /// `request` is the first part of the `bpf_attr` of this command, and its pointers are valid.
 unsafe fn call_bpf<T>(command: libc::c_int, request: &T) -> io::Result<i32> {
-    // SAFETY: see above. The kernel takes the rest of the structure for zeros.
+    // SAFETY: the caller guarantees that `request` is valid. The kernel treats the rest of `bpf_attr` as zeros.
     let result =
         unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_ref(request), size_of::<T>()) };
     if result >= 0 {

@@ -127,7 +127,8 @@ mod tests {
             freezer.thaw().unwrap();
             cat.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
             freeze();
-            // As the successor of a dead keeper does. That may reap the process too.
+            // Remove the frozen cgroup, as a new keeper does after a crash. This may also reap the process, so `wait`
+            // can fail.
             super::super::remove_tree(root.folder()).unwrap();
             assert!(!cat.wait().is_ok_and(|status| status.success()));
         }

@@ -65,7 +65,7 @@ fn hierarchy(line: &str, groups: &str) -> Option<Hierarchy> {
     let mut file_system = file_system.split(' ');
     let kind = file_system.next()?;
     let options = file_system.nth(1)?;
-    // `4:memory:/path`, or `0::/path` for the unified hierarchy.
+    // Each line looks like `4:memory:/path`, or `0::/path` for the unified hierarchy.
     let mut groups = groups.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
         Some((fields.next()?, fields.next()?))

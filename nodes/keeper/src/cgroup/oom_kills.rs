@@ -21,7 +21,7 @@ impl OomKills {
         let mut bytes = [0; 512];
         let length = file.read_at(&mut bytes, 0)?;
         let text = String::from_utf8_lossy(&bytes[..length]);
-        // Kernels before 4.13 have no such line: the number is unknown.
+        // Kernels before 4.13 have no `oom_kill` line, so the count is unknown and reported as 0.
         let total =
             text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok()).unwrap_or(0_u64);
         Ok(total.saturating_sub(self.seen.swap(total, Ordering::Relaxed)))

@@ -89,7 +89,8 @@ impl CgroupRoot {
             pids: make("pids", "pids.max"),
         };
         folders.all().next()?;
-        // In a hierarchy that it shares with a limit, it would freeze the slot's thread too.
+        // Skip a freezer that shares its hierarchy with a resource controller, because it would also freeze the slot's
+        // thread.
         let freezer = Freezer::all(mounts, name).find(|one| folders.all().all(|other| other != one.folder()));
         let confinement = Confinement {
             freezer: freezer.is_some(),
@@ -104,7 +105,7 @@ impl CgroupRoot {
     }
 
     pub(super) fn folders(&self) -> Vec<PathBuf> {
-        // The freezer comes first: frozen processes would keep the others from being removed.
+        // List the freezer first, because frozen processes would block the removal of the other cgroups.
         let folders = self.freezer.iter().map(Freezer::folder).chain(self.folders.all());
         folders.chain(self.devices.as_deref()).map(Path::to_owned).collect()
     }
@@ -161,7 +162,7 @@ fn prepare_root(folder: &Path, needs: &str) -> io::Result<PathBuf> {
 
 impl Cgroup {
     pub(super) fn enter(&self) -> io::Result<()> {
-        // 0 means the calling thread.
+        // Writing 0 to `tasks` moves the calling thread into the cgroup.
         self.folders.all().try_for_each(|folder| set(&folder.join("tasks"), 0))
     }
 
@@ -206,7 +207,7 @@ impl Cgroup {
         if let Some(folder) = &self.folders.pids
             && (now.pids != limits.pids || self.sealed.load(Ordering::Relaxed))
         {
-            // One more than requested, for the slot's own thread.
+            // Allow one more task than requested, for the slot's own thread.
             let max = limits.pids.map_or("max".to_owned(), |pids| (u64::from(pids) + 1).to_string());
             set(&folder.join("pids.max"), max)?;
             self.sealed.store(false, Ordering::Relaxed);
@@ -219,12 +220,13 @@ impl Cgroup {
         if let Some(count) = &self.count {
             let mut text = [0; 24];
             let len = count.read_at(&mut text, 0)?;
-            // At most the slot's own thread, and the command, which has ended but is not reaped yet.
+            // Up to two tasks are expected: the slot's own thread, and the command, which has exited but is not reaped
+            // yet.
             if matches!(text[..len].trim_ascii_end(), b"0" | b"1" | b"2") {
                 return Ok(false);
             }
         }
-        // The count includes zombies, which `cgroup.procs` leaves out.
+        // A higher count may be due to zombies, so check `cgroup.procs`, which omits them.
         let Some(folder) = self.folders.all().next() else {
             return Ok(false);
         };
@@ -235,13 +237,13 @@ impl Cgroup {
         let Some(folder) = self.folders.all().next() else {
             return Ok(());
         };
-        // Nothing can fork from here on, so even a fork bomb ends. The next run sets its own limit again.
+        // Forbid further forks, so that even a fork bomb can be killed. The next run sets its own limit again.
         if let Some(pids) = &self.folders.pids {
             set(&pids.join("pids.max"), 0)?;
             self.sealed.store(true, Ordering::Relaxed);
         }
         kill_members(&folder.join("cgroup.procs"))?;
-        // With SIGKILL pending they execute nothing more.
+        // Thaw the processes so that they can die. With SIGKILL pending, they execute no more code.
         self.set_frozen(false)
     }
 

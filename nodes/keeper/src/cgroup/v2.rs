@@ -305,7 +305,7 @@ mod tests {
         group.limit(&CgroupLimits::default()).unwrap();
         let pid = group.spawn(&command).unwrap();
         let mut status = 0;
-        // SAFETY: our own child, and a pointer that lives through the call.
+        // SAFETY: `pid` is our own child, and `status` outlives the call.
         assert_eq!(unsafe { libc::waitpid(pid, &mut status, 0) }, pid);
         status
     }

@@ -46,7 +46,7 @@ pub fn read_frozen_runs(folder: &Path) -> io::Result<Vec<Duration>> {
         opened => opened?,
     };
     let age = file.metadata()?.modified()?.elapsed().unwrap_or_default();
-    // The file outlasts a run that is killed, and a reboot.
+    // Skip stale entries: the file survives both a killed run and a reboot.
     let is_alive =
         |pid: &&str| age <= Duration::from_micros(boot_us()) && Path::new("/proc").join(pid).exists();
     Ok(io::read_to_string(file)?.lines().filter(is_alive).map(|_| age).collect())

@@ -139,7 +139,7 @@ fn find_served_program(process: ProcfsProcess, roles: &StopRoles) -> Option<Proc
     if let Some((supervisor, _)) = ancestry.iter().skip(1).find(|(_, role)| *role == StopRole::Supervisor) {
         return Some(*supervisor);
     }
-    // Below a loader, a handler is that of a decoder or a download, which saves nothing.
+    // Ignore signal handlers below a data loader: they belong to decoders or downloads, which save nothing.
     let loader = ancestry.iter().position(|(_, role)| *role == StopRole::Loader).unwrap_or(0);
     let saver = loader + ancestry[loader..].iter().position(|(_, role)| *role == StopRole::Saver)?;
     let (_, child) = ancestry[saver.checked_sub(1)?];

@@ -28,11 +28,11 @@ pub fn can_overlay(scratch: &Path) -> bool {
         let plan = ContainerPlan { changes: scratch.to_owned(), ..ContainerPlan::default() };
         fs::create_dir_all(scratch.join("lower/package/module"))?;
         unshare_mounts()?;
-        // Installers replace whole folders, which overlays do not support on every file system.
+        // Test replacing a whole directory, which installers do and overlayfs does not support on every file system.
         let package = lay(&plan, &scratch.join("lower"))?.join("package");
         fs::remove_dir_all(&package).and_then(|()| fs::create_dir(&package))
     };
-    // The mounts end with their thread.
+    // Probe on a separate thread, whose mounts disappear when it exits.
     geteuid().is_root() && std::thread::scope(|scope| matches!(scope.spawn(attempt).join(), Ok(Ok(()))))
 }
 
@@ -52,7 +52,7 @@ pub(super) fn enter_on_host(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     if let Some(user) = &plan.user {
         user.become_it().map_err(step_context("take the rights of the run's user"))?;
     }
-    // Changing the user has cleared the parent-death signal.
+    // Restore the parent-death signal, which switching users has cleared.
     set_parent_process_death_signal(death).map_err(step_context("restore its own settings"))?;
     std::env::set_current_dir(&plan.work).map_err(step_context("enter the working directory"))
 }

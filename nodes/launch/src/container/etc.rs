@@ -40,7 +40,7 @@ impl EtcFiles {
         let host_files = FROM_HOST.into_iter().filter_map(|path| Some((path, fs::read(path).ok()?)));
         Ok(Self {
             user,
-            // Programs such as PyTorch fail for a user without a name.
+            // Fall back to a placeholder, because programs such as PyTorch fail if the user has no name.
             name: name.unwrap_or_else(|| "user".to_owned()),
             groups: groups.collect(),
             host_files: host_files.collect(),
@@ -61,7 +61,7 @@ impl EtcFiles {
         let shell = env::var(env_vars::SHELL).unwrap_or_else(|_| "/bin/sh".to_owned());
         let users = read("/etc/passwd")?;
         let line = format!("{}:x:{user}:{group}::{home}:{shell}\n", self.name);
-        // The image's own root has a home there.
+        // Keep the image's own entry for root, whose home directory exists in the image.
         if user != 0 || !has_id(&users, 0) {
             replace(Path::new("/etc/passwd"), format!("{line}{users}").as_bytes())?;
         }
@@ -114,7 +114,7 @@ fn make_home(home: &Path, (user, group): (u32, u32)) -> io::Result<()> {
     }
     let folder = fs::File::open(home)?;
     let found = folder.metadata()?;
-    // The job chooses the path, and a folder of the host keeps its owner.
+    // The job chooses this path, so never change the owner of an existing directory that is mounted from the host.
     let is_of_image = found.dev() == fs::metadata("/")?.dev();
     if is_new || is_of_image && found.uid() != user {
         fchown(folder, Some(user), Some(group))

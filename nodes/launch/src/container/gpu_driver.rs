@@ -78,7 +78,7 @@ impl GpuDriver {
             return Ok(Self { files, links, folders: vec![of_wsl], allows_compat: false });
         }
         let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-        // Of Debian, of Red Hat, and of Google's machines.
+        // These are the driver's library directories on Debian, on Red Hat, and on Google's machines.
         let places = [multiarch.as_str(), "/usr/lib64", "/usr/local/nvidia/lib64"].map(Path::new);
         let target = library_folder(image, &places[..2]);
         let libraries = find_driver_libraries(&places)?.into_iter().filter_map(|library| {
@@ -130,7 +130,7 @@ impl OpenedDriver {
         if replaceable.is_some() && of_image > replaceable {
             folders.insert(0, COMPAT.into());
         }
-        // Most programs find the libraries without the cache.
+        // Only warn on failure, because most programs find the libraries without the loader's cache.
         if let Err(error) = loader_cache::renew(&folders) {
             eprintln!("tidegate: cannot put the GPU driver into the cache of the image's loader: {error}");
         }
@@ -168,7 +168,7 @@ fn find_driver_libraries(places: &[&Path]) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
-        // A link may lead to a file that is gone.
+        // `is_file` skips dangling symlinks.
         if path.file_name().is_some_and(is_driver) && path.is_file() {
             found.push(path);
         }

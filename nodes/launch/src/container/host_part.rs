@@ -84,7 +84,7 @@ pub(super) fn change_mount(
         propagation: 0,
         userns_fd: ids.map_or(0, |ids| ids.as_raw_fd() as u64),
     };
-    // SAFETY: the pointers are to values that live through the call, and the size is that of the second one.
+    // SAFETY: both pointers refer to values that outlive the call, and the size is that of the attribute structure.
     let changed = unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,

@@ -40,7 +40,7 @@ pub(crate) struct Container {
 
 /// Returns the path of bash, or else of sh, in the file system at `root`. Returns `None` if it has neither.
 pub fn shell_in(root: &Path) -> Option<&'static str> {
-    // Links are not followed: from here, an absolute one would lead to the host's files.
+    // Do not follow symlinks: outside the container, an absolute target would resolve to the host's files.
     let exists = |shell: &&str| fs::symlink_metadata(root.join(shell.trim_start_matches('/'))).is_ok();
     ["/bin/bash", "/usr/bin/bash", "/bin/sh", "/usr/bin/sh"].into_iter().find(exists)
 }
@@ -67,7 +67,7 @@ impl Container {
         let open = |name: &str| File::open(format!("{place}/{name}")).map(OwnedFd::from);
         let users = |process: &str| fs::metadata(format!("{process}/ns/user")).map(|found| found.ino());
         let has_own_users = users(&place)? != users("/proc/self")?;
-        // An ordinary user can enter only the mounts of a user namespace of their own.
+        // An unprivileged user can enter a mount namespace only if it belongs to a user namespace that they own.
         if !(has_image || has_own_users || rustix::process::geteuid().is_root()) {
             return Ok(None);
         }

@@ -99,12 +99,13 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
         layers::limit_shared_memory(bytes).map_err(step_context("make `/dev/shm`"))?;
     }
     identity.write().map_err(step_context("write the run's user and the host's names into `/etc`"))?;
-    // Last, since a link of the image could lead through it to the host's files while this process writes as root.
+    // Attach `/proc` last: while this process writes as root, a symlink in the image could reach the host's files
+    // through `/proc`.
     processes.attach().map_err(step_context("attach a directory of the host"))?;
     if let Some(user) = &plan.user {
         user.become_it().map_err(step_context("take the rights of the run's user"))?;
     }
-    // Changing the user has cleared the parent-death signal.
+    // Restore the parent-death signal, which switching users has cleared.
     set_parent_process_death_signal(death).map_err(step_context("restore its own settings"))?;
     std::env::set_current_dir(&plan.work).map_err(step_context("enter the working directory"))
 }

@@ -59,7 +59,7 @@ pub(super) fn make_namespaces(propagation: MountPropagationFlags) -> io::Result<
     let user = geteuid();
     let group = getegid();
     let flags = if is_root() { UnshareFlags::NEWNS } else { UnshareFlags::NEWNS | UnshareFlags::NEWUSER };
-    // SAFETY: the descriptors stay shared.
+    // SAFETY: the file descriptor table is not unshared.
     unsafe { unshare_unsafe(flags) }?;
     if !user.is_root() {
         fs::write("/proc/self/setgroups", "deny")?;
@@ -72,14 +72,15 @@ pub(super) fn make_namespaces(propagation: MountPropagationFlags) -> io::Result<
 /// Mounts a writable layer over the image, and returns the merged folder.
 pub(super) fn make_root(plan: &ContainerPlan) -> io::Result<PathBuf> {
     let user = plan.user.as_ref().map(|user| (user.user, user.group));
-    // Without it, the run's user cannot change what belongs to the image's user, which is mostly root.
+    // Without an id mapping, the run's user cannot modify files that belong to the image's user, who is usually root.
     let ids =
         user.and_then(|user| swapped_ids::create_namespace(plan.image_user.unwrap_or_default(), user).ok());
     fs::create_dir_all(&plan.changes)?;
     let mut refused = None;
     for in_memory in [false, true] {
         if in_memory {
-            // The disk's file system may not be able to hold the layer, such as that of a container in which the agent runs.
+            // Fall back to tmpfs: the disk's file system may not support an overlay layer, for example if the agent
+            // itself runs in a container.
             mount("tmpfs", &plan.changes, "tmpfs", MountFlags::empty(), None)?;
         }
         for ids in ids.iter().map(Some).chain([None]) {
@@ -97,7 +98,7 @@ fn lay(plan: &ContainerPlan, ids: Option<&OwnedFd>, user: Option<(u32, u32)>) ->
     if let Some(ids) = ids {
         change_mount(image.as_fd(), libc::MOUNT_ATTR_IDMAP, Some(ids.as_fd()))?;
     }
-    // The names in the options are relative, so no path needs escapes.
+    // Use relative paths in the mount options, so that nothing needs escaping.
     std::env::set_current_dir(&plan.changes)?;
     for name in ["image", "upper", "work", "root"] {
         match fs::create_dir(name) {
@@ -119,9 +120,11 @@ fn lay(plan: &ContainerPlan, ids: Option<&OwnedFd>, user: Option<(u32, u32)>) ->
 }
 
 fn mount_overlay() -> io::Result<()> {
-    // Ordinary users cannot write the attributes by which root notes deleted folders.
+    // Unprivileged users cannot write the extended attributes with which overlayfs marks deleted directories, so they
+    // need `userxattr`.
     let attributes = if is_root() { "" } else { ",userxattr" };
-    // The layer is deleted with the run, so nothing needs to reach the disk. Linux before 5.10 does not know that.
+    // Try `volatile` first: the layer is deleted with the run, so it never needs syncing. Linux before 5.10 rejects
+    // that option.
     let mut mounted = Ok(());
     for volatile in [",volatile", ""] {
         let options = format!("lowerdir=image,upperdir=upper,workdir=work{attributes}{volatile}");
@@ -138,7 +141,7 @@ fn mount_overlay() -> io::Result<()> {
 pub(super) fn change_root(root: &Path) -> io::Result<()> {
     std::env::set_current_dir(root)?;
     match pivot_root(".", ".") {
-        // The old root now lies on the new one.
+        // `pivot_root` has stacked the old root on top of the new one, so detach it.
         Ok(()) => unmount(".", UnmountFlags::DETACH)?,
         // `pivot_root` fails if the host runs from its initramfs.
         Err(rustix::io::Errno::INVAL) => chroot(".")?,

@@ -31,7 +31,7 @@ pub(super) fn renew(folders: &[PathBuf]) -> io::Result<()> {
     fs::create_dir_all("/etc/ld.so.conf.d")?;
     let lines: String = folders.iter().map(|folder| format!("{}\n", folder.display())).collect();
     super::etc::replace(Path::new(SETTINGS), lines.as_bytes())?;
-    // Red Hat's loader knows `/usr/lib64` by itself, and the `ldconfig` of Debian does not.
+    // Add `/usr/lib64` explicitly: Red Hat's loader searches it by default, but Debian's `ldconfig` does not.
     let done =
         Command::new(program()).args(folders).arg("/usr/lib64").env_clear().stdin(Stdio::piped()).output()?;
     if done.status.success() {

@@ -44,18 +44,18 @@ pub(super) fn write_start_script() -> io::Result<()> {
 /// Returns the paths of the shared libraries that this process has loaded, under the names by which it looked them up.
 fn libraries() -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = Vec::new();
-    // SAFETY: `note` gets the pointer to `found`, which lives through the call and is used by nothing else meanwhile.
+    // SAFETY: the callback gets a pointer to `found`, which outlives the call and is not used elsewhere meanwhile.
     unsafe { libc::dl_iterate_phdr(Some(note), (&raw mut found).cast()) };
     found
 }
 
 unsafe extern "C" fn note(library: *mut libc::dl_phdr_info, _size: usize, found: *mut c_void) -> c_int {
-    // SAFETY: the system gives a valid description, and `libraries` the list.
+    // SAFETY: `dl_iterate_phdr` passes a valid `dl_phdr_info`, and `libraries` passes a pointer to its list.
     let (name, found) = unsafe { ((*library).dlpi_name, &mut *found.cast::<Vec<PathBuf>>()) };
     if !name.is_null() {
-        // SAFETY: names end with a zero byte.
+        // SAFETY: `dlpi_name` is a NUL-terminated string.
         let path = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(name) }.to_bytes()));
-        // The program itself has no name here, and a part of the kernel has no path.
+        // Skip the executable itself, whose name is empty, and the kernel's vDSO, which has no path.
         if path.is_absolute() {
             found.push(path.to_owned());
         }

@@ -12,18 +12,18 @@ use rustix::thread::{UnshareFlags, unshare_unsafe};
 /// root can do this, in a single-threaded process.
 pub(super) fn create_namespace(of_image: (u32, u32), (user, group): (u32, u32)) -> io::Result<OwnedFd> {
     let (mut own, mut theirs) = UnixStream::pair()?;
-    // SAFETY: this process has one thread, so the child can do what it likes.
+    // SAFETY: this process is single-threaded, so the child is not restricted to async-signal-safe calls.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
         0 => {
             drop(own);
-            // SAFETY: the child shares no descriptors.
+            // SAFETY: the child does not share its file descriptor table with any thread.
             let made = unsafe { unshare_unsafe(UnshareFlags::NEWUSER) };
             if made.is_ok() && theirs.write_all(&[1]).is_ok() {
-                // Until the parent has opened the namespace, and closes its end.
+                // Block until the parent has opened the namespace and closed its end of the socket.
                 let _closed = theirs.read(&mut [0]);
             }
-            // SAFETY: ends the child without running what the parent has registered for its own end.
+            // SAFETY: `_exit` terminates the child without running the parent's exit handlers.
             unsafe { libc::_exit(0) }
         }
         child => {
@@ -34,7 +34,7 @@ pub(super) fn create_namespace(of_image: (u32, u32), (user, group): (u32, u32)) 
                 File::open(format!("/proc/{child}/ns/user"))
             });
             drop(own);
-            // SAFETY: our own child, which ends now and is reaped only here.
+            // SAFETY: `child` is our own child, which is about to exit and is reaped only here.
             unsafe { libc::waitpid(child, std::ptr::null_mut(), 0) };
             opened.map(OwnedFd::from)
         }

@@ -93,7 +93,7 @@ impl TestImage {
         let child = unsafe { libc::fork() };
         if child == 0 {
             let code = std::panic::catch_unwind(|| {
-                // SAFETY: no other thread reads the variables.
+                // SAFETY: no other thread reads the environment variables.
                 unsafe {
                     std::env::set_var("HOME", "/home/of run");
                     std::env::set_var("PATH", "/bin:/usr/bin");
@@ -101,15 +101,15 @@ impl TestImage {
                     libc::dup2(output.as_raw_fd(), 2);
                 }
                 acting.map_or(Ok(()), RunUser::take_rights).unwrap();
-                // As in a program that the user has started.
+                // Make the process dumpable, as it would be if the user had started it.
                 rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::Dumpable).unwrap();
                 run_contained(&plan).unwrap()
             });
-            // SAFETY: ends the child without the test's own end.
+            // SAFETY: `_exit` terminates the child without returning to the test harness.
             unsafe { libc::_exit(code.unwrap_or(99)) };
         }
         let mut status = 0;
-        // SAFETY: our own child.
+        // SAFETY: `child` is our own child, and `status` outlives the call.
         assert_eq!(unsafe { libc::waitpid(child, &raw mut status, 0) }, child);
         (libc::WEXITSTATUS(status), fs::read_to_string(self.temp.path().join("output")).unwrap())
     }
@@ -120,7 +120,7 @@ impl TestImage {
         let expected =
             format!("{user}\n{name}\nof the image\ncat\nchanged\nhome is writable\ncomplete\n1777\n");
         assert_eq!((code, printed), (7, expected));
-        // The image is as it was, and changes are in the run's folder, as files of the run's user.
+        // The image must be unchanged. Changes go to the run's folder, and belong to the run's user.
         assert_eq!(fs::read_to_string(self.image.join("model")).unwrap(), "of the image\n");
         assert!(self.image.join("opt/old/deep").is_dir());
         let changed = plan.changes.join("upper/model");
@@ -172,7 +172,7 @@ fn root_runs_a_command_of_another_user_who_owns_the_image_there() {
 
 /// Gives the calling thread mounts of its own, so that the machine sees none of those that a test makes.
 fn isolate_mounts() {
-    // SAFETY: the descriptors stay shared.
+    // SAFETY: the file descriptor table is not unshared.
     unsafe { unshare_unsafe(UnshareFlags::NEWNS) }.unwrap();
     mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE).unwrap();
 }
@@ -210,7 +210,7 @@ fn an_ordinary_users_run_without_an_image_receives_later_mounts() {
     isolate_mounts();
     mount("tmpfs", &homes, "tmpfs", MountFlags::empty(), None).unwrap();
     mount_change(&homes, MountPropagationFlags::SHARED).unwrap();
-    // The kernel names a master for exactly those mounts that receive what is mounted below their original.
+    // `mountinfo` shows `master:` for exactly those mounts that receive propagated mounts from their original.
     let script = format!("grep ' {} ' /proc/self/mountinfo | grep -c master:", homes.display());
     let command = vec!["/bin/sh".into(), "-c".into(), script];
     let ended =

@@ -14,7 +14,7 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// Makes this process the parent of all descendants whose own parent dies.
 pub(super) fn adopt() -> std::io::Result<()> {
-    // SAFETY: a plain system call, no pointers.
+    // SAFETY: this system call takes no pointers.
     match unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) } {
         0 => Ok(()),
         _ => Err(std::io::Error::last_os_error()),
@@ -24,7 +24,7 @@ pub(super) fn adopt() -> std::io::Result<()> {
 /// Reaps all children that have ended. Returns the exit code of `command`, if it is among them.
 pub(super) fn reap(command: Pid) -> Option<i32> {
     let mut code = None;
-    // Fails only if there are no children.
+    // `wait` fails only if there are no children left.
     while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
         if pid == command {
             let signalled = status.terminating_signal().map(|signal| 128 + signal);

@@ -59,7 +59,7 @@ pub fn enter() -> io::Result<()> {
             watched.map(drop)
         }
         Err(error) => {
-            // The command's own standard error: a person sees what a shell would print.
+            // Print to the command's stderr, so that the user sees the error as they would from a shell.
             eprintln!("tidegate: cannot start {}: {error}", name(&entry));
             agent.send(&FromParent::Ended(if error.kind() == ErrorKind::NotFound { 127 } else { 126 }))
         }
@@ -101,7 +101,7 @@ fn watch(agent: &mut Agent, surroundings: &Surroundings, command: i32) -> io::Re
         match agent.next_arrived()? {
             Arrived::Closed => return Ok(false),
             Arrived::Signals(names) => {
-                // After the end of the command its number may belong to another process.
+                // Send no signals after the command has exited, because its pid may have been reused.
                 for name in names.iter().filter(|_| running.is_some()) {
                     signals::send(command, name)?;
                 }
@@ -132,7 +132,8 @@ enum Arrived {
 
 impl Agent {
     fn connect() -> io::Result<Agent> {
-        // SAFETY: plain system calls on a number. If it is open, it is the socket, and nothing else here uses it.
+        // SAFETY: these calls take no pointers. If the file descriptor is open, it is the agent's socket, and nothing
+        // else in this process uses it.
         let socket = unsafe {
             if libc::fcntl(SOCKET, libc::F_GETFD) < 0 {
                 let what = "only the agent of a node starts this command; use `tidegate run exec`";
@@ -140,7 +141,7 @@ impl Agent {
             }
             OwnedFd::from_raw_fd(SOCKET)
         };
-        // The command must not get it.
+        // The command must not inherit the socket.
         rustix::io::fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
         Ok(Agent { socket: socket.into(), decoder: Decoder::new(FRAME_MAX_BYTES) })
     }
@@ -148,7 +149,7 @@ impl Agent {
     fn send(&mut self, message: &FromParent) -> io::Result<()> {
         let frame = frame::encode(message, FRAME_MAX_BYTES).map_err(io::Error::other)?;
         match self.socket.write_all(&frame) {
-            // The agent has ended, which the next read tells.
+            // The agent has exited, which the next read detects.
             Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
             written => written,
         }

@@ -67,7 +67,7 @@ pub fn serve(
         WebService::TensorBoard { .. } => ("tensorboard", "tensorboard"),
         WebService::Port(port) => {
             ready(&ServiceAddress { port: *port, path: "/".to_owned() })?;
-            // The person learns of the run's end by the end of this process.
+            // Block until killed: the user learns that the run has ended when this process exits.
             loop {
                 thread::park();
             }
@@ -80,7 +80,8 @@ pub fn serve(
         command.args(["--host=127.0.0.1", &format!("--logdir={log_dir}")]);
         "/".to_owned()
     } else {
-        // Other users of either machine reach the port, and a kernel executes whatever they send.
+        // Require a token: other users of either machine can reach the port, and a Jupyter kernel executes any code
+        // that it receives.
         command.env(env_vars::JUPYTER_TOKEN, token);
         command.args(["--ip=127.0.0.1", "--port-retries=0", "--no-browser", "--allow-root"]);
         format!("/lab?token={token}")
@@ -88,7 +89,7 @@ pub fn serve(
     let (printed, writer) = io::pipe()?;
     command.arg(format!("--port={port}")).stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
     let mut child = command.spawn()?;
-    // It holds the pipe open.
+    // Drop the `Command`, which holds the write end of the pipe open.
     drop(command);
     let printed = thread::spawn(|| last_lines(printed));
     while child.try_wait()?.is_none() {
@@ -127,10 +128,10 @@ pub fn connect(port: u16) -> Result<(), ServiceError> {
     let mut from = connect_to(port)?;
     from.set_nodelay(true)?;
     let mut to = from.try_clone()?;
-    // If this direction fails, the other one ends too.
+    // Errors can be ignored here: if sending fails, the receiving loop below ends too.
     thread::spawn(move || io::copy(&mut io::stdin(), &mut to).and_then(|_| to.shutdown(Shutdown::Write)));
     let (mut output, mut bytes) = (io::stdout().lock(), vec![0; 32 << 10]);
-    // A reset is how many servers close a connection.
+    // Treat read errors as EOF, because many servers close a connection with a reset.
     while let Ok(count @ 1..) = from.read(&mut bytes) {
         output.write_all(&bytes[..count])?;
         output.flush()?;

@@ -96,7 +96,7 @@ mod tests {
     fn a_file_is_written_read_and_renamed() {
         let temp = tempfile::tempdir().unwrap();
         let path = |name: &str| temp.path().join(name).into_os_string().into_encoded_bytes();
-        // Read, write, create; no attributes.
+        // Open the file for reading and writing, and create it, with no attributes.
         let open = Message::new(3).u32(1).bytes(&path("a")).u32(0x1b).u32(0);
         let found = collect_responses(&[
             Message::new(INIT).u32(3),

@@ -25,7 +25,7 @@ const NAMES: [(&str, Signal); 14] = [
 pub(super) fn send(group: Pid, name: &str) -> io::Result<()> {
     let Some((_, signal)) = NAMES.iter().find(|(known, _)| *known == name) else { return Ok(()) };
     match kill_process_group(group, *signal) {
-        // The command may have ended since.
+        // Ignore `ESRCH`: the command may already have exited.
         Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
         Err(error) => Err(error.into()),
     }

@@ -73,7 +73,7 @@ fn make_terminal(size: TerminalSize) -> io::Result<(CommandStdio, CommandEnds)> 
     let name = ptsname(&ours, Vec::new())?;
     let theirs = open(name.as_c_str(), OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty())?;
     fcntl_setfl(&ours, OFlags::RDWR | OFlags::NONBLOCK)?;
-    // A terminal is read and written like a pipe; only the checks for pipes do not apply.
+    // A terminal can be read and written like a pipe, but would fail tokio's check that the file is a pipe.
     let output = Receiver::from_owned_fd_unchecked(ours.try_clone()?)?;
     let input = CommandInput { to: Sender::from_owned_fd_unchecked(ours.try_clone()?)?, is_terminal: true };
     let stdio = CommandStdio { input, outputs: vec![(LogStream::Stdout, output)], terminal: Some(ours) };
@@ -99,9 +99,9 @@ impl CommandInput {
             taken(chunk.len()).await;
         }
         if self.is_terminal {
-            // Fails only if the command has ended.
+            // The write fails only if the command has exited.
             let _ended = self.to.write_all(END_OF_TEXT).await;
-            // Its other end would see a hang-up, and not the end of input.
+            // Keep the terminal open: closing it would look to the command like a hang-up rather than end of input.
             std::future::pending::<()>().await;
         }
     }
@@ -127,14 +127,14 @@ pub async fn copy_output(
                     return;
                 }
             }
-            // A terminal reports its end as an error, `EIO`.
+            // A terminal reports EOF as the error `EIO`.
             Ok(_) | Err(_) => return,
         }
     }
 }
 
 async fn wait_for_silence(ended: &mut watch::Receiver<bool>) {
-    // Its sender lives until the command has ended.
+    // The sender lives until the command has exited, so an error also means that it has.
     let _dropped = ended.wait_for(|ended| *ended).await;
     sleep(LAST_OUTPUT).await;
 }
@@ -152,12 +152,12 @@ mod tests {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", script]).stdin(stdin).stdout(stdout).stderr(stderr);
         let has_terminal = terminal.is_some();
-        // SAFETY: only system calls.
+        // SAFETY: the closure makes only system calls.
         unsafe {
             std::os::unix::process::CommandExt::pre_exec(&mut command, move || begin_session(has_terminal))
         };
         let mut child = command.spawn().unwrap();
-        // It holds the command's ends.
+        // Drop the `Command`, which holds the child's ends of stdin, stdout and stderr open.
         drop(command);
         let (chunks, queued) = mpsc::unbounded_channel();
         chunks.send(input.to_vec()).unwrap();
@@ -196,7 +196,7 @@ mod tests {
     async fn a_terminal_has_a_size_and_ends_its_input() {
         let size = TerminalSize { rows: 7, columns: 31 };
         let printed = run("stty size; tty | cut -c 1-9; cat", Some(size), b"word\n").await;
-        // The terminal shows the word when it arrives, and `cat` prints it.
+        // The word appears twice: the terminal echoes it, and `cat` prints it.
         assert_eq!(printed[0].matches("word\r\n").count(), 2, "{printed:?}");
         assert_eq!(printed[0].replace("word\r\n", ""), "7 31\r\n/dev/pts/\r\n");
     }

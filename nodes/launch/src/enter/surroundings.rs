@@ -51,7 +51,8 @@ impl Surroundings {
         let command = procfs::process(entry.pid);
         let command =
             command.filter(|command| command.parent == entry.keeper).ok_or(SurroundingsError::Ended)?;
-        // First of all: while the container is made, the command has the rights of the keeper.
+        // Check the container first: while it is still being set up, the command has the keeper's privileges, which
+        // must not be copied.
         let container = Container::of(command.pid, &entry.folder)
             .map_err(|error| SurroundingsError::Step("find out whether the run is in a container", error))?;
         let variables = read_variables(command.pid, entry.fence)?;
@@ -59,12 +60,12 @@ impl Surroundings {
             .map_err(|error| SurroundingsError::Step("find out the run's user", error))?;
         join_command(command.pid, entry.keeper)
             .map_err(|error| SurroundingsError::Step("enter the run's limits", error))?;
-        // Those of the cgroup hold in any case.
+        // Copy the run's rlimits on a best-effort basis. The cgroup's limits apply in any case.
         user.take_limits();
         let folder = entry.folder.clone();
         let container = container.map(Arc::new);
         let entered = Surroundings { command, user, variables, folder, container };
-        // If the run has ended meanwhile, its cgroup may belong to another one.
+        // Check again: if the run has ended meanwhile, its cgroup may belong to another run.
         if entered.is_running() { Ok(entered) } else { Err(SurroundingsError::Ended) }
     }
 
@@ -96,7 +97,7 @@ impl Surroundings {
             container.as_ref().map_or(Ok(()), |container| container.enter())?;
             take_rights(&user)
         };
-        // SAFETY: only system calls, on values that were prepared before.
+        // SAFETY: the closure makes only system calls, on values that were prepared before the fork.
         unsafe { starting.pre_exec(begin) };
         starting.spawn()
     }
@@ -153,14 +154,14 @@ fn read_variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>,
 
 /// Switches to the rights of the run's user. Runs in a newly forked process.
 fn take_rights(user: &RunUser) -> io::Result<()> {
-    // SAFETY: plain system calls without pointers.
+    // SAFETY: these are plain system calls that take no pointers.
     unsafe {
         if libc::geteuid() != user.user || libc::getegid() != user.group {
             // The new user must be able to open its terminal by name.
             libc::fchown(0, user.user, user.group);
             user.take_rights()?;
         }
-        // If the parent is killed, the command is too.
+        // Kill the command if its parent dies.
         libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong);
     }
     Ok(())

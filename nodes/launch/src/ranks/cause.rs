@@ -43,7 +43,7 @@ impl RankEnd {
     /// Ends this process with the same exit code or signal.
     pub fn repeat(self) -> ! {
         if let RankEnd::Signal(signal) = self {
-            // The rank has left a core file if it should. This process must not add one.
+            // The rank has already dumped core if that was enabled, so prevent a second core file from this process.
             let none = Rlimit { current: Some(0), maximum: Some(0) };
             if let Err(error) = setrlimit(Resource::Core, none) {
                 tracing::debug!(%error, "cannot prevent a core file");
@@ -56,7 +56,7 @@ impl RankEnd {
         }
         std::process::exit(match self {
             RankEnd::Code(code) => code,
-            // A signal that ends no process.
+            // The signal did not terminate this process, so use the exit code that a shell would report.
             RankEnd::Signal(signal) => 128 + signal,
         })
     }

@@ -123,7 +123,7 @@ impl SealedReceiver {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a message is too large"));
         }
         let mut sealed = Vec::new();
-        // The buffer grows with what arrives, not with what was announced.
+        // Grow the buffer as data arrives, instead of trusting the announced length.
         (&mut self.stream).take(length.into()).read_to_end(&mut sealed).await?;
         let context = self.sequence.next_context();
         let text = self.sequence.key.open(&context, &sealed);

@@ -44,7 +44,7 @@ pub(super) fn build_command(plan: &RanksPlan, options: &RunClusterOptions) -> io
         ClusterKind::Spark => "tidegate_spark.py",
         ClusterKind::Dask => "tidegate_dask.py",
     };
-    // The shell names Python if that is missing.
+    // Start Python through a shell, whose error message names `python3` if it is missing.
     let mut command = Command::new("/bin/sh");
     command.args(["-c", "exec python3 \"$@\"", "tidegate"]).arg(folder.join(program)).args(&plan.command);
     Ok(command)

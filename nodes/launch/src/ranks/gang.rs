@@ -48,7 +48,7 @@ impl InstanceLink {
     }
 
     pub(super) fn send(&self, message: ToHub) {
-        // Without a hub, `recv` reports that it is gone.
+        // Ignore the error: if the hub is gone, `recv` reports that.
         let _gone = self.to_hub.send(message);
     }
 

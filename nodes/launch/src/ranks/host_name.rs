@@ -19,7 +19,7 @@ use rustix::{
 ///
 /// The system does not allow such a namespace.
 pub(super) fn shell_with_host_name(name: &str) -> io::Result<Command> {
-    // A process cannot leave a namespace that it could only half prepare, so another one tries first.
+    // Try with a throwaway process first, because a process cannot leave a namespace that it could only partly set up.
     build_renamed_shell(name).args(["-c", ":"]).stdin(Stdio::null()).status()?;
     Ok(build_renamed_shell(name))
 }
@@ -34,10 +34,10 @@ fn build_renamed_shell(name: &str) -> Command {
         rustix::io::write(open(file, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?, text.as_bytes())
     };
     let rename = move || {
-        // SAFETY: the descriptors stay shared.
+        // SAFETY: the file descriptor table is not unshared.
         if unsafe { unshare_unsafe(UnshareFlags::NEWUTS) }.is_err() {
-            // Others than root have the right in a user namespace, in which they keep their ids.
-            // SAFETY: as above.
+            // SAFETY: the file descriptor table is not unshared. Unprivileged users can set the host name only in a
+            // user namespace, in which they keep their ids.
             unsafe { unshare_unsafe(UnshareFlags::NEWUSER | UnshareFlags::NEWUTS) }?;
             write(c"/proc/self/setgroups", "deny")?;
             write(c"/proc/self/uid_map", &users)?;

@@ -93,7 +93,7 @@ impl Hub {
 
     /// Records that `instance` has connected from `host`.
     pub(super) fn on_come(&mut self, instance: u32, host: String) {
-        // The first instance listens at the port itself.
+        // The first instance listens on the port itself, so it need not test that it can connect.
         let ready = instance == 0;
         self.present.insert(instance, Present { host, ready, serving: false, done: false });
         match (self.started, ready) {
@@ -153,7 +153,7 @@ impl Hub {
             ToHub::StartDaemon { instance, command } if self.present.contains_key(&instance) => {
                 self.outbox.push((instance, FromHub::StartDaemon { command }));
             }
-            // As `ssh` returns for a host that it cannot reach.
+            // The instance is not connected, so return 255, as `ssh` does for an unreachable host.
             ToHub::StartDaemon { instance, .. } => {
                 self.outbox.push((from, FromHub::DaemonStarted { instance, code: 255 }));
             }
@@ -211,7 +211,7 @@ impl Hub {
             return;
         }
         let others = self.present.iter().filter(|(instance, present)| **instance != from && !present.done);
-        // The first instance is where this is decided.
+        // Skip instance 0: it hosts this hub, so it is known to be alive.
         let unheard: BTreeSet<u32> =
             others.map(|(instance, _)| *instance).filter(|instance| *instance != 0).collect();
         self.outbox.extend(unheard.iter().map(|instance| (*instance, FromHub::Check)));

@@ -37,10 +37,10 @@ pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: Inst
         Some(dial(&plan, key, &host).await)
     };
     match connected {
-        // The first instance has an agent of 0037fe1.
+        // No hub has responded, so the first instance has an agent of release 0037fe1, which starts none. Run alone.
         None => server::serve_alone(end, host).await,
         Some(Err(why)) => {
-            // If this instance has ended, it needs no reason.
+            // Ignore the error: an instance that has already ended does not need the reason.
             let _ended = end.sender.send(FromHub::Broken(FirstFailure::Apart { why: why.to_string() }));
             while end.receiver.recv().await.is_some() {}
         }
@@ -108,7 +108,8 @@ async fn greet(plan: &RanksPlan, key: Arc<SealingKey>, host: &str, port: u16) ->
     server::keep_alive(&stream)?;
     let (mut to, mut from) = channel::open(stream, key, Side::Member).await?;
     to.send(&ToHub::Here { instance: plan.instance, host: host.to_owned() }).await?;
-    // Another run may listen there until its rank 0 ends. It closes the connection.
+    // Wait for the hub's first message: another run may still use this port until its rank 0 exits, and would close the
+    // connection.
     from.wait().await?;
     Ok((to, from))
 }
@@ -119,7 +120,7 @@ async fn try_port(plan: &RanksPlan) -> Option<String> {
     let tried = async { TcpStream::connect(server::resolve(plan.first_address(), plan.port).await?).await };
     match time::timeout(CONNECT, tried).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(_) => None,
-        // The first instance closes such connections at once, perhaps before this one has noticed that it was open.
+        // The first instance closes probe connections at once, so a reset also proves that the port is reachable.
         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => None,
         Err(error) => Some(unreachable(plan, plan.port, error).to_string()),
     }
@@ -141,7 +142,7 @@ async fn carry(link: HubLink, plan: &RanksPlan, end: &mut InstanceEnd) -> io::Re
                     Some(FromHub::Try) => to.send(&ToHub::Tried { problem: try_port(plan).await }).await?,
                     Some(FromHub::Check) => to.send(&ToHub::Alive).await?,
                     Some(message) => {
-                        // If this instance has ended, `receiver` says so next.
+                        // Ignore the error: if this instance has ended, `receiver` reports that next.
                         let _ended = end.sender.send(message);
                     }
                 }

@@ -43,18 +43,21 @@ exec mpirun "$@"
 /// Returns the settings for Open MPI 4 and 5 as environment variables. They also apply to a `mpirun` that the command
 /// itself starts.
 fn settings(folder: &Path) -> [(&'static str, String); 9] {
-    // `mpirun` passes this on to its daemons, which fail if their host lacks the program. They do not look at its arguments.
+    // Use `/bin/sh` as the program: `mpirun` passes this setting to its daemons, which fail if the program is missing
+    // on their host. They do not check its arguments.
     let agent = format!("/bin/sh {}", folder.join(AGENT).display());
     let yes = || "1".to_owned();
     [
         ("OMPI_MCA_plm_rsh_agent", agent.clone()),
         ("PRTE_MCA_plm_ssh_agent", agent),
-        // Otherwise daemons start further ones, which only the first instance can do.
+        // Disable tree spawning, in which daemons start further daemons, because only the first instance can start
+        // them.
         ("OMPI_MCA_plm_rsh_no_tree_spawn", yes()),
         ("PRTE_MCA_plm_ssh_no_tree_spawn", yes()),
-        // Otherwise a daemon of Open MPI 4 detaches itself. If it then fails, nothing is logged and `mpirun` waits for ever.
+        // Keep the daemons of Open MPI 4 attached. If a detached daemon fails, nothing is logged and `mpirun` waits
+        // forever.
         ("OMPI_MCA_orte_leave_session_attached", yes()),
-        // Nodes may run as root, and the user has no say in that.
+        // Allow root, because a node may run jobs as root and the user cannot change that.
         ("OMPI_ALLOW_RUN_AS_ROOT", yes()),
         ("OMPI_ALLOW_RUN_AS_ROOT_CONFIRM", yes()),
         ("PRTE_ALLOW_RUN_AS_ROOT", yes()),
@@ -131,7 +134,8 @@ impl MpiInstance {
                 .map(|name| (name, "none".to_owned())),
         );
         all.extend(shares_hosts(plan).then(|| (COLLECTIVES, "^han".to_owned())));
-        // `mpirun` passes it on to all hosts, whose interfaces may have other names.
+        // Prefer a subnet to an interface name: `mpirun` passes the setting to all hosts, whose interfaces may be named
+        // differently.
         let network = interface::network(&plan.addresses).or_else(|| interface::name(plan.own_address()));
         all.extend(
             network
@@ -216,14 +220,16 @@ pub(super) fn rank_variables(
     let from_mpi = ["OMPI_", "PMIX_", "PRTE_", "PMI_"];
     let mut variables = started;
     variables.retain(|name, _| from_mpi.iter().any(|start| name.starts_with(start)));
-    // Otherwise ranks also try addresses of bridges and the like, which are the same on several hosts.
-    // It must be the name: Open MPI matches `ADDRESS/32` with every interface. It refuses a list to include beside one to exclude.
+    // Select one interface, or ranks also try addresses such as those of bridges, which are the same on several hosts.
+    // Use its name, because Open MPI matches `ADDRESS/32` with every interface. Open MPI rejects an include list
+    // together with an exclude list.
     let is_chosen =
         [INCLUDE, EXCLUDE].iter().any(|name| variables.contains_key(*name) || env::var_os(name).is_some());
     if let Some(name) = interface::name(address).filter(|_| !is_chosen) {
         variables.insert(INCLUDE.to_owned(), name);
     }
-    // Ranks of one instance share memory by files, whose names would be the same for another instance on this host.
+    // Ranks share memory through files, whose names would collide between instances on one host, so use a directory per
+    // instance.
     if plan.addresses.iter().filter(|other| *other == address).count() > 1 {
         let own = env::temp_dir().display().to_string();
         for name in ["OMPI_MCA_btl_vader_backing_directory", "OMPI_MCA_btl_sm_backing_directory"] {

@@ -106,7 +106,7 @@ fn line_length(text: &[u8]) -> Option<usize> {
         (b'\n', _) => Some(end + 1),
         (_, Some(b'\n')) => Some(end + 2),
         (_, Some(_)) => Some(end + 1),
-        // A newline may follow.
+        // Wait for more data: a newline may follow this carriage return.
         (_, None) => None,
     }
 }

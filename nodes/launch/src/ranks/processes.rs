@@ -227,11 +227,12 @@ fn notify(supervisor: Option<oneshot::Sender<()>>) {
 
 /// Returns `true` if no other process is in the session that the process `own` leads. This costs a fraction of reading the
 /// files of all processes.
-fn is_alone_in_session(own: i32) -> bool {
+fn is_alone_in_session(own_pid: i32) -> bool {
     let is_member = |entry: fs::DirEntry| {
         let pid = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
-        // SAFETY: `getsid` has no preconditions. Unlike that of rustix, it accepts session 0, which kernel threads have.
-        pid.is_some_and(|pid| pid != own && unsafe { libc::getsid(pid) } == own)
+        // SAFETY: `getsid` has no preconditions. Unlike rustix's wrapper, libc's accepts session 0, which kernel
+        // threads have.
+        pid.is_some_and(|pid| pid != own_pid && unsafe { libc::getsid(pid) } == own_pid)
     };
     fs::read_dir("/proc")
         .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|entry| !is_member(entry))))

@@ -36,7 +36,7 @@ impl RayInstance {
         let secret = |purpose: &str| Digest::of(format!("{purpose} {key}").as_bytes()).hex();
         let folder = Path::new("/tmp").join(format!("tidegate-ray-{}", &secret("folder")[..12]));
         let owns_folder = match symlink(env::temp_dir(), &folder) {
-            // Another instance of the run is on this host.
+            // Another instance of the run on this host has already created the symlink.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
             made => made.map(|()| true)?,
         };
@@ -54,7 +54,7 @@ impl RayInstance {
         let RayOptions { dashboard, dashboard_port, head_arguments, worker_arguments, .. } = &self.options;
         let mut arguments =
             vec!["--disable-usage-stats".to_owned(), format!("--node-ip-address={}", plan.own_address())];
-        // Of an option that is repeated, Ray takes the last: that of the user.
+        // Ray uses the last occurrence of a repeated option, so the user's arguments override these.
         arguments.extend(self.share());
         let more = match plan.instance {
             0 => {
@@ -71,9 +71,9 @@ impl RayInstance {
             }
         };
         let mut command = Command::new("/bin/sh");
-        // The shell splits the user's arguments.
+        // Go through a shell, which splits the user's extra arguments.
         command.args(["-c", &format!("exec ray start \"$@\" {more}"), "ray"]).args(arguments);
-        // What Ray prints about itself would hide what the command prints.
+        // Redirect Ray's own output to a file, so that it does not bury the command's output.
         command.stdout(Stdio::from(fs::File::create("logs/ray-start.txt")?)).envs(self.variables());
         Ok(command)
     }
@@ -93,7 +93,7 @@ impl RayInstance {
             arguments.push(format!("--num-gpus={}", gpus.split(',').filter(|gpu| !gpu.is_empty()).count()));
         }
         if memory_mib > 0 {
-            // Ray's own rule: 30 % of the memory, within what `/dev/shm` has room for.
+            // Follow Ray's default for the object store: 30% of the memory, capped by the free space in `/dev/shm`.
             let memory = memory_mib << 20;
             let free_bytes =
                 rustix::fs::statvfs("/dev/shm").map_or(u64::MAX, |shm| shm.f_bavail * shm.f_frsize);

@@ -108,7 +108,7 @@ impl Switch {
     }
 
     fn join(&mut self, instance: u32, host: String, to: mpsc::UnboundedSender<FromHub>) {
-        // An instance that comes again has lost its first connection.
+        // If the instance is reconnecting, this replaces its lost connection.
         self.ends.insert(instance, to);
         self.hub.on_come(instance, host);
     }
@@ -125,7 +125,7 @@ impl Switch {
         let mut report_at = Some(Instant::now() + REPORT_ABSENT).filter(|_| first_rank.is_some());
         loop {
             if self.hub.has_started() {
-                // Before the ranks hear that they may start.
+                // Release the port of rank 0 before the ranks are told to start.
                 first_rank = None;
                 report_at = None;
             }
@@ -169,7 +169,7 @@ impl Switch {
                 if instance == 0 && message == FromHub::Begin {
                     let _gone = end.send(FromHub::Nodes(self.hub.list_nodes()));
                 }
-                // One that is gone is reported by `HubEvent::Left`.
+                // Ignore the error: `HubEvent::Left` reports a disconnected instance.
                 let _gone = end.send(message);
             }
         }
@@ -189,7 +189,7 @@ pub(super) async fn sleep_until(time: Option<Instant>) {
 async fn wait_for_connection(listener: Option<&TcpListener>) {
     let Some(listener) = listener else { return std::future::pending().await };
     if let Ok((stream, _)) = listener.accept().await {
-        // Closed at once: a connection that ends slowly would keep the port from rank 0.
+        // Reset the connection, because a lingering one would prevent rank 0 from binding the port.
         if let Err(error) = sockopt::set_socket_linger(&stream, Some(Duration::ZERO)) {
             tracing::debug!(%error, "a connection to the port of rank 0 may end slowly");
         }
@@ -215,7 +215,7 @@ async fn accept(
             () = sleep_until(check_at) => {
                 check_at = None;
                 if let Some(why) = leads_elsewhere(plan.first_address(), plan.port.saturating_sub(HUB_PORT_BELOW)).await {
-                    // A hub that has ended need not know.
+                    // Ignore the error: if the hub has exited, it no longer needs the message.
                     let _gone = events.send(HubEvent::Message { instance: 0, message: ToHub::Tried { problem: Some(why) } }).await;
                 }
                 continue;
@@ -292,7 +292,7 @@ async fn serve_instance(link: ProvenLink, events: mpsc::Sender<HubEvent>) {
     let reading = async {
         while let Some(message) = from.receive().await? {
             if events.send(HubEvent::Message { instance, message }).await.is_err() {
-                // The hub has ended. Its last messages are still being sent.
+                // The hub has exited. Keep the connection open until its last messages have been sent.
                 std::future::pending::<()>().await;
             }
         }
@@ -300,13 +300,13 @@ async fn serve_instance(link: ProvenLink, events: mpsc::Sender<HubEvent>) {
     };
     let ended = tokio::select! {
         ended = reading => ended,
-        // The hub ends once all is said.
+        // Writing ends once the hub has exited and all of its messages have been sent.
         ended = writing => ended,
     };
     if let Err(error) = ended {
         tracing::debug!(instance, %error, "the connection to an instance broke");
     }
-    // A hub that has ended need not know.
+    // Ignore the error: if the hub has exited, it no longer needs the event.
     let _gone = events.send(HubEvent::Left { instance }).await;
 }
 

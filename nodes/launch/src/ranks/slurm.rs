@@ -93,7 +93,7 @@ pub fn run_slurm_part(part: &str, args: &[String]) -> RankEnd {
             }
             _ => Err(SlurmError::NoCommand),
         };
-        // A thread may still wait for input.
+        // Do not wait for the runtime's threads, because one may still be blocked reading input.
         runtime.shutdown_background();
         ended
     };

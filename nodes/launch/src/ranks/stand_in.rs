@@ -104,7 +104,7 @@ async fn serve(mut stream: UnixStream, requests: mpsc::Sender<PendingRequest>) -
     }
     let end = tokio::select! {
         end = end => end.unwrap_or(RankEnd::Code(1)),
-        // The stand-in says nothing more, so it has ended.
+        // The stand-in process sends nothing after its request, so this read returns only when it has exited.
         _ended = stream.read_u8() => return Ok(()),
     };
     stream.write_all(&encode(&end)?).await
@@ -129,7 +129,7 @@ pub(super) fn send_request_to(folder: &Path, request: &StandInRequest) -> io::Re
     stream.write_all(&text)?;
     let mut response = Vec::new();
     stream.read_to_end(&mut response)?;
-    // Open MPI 5 keeps the command of a daemon running, so the launcher ends without an answer.
+    // With Open MPI 5 the daemon's command keeps running, so the launcher exits without sending a response.
     if response.is_empty() && matches!(request, StandInRequest::Daemon { .. }) {
         return Ok(RankEnd::SUCCESS);
     }

@@ -14,7 +14,7 @@ pub(super) fn plan(command: &str, per_instance: u32) -> RanksPlan {
         per_instance,
         instance: 0,
         addresses: vec!["127.0.0.1".to_owned()],
-        // Tests run at the same time.
+        // Derive the port from the pid, because tests run concurrently.
         port: 20_000 + (std::process::id() % 9_000) as u16,
         key: None,
         may_start_alone: false,
@@ -59,7 +59,7 @@ async fn only_the_instance_whose_rank_failed_first_ends_with_an_error() {
     let [first, second] = pair("[ $RANK = 3 ] && exit 7; exec sleep 1000");
     let ended = tokio::select! {
         ended = instance::run(second, &files[1]) => ended,
-        // It waits until its node stops it.
+        // The first instance must not exit by itself: it waits until its node stops it.
         ended = instance::run(first, &files[0]) => panic!("{ended:?}"),
     };
     assert_eq!(ended.unwrap(), RankEnd::Code(7));

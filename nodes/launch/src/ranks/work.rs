@@ -186,7 +186,7 @@ impl InstanceWork {
             Ok(pid) => Some(pid),
             Err(error) => {
                 eprintln!("tidegate: cannot start {role}: {error}");
-                // As a shell returns.
+                // Use exit code 127, as a shell does for a command that it cannot start.
                 self.fail(&role, RankEnd::Code(127));
                 None
             }
@@ -245,7 +245,7 @@ impl InstanceWork {
                 return self.gang.send(ToHub::DaemonStarted { code });
             }
             ProcessPurpose::Task => {}
-            // It serves until it is stopped.
+            // A cluster worker runs until it is stopped, so its exit during shutdown is not a failure.
             ProcessPurpose::Program(CLUSTER_WORKER) if self.ending => {}
             _ if end != RankEnd::SUCCESS => self.fail(role, end),
             ProcessPurpose::Program("ray start") => self.gang.send(ToHub::Serving),
@@ -255,7 +255,7 @@ impl InstanceWork {
                 let expected = match self.plan.framework {
                     RankStarter::Variables => self.plan.per_instance,
                     RankStarter::Ray(_) | RankStarter::Cluster(_) => 1,
-                    // `mpirun` says when all have ended.
+                    // Do not count ranks here: `mpirun` reports when all of them have exited.
                     RankStarter::Mpi | RankStarter::Slurm(_) => u32::MAX,
                 };
                 if self.succeeded == expected {
@@ -263,9 +263,9 @@ impl InstanceWork {
                 }
             }
         }
-        // After the failure, so that the hub hears of it before `mpirun` does.
+        // Reply only after reporting the failure, so that the hub learns of it before `mpirun` does.
         if let Some(reply) = self.replies.remove(&pid) {
-            // A stand-in that has ended needs no answer.
+            // Ignore the error: the stand-in process may have exited.
             let _gone = reply.send(end);
         }
     }
@@ -290,7 +290,7 @@ impl InstanceWork {
             FromHub::Requeue => {
                 self.requeue();
             }
-            // Before that, `ray start` would give up on a slow machine.
+            // Start Ray workers only once the head is up, or `ray start` would time out on a slow machine.
             FromHub::FirstServing if self.plan.instance > 0 && !self.ending => self.start_ray(),
             FromHub::AllServing if !self.ending => {
                 if let Some(ray) = &self.ray {
@@ -328,7 +328,7 @@ impl InstanceWork {
     fn on_request(&mut self, pending: PendingRequest) {
         let PendingRequest { request, reply, gone } = pending;
         match request {
-            // A script may ask for it when it gets SIGTERM at its time limit.
+            // Accept a requeue even during shutdown: a script may request it when it gets SIGTERM at its time limit.
             StandInRequest::Requeue => {
                 self.gang.send(ToHub::Requeue);
                 let _gone = reply.send(self.requeue());
@@ -364,7 +364,8 @@ impl InstanceWork {
                 self.replies.insert(pid, reply);
                 let abandoned = self.abandoned.0.clone();
                 tokio::spawn(async move {
-                    // It ends with an error, since nothing is ever sent.
+                    // Nothing is ever sent on this channel, so it completes with an error when the stand-in
+                    // disconnects.
                     let _gone = gone.await;
                     abandoned.send(pid)
                 });
@@ -435,7 +436,7 @@ mod tests {
             let temp = tempfile::tempdir().unwrap();
             let mut plan = crate::ranks::tests::plan(if is_aborted { "exec sleep 1000" } else { "true" }, 1);
             plan.framework = RankStarter::Mpi;
-            // Only the first instance starts `mpirun`.
+            // Use instance 1, because the first instance would start `mpirun`.
             plan.instance = 1;
             let gang = InstanceLink::join(&plan, "host".to_owned()).await.unwrap();
             let mut work = InstanceWork::begin(

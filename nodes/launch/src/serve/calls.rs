@@ -49,7 +49,7 @@ pub async fn write_message(
 pub(super) async fn accept(listener: UnixListener, slots: Arc<RequestSlots>, server: Arc<ModelServer>) {
     loop {
         match listener.accept().await {
-            // An error means that the controller has left, which it knows.
+            // Ignore the task's result: an error means only that the controller has disconnected.
             Ok((socket, _)) => drop(tokio::spawn(attend(socket, slots.clone(), server.clone()))),
             Err(error) => {
                 eprintln!("tidegate: the instance cannot take a request: {error}");

@@ -59,7 +59,8 @@ pub(super) async fn forward(
     let mut relay = ResponseRelay { to: BufWriter::new(caller.to), computed: &computed, is_tunnel: false };
     let mut is_sent = false;
     let sending = async {
-        // A server may answer and close before it has read the body. Its answer then tells what has happened.
+        // A server may respond and close before reading the body. Tolerate the write error, because the response
+        // explains what happened.
         let request = send_request(to, encode_head(&head, *port, body.len()), body);
         is_sent = timeout(server.request_timeout(), request).await.is_ok_and(|sent| sent.is_ok());
         pass_on_caller(&mut caller.from, to, server.request_timeout()).await;
@@ -103,7 +104,7 @@ async fn pass_on_caller(
     while let Ok(ToInstance::Data(chunk)) = read_message(from).await {
         match timeout(limit, to.write_all(&chunk.0)).await {
             Ok(Ok(())) => {}
-            // The server has closed the connection, and its last bytes are still passed on.
+            // The server has closed the connection. Keep waiting, so that its last bytes are still relayed.
             Ok(Err(_)) => pending().await,
             Err(_) => return,
         }
@@ -119,10 +120,11 @@ async fn abandon(
     computed: &ComputedRequest<'_>,
 ) {
     let ServerConnection { mut from, to, .. } = connection;
-    // To the server this looks like a closed connection.
+    // Closing the write half looks like a closed connection to the server.
     drop(to);
     if server.settings.tells_port {
-        // A scoring script cannot be interrupted, so another request in this slot would only wait behind it.
+        // Keep the slot until the server reacts: a scoring script cannot be interrupted, so another request would only
+        // queue behind it.
         let _sign = from.fill_buf().await;
         return;
     }
@@ -170,7 +172,7 @@ impl ResponseRelay<'_> {
             Some(received) => received,
             None => {
                 to_caller(self.to.flush()).await?;
-                // The server of a WebSocket owes no bytes.
+                // A WebSocket server may stay silent, so this wait does not count toward detecting a stuck server.
                 if !self.is_tunnel {
                     self.computed.waits_for_server();
                 }

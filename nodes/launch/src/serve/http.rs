@@ -105,7 +105,8 @@ fn parse_head(bytes: &[u8], method: &str) -> io::Result<(HttpResponse, UnreadBod
         }
         None => BodyFraming::UntilClosed,
     };
-    // A server may close the connection after a stream without saying so, which would fail the next request.
+    // Reuse the connection only after a fixed-length body: a server may silently close it after a stream, which would
+    // fail the next request.
     let keeps_connection = matches!(framing, BodyFraming::Sized { .. })
         && parsed.version == Some(1)
         && !lists("connection", "close");
@@ -138,7 +139,7 @@ impl UnreadBody {
 
 async fn read_chunk_size(from: &mut (impl AsyncBufRead + Unpin)) -> io::Result<u64> {
     let mut line = Vec::new();
-    // An empty line ends the chunk before.
+    // Skip the empty line that terminates the previous chunk.
     while read_line(from, &mut line).await? {}
     match httparse::parse_chunk_size(line.trim_ascii_start()) {
         Ok(httparse::Status::Complete((_, size))) => Ok(size),

@@ -44,7 +44,7 @@ impl OnlyModel {
             return name.clone();
         }
         let list = server.fetch(server.settings.scoring.port, LIST_PATH, LIST_BYTES);
-        // A server that is too busy to answer still has the model that it had.
+        // On a timeout or error, keep the cached name: a server that is too busy to respond still has the same model.
         if let Ok(Ok((status, body))) = timeout(LIST_TIMEOUT, list).await {
             let list = serde_json::from_slice::<OpenAiModelList>(&body).ok();
             let only = list.filter(|list| status == 200 && list.data.len() == 1);

@@ -169,7 +169,7 @@ impl ModelServer {
         }
         for path in [DEFAULT_HEALTH_PATH, &probe.route.path] {
             match self.probe_at(path, probe).await {
-                // The server is up, and has no such route.
+                // The server is up but does not have this route, so try the next path.
                 Err(ProbeFailure::Refused(_, 400..=499 | 501, _)) => {}
                 verdict => return verdict,
             }
@@ -199,7 +199,7 @@ impl ModelServer {
     /// or has at least `enough` bytes.
     pub(super) async fn fetch(&self, port: u16, path: &str, enough: usize) -> io::Result<(u16, Vec<u8>)> {
         let ServerConnection { mut from, mut to, port } = self.connect(port).await?;
-        // A server with one thread would stay with this connection.
+        // Ask the server to close the connection, which would otherwise tie up a single-threaded server.
         let headers = vec![("connection".to_owned(), BlobData(b"close".to_vec()))];
         let request = HttpRequest { method: "GET".to_owned(), path_and_query: path.to_owned(), headers };
         to.write_all(&encode_head(&request, port, 0)).await?;

@@ -81,7 +81,8 @@ impl RequestSlots {
 
     pub(super) fn count(self: &Arc<Self>) -> CountedRequest {
         self.meter().add(1);
-        // The first load is reported at once: if this request ends the server, the leader must know that it had started well.
+        // Report the first request at once: if it crashes the server, the leader must know that the server had started
+        // successfully.
         self.phase.send_if_modified(|phase| !std::mem::replace(&mut phase.has_had_request, true));
         CountedRequest(self.clone())
     }
@@ -129,7 +130,7 @@ impl RequestSlots {
     }
 
     pub(super) async fn wait_for_stop(&self) {
-        // The sender is ours, so this cannot fail.
+        // `self` owns the sender, so waiting cannot fail.
         drop(self.phase.subscribe().wait_for(|phase| phase.is_stopping).await);
     }
 

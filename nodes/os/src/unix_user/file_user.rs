@@ -54,13 +54,14 @@ impl FileUser {
     pub fn act(&self) -> io::Result<ActingThread> {
         let groups = getgroups()?;
         let wanted: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
-        // These calls concern the thread alone. The last two do not fail, but return the user and the group before.
+        // These calls affect only the current thread. `setfsgid` and `setfsuid` report no errors, and return the
+        // previous ids.
         set_thread_groups(&wanted)?;
-        // SAFETY: plain system calls without pointers.
+        // SAFETY: these system calls take no pointers.
         let (group, user) = unsafe { (libc::setfsgid(self.group), libc::setfsuid(self.user)) };
         let before = ACTS_AS.replace(Some(self.clone()));
         let acting = ActingThread { before, user, group, groups, _of_thread: PhantomData };
-        // SAFETY: as above. No user has this number, so nothing changes.
+        // SAFETY: these system calls take no pointers. The id is invalid, so they only return the current ids.
         let now = unsafe { (libc::setfsgid(u32::MAX), libc::setfsuid(u32::MAX)) };
         if now == (self.group.cast_signed(), self.user.cast_signed()) {
             Ok(acting)
@@ -72,13 +73,13 @@ impl FileUser {
 
 impl Drop for ActingThread {
     fn drop(&mut self) {
-        // SAFETY: plain system calls without pointers.
+        // SAFETY: these system calls take no pointers.
         unsafe {
             libc::setfsuid(self.user.cast_unsigned());
             libc::setfsgid(self.group.cast_unsigned());
         }
         if let Err(error) = set_thread_groups(&self.groups) {
-            // The thread had the right a moment ago.
+            // This should not happen, because the thread was allowed to set its groups a moment ago.
             tracing::error!(%error, "a thread cannot get the agent's groups back");
         }
         ACTS_AS.set(self.before.take());

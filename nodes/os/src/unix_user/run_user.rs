@@ -21,7 +21,8 @@ pub struct RunUser {
 impl RunUser {
     /// Returns the user of the running process with the id `process`, with the limits of that process.
     pub fn from_process(process: i32) -> io::Result<Self> {
-        // The status includes the name of the process, which the kernel may have cut within a character.
+        // Decode lossily: the status includes the process name, which the kernel may have truncated in the middle of a
+        // character.
         let read = |file: &str| {
             fs::read(format!("/proc/{process}/{file}"))
                 .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
@@ -32,7 +33,7 @@ impl RunUser {
             let line = status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
             line.split_ascii_whitespace().filter_map(|number| number.parse().ok()).collect()
         };
-        // The real, effective, saved and file system id.
+        // Each line lists the real, effective, saved and file system ids. Use the effective one.
         match (numbers("Uid:").get(1), numbers("Gid:").get(1), parse_limits(&limits)) {
             (Some(&user), Some(&group), Some(limits)) => {
                 Ok(Self { user, group, groups: numbers("Groups:"), limits })
@@ -51,7 +52,7 @@ impl RunUser {
     pub fn take_limits(&self) {
         for (resource, (soft, hard)) in self.limits.iter().enumerate() {
             let limit = libc::rlimit { rlim_cur: *soft, rlim_max: *hard };
-            // SAFETY: the pointers are null or to a value that lives through the call.
+            // SAFETY: each pointer is null, or refers to a value that outlives the call.
             unsafe { libc::syscall(libc::SYS_prlimit64, 0, resource, &raw const limit, ptr::null::<u8>()) };
         }
     }
@@ -62,8 +63,8 @@ impl RunUser {
     /// Makes only system calls, so it can be called between `fork` and `exec`.
     pub fn take_rights(&self) -> io::Result<()> {
         let Self { user, group, groups, .. } = self;
-        // The functions of the C library would wait for threads that a new process does not have.
-        // SAFETY: plain system calls; the list lives through its call.
+        // SAFETY: the only pointer is to `groups`, which outlives the call. Use raw system calls, because the libc
+        // wrappers would wait for threads that do not exist in a forked child.
         let done = unsafe {
             libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) == 0
                 && libc::syscall(libc::SYS_setresgid, *group, *group, *group) == 0

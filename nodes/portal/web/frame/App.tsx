@@ -1,4 +1,4 @@
-// What surrounds every page: navigation, the workspace, the user, the state of the connection.
+// The frame around every page: navigation, workspace, user and connection status.
 import { useEffect, useErrorBoundary, useState } from "preact/hooks";
 import { PAGES } from "../pages";
 import { Dialog, Empty, Facts, Icon, Notice, outcome, Page, Sentence, Show } from "../parts";
@@ -26,7 +26,8 @@ function SignedIn() {
   const path = address.value.pathname;
   user.value = me.data;
   useEffect(() => setMenuOpen(false), [path]);
-  // Without a workspace, a name means one in `default`, which this user may not read.
+  // Without a workspace, names resolve in `default`. If this user cannot read `default`, switch to their first
+  // workspace.
   const home = me.data && !workspace.value && !may("reader", "default") ? Object.keys(me.data.workspaces)[0] : undefined;
   useEffect(() => {
     if (home) setParams({ workspace: home }, { replace: true });
@@ -103,7 +104,7 @@ function Navigation({ path }: { path: string }) {
   const workspaces = useGet<Paged<Schema<"WorkspaceView">>>("/workspaces", {}, { live: 30 }).data?.items ?? [];
   const names = [...new Set([...workspaces.map(({ name }) => name), ...(workspace.value ? [workspace.value] : [])])];
   const top = `/${path.split("/")[1]}`;
-  // The item on this page may not exist in another workspace, so switching opens its list, or else the overview.
+  // The current item may not exist in another workspace, so switching opens its list page, or else the overview.
   const list = LISTED.some((page) => page.path === top) ? top : "/";
   return (
     <nav aria-label="Pages">

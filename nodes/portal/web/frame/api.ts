@@ -1,4 +1,4 @@
-// Requests to the REST API. Paths are below /api/v1.
+// The client for the REST API. Paths are relative to /api/v1.
 import type { components } from "../schema";
 import { parseExact, stringifyExact } from "./json";
 import { type Query, withQuery } from "./router";
@@ -45,7 +45,7 @@ async function fetchAsUser(url: string, init: RequestInit): Promise<Response> {
   const response = await fetch(url, { ...init, headers, cache: "no-store" }).catch(failTransfer);
   if (response.ok) return response;
   if (response.status === 401 && key === sessionKey.peek()) sessionKey.value = "";
-  // MLflow's API says `message`, and a proxy in between may not answer with JSON at all.
+  // MLflow's API puts the error in `message`, and a proxy may not respond with JSON at all.
   const problem: (Schema<"Problem"> & { message?: string }) | undefined = await response.json().catch(() => undefined);
   throw new ApiError(
     response.status,

@@ -8,7 +8,7 @@ export class WrittenNumber {
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 export function parseExact(json: string): unknown {
-  // A random key, so that no object of the document can pose as a number.
+  // Use a random key, so that no object in the document can be mistaken for a number.
   const marker = `number ${Math.random()}`;
   const marked = json.replace(STRING_OR_NUMBER, (token) =>
     token.startsWith('"') || String(Number(token)) === token ? token : `{"${marker}":"${token}"}`,

@@ -1,4 +1,4 @@
-// Keyboard shortcuts. They can be switched off, because screen readers use the same ones.
+// Keyboard shortcuts. They can be turned off, because screen readers use the same keys.
 import { useEffect, useRef } from "preact/hooks";
 import { createStoredSignal } from "./stored";
 

@@ -1,5 +1,5 @@
-// Tells pages when to ask again. A browser has six connections for a server, so all tabs share one stream of changes: a visible
-// tab holds it and tells the others. A hidden tab has no connection and no timer.
+// Tells pages when to refetch. Browsers allow six connections per server, so one visible tab holds the change stream
+// and notifies the other tabs. A hidden tab has no connection and no timer.
 import { effect, signal } from "@preact/signals";
 import { readEvents, request, sessionKey, sleep } from "./api";
 
@@ -51,7 +51,7 @@ effect(() => {
   };
   const timer = setInterval(tick, 5000);
   tick();
-  // Plain HTTP beyond loopback has no locks: each visible tab then has a stream.
+  // The Web Locks API is unavailable over plain HTTP, except on loopback. Each visible tab then opens its own stream.
   const listening =
     navigator.locks?.request("changes", { signal: stop.signal }, () => listen(stop.signal)) ?? listen(stop.signal);
   listening.catch((thrown) => stop.signal.aborted || reportError(thrown));

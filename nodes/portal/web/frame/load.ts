@@ -1,4 +1,4 @@
-// What a page has of the server, and when it asks again.
+// Hooks that load a page's data from the server, and decide when to refetch it.
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type ApiError, asError, get } from "./api";
@@ -55,7 +55,7 @@ export function useLoad<Data>(
       if (seconds < Infinity) timer = window.setTimeout(load, Math.max(startedAt + seconds * 1000, notBefore) - Date.now());
     };
     const load = async () => {
-      // The request in flight may predate the caller's change, so another one follows it.
+      // The request in flight may predate the caller's change, so queue another request after it.
       isReloadWanted = isBusy;
       if (isBusy) return;
       clearTimeout(timer);
@@ -76,7 +76,7 @@ export function useLoad<Data>(
         if (isFailing && loadedAt) staleSince.value ??= loadedAt;
         setState((old) => (error.isTransient && old.key === key ? { ...old, error } : { key, error }));
       }
-      // Back off from a slow server, for twice as long as its answer took.
+      // Back off from a slow server, for twice as long as its response took.
       isBusy = false;
       notBefore = Date.now() + Math.min(2 * (Date.now() - startedAt), 10_000);
       if (isReloadWanted) load();

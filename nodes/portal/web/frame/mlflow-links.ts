@@ -1,4 +1,4 @@
-// MLflow's clients print links to MLflow's own interface: the tracking URI, and a page after `#`.
+// Resolves the links to MLflow's UI that its clients print: the tracking URI, followed by a page after `#`.
 import { withQuery } from "./router";
 
 /** The portal's address for such a link; `undefined` for any other address. */

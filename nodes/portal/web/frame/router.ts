@@ -1,4 +1,4 @@
-// The address is the state of every page, so that reload, back and a shared link show the same.
+// The URL holds the state of every page, so that reloading, going back and sharing a link all show the same view.
 import { computed, signal } from "@preact/signals";
 
 export type Query = Record<string, string | number | boolean | null | undefined>;

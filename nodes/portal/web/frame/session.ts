@@ -1,4 +1,5 @@
-// Who is signed in, and what that user may do. The server decides; this only keeps pages from offering what it would refuse.
+// The signed-in user and their permissions. The server enforces permissions; this module only keeps pages from offering
+// actions that it would refuse.
 import { signal } from "@preact/signals";
 import { ApiError, failTransfer, request, type Schema, send, sessionKey } from "./api";
 import { go, workspace } from "./router";

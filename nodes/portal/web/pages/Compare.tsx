@@ -1,4 +1,5 @@
-// Runs side by side: their curves, then their metrics, settings, time and cost against a baseline.
+// The page that compares runs side by side: their curves, and their metrics, settings, time and cost against a
+// baseline.
 import {
   bytes,
   Card,
@@ -40,7 +41,7 @@ async function fetchSides(names: string[], signal: AbortSignal): Promise<Side[]>
     if (!tracked?.is_job || !tracked.job) return { name, tracked };
     const query = { workspace: workspace.value, element: tracked.element };
     const job = await get<Schema<"RunDetails">>(route`/runs/${tracked.job}`, query, signal);
-    // A column is one run, so a sweep stands for its best trial.
+    // Each column shows one run, so a sweep is represented by its best trial.
     const best = await findBestTrial(job, signal);
     return best ? { ...(await sideOf(name, (await findRuns([best], signal))[0])), isBestTrial: true } : { name, tracked, job };
   };

@@ -1,4 +1,4 @@
-// Data assets with their versions and runs, and the files of datastores.
+// The pages for data assets, with their versions and runs, and for the files in datastores.
 import {
   Action,
   bytes,

@@ -1,4 +1,4 @@
-// Online endpoints, with their deployments, traffic and instances.
+// The pages for online endpoints, with their deployments, traffic and instances.
 import {
   Action,
   Badge,
@@ -49,7 +49,7 @@ const TONES: Record<string, Tone> = {
   NotResponding: "warn",
 };
 
-// Instances become ready, and requests are counted, without an event of the cluster.
+// The page polls, because the cluster sends no event when an instance becomes ready or a request count changes.
 const FRESH = { every: 2 };
 
 const State = ({ of, children }: { of: string; children?: string }) => (

@@ -1,4 +1,4 @@
-// The list of experiments, and the page of one.
+// The list of experiments, and the page of a single experiment.
 import {
   Card,
   count,

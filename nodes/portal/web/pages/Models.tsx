@@ -1,4 +1,4 @@
-// Registered models: their versions, where each comes from, its files, and the endpoints that serve it.
+// The pages for registered models: their versions, each version's source and files, and the endpoints that serve it.
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import {

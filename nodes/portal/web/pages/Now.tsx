@@ -1,4 +1,4 @@
-// The first page: what is running, what is queued, and what has failed.
+// The overview page, which shows running, queued and failed runs.
 import {
   Card,
   Chart,
@@ -97,7 +97,7 @@ function Figures({ status }: { status: Schema<"StatusView"> }) {
   const shown = (known: unknown, value = 0) => (known ? count(value) : "–");
   const queued = all?.states.Queued ?? 0;
   const started = (all?.total ?? 0) - queued;
-  // An array or a sweep is one run, however many commands it has.
+  // An array or sweep counts as one run, so also show the total number of commands if that is higher.
   const commands = (amount: number, runs: number) =>
     all && !workspace.value && amount > runs && `${count(amount)} commands in all`;
   const { running, idle, coming, unusable } = status.nodes;

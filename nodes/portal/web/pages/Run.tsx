@@ -1,4 +1,4 @@
-// The page of a job: its head, actions and tabs.
+// The page of a job: its header, actions and tabs.
 import { useRef } from "preact/hooks";
 import { lazyView } from "../frame/later";
 import {
@@ -108,7 +108,7 @@ function JobPage({ run }: { run: Details }) {
 function chooseMainAction(run: Details) {
   if (!hasEnded(run.state)) return run.held ? "release" : undefined;
   if (run.state === "Completed") return run.outputs.length > 0 ? "register" : "again";
-  // Retrying keeps the parts that have completed.
+  // Suggest a retry if some parts have completed, because a retry keeps them.
   const { completed, failed, canceled } = run.children ?? run.elements;
   return completed > 0 && failed + canceled > 0 && !run.gang ? "retry" : "again";
 }

@@ -1,4 +1,4 @@
-// The list of jobs, and the tab that has them together with tracked runs.
+// The list of jobs, and the tab that lists jobs together with tracked runs.
 import { useMemo, useState } from "preact/hooks";
 import { lazyView } from "../frame/later";
 import {
@@ -198,10 +198,10 @@ function Jobs() {
   const [list, showNew] = useSteadyRows({ ...filter, sort: param("sort"), cursor: param("cursor") });
   const counts = useGet<RunCounts>("/runs:counts", filter, { live: 2 }).data;
   const [selection, setSelection] = useState(new Set<string>());
-  // In the order of selection: the first is the baseline of a comparison.
+  // Keep the selection order, because the first selected run is the baseline of a comparison.
   const selected = [...selection].flatMap((key) => list.data?.rows.find((run) => runKey(run) === key) ?? []);
   const added = list.data?.added ?? 0;
-  // A screen reader hears the number at most every ten seconds.
+  // Announce the count to screen readers at most every ten seconds.
   const announcement = useMemo(() => counts && plural(counts.total, "run"), [!counts, Math.floor(clock.value / 10_000)]);
   const newRunsLabel = added > 0 && `${added === 100 ? "100 or more new runs" : plural(added, "new run")}: show`;
   return (
@@ -248,7 +248,7 @@ function Jobs() {
 
 function RunTable({ runs, selection }: { runs: RunRow[]; selection: { keys: Set<string>; set: (keys: Set<string>) => void } }) {
   const [detailed, { error, reload }] = useDetails(runs);
-  // A ranking has no groups.
+  // Do not group runs under their parents when the list is sorted by a column.
   const parentKey = ({ workspace, parent }: RunRow) =>
     parent && !param("sort") ? runKey({ workspace, name: parent }) : undefined;
   const { rows, isNested } = groupRows(detailed, runKey, parentKey);

@@ -1,4 +1,4 @@
-// Schedules, with their upcoming and recent runs.
+// The pages for schedules, with their upcoming and recent runs.
 import {
   Action,
   Badge,

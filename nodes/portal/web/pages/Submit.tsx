@@ -1,5 +1,5 @@
-// Submits the job of an earlier run again, with changes, and tells beforehand where, when and for how much it would run.
-// The server copies the job. Only what the user types is sent, as text.
+// The form that resubmits an earlier run's job with changes, and previews its pool, start time and cost. The server
+// copies the job, so only the user's edits are sent, as text.
 import { useEffect, useMemo, useState } from "preact/hooks";
 import {
   type ApiError,
@@ -89,7 +89,7 @@ export function Submit() {
 function chooseLayout(job: Schema<"JobCopy">["job"]): { titles: Record<string, string>; rerun?: string } {
   if (job.command) return { titles: COMMAND_FIELDS };
   if (job.trial) return { titles: SWEEP_FIELDS, rerun: "is_deterministic=false" };
-  // AutoML and parallel jobs have a task.
+  // Only AutoML and parallel jobs have a `task` key.
   if (job.task) return { titles: { compute: "Pool", experiment_name: "Experiment" }, rerun: "is_deterministic=false" };
   return { titles: PIPELINE_FIELDS, rerun: "settings.force_rerun=true" };
 }

@@ -1,4 +1,4 @@
-// The page of an MLflow run that is not a job: one from a notebook, or one that a job's program has started.
+// The page of an MLflow run that is not a job, such as a run logged from a notebook or started by a job's program.
 import {
   type ApiError,
   address,

@@ -1,4 +1,5 @@
-// The pages that are fetched when the first of them is opened, so that the first page stays small.
+// Lazily loaded pages. They are fetched together when the first of them is opened, which keeps the initial bundle
+// small.
 
 export { Compare } from "./Compare";
 export { Bookings } from "./cluster/Bookings";

@@ -1,4 +1,4 @@
-// Buttons that change something. Each first says what it will do, and shows the command that does the same.
+// Buttons that change state. Each button first explains its effect, and shows the equivalent CLI command.
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";

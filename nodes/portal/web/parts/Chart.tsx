@@ -1,4 +1,4 @@
-// Lines or stacked bars, as SVG. The same numbers are a table below, for those who do not see the picture.
+// An SVG chart of lines or stacked bars. A table below it has the same data, for screen reader users.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { colour, Swatch } from "./badges";
 import { type Axis, clamp, DAY_MS, extent, horizontalAxis, type Interval, logAxis, valueAxis, xText } from "./chart/axis";
@@ -298,7 +298,8 @@ function Tooltip({ chart, plot, wantedX, pointerY }: { chart: ChartProps; plot: 
   const shown = chart.series.flatMap(({ points }) => points).filter(([x]) => x === clamp(x, plot.xAxis.range));
   const x = findNearest(shown, wantedX)?.[0];
   if (x === undefined) return null;
-  // Lines may have different steps, so each gives its own nearest point, unless it has ended.
+  // Series may have different steps, so each contributes its own nearest point, unless it does not extend to this
+  // position.
   const rows = chart.series.flatMap((series) => {
     const point = findNearest(series.points, x);
     const reach = extent(series.points.map(([at]) => at));

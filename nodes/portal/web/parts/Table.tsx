@@ -1,4 +1,4 @@
-// A table whose order is in the address, and whose rows can be selected.
+// A table with selectable rows, whose sort order is stored in the URL.
 import type { ComponentChildren } from "preact";
 import { useRef } from "preact/hooks";
 import { linkWithParams, param } from "../frame/router";
@@ -34,7 +34,8 @@ export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, select
   const shown = columns.filter((column) => !!column);
   const keys = rows.map((row) => String(rowKey(row)));
   const lastClicked = useRef(0);
-  // A keyboard shortcut clicks two rows before the page is drawn again, and the second click must see the first.
+  // Track the selection in a ref: a keyboard shortcut clicks two rows before the next render, and the second click must
+  // see the first.
   const selected = useRef(new Set<string>());
   selected.current = selection?.keys ?? selected.current;
   const selectRange = (from: number, to: number, on: boolean) => {

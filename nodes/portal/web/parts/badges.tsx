@@ -1,4 +1,4 @@
-// Small things that stand in a line or a cell.
+// Badges, links and other small inline components.
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { Schema } from "../frame/api";
@@ -48,7 +48,7 @@ export function RunLink({ name, children, ...query }: { name: string; children?:
 /** `id` is `NAME:VERSION`. */
 export function ModelLink({ id, workspace }: { id: string; workspace?: string }) {
   const [, name, version] = /^(.+):(\d+)$/.exec(id) ?? [];
-  // A job may also have got its model by the address of a run's files.
+  // A job may also refer to its model by the address of a run's files, which has no model page.
   if (!name) return <>{escapeInvisible(id)}</>;
   return <a href={link(route`/models/${name}`, { version, workspace })}>{escapeInvisible(id)}</a>;
 }
@@ -123,7 +123,7 @@ export const SERIES_COLOURS = 10;
 
 export function colour(paint: Paint): string {
   if (typeof paint !== "number") return `var(--${paint}-fill)`;
-  // Beyond the palette, the golden angle keeps neighbours apart.
+  // Beyond the palette, step the hue by the golden angle, so that adjacent series stay distinguishable.
   return paint < SERIES_COLOURS ? `var(--series-${paint})` : `oklch(${paint % 2 ? 0.74 : 0.56} 0.16 ${(paint * 137.5) % 360})`;
 }
 

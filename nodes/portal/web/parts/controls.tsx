@@ -1,4 +1,4 @@
-// Controls whose value is a parameter of the address. Each leads back to the first page of a list.
+// Controls whose value is a URL parameter. Changing a control resets the list to its first page.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { linkWithParams, param, setParams } from "../frame/router";
 import { count } from "./format";

@@ -1,4 +1,4 @@
-// Numbers and texts as people read them.
+// Formats numbers and text for display.
 
 export const count = (value: number) => value.toLocaleString("en-US", { maximumFractionDigits: 1 });
 

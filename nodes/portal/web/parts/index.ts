@@ -1,4 +1,4 @@
-// All that a page needs, in one import.
+// Re-exports everything that a page needs, so that one import is enough.
 export * from "../frame/api";
 export * from "../frame/json";
 export { useKeys } from "../frame/keys";

@@ -1,4 +1,4 @@
-// The parts that arrange a page.
+// Components for page layout.
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { link, linkWithParams } from "../frame/router";
@@ -21,7 +21,7 @@ export function Page({ title, about, above, badge, actions, children }: PageProp
   useEffect(() => {
     document.title = `${escapeInvisible(title)} · Tidegate`;
   }, [title]);
-  // Tells a screen reader that the page is another.
+  // Focus the heading, so that screen readers announce the new page.
   useEffect(() => heading.current?.focus({ preventScroll: true }), []);
   return (
     <>

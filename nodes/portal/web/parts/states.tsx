@@ -1,4 +1,4 @@
-// What stands in the place of data: that it loads, that there is none, or why it did not come.
+// Placeholders that are shown instead of data: the loading, empty and error states.
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import type { ApiError } from "../frame/api";

@@ -129,7 +129,7 @@ fn the_catalogue_matches_its_source_table() {
         }
         let size = catalogue.find(name).unwrap();
         assert_eq!((size.name.as_str(), size.family.as_str()), (name, family));
-        // The source has the vCPUs of the unconstrained size, and 0 GPUs for a part of one.
+        // The source table lists the vCPUs of the unconstrained size, and 0 GPUs for a fractional GPU.
         let usable = name.split_once('-').map_or(vcpus, |(_, rest)| rest);
         let usable = usable.split(|c: char| !c.is_ascii_digit()).next().unwrap();
         let gpus = if model.starts_with("partial-") { "1" } else { gpus };

@@ -70,7 +70,7 @@ impl AgentCommand {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // Signals from our terminal must not reach the agents.
+            // Use a separate process group, so that signals from our terminal do not reach the agents.
             .process_group(0);
         let mut child = command.spawn()?;
         match record(&child, folder) {
@@ -155,7 +155,8 @@ impl AgentProcess {
             Err(rustix::io::Errno::SRCH) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        // Checked after opening: if the process is still the same, so is the one behind the descriptor.
+        // Check after opening the pidfd: if the pid still belongs to the same process, the pidfd refers to that process
+        // too.
         let same = process_table::stat(id.pid).is_some_and(|stat| stat.id == id && !stat.ended);
         Ok(same.then_some(AgentProcess { id, reference: ProcessReference::Found(process) }))
     }

@@ -101,7 +101,7 @@ impl EvictionRecord {
     /// Reads the time that is left until the eviction. Returns `None` if no eviction is recorded.
     pub(super) fn read_time_left(&self) -> Option<Duration> {
         let text = fs::read_to_string(&self.0).ok()?;
-        // A partly written file still means an eviction, but without notice.
+        // Treat a partly written file as an eviction with no notice period.
         let until = text.trim().parse().map(Duration::from_millis).unwrap_or_default();
         Some(until.saturating_sub(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()))
     }

@@ -216,7 +216,7 @@ mod tests {
         copy.make().unwrap();
         fs::copy(folder.path.join("prepared"), copy.path.join("prepared")).unwrap();
         assert!(copy.is_copy().unwrap());
-        // After a reboot the disk has another device number.
+        // Simulate a reboot, after which the disk has a different device number.
         let own = folder.id().unwrap();
         let (_, number) = own.split_once('-').unwrap();
         fs::write(folder.path.join("prepared"), format!("ffff-{number} another-boot\n")).unwrap();

@@ -128,7 +128,8 @@ impl LocalNode {
         let phase = match context.agent.find(&folder) {
             Ok(Some(agent)) => {
                 tracing::info!(node = %order.node, "found a running agent");
-                // An old agent would fail the jobs of a newer release. Its keeper holds the runs meanwhile.
+                // Restart an outdated agent, which would fail the jobs of a newer release. Its keeper keeps the runs
+                // alive meanwhile.
                 if tidegate_os::program::has_successor(agent.id().pid) {
                     tracing::info!(node = %order.node, "restarting the agent, whose program was replaced");
                     if let Err(error) = agent.kill() {
@@ -138,7 +139,7 @@ impl LocalNode {
                 LocalNodePhase::Running { agent, since: now, deaths }
             }
             Ok(None) if folder.is_prepared() => LocalNodePhase::Resting { due: now, deaths },
-            // The earlier controller died before it had written all files.
+            // The previous controller died before it had written all of the node's files, so boot the node again.
             Ok(None) => LocalNodePhase::Booting { due: now, order: order.clone(), must_fail: false },
             Err(error) => {
                 LocalNodePhase::Failed { reason: format!("cannot search for the node's agent: {error}") }

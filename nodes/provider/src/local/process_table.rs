@@ -97,7 +97,8 @@ impl ProcessId {
     pub(super) fn signal(self, signal: Signal) -> io::Result<()> {
         let Some(pid) = Pid::from_raw(self.pid) else { return Ok(()) };
         let done = match pidfd_open(pid, PidfdFlags::empty()) {
-            // Checked after opening: if the process is still the same, so is the one behind the descriptor.
+            // Check after opening the pidfd: if the pid still belongs to the same process, the pidfd refers to that
+            // process too.
             Ok(process) if stat(self.pid).is_some_and(|stat| stat.id == self) => {
                 pidfd_send_signal(process, signal)
             }

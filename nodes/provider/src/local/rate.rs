@@ -86,7 +86,7 @@ mod tests {
             let draws = (0..1000).map(|n| f64::from(n) / 1000.0);
             draws.filter(|drawn| rate.after(*drawn).is_some_and(|at| at.as_secs() < within)).count()
         };
-        // A node is hit only once, so the share is 1 - e^-0.2.
+        // Each node is evicted at most once, so the expected fraction after an hour is 1 - e^-0.2.
         assert_eq!(hit(rate("20%/h"), 3600), 182);
         assert_eq!(hit(rate("20%/h"), 36_000), 865);
         assert_eq!(hit(rate("0%/h"), u64::MAX), 0);

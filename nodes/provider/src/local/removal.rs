@@ -132,7 +132,8 @@ impl NodeRemoval {
             return Ok(false);
         }
         if !folder.exists() {
-            // Without the folder's id, only the agent can be found.
+            // The node's other processes are identified by the folder's id, so without the folder only the agent can be
+            // killed.
             self.agent.iter().try_for_each(AgentProcess::kill)?;
             return Ok(self.agent.is_none());
         }
@@ -164,7 +165,7 @@ impl NodeRemoval {
     ) -> io::Result<()> {
         let agent = self.agent.as_ref().map(AgentProcess::id);
         match self.step {
-            // There is no agent or keeper that could stop the runs.
+            // Kill the runs directly, because no agent or keeper is left to stop them gracefully.
             RemovalStep::Leaving(_) | RemovalStep::StoppingRuns(_)
                 if agent.is_none() && agent_and_keeper.is_empty() =>
             {

@@ -42,7 +42,7 @@ fn an_evicted_node_ends_after_its_notice_and_is_never_created_again() {
     rig.reconcile(&wanted, now + Duration::from_secs(29));
     assert!(is_there(pid), "the notice has not passed yet");
 
-    // The next leader also knows about the eviction.
+    // The eviction must survive a change of leader.
     let mut rig = rig.restart_with(|config| config.leave_grace = HOUR);
     let now = Instant::now();
     rig.reconcile(&wanted, now);

@@ -69,7 +69,7 @@ fn after_the_grace_period_the_agent_is_killed_and_the_keeper_stops_the_runs() {
     reconcile_until(&mut rig, now + Duration::from_secs(10), "the node to be gone", |rig| rig.is_gone(1));
     assert!(rig.nodes().join("stopped").exists(), "the keeper must have stopped the run itself");
     assert!(!rig.file(1, "").exists());
-    // The keeper's new parent reaps it.
+    // Wait, because the orphaned keeper is reaped by its new parent.
     wait_for("all processes to be reaped", || !processes.into_iter().any(is_there));
 }
 

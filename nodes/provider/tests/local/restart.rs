@@ -62,7 +62,7 @@ fn an_agent_started_by_a_launcher_gets_its_node_number_and_is_found_again() {
     let wanted = orders([7]);
     rig.until(&wanted, "the agent to start", |rig| rig.file(7, "host").exists() && rig.pid(7).is_some());
     let pid = rig.pid(7).unwrap();
-    // As if the controller had died before it recorded the process id.
+    // Simulate a controller that died before it recorded the pid.
     fs::remove_file(rig.file(7, "pid")).unwrap();
     let mut rig = rig.restart_with(use_launcher);
     rig.until(&wanted, "the agent to be found", |rig| rig.pid(7).is_some());
@@ -77,9 +77,9 @@ fn the_next_provider_keeps_running_agents_and_restarts_dead_ones() {
     let wanted = orders([1, 2, 3, 4]);
     rig.until(&wanted, "all agents to start", |rig| (1..=4).all(|node| rig.pid(node).is_some()));
     let pids = [1, 2, 3, 4].map(|node| rig.pid(node).unwrap());
-    // Node 3: as if the controller had died before it recorded the process id.
+    // For node 3, simulate a controller that died before it recorded the pid.
     fs::remove_file(rig.file(3, "pid")).unwrap();
-    // Node 4: as if it had died before it had written all files of the node.
+    // For node 4, simulate a controller that died before it had written all of the node's files.
     kill(pids[3]);
     fs::remove_file(rig.file(4, "prepared")).unwrap();
     kill(pids[1]);
@@ -112,7 +112,7 @@ fn controller() {
         std::env::var_os(CONTROLLER_ROOT).expect("started by nodes_survive_a_killed_controller"),
     );
     let mut provider = LocalProvider::new(config(&root)).unwrap();
-    // Ends by itself after a minute if it is not killed.
+    // Exit after a minute in case the test never kills this process.
     let end = Instant::now() + Duration::from_secs(60);
     while Instant::now() < end {
         provider.reconcile(&orders([1, 2, 3]), &[], Instant::now());
@@ -147,7 +147,7 @@ fn nodes_survive_a_killed_controller() {
     });
     fs::write(rig.file(3, "leave"), "").unwrap();
     rig.until(&orders([1, 2]), "the unwanted node to be gone", |rig| rig.is_gone(3));
-    // Its parent is dead, so its new parent reaps it.
+    // Wait, because the orphaned agent is reaped by its new parent.
     wait_for("the agent to be reaped", || !is_there(pids[2]));
     assert!(is_there(pids[1]));
 }

@@ -38,7 +38,7 @@ pub async fn describe(
         ));
     }
     let mut origin = DataOrigin::default();
-    // Jobs get the local copy, so the address itself is not asked.
+    // Jobs read the local mirror, so the original address is not contacted.
     if app.outside.mirror(&given).is_some() {
         origin.not_listed = Some("the server's configuration has a mirror for it".to_owned());
         data.origin = Some(origin);
@@ -88,7 +88,8 @@ async fn list(
         origin.not_listed = Some(why.to_owned());
         return Ok(None);
     }
-    // The machines may have other files in a folder of this name.
+    // Most errors are not fatal for a directory, because the nodes may see different files at this path than the
+    // server.
     let is_folder = matches!(path.store, RemoteStore::Folder { .. });
     match source::with_remote(app, caller, workspace, path, |remote| remote.list(ListDepth::All)).await? {
         Ok(listing) => {

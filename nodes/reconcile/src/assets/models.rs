@@ -75,7 +75,7 @@ pub fn build_label_changes(change: ModelChange) -> ReconcileResult<LabelChanges>
     if change.tags.contains_key("") {
         return Err(invalid("a tag needs a name").at("tags"));
     }
-    // Azure ML has this name for the first stage.
+    // `development` is Azure ML's name for the first stage.
     let known =
         |text: &str| parse_stage(if text.eq_ignore_ascii_case("development") { STAGES[0] } else { text });
     let stage = change.stage.as_deref().map(known).transpose()?;

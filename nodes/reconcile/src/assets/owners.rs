@@ -23,7 +23,7 @@ pub async fn permit(
 ) -> ReconcileResult<()> {
     let state = app.read(|core| core.state().fork()).await?;
     state.check_asset_owner(&caller.user, key, change)?;
-    // The asset keeps its owner when its first version goes.
+    // Store the owner in a label, so that the asset keeps its owner when its first version is deleted.
     if matches!(change, AssetChange::Delete { version: Some(_) })
         && let Some(asset) = find_asset_to_label(&state, key)
         && !asset.labels().contains_key(OWNER)

@@ -85,12 +85,14 @@ async fn resolve(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<
         "models" => (id.to_owned(), path),
         _ => {
             let run = find_results(app, workspace, id).await?;
-            let own = joined(&parse_served_path(&run.location)?, path);
+            let artifact_path = joined(&parse_served_path(&run.location)?, path);
             // Since MLflow 3 the path may also begin with the name of a model that the run has logged.
             let (name, inner) = path.split_once('/').unwrap_or((path, ""));
             match find_model(app, workspace, run, name.to_owned()).await? {
-                Some(model) if list_files_below(app, workspace, &own).await?.is_empty() => (model, inner),
-                _ => return Ok(own),
+                Some(model) if list_files_below(app, workspace, &artifact_path).await?.is_empty() => {
+                    (model, inner)
+                }
+                _ => return Ok(artifact_path),
             }
         }
     };
@@ -195,7 +197,8 @@ async fn list_version_files(app: &Services, workspace: &str, path: &str) -> Reco
 pub fn normalize_path(path: &str) -> ReconcileResult<String> {
     let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
     let is_wrong = |part: &&str| part.len() > 255 || part.contains(['\\', '\0', '#']);
-    // A client may write the file to its disk, on any system, and may undo escapes before.
+    // A client on any operating system may percent-decode the path and write the file to disk, so guard against path
+    // traversal.
     let leaves = || {
         let plain = unescape(path);
         plain.starts_with('/')

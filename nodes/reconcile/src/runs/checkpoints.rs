@@ -56,7 +56,7 @@ impl RunCheckpoints {
     pub async fn store_latest(self, app: &Services, workspace: &str) -> ReconcileResult<Option<OutputView>> {
         let Some(save) = self.saves.into_iter().next() else { return Ok(None) };
         let (directory, _) = save.directory_tree().map_err(internal)?;
-        // The save may hold nothing but the working directory of a batch script.
+        // The save may contain only the working directory of a batch script.
         if directory.entries().is_empty() {
             return Ok(None);
         }
@@ -70,7 +70,7 @@ impl RunCheckpoints {
                     .await?,
             )
         };
-        // With a full disk the other outputs can still be listed and fetched.
+        // Only warn, so that the other outputs can still be listed and fetched when the disk is full.
         if let Err(error) = store.await {
             tracing::warn!(%error, "the list of a checkpoint cannot be stored, so its download will fail");
         }
@@ -105,7 +105,7 @@ impl RunCheckpoints {
                     .await?;
             let stored = app.controller.blobs().put_stream(reader, Some(digest), part.total_bytes()).await;
             if let Err(error) = reading.await.map_err(internal)? {
-                // A full disk ends the reading too.
+                // A full disk also makes the read fail, so check for that cause first.
                 app.controller.blobs().check_space_for(part.total_bytes()).await?;
                 return Err(source::problem(&error));
             }

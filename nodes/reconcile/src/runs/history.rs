@@ -39,7 +39,8 @@ pub async fn run(app: &Services, run: RunId) -> ReconcileResult<(RunRow, Vec<u8>
 pub async fn load_attempts(app: &Services, slot: Slot) -> ReconcileResult<Vec<HistoryAttempt>> {
     let mut attempts = Vec::new();
     for mut row in query(app, move |history| Ok(history.list_attempts(slot)?)).await? {
-        // History gets the logs of a lost attempt a moment after its end, and only once all controllers are upgraded.
+        // Fall back to the copied logs, because history gets a lost attempt's logs only shortly after it ends, and only
+        // once all controllers are upgraded.
         if let (Some(ended), None) = (row.ended, &row.report) {
             row.report = load_copied_logs(app, row.fence).await.map(|report| Report { ended, ..report });
         }
@@ -89,7 +90,7 @@ impl HistoryAttempt {
     pub fn read(row: AttemptRow) -> ReconcileResult<HistoryAttempt> {
         let accepted = row.accepted();
         let report = row.report;
-        // Of a lost attempt only the logs and the start time are known.
+        // A lost attempt has no usage measurements: only its logs and its start time are known.
         let measured = report.as_ref().filter(|report| !report.end.is_system() || report.max_rss_kib > 0);
         let artifacts = report.as_ref().map(|report| Artifacts::decode(&report.artifacts)).transpose();
         Ok(HistoryAttempt {
@@ -134,7 +135,7 @@ impl HistoryAttempt {
     /// line.
     pub async fn read_last_error(&self, app: &Services) -> Option<String> {
         let log = self.log(LogStream::Stderr).filter(|_| matches!(self.end, Some(End::Exited { .. })))?;
-        // The failure itself must be noted, also without its cause.
+        // Only warn if the log is unreadable, because the failure must be recorded even without its cause.
         let end = read_tail(app, &log).await.inspect_err(|error| {
             tracing::warn!(fence = %self.fence, %error, "a log cannot be read now");
         });

@@ -80,7 +80,8 @@ impl LiveRun {
     pub fn of(core: &Core, id: RunId, run: &Run) -> LiveRun {
         let state = core.state();
         let options = run.terms.as_ref();
-        // What a whole one of unequal machines offers is known only while the run is there.
+        // In a pool of machines of different sizes, the resources of a whole node are known only while the run is
+        // placed.
         let placed = || state.attempt(run.elements.placed().next()?.1).map(|attempt| attempt.granted());
         let takes = state
             .pool(run.pool)
@@ -94,7 +95,8 @@ impl LiveRun {
             .unwrap_or_default();
         let run_state = states::run_state(core, run);
         let mut elements = run.elements.counts();
-        // The one element of a pipeline waits in the core until its steps have ended.
+        // Count a started pipeline as running, although its single element stays waiting in the core until its steps
+        // have ended.
         if !run.has_pool() && run_state != RunState::Queued {
             elements.placed += std::mem::take(&mut elements.waiting);
         }

@@ -76,11 +76,12 @@ impl RunOutputs {
                 }
             };
             let submit = row.submit;
-            // An array step has a directory per element even if there is only one, since the next step relies on that layout.
-            // Outside a pipeline, an array of one element is a plain run, as it is for `run download`.
+            // An array step has a directory per element even if it has only one element, because the next step relies
+            // on that layout. Outside a pipeline, an array of one element is a plain run, as it is for `run download`.
             let is_array_step = is_step && !job["tidegate"]["array"].is_null();
             let has_elements = submit.scheduling.gang.is_none() && (submit.count > 1 || is_array_step);
-            // A reused step has the combined result already, and the shards of a parallel step write one directory together.
+            // A reused step already has the combined result, and the shards of a parallel step all write to one
+            // directory.
             let is_combined =
                 rows.iter().any(|row| row.node == NodeId::NONE) || !job["outputs"][SHARDS].is_null();
             let is_array = has_elements && !is_combined && scope.element.is_none();
@@ -187,7 +188,8 @@ impl RunOutputs {
     }
 
     fn check_complete(&self, name: &str) -> ReconcileResult<()> {
-        // A node stores an output that has a datastore only if it could not send it there.
+        // An output with a datastore is expected to be absent: a node stores it in the cluster only if the upload to
+        // the datastore failed.
         if !self.job["tidegate"]["data"]["outputs"][name].is_null() {
             return Ok(());
         }

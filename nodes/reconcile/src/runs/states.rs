@@ -43,14 +43,15 @@ pub fn run_state(core: &Core, run: &Run) -> RunState {
     if let Some(ending) = run.ending() {
         return ending_state(ending);
     }
-    // The failure of one member stops the others as a cancel does.
+    // A failed gang member stops the other members through a cancellation, which must not be shown as
+    // `CancelRequested`.
     if run.cancel_requested && run.gang().is_some() && run.elements.counts().failed > 0 {
         return RunState::Finalizing;
     }
     if run.cancel_requested {
         return RunState::CancelRequested;
     }
-    // Only its children are left.
+    // The run's own elements have ended, so only its children remain.
     if run.elements.is_over() {
         return if run.takes_children() { RunState::Running } else { RunState::Finalizing };
     }
@@ -89,7 +90,7 @@ pub fn attempt_state(core: &Core, fence: Fence) -> RunState {
     match attempt.stopping {
         None => {}
         Some(StopCause::Canceled) => return RunState::CancelRequested,
-        // The attempt is being stopped for another reason than a cancellation, usually to be queued again.
+        // The attempt is being stopped for a reason other than cancellation, usually to be requeued.
         Some(_) => return RunState::Finalizing,
     }
     if core.watch().silent().contains(&attempt.node) {

@@ -31,7 +31,7 @@ pub async fn run_key(app: &Services, workspace: &str, given: &str) -> ReconcileR
     let workspace = workspace.to_owned();
     let key = given.chars().take(300).collect::<String>();
     match job.map(|job| job_run_id(job, element)) {
-        // A job may be named like an id, but it cannot hide the run that has this id.
+        // A job's name may look like an MLflow run ID, but the run that really has this ID takes precedence.
         Some(of_job) if is_id(given) => {
             history::query(app, move |history| {
                 Ok(history.find_tracked(&workspace, Run, &key)?.map_or(of_job, |_| key))

@@ -156,7 +156,7 @@ fn load_records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Resu
         let is_reused = |step| trees.step(step).is_some_and(|step| step.reused_from.is_some());
         record.reused = record.state == Some(RunState::Completed)
             && run.is_some_and(|(id, _)| core.state().has_steps(id) && trees.children(id).all(is_reused));
-        // A claim becomes a record if its run was submitted, and is dropped otherwise.
+        // A claim on a scheduled time becomes a record if its run was submitted, and is dropped otherwise.
         let was_claim = std::mem::take(&mut record.is_claim);
         !was_claim || run.is_some()
     });
@@ -184,7 +184,8 @@ pub fn now() -> i64 {
 /// ends with `name` if that is given, or else with the time in UTC.
 pub fn request(key: &AssetKey, job: &Value, due: i64, name: Option<String>) -> SubmitRequest {
     let time = format_wall(WallMicros(due as u64 * 1_000_000)).replace(".000", "");
-    // A name that is cut here is still refused as too long, but without a whole copy for each macro.
+    // Truncate the name, so that each macro does not expand to a huge string. A truncated name is still rejected as too
+    // long.
     let name = format!("{:.300}-{}", key.name, name.unwrap_or_else(|| time.replace(['-', ':'], "")));
     let job = ScheduledRun { schedule: &key.name, name: &name, trigger_time: &time }.job(job);
     SubmitRequest {

@@ -82,12 +82,12 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
         json!({"type": "uri_folder", "path": ContentAddress::Tree(tree), "description": DESCRIPTION});
     let wanted = AssetPut { version: None, definition };
     let change = app.admission.admit_asset(SERVER_USER, &check_data, wanted, SubmitPurpose::Run).await?;
-    // Another controller may add its file at the same time.
+    // Require the revision that was read, because another controller may add its file concurrently.
     let expected =
         Some(asset.map_or(ExpectedAsset::Absent, |asset| ExpectedAsset::Revision(asset.revision())));
     let put = ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }));
     let (version, _) = to_added_version(app.controller.execute_on_leader(None, put).await?)?;
-    // An error would store the same lines again.
+    // Only warn, because returning an error would store the same lines again.
     if let Err(problem) = sign(app, key, version).await {
         tracing::warn!(
             data = key.name,

@@ -115,7 +115,8 @@ async fn keep_watching(controller: Controller, weak: Weak<WatchedInstance>) {
                 report.unlinked_since = Some(Instant::now());
             }
         }
-        // Its socket appears when the node has prepared the run, which takes a moment or many minutes.
+        // Back off gradually, because the instance's socket appears only after the node has prepared the run, which can
+        // take many minutes.
         sleep((started.elapsed() / 20).clamp(Duration::from_millis(15), Duration::from_millis(250))).await;
     }
 }

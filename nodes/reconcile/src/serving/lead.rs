@@ -39,9 +39,9 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let started = Instant::now();
     let mut tables = app.serving.table.subscribe();
     let mut known: BTreeMap<AssetKey, (RecentNeed, Reconciliation<'_>)> = BTreeMap::new();
-    // One more round after the last deployment has gone takes its warning away.
+    // Run one more round after the last deployment is deleted, to clear its warning.
     while tables.wait_for(|table| !table.deployments.is_empty() || !known.is_empty()).await.is_ok() {
-        // Each round begins with a table that shows all that the round before has done.
+        // Refresh the routing table, so that each round sees all changes of the previous round.
         let Ok(table) = app.serving.refresh(&app.controller).await else { return };
         known.retain(|key, _| table.deployments.contains_key(key));
         for key in table.deployments.keys() {
@@ -87,7 +87,8 @@ async fn advance(
         instances: open.iter().map(|(instance, phase)| collect_facts(instance, *phase)).collect(),
     };
     let decision = facts.decide(now, need);
-    // An evicted instance gets a successor at once. If it were queued again too, the pool would grow for both.
+    // An evicted instance is replaced immediately, so stop it. If it were requeued as well, the pool would grow for
+    // both.
     let evicted = open
         .iter()
         .filter(|(instance, _)| instance.run.is_some_and(|run| run.is_stopping && !run.is_canceled));
@@ -243,7 +244,8 @@ async fn admit(
     }
     let mut job = version.pinned.job.clone();
     job.tidegate.on_disconnect = Some(OnDisconnect::Continue);
-    // This tag also declares the purpose to agents. A property would change the digest that earlier releases stored.
+    // This tag also tells agents that the run serves an endpoint. A property would change the digest that earlier
+    // releases stored.
     job.set_tag("tidegate.endpoint", &stored.endpoint.name);
     job.set_tag(tidegate_api::DEPLOYMENT_TAG, &stored.name);
     let mut request = CommandRequest::new(&stored.key.workspace, &name, job);
@@ -253,7 +255,8 @@ async fn admit(
     if version.spec.spreads && app.controller.read(|core| core.state().version()).await? >= NODE_SPREAD {
         job.settings.spread = Some(NodeSpread {
             group: stored.spread_group(version.build),
-            // An instance beyond the minimum is there for load, so it must start soon and is not worth a node of its own.
+            // An instance beyond the minimum only absorbs load, so it must start quickly and does not justify a new
+            // node.
             grows_pool: position < version.spec.scale.min,
         });
     }

@@ -107,7 +107,8 @@ impl StoredDeployment {
         let version = |version: &AssetVersion| {
             let keys = parse_definition(version)?;
             let pinned = keys.get("pinned").ok_or_else(|| internal("a deployment has no pinned job"))?;
-            // This is the job as it was stored, so a release that writes jobs in another way replaces no instance.
+            // Hash the job as it was stored, so that a release that serializes jobs differently does not replace any
+            // instances.
             let stored_job = serde_json::to_vec(&pinned.get("job")).map_err(internal)?;
             let pinned = PinnedInstance::deserialize(pinned).map_err(internal)?;
             let build = short_digest(&stored_job);
@@ -144,7 +145,7 @@ impl StoredDeployment {
     pub fn previous(&self) -> Option<&DeploymentVersion> {
         let proven = self.ledger.proven?;
         let earlier = &self.versions[1..];
-        // Once the latest has worked too, the ledger no longer names the one that was kept.
+        // Once the latest version has worked too, the ledger no longer names the older version that was kept.
         let kept = earlier.last().filter(|kept| self.latest().build == proven && kept.build != proven);
         kept.or_else(|| earlier.iter().find(|version| version.build == proven))
     }

@@ -67,9 +67,9 @@ impl Supervised for ReconcilerActor {
 async fn run(monitor: LoopMonitor, starts_at: Instant, body: LocalBoxFuture<'static, ()>) {
     sleep_until(starts_at).await;
     monitor.set_up(true);
-    // At this level, every filter that lets a line through also keeps its span.
+    // Use the error level, so that any filter that lets a log line through also keeps this span.
     let span = tracing::error_span!("reconciler", name = monitor.name);
-    // Actix restarts an actor that stops, but a panic would take the supervisor with it.
+    // Catch panics: Actix restarts an actor that stops, but a panic would kill the supervisor too.
     let failure = match AssertUnwindSafe(body.instrument(span)).catch_unwind().await {
         Ok(()) => "it ended unexpectedly".to_owned(),
         Err(panic) => format!("it panicked: {}", panic_message(&*panic)),

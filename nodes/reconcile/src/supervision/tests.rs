@@ -100,7 +100,7 @@ async fn a_run_whose_reconciliation_panics_is_tried_less_and_less_often() {
         assert_eq!(reconciliation.attempt::<()>(Box::pin(async { panic!("a bug") })).await, None);
         advance(Duration::from_secs(1)).await;
     }
-    // After 0, 1, 3, 7, 15 and 31 seconds.
+    // The failures happen after 0, 1, 3, 7, 15 and 31 seconds.
     assert_eq!(monitor.view().failures, 6);
     assert!(monitor.view().up);
     assert!(warnings(&monitor)[0].contains("it panicked"));

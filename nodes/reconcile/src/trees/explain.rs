@@ -58,7 +58,7 @@ pub async fn explain(app: &Services, state: &State, id: RunId) -> ReconcileResul
     });
     explanation.notes.extend(not_reused.take(NOTED_STEPS));
 
-    // A run that waits itself has reasons of its own.
+    // A run that is itself queued has its own blockers, so it is not explained through a descendant.
     let waits = run.elements.counts().waiting > 0 && (run.has_pool() || run.elements.is_held());
     let Some(holder) = holding_run(state, id, &needs).filter(|_| !waits) else { return Ok(explanation) };
     let look =

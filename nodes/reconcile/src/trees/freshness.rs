@@ -118,7 +118,7 @@ impl<'a> FreshnessCheck<'a> {
             return Ok(reasons);
         }
         let observed = load_observations(self.app, &runs).await?;
-        // This includes stored inputs, whose files a run may have shared with one that wrote to them.
+        // Check stored inputs too, because a run may have shared their files with another run that modified them.
         for ((reason, run), observed) in reasons.iter_mut().zip(&runs).zip(&observed) {
             let changed = observed.all().find(|input| input.check == InputCheck::Changed);
             let changed =
@@ -269,7 +269,7 @@ async fn find_last_rebuild(
     let rebuilds = history::query(app, move |history| {
         let mut rebuilds = Vec::new();
         for (run, ended) in history.rebuilds_since(first)? {
-            // The body of a pipeline is no command job, and builds nothing.
+            // A pipeline's body does not parse as a command job, and builds no environment.
             let job = history.load_body(run)?.and_then(|body| CommandJob::from_json_bytes(&body).ok());
             rebuilds.extend(job.map(|job| (job.environment, ended)));
         }

@@ -22,7 +22,7 @@ pub(super) async fn of(pipeline: &OpenPipeline<'_>) -> ReconcileResult<Vec<Strin
     let merging = (0..steps.len()).filter(|step| steps[*step].holes.contains_key(SHARDS)).take(MAX_STEPS);
     let mut messages = Vec::new();
     for step in merging.clone() {
-        // The shards are planned just before the step that merges them.
+        // In the plan, the step with the shards comes directly before the step that merges them.
         messages.extend(explain_failed_shard(pipeline, step.saturating_sub(1)).await?);
     }
     for (step, result) in pipeline.load_results(merging.collect()).await? {

@@ -24,7 +24,7 @@ pub(super) async fn register(
     let parent = pipeline.id;
     let step = app.read(move |core| core.state().trees().step_at(parent, position)).await?;
     let step = step.ok_or_else(|| internal("the step is gone"))?;
-    // The lineage needs the run that has made the files.
+    // For a sweep, use its best trial, because the lineage must name the run that produced the files.
     let step = find_best_trial(app, step).await?.map_or(step, |(trial, _)| trial);
     let look =
         move |core: &Core| Some((core.state().run(step)?.name.to_string(), core.state().assets().clone()));
@@ -41,8 +41,8 @@ pub(super) async fn register(
     let mut definition = models::complete_output(app, &caller, &key, put).await?;
     definition.is_file = wanted.is_file;
 
-    // An earlier leader may have registered it. An older version with the same files does not stand for it, even if the step
-    // was reused, because `NAME@latest` must end up as after a rerun.
+    // An earlier leader may have registered the model already. An older version with the same files does not count,
+    // even if the step was reused, because `NAME@latest` must end up the same as after a rerun.
     let known = assets.find(&key);
     let meant = known.and_then(|known| known.version(wanted.version.as_deref().unwrap_or(LATEST)));
     let stands_for_it = |version: &AssetVersion| {

@@ -83,12 +83,12 @@ async fn advance_or_end<'a>(
     revision: Option<u64>,
     kept: &mut ParentMemory<'a>,
 ) -> ReconcileResult<()> {
-    // It is taken out, so that a panic leaves nothing half changed.
+    // Take the cached state out, so that a panic cannot leave it half updated.
     let mut memory = std::mem::take(kept);
     let done = advance(app, id, &mut memory.pipeline, &mut memory.sweep).await;
     *kept = memory;
     match (done, revision) {
-        // An accepted pipeline always ends.
+        // Fail the pipeline on a permanent error, because every accepted pipeline must end.
         (Err(problem), Some(revision)) if !problem.is_transient() => {
             tracing::warn!(reason = %problem, "a pipeline cannot be continued, so it fails");
             let result = RunResult::new(Ending::Failed, problem.to_string());
@@ -122,7 +122,7 @@ async fn advance<'a>(
     let Some((revision, children, time_left)) = app.read(look).await? else { return Ok(()) };
     let mut faults = pipeline.register_models(&children, false).await?;
     match pipeline.graph.next(&children) {
-        // The core cancels the steps of a failed parent, and ends it after the last one.
+        // The core cancels the steps of a failed parent, and ends the parent after its last step has ended.
         None | Some(TreeAction::Submit(_)) if time_left.is_zero() => {
             let faults = limit.map(time_limit::format_limit_reached).into_iter().chain(faults).collect();
             let result = pipeline.build_result(Ending::Failed, &children, faults).await?;
@@ -156,7 +156,7 @@ pub(super) async fn send(app: &Services, command: TreeCommand) -> ReconcileResul
     log_decision(&command);
     match app.controller.execute(None, ClientCommand::Tree(Box::new(command))).await {
         Ok(_) | Err(Refusal::AlreadyEnded(_)) => Ok(()),
-        // The next try chooses another name.
+        // Report a name conflict as transient, because the retry chooses another name.
         Err(taken @ Refusal::NameConflict { .. }) => Err(Refusal::Unavailable(taken.to_string()).into()),
         Err(refusal) => Err(refusal.into()),
     }

@@ -67,7 +67,7 @@ pub async fn admit_steps(
     let mut reused = BTreeMap::new();
     let check = FreshnessCheck::new(app);
     for (position, planned) in plan.steps.iter().enumerate() {
-        // There may be thousands of steps, and this thread serves other requests too.
+        // Yield, because there may be thousands of steps and this thread also serves other requests.
         tokio::task::yield_now().await;
         let unknown = planned.needs().into_iter().filter(|need| !reused.contains_key(need));
         let unknown: Vec<&str> = unknown.map(|need| plan.steps[need].name.as_str()).collect();
@@ -80,7 +80,7 @@ pub async fn admit_steps(
         if let Some(result) = &result {
             reused.insert(position, Artifacts::decode(&result.artifacts).map_err(internal)?);
         } else {
-            // Without an expected time, the core has the time limit in its place.
+            // If the job states no expected time, this field holds its time limit instead.
             let time = &mut job.submit.scheduling.expected_time;
             let stated = time.filter(|_| planned.job.tidegate.expected_time.is_some());
             let takes = stated.or(reuse::find_last_duration(app, &record).await?).or(*time);

@@ -46,7 +46,7 @@ async fn handle_check(app: &Services, monitor: &LoopMonitor, turns: &Semaphore, 
     let mut reconciliation = Reconciliation::new(monitor, Some(subject));
     while !check.reasons.is_closed() {
         let work = async {
-            // A turn lasts for one try, so checks that keep failing hold up no others.
+            // Hold the semaphore for one try only, so that checks that keep failing do not block other checks.
             let _turn = turns.acquire().await.map_err(internal)?;
             match Box::pin(collect_reasons(app, &check)).await {
                 Err(problem) if !problem.is_transient() => {

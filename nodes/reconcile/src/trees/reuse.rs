@@ -55,7 +55,8 @@ pub(super) async fn look_up(
     let parts = flatten_content(&submit.body, settings)?;
     let secrets = pinned.secrets();
     let provided = resolve_environment(app, &pinned.environment);
-    // A pipeline is known by the names of its steps, also in another folder, or else by its experiment.
+    // Identify a pipeline by the names of its steps, which also works from another directory, or else by its
+    // experiment.
     let names: Vec<&str> = plan.steps.iter().map(|step| step.name.as_str()).collect();
     let names = Digest::of(names.join(" ").as_bytes()).to_string();
     let experiment = &submit.experiment;
@@ -78,9 +79,10 @@ pub(super) async fn look_up(
         ([same, once], completed.take(TRIED).filter_map(earlier).collect::<Vec<_>>(), last.and_then(earlier))
     };
     let ([same, once], completed, last) = app.read(search).await?;
-    // Only `same` is searched for results, so a step that is marked `once` is never reused.
-    let own = if step.is_deterministic && step.explain_difference().is_none() { same } else { once };
-    let record = StepRecord { position, marks: [&[own][..], &of_step].concat(), ..StepRecord::default() };
+    // Only the cache key `same` is searched for results, so a step that is stored under `once` is never reused.
+    let step_key = if step.is_deterministic && step.explain_difference().is_none() { same } else { once };
+    let record =
+        StepRecord { position, marks: [&[step_key][..], &of_step].concat(), ..StepRecord::default() };
     let why = if plan.force_rerun {
         "the pipeline has `force_rerun`".to_owned()
     } else if let Some(why) = explain_never_reused(app, step, job, pinned).await? {
@@ -198,7 +200,7 @@ pub(super) fn flatten_content(
             }
         }
     }
-    // The core keeps this key in place of the body.
+    // This setting is stored in the core instead of in the job body, so add it back.
     parts.extend(settings.attempts.keep_bytes.map(|bytes| ("tidegate.keep_files".to_owned(), bytes.into())));
     Ok(parts)
 }
@@ -212,12 +214,12 @@ pub(super) async fn find_with_outputs<'a>(
 ) -> ReconcileResult<Option<(&'a EarlierStep, Artifacts)>> {
     for run in runs {
         let artifacts = match load_results(app, vec![run.id]).await {
-            // The part of an instance or element is missing.
+            // Skip a run if the results of one of its instances or elements are missing.
             Err(problem) if !problem.is_transient() => continue,
             results => results?.pop().unwrap_or_default(),
         };
         let mut digests: Vec<Digest> = artifacts.digests().collect();
-        // A trial that was stopped has only what it had written by then.
+        // A trial that was stopped early has only the outputs that it had written by then.
         let mut is_whole = run.ending != Some(Ending::Completed)
             || job.outputs.iter().all(|(name, output)| {
                 let is_written = |tree: Digest| {

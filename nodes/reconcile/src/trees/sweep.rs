@@ -75,11 +75,11 @@ async fn act(
         cost: cost.map_or(0, |cost| (cost.total * 1e6).round() as u64),
     };
     let command = match (choose_action(&sweep.rules, &facts), revision) {
-        // A held sweep only stops trials.
+        // A held sweep may stop trials, but must not start any or end.
         (None, _) | (Some(SweepAction::Start(_) | SweepAction::End(_)), None) => return Ok(()),
         (Some(SweepAction::Start(positions)), Some(revision)) => {
             match memory.starter.start(parent, now, facts.curves, positions).await {
-                // It would be the same for each further trial. Those that run may finish.
+                // Every further trial would be refused the same way, so just let the running trials finish.
                 Err(problem) if !problem.is_transient() && now.phases.iter().any(|phase| phase.is_open()) => {
                     tracing::debug!(reason = %problem, "a trial was refused; waiting for the open ones");
                     return Ok(());
@@ -106,7 +106,7 @@ async fn act(
             }
         }
         (Some(SweepAction::End(limit)), Some(revision)) => {
-            // A limit that has stopped the last trials has ended the sweep, too.
+            // If a limit stopped the last trials, report that limit as the reason why the sweep ended.
             let limit =
                 limit.or(find_reached_limit(&sweep.rules, &facts).filter(|_| now.has_stopped_at_limit()));
             TreeCommand::End { parent: id, revision, result: build_result(parent, sweep, now, limit).await? }

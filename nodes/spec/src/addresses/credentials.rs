@@ -32,7 +32,7 @@ pub(crate) fn credentials(text: &str) -> impl Iterator<Item = (Range<usize>, boo
             if one.is_whitespace() || "/?#\"<>`".contains(one) {
                 break;
             }
-            // A password may have an `@` itself.
+            // Use the last `@`, because the password itself may contain `@`.
             if one == '@' {
                 last = Some(at);
             }
@@ -61,7 +61,7 @@ fn is_reference(password: &str) -> bool {
 fn passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     let mut found: Vec<Range<usize>> = user_passwords(text).chain(signatures(text)).collect();
     found.sort_unstable_by_key(|range| range.start);
-    // A password may contain what looks like a signature.
+    // Drop overlapping ranges, because a password may contain text that looks like a signature.
     found.dedup_by(|later, earlier| later.start < earlier.end);
     found.into_iter()
 }

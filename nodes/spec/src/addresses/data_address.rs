@@ -43,7 +43,7 @@ impl DataAddress {
         };
         match scheme {
             "azureml" => {
-                // The long form begins with Azure's subscription, group and workspace.
+                // The long form starts with the Azure subscription, resource group and workspace.
                 let long = || Some(rest.strip_prefix("subscriptions/")?.split_once("/datastores/")?.1);
                 let (name, rest) = first_part(rest.strip_prefix("datastores/").or_else(long)?);
                 let (selector, path) = first_part(rest);

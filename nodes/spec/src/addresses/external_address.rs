@@ -34,7 +34,7 @@ impl OutsideAccess {
     /// Returns the local address that replaces `address`: the mirror of the whole address, or else of its longest
     /// prefix. Returns `None` if there is no mirror, or if the address leads out of the local folder.
     pub fn mirror(&self, address: &str) -> Option<String> {
-        // A folder is meant with and without its last slash.
+        // A folder matches with or without its trailing slash.
         if let Some(local) = self.mirrors.get(address).or_else(|| self.mirrors.get(&format!("{address}/"))) {
             return Some(local.clone());
         }

@@ -44,7 +44,7 @@ impl ImageName {
     /// The image is outside of the cluster, has no mirror, and access to the outside is forbidden.
     pub fn resolve(image: &str, outside: &OutsideAccess) -> Result<Self, OutsideForbidden> {
         let name = Self::parse(image);
-        // The table may have the name as people write it.
+        // Try the name as written first, because the mirror table may list it without normalization.
         if let Some(local) = outside.mirrors.get(image) {
             return Ok(Self::parse(local));
         }
@@ -64,7 +64,7 @@ impl ImageName {
         let has_only = |text: &str, more: &str| {
             !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
         };
-        // podman would take `dir:/path` for files of the node.
+        // Require a numeric port, or podman would treat `dir:/path` as a directory on the node.
         let port = self.registry.rsplit_once(':').filter(|_| !self.registry.ends_with(']'));
         has_only(&self.registry, ".-:[]")
             && port.is_none_or(|(_, port)| port.parse::<u16>().is_ok())
@@ -100,7 +100,7 @@ impl fmt::Display for ImageName {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { registry, repository, tag, digest } = self;
         match digest {
-            // Some releases of podman refuse a tag beside a digest.
+            // Omit the tag, because some podman releases reject a tag together with a digest.
             Some(digest) => write!(out, "{registry}/{repository}@{digest}"),
             None => write!(out, "{registry}/{repository}:{tag}"),
         }

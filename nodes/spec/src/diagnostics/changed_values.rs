@@ -58,13 +58,14 @@ impl ChangedValue {
         let reaches_command = match keys[..] {
             [.., "inputs" | "environment_variables", _] | [.., "inputs", _, "value" | "default"] => true,
             [.., "values", _] if keys.contains(&"search_space") => true,
-            // The choices of an input must keep their text if its value does.
+            // Track `enum` choices without a warning, because they must keep their original text whenever the input's
+            // value does.
             [.., "inputs", _, "enum", _] => false,
             _ => return None,
         };
         let read = Literal::read(field).ok()?;
         let written = find_written(field)?;
-        // Scripts for Azure ML expect `True` for `true`.
+        // Ignore case differences, because scripts written for Azure ML expect `true` to arrive as `True`.
         if written.eq_ignore_ascii_case(&read.to_text()) {
             return None;
         }

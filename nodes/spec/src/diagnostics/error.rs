@@ -260,7 +260,7 @@ impl fmt::Display for SpecError {
 
 impl fmt::Debug for SpecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Without the source text, which is long and may hold secrets.
+        // Omit the source text, which is long and may contain secrets.
         f.debug_struct("SpecError")
             .field("problem", &self.0.problem)
             .field("location", &self.0.location)

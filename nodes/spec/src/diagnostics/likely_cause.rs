@@ -20,7 +20,7 @@ const INTERPRETERS: [(&str, &str); 8] = [
 
 /// Returns the error to report instead of `error`, if its cause is one of the known mistakes.
 pub(crate) fn likely_cause(source: &Arc<SourceText>, error: &SpecError) -> Option<SpecError> {
-    // An error at a key shows that the file is a job or a pool.
+    // An error at a key means that the file parsed as a job or pool, so it is not a script.
     if error.place().key.is_none()
         && let Some(command) = script_command(source)
     {
@@ -165,7 +165,7 @@ mod tests {
             let error = message("f.yml", text);
             assert!(error.starts_with(&format!("f.yml:{line}:1: ")) && error.contains("no key"), "{error}");
         }
-        // The text of a block belongs to its key.
+        // Lines of a block scalar belong to its key, so they are not reported as lacking a key.
         let error = message("f.yml", "command: |\n  echo a\n  b\n c: d\n");
         assert!(!error.contains("no key"), "{error}");
         assert!(message("f.yml", "inputs:\n  a: [1, 2\n  b: 3\n").starts_with("f.yml:3:"));

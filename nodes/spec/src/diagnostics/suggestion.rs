@@ -16,7 +16,7 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         candidates.into_iter().filter(|candidate| candidate.len() <= LONGEST_CANDIDATE).map(|candidate| {
             let known = plain(candidate);
             let distance = strsim::damerau_levenshtein(&wanted, &known);
-            // Up to a third of the letters may differ, or one name may be the beginning of the other.
+            // Names match if at most a third of their characters differ, or if one is a prefix of the other.
             let is_prefix = wanted.len() >= 4
                 && (known.starts_with(&wanted) || wanted.starts_with(&known) && known.len() >= 4);
             let near = distance <= wanted.chars().count().max(known.chars().count()).div_ceil(3) || is_prefix;

@@ -117,7 +117,7 @@ impl BatchAiTranslation {
             }
             Ok(())
         });
-        // The lines around an error may contain a storage key or a password.
+        // Drop the source snippet, because the lines around an error may contain a storage key or a password.
         done.map(|()| translation).map_err(SpecError::without_source)
     }
 
@@ -147,9 +147,9 @@ fn translate(source: &Arc<SourceText>) -> Option<Result<BatchAiTranslation, Spec
     let path = Path::new(&source.name);
     if has(&["nodeCount", "stdOutErrPathPrefix"]) {
         return Some(BatchAiTranslation::read(node, source, |translation, root| {
-            // The secrets of two files must not replace each other, and their names must tell nothing about their values.
+            // Secret names must differ between files, but must not reveal anything about the secret values.
             let place = std::path::absolute(path).unwrap_or_default();
-            // So the ctime of the file stands for the values: unlike its mtime, no archive sets it.
+            // Hash the file's ctime in place of the values. Unlike the mtime, it cannot be set by unpacking an archive.
             let changed = path.metadata().map(|file| (file.ctime(), file.ctime_nsec())).ok();
             let digest = Sha256::digest(format!(
                 "{} {changed:?} {} {}",

@@ -16,7 +16,7 @@ use crate::reader::tree::YamlNode;
 type Converter = fn(&Arc<SourceText>) -> Option<Result<Converted, SpecError>>;
 
 const CONVERTERS: &[Converter] = &[
-    // One for each origin. The first that knows a text translates it.
+    // There is one converter per source format. The first that recognizes the text translates it.
     crate::import::slurm::convert,
     crate::import::rest::saved::convert,
     crate::import::batch_ai::convert,

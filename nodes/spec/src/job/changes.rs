@@ -44,7 +44,8 @@ impl CommandJob {
     /// Returns a copy of the job with `changes` applied, each of the form `KEY=VALUE`.
     pub fn with_changes(&self, changes: &[String]) -> Result<CommandJob, JobChangeError> {
         apply_changes(self, changes, ValueReading::AsTyped).or_else(|refusal| {
-            // The job's reader may have refused only the type of a value.
+            // The job may have been rejected only for a value's type, so retry with the values as text, then as
+            // numbers.
             let fallbacks = [ValueReading::Text, ValueReading::Number];
             fallbacks
                 .into_iter()
@@ -194,7 +195,7 @@ pub fn set(value: &mut Value, key: &str, new: Value) -> Result<(), KeyPathError>
         return Err(KeyPathError::PartOfCommand);
     }
     let moved = (is_spark && top == "conf").then_some("distribution");
-    // The name of a Spark property has dots of its own, so the key is not split after `conf`.
+    // Spark property names contain dots, so do not split the key after `conf`.
     let depth = key.find("conf.spark.").map_or(usize::MAX, |at| key[..at].matches('.').count() + 2);
     let mut place = value;
     let mut parts = moved.into_iter().chain(key.splitn(depth, '.')).peekable();
@@ -202,7 +203,7 @@ pub fn set(value: &mut Value, key: &str, new: Value) -> Result<(), KeyPathError>
         if part.is_empty() {
             return Err(KeyPathError::EmptyPart(key.to_owned()));
         }
-        // Optional keys without a value are null here.
+        // An unset optional key is null, so create its map on demand.
         if place.is_null() {
             *place = Value::Object(serde_json::Map::new());
         }

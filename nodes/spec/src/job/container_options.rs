@@ -84,7 +84,7 @@ impl ContainerOptions {
                     let (name, value) = value.split_once('=').ok_or_else(unknown)?;
                     options.variables.push((name.to_owned(), value.to_owned()));
                 }
-                // The run has those that `resources.gpus` asks for.
+                // Ignore this option, because `resources.gpus` determines the run's GPUs.
                 "--gpus" => {}
                 _ if ALWAYS.contains(&format!("{name}={value}").as_str()) => {}
                 _ => return Err(unknown()),

@@ -190,11 +190,11 @@ impl JobInput {
         let kind = fields.read("type", DATA_KIND.read)?;
         let written = fields.required("path")?.name("a path or a reference")?;
         if written.starts_with("${{") && written.ends_with("}}") {
-            // The Azure ML client reads an expression as a literal too.
+            // Treat an expression as a literal, as the Azure ML client does.
             return Ok(JobInput::Literal(Literal::Text(written)));
         }
         if kind != Some(DataKind::Mltable) {
-            // Only a table has all modes.
+            // Only an `mltable` input supports every mode, so check other inputs against the basic modes.
             fields.read("mode", |field| field.parse_choice(&MODES, str::to_lowercase))?;
         }
         if let Some(field) = fields.get("path_on_compute")

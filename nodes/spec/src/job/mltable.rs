@@ -50,7 +50,7 @@ pub fn select_table_files(definition: Vec<u8>, files: &[&str]) -> Result<BTreeSe
         if written.contains("://") || written.starts_with('/') || parts.contains(&"..") {
             return Err(TableError::Outside(written.to_owned()));
         }
-        // A table may name each of many files, so only those with the plain beginning are compared.
+        // A table may list each of many files, so compare only the files that start with the pattern's literal prefix.
         let plain = parts.join("/");
         let start = plain.split(['*', '?']).next().unwrap_or_default();
         parts.push("**");
@@ -85,13 +85,14 @@ fn is_match(pattern: &[&str], path: &str) -> bool {
 fn fits<T: PartialEq>(pattern: &[T], text: &[T], any: &T, is_same: impl Fn(&T, &T) -> bool) -> bool {
     let mut at = 0;
     let mut read = 0;
-    // The position after the last wildcard, and where the text that it matches ends so far.
-    let mut again: Option<(usize, usize)> = None;
+    // The backtracking point: the pattern position after the last wildcard, and the current end of the text that it
+    // matches.
+    let mut backtrack: Option<(usize, usize)> = None;
     while read < text.len() {
-        match (pattern.get(at), again) {
+        match (pattern.get(at), backtrack) {
             (Some(part), _) if part == any => {
                 at += 1;
-                again = Some((at, read));
+                backtrack = Some((at, read));
             }
             (Some(part), _) if is_same(part, &text[read]) => {
                 at += 1;
@@ -100,7 +101,7 @@ fn fits<T: PartialEq>(pattern: &[T], text: &[T], any: &T, is_same: impl Fn(&T, &
             (_, Some((after, from))) => {
                 at = after;
                 read = from + 1;
-                again = Some((at, read));
+                backtrack = Some((at, read));
             }
             (_, None) => return false,
         }

@@ -90,7 +90,7 @@ impl JobOutput {
         let fields = field.read_declared(JobOutput::KEYS)?;
         let mut output = JobOutput::from_fields(&fields)?;
         if let Some(path) = &mut output.path {
-            // Controllers and nodes look for these expressions in their spelling without spaces.
+            // Normalize these expressions, because controllers and nodes only recognize them without spaces.
             for reference in ["name", "output_name", "default_datastore"] {
                 *path = fill_expression(path, reference, &["${{", reference, "}}"].concat());
             }

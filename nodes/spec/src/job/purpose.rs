@@ -60,7 +60,7 @@ impl CommandJob {
 
     /// Returns the declared purpose, or else the one that the job suggests.
     pub fn resolve_purpose(&self) -> RunPurpose {
-        // Admission warns the submitter of an unknown purpose.
+        // Ignore an unknown purpose here. Admission warns the submitter about it.
         self.purpose().ok().flatten().unwrap_or_else(|| infer_purpose(self))
     }
 
@@ -93,7 +93,7 @@ fn waits_for_people(command: &str) -> bool {
 
 fn starts_notebook_server(simple_command: &str) -> bool {
     let names = base_names(simple_command);
-    // The words after `pip install` or `uv add` are packages, not programs.
+    // The arguments after `pip install` or `uv add` are packages, not programs.
     let packages = names.iter().position(|name| matches!(*name, "install" | "add")).unwrap_or(names.len());
     (0..packages).any(|at| {
         matches!(

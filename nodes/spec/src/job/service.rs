@@ -110,7 +110,7 @@ impl Service {
         let kind = match fields.get("type") {
             _ if system => None,
             Some(field) => Some(field.parse_choice(&KINDS, str::to_lowercase)?),
-            // Like the Azure ML client, choose the first service that has the given keys.
+            // Without a type, choose the first service kind that accepts the given keys, as the Azure ML client does.
             None if fields.get("log_dir").is_some() => Some(ServiceKind::TensorBoard),
             None => Some(ServiceKind::Ssh),
         };

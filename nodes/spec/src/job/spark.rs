@@ -60,7 +60,7 @@ pub(super) fn read_conf(field: &Field<'_>) -> Result<BTreeMap<String, String>, S
             | "spark.executor.cores"
             | "spark.driver.cores"
             | "spark.task.cpus" => value.count(1)?.to_string(),
-            // Spark refuses a smaller heap.
+            // Spark rejects a heap smaller than 450 MiB.
             "spark.executor.memory" | "spark.driver.memory" => format!("{}m", parse_mib(&value, 450)?),
             _ => value.text()?,
         };
@@ -164,7 +164,8 @@ pub(crate) fn build_command_job(root: &Field<'_>) -> Result<YamlNode, SpecError>
     if let Some(version) = resource("runtime_version").filter(|_| fields.get("environment").is_none()) {
         added["environment"] = parse_runtime(&version)?;
     }
-    // Only variables can have secrets, and the paths of data.
+    // Pass values with expressions through environment variables, because secrets and data paths are expanded there but
+    // not in `conf`.
     for (number, value) in conf.values_mut().filter(|value| value.contains("${{")).enumerate() {
         let name = format!("SPARK_CONF_{number}");
         added["environment_variables"][&name] = std::mem::replace(value, format!("${{env:{name}}}")).into();
@@ -180,7 +181,8 @@ pub(crate) fn build_command_job(root: &Field<'_>) -> Result<YamlNode, SpecError>
                 entry.node.position = args.node.position;
             }
             ("resources", _) => remove(&mut entry.node, |entry| entry.key == "runtime_version"),
-            // Azure ML allows no other mode here. Its Spark has the keys of datastores, while ours gets paths.
+            // Drop `mode: direct`, the only mode that Azure ML allows here. Azure's Spark has the datastore
+            // credentials, while ours gets local paths.
             ("inputs" | "outputs", _) => entries(&mut entry.node).iter_mut().for_each(|port| {
                 remove(&mut port.node, |setting| {
                     setting.key == "mode" && setting.node.to_json().as_str().is_some_and(is_direct)
@@ -232,7 +234,7 @@ fn build_command(job: &Fields<'_>) -> Result<String, SpecError> {
         }
     }
     args.push(quoted(&program));
-    // A second line has more arguments, and no second command.
+    // Join the lines, because a further line holds more arguments and not another command.
     args.extend(job.text("args")?.map(|args| args.replace("\\\n", " ").trim().replace('\n', " ")));
     Ok(args.join(" "))
 }
@@ -258,17 +260,18 @@ fn share(
     let size = |role: &str| {
         let memory = |key: &str| settings.read(&format!("spark.{role}.{key}"), |field| parse_mib(field, 0));
         let heap = memory("memory")?.unwrap_or(1024);
-        // Spark's own rule for Python programs on Kubernetes.
+        // The default overhead follows Spark's rule for Python programs on Kubernetes.
         let overhead = memory("memoryOverhead")?.unwrap_or((heap * 2 / 5).max(384));
         let cores = settings.read(&format!("spark.{role}.cores"), |field| field.count(1))?.unwrap_or(1);
         Ok::<_, SpecError>((u64::from(cores), heap + overhead + memory("pyspark.memory")?.unwrap_or(0)))
     };
-    // The instances of a gang are equal, so each has room for the driver. That mostly waits while executors compute.
+    // All instances of a gang have the same size, so each reserves memory for the driver. The driver shares the
+    // executors' cores, since it is mostly idle.
     let (driver_cores, driver_mib) = size("driver")?;
     let (executor_cores, executor_mib) = size("executor")?;
-    let each = u64::from(executors.div_ceil(instances));
-    let memory = format!("{}Mi", each * executor_mib + driver_mib + DAEMONS_MIB);
-    let cpus = (each * executor_cores).max(driver_cores);
+    let executors_per_instance = u64::from(executors.div_ceil(instances));
+    let memory = format!("{}Mi", executors_per_instance * executor_mib + driver_mib + DAEMONS_MIB);
+    let cpus = (executors_per_instance * executor_cores).max(driver_cores);
     Ok(json!({"instance_count": instances, "cpus": cpus, "memory": memory}))
 }
 

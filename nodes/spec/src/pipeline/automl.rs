@@ -149,46 +149,48 @@ impl PlanCompiler<'_> {
 
 /// Chooses the trials and the time for which each searches, and adds them to `sweep` and `settings`.
 fn add_search(
-    own: &Fields<'_>,
+    automl_keys: &Fields<'_>,
     task: TableTask,
     sweep: &mut Value,
     settings: &mut Value,
     warnings: &mut Vec<SpecError>,
 ) -> Result<(), SpecError> {
-    let limits = own.read("limits", |limits| limits.read_map(&LIMITS))?;
+    let limits = automl_keys.read("limits", |limits| limits.read_map(&LIMITS))?;
     let limit = |key: &str| limits.as_ref().and_then(|limits| present(limits, key));
     let count = |key: &str| limit(key).map(|field| field.count(1)).transpose();
     let stops_early = limit("enable_early_termination").map_or(Ok(true), |field| field.boolean())?;
     let max = count("max_trials")?;
-    let learners = learners::choose_learners(own, task, max, warnings)?;
-    // A search that ends by itself has found what it can. Otherwise more trials begin again, with other seeds.
+    let learners = learners::choose_learners(automl_keys, task, max, warnings)?;
+    // With early termination, one trial per learner is enough. Without it, the remaining trials repeat the search with
+    // other seeds.
     let seeds = max.filter(|_| !stops_early).map_or(1, |max| max.min(1000) / learners.len() as u32);
     let trials = learners.len() as u32 * seeds;
     sweep["search_space"] = json!({"learner": {"type": "choice", "values": learners}});
     if seeds > 1 {
         sweep["search_space"]["seed"] = json!({"type": "randint", "upper": seeds});
     }
-    let at_once =
+    let concurrency =
         [count("max_concurrent_trials")?, count("max_nodes")?].into_iter().flatten().min().unwrap_or(1);
     let seconds = |key, default| Ok::<_, SpecError>(u64::from(count(key)?.unwrap_or(default)) * 60);
     let budget = limit("budget").map(|field| field.duration(1)).transpose()?;
-    let of_budget = budget.map(|all| all as f64 / f64::from(trials));
-    // Azure's defaults, unless they would cut a budget short.
+    let budget_per_trial = budget.map(|all| all as f64 / f64::from(trials));
+    // Use Azure's default timeouts, unless the budget needs longer ones.
     let budget = |minutes: u32, by: u32| {
-        minutes.max(of_budget.map_or(0, |each| (each * f64::from(by) / 30.0).ceil() as u32))
+        minutes.max(budget_per_trial.map_or(0, |each| (each * f64::from(by) / 30.0).ceil() as u32))
     };
-    let whole = seconds("timeout_minutes", budget(360, trials))?;
+    let total_seconds = seconds("timeout_minutes", budget(360, trials))?;
     // `--time` sets this key.
     let each = limit("trial_timeout")
         .map_or_else(|| seconds("trial_timeout_minutes", budget(30, 1)), |field| field.duration(1))?;
-    let share = (whole / u64::from(trials.div_ceil(at_once))).min(each) as f64 * SEARCHING;
-    let searching = of_budget.map_or(share, |budget| budget.min(share));
+    let share = (total_seconds / u64::from(trials.div_ceil(concurrency))).min(each) as f64 * SEARCHING;
+    let searching = budget_per_trial.map_or(share, |budget| budget.min(share));
     settings["seconds"] = json!(searching);
-    // Forecasts and backfill would count on the time limit, which is far longer than a small budget.
+    // Set an expected time, or forecasts and backfill would assume the time limit, which is far longer than a small
+    // budget.
     insert(sweep, "tidegate", "expected_time", json!(((searching / SEARCHING) as u64).max(60).min(each)));
     settings["early_termination"] = json!(stops_early);
     sweep["limits"] = json!({
-        "max_total_trials": trials, "max_concurrent_trials": at_once.min(trials), "timeout": whole, "trial_timeout": each,
+        "max_total_trials": trials, "max_concurrent_trials": concurrency.min(trials), "timeout": total_seconds, "trial_timeout": each,
     });
     if let Some(score) = limit("exit_score").as_ref().map(parse_number).transpose()? {
         settings["exit_score"] = json!(score);
@@ -197,7 +199,7 @@ fn add_search(
     if let Some(cost) = limit("max_cost") {
         sweep["limits"]["max_cost"] = cost.node.to_json();
     }
-    // -1 means all.
+    // A value of -1 means all cores.
     let cores = limit("max_cores_per_trial").map(|field| field.integer(-1, 4096)).transpose()?;
     if let Some(cores) = cores.filter(|cores| *cores > 0) {
         insert(sweep, "resources", "cpus", json!(cores));
@@ -206,7 +208,8 @@ fn add_search(
         let what = "each trial of AutoML has one node; set `limits.max_concurrent_trials` instead".to_owned();
         return Err(SpecError::at_key("resources.max_instance_count", SpecProblem::Contradiction { what }));
     }
-    // Azure spreads the trials over so many nodes. Each trial here has one.
+    // In Azure, `instance_count` is the number of nodes for all trials. Here each trial has one node, so it becomes the
+    // concurrency.
     if let Some(Value::Object(resources)) = sweep.get_mut("resources")
         && let Some(nodes) = resources.shift_remove("instance_count")
         && limit("max_concurrent_trials").is_none()
@@ -237,7 +240,7 @@ fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result
                 "a map such as `{type: mltable, path: ./folder}` or `{type: uri_file, path: rows.csv}`",
             ));
         }
-        // The trial evaluates the table itself.
+        // The trial evaluates the MLTable itself, so mount or download the table's folder as it is.
         if let Some(mode) = data["mode"].as_str().map(str::to_lowercase)
             && (mode.starts_with("eval_") || mode == "direct")
         {
@@ -256,7 +259,7 @@ fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result
     sweep["trial"] = json!({
         "command": command,
         "environment": {"name": "automl", "conda_file": {"dependencies": dependencies}},
-        // No text in the settings is an expression.
+        // Escape `$`, so that nothing in the settings is expanded as an expression.
         "environment_variables": {"AUTOML_SETTINGS": settings.to_string().replace('$', "\\u0024")},
     });
     sweep["type"] = json!("sweep");

@@ -162,7 +162,7 @@ impl PipelineDocument {
         for (map, declared) in [("tidegate", TidegateSettings::KEYS), ("queue_settings", QueueSettings::KEYS)]
         {
             let known = declared.paths(|key| key.is_of_parent);
-            // The other keys of a sweep are for its trials, and those of a parallel job for its shards.
+            // Keep only the parent's keys. The other keys apply to a sweep's trials or a parallel job's shards.
             if PipelineDocument::is_sweep(&self.json) || PipelineDocument::is_parallel(&self.json) {
                 if let Some(Value::Object(map)) = head.get_mut(map) {
                     map.retain(|key, _| known.contains(key));
@@ -283,7 +283,7 @@ fn check_without_registry(
 
 impl PlanCompiler<'_> {
     pub(super) fn warn(&mut self, warning: SpecError) {
-        // A component that many steps use would say the same for each.
+        // Skip duplicates, because a component that many steps use would produce the same warning for each step.
         let is_same = |earlier: &SpecError| {
             earlier.place() == warning.place() && earlier.problem() == warning.problem()
         };
@@ -446,7 +446,7 @@ impl PlanCompiler<'_> {
         if pipeline.inherited.depth > NESTING_LIMIT {
             return Err(too_deep(&jobs));
         }
-        // Each step gets a copy of the defaults.
+        // Check the expanded size first, because each step gets a copy of the defaults.
         ExpandedSize::of_all(pipeline.inherited.defaults.0.values()).times(steps.len()).check(&jobs)?;
         for position in order::in_order(&steps)? {
             self.check_cancelled(&jobs)?;

@@ -58,7 +58,7 @@ impl PipelineDocument {
         kind: &str,
     ) -> Result<PipelineDocument, SpecError> {
         let mut document = PipelineDocument::load(root, folder)?;
-        // The server never sees `$schema` as the only sign of the kind.
+        // Set `type` explicitly, so that the server never has to infer the kind from `$schema` alone.
         document.json["type"] = kind.into();
         if let Some(experiment) =
             default_experiment(folder).filter(|_| document.json["experiment_name"].is_null())
@@ -87,7 +87,7 @@ impl FileLoader<'_> {
     fn map(&mut self, field: &Field<'_>, place: PlaceInFiles<'_>) -> Result<Value, SpecError> {
         let fields = Fields::of(field)?;
         let mut json = field.node.to_json();
-        // The compiler refuses other types by name, which helps more than an error in their files.
+        // Do not load the files of unsupported types. The compiler rejects the type by name, which is a clearer error.
         if json["type"].as_str().is_some_and(|kind| {
             ![TASK_TYPES, &["command", "pipeline", "sweep", "automl", "parallel", "spark"]]
                 .concat()
@@ -95,7 +95,7 @@ impl FileLoader<'_> {
         }) {
             return Ok(json);
         }
-        // As a number, version 1.10 would become 1.1.
+        // Read these keys as text, or version 1.10 would become 1.1.
         for key in ["name", "version"] {
             if let Some(text) = present(&fields, key) {
                 json[key] = text.text()?.into();
@@ -157,7 +157,7 @@ impl FileLoader<'_> {
         let folder = self.top.join(folder);
         let mut job = CommandJob::from_json(&json!({"command": "true"}))?;
         job.environment = EnvironmentRef::read(field, Some(&folder))?;
-        // The lists that an inline conda file names start at the folder of this file.
+        // Requirements files named in an inline conda file are relative to the folder of this file.
         if written["conda_file"].is_object() {
             job.include_conda_file(&folder)?;
         }
@@ -170,7 +170,7 @@ fn rebase_paths(json: &mut Value, folder: &Path) {
     let rebase = |path: Option<&mut Value>| {
         if let Some(Value::String(text)) = path
             && !text.contains("${{")
-            // An asset needs no scheme: `name@label`.
+            // Leave `name@label` unchanged, which refers to an asset even without a scheme.
             && (text.contains('/') || !text.contains('@'))
             && folder.components().any(|part| part != std::path::Component::CurDir)
         {

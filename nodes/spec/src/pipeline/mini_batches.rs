@@ -175,7 +175,7 @@ fn read_script_options(task: &Fields<'_>, inputs: &InputValues) -> Result<ShardO
         options.push(("model", format!("\"${{{{inputs.{}}}}}\"", parse_data_input(&model, inputs)?)));
         options.push(("model-name", quoted(&task.text("model_name")?.unwrap_or_else(|| "model".to_owned()))));
     }
-    // An MLflow model needs no script.
+    // The entry script is optional for an MLflow model.
     if options.is_empty() || present(task, "entry_script").is_some() {
         options.push(("script", quoted(&task.required("entry_script")?.text()?)));
         task.required("code")?;

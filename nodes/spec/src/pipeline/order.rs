@@ -28,7 +28,7 @@ pub(super) fn in_order(steps: &[(&str, Field<'_>)]) -> Result<Vec<usize>, SpecEr
             }
         }
     }
-    // Each step that is left waits for another that is left, so following them leads into a cycle.
+    // Each remaining step depends on another remaining step, so following the dependencies must reach a cycle.
     let mut path: Vec<usize> = waits_for.iter().position(|count| *count > 0).into_iter().collect();
     while let Some((next, field)) =
         path.last().and_then(|last| needs[*last].iter().find(|(needed, _)| waits_for[**needed] > 0))
@@ -71,7 +71,7 @@ fn needs<'a>(steps: &[(&str, Field<'a>)]) -> Result<Vec<BTreeMap<usize, Field<'a
         for named in depends_on(&Fields::of(step)?)? {
             needed.insert(*position(&named.text()?, &named)?, named);
         }
-        // In a component, `parent` is another pipeline.
+        // Skip the component, in which `parent` refers to a different pipeline.
         open.retain(|(key, _)| !["component", "outputs"].contains(key));
         while let Some((_, field)) = open.pop() {
             let text = match &field.node.value {

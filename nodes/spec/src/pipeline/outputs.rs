@@ -74,7 +74,7 @@ impl PlanCompiler<'_> {
         let mut output = read(field)?;
         let kind = data.kind;
         let is_array = matches!(&data.source, GivenSource::Step(from) if self.steps[from.step].job.tidegate.array.is_some());
-        // The step of an array gives the type of what each element writes.
+        // For an array step, `uri_file` describes each element's output, not the combined output, so ignore it.
         output.kind.take_if(|kind| is_array && *kind == DataKind::UriFile);
         let kind = reconcile_kinds(field, kind, output.kind)?;
         let below =

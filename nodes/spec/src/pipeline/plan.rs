@@ -181,7 +181,7 @@ impl PlannedStep {
     ) -> Result<CommandJob, E> {
         let mut job = self.job.clone();
         for (name, hole) in &self.holes {
-            // Compiling has checked the type and the mode.
+            // The type and the mode were validated during compilation.
             let mut input = DataInput::new(DataKind::named(&hole.kind), &address(&hole.from)?);
             input.mode = hole.mode.as_deref().and_then(InputMode::named);
             job.inputs.insert(name.clone(), JobInput::Data(input));

@@ -70,7 +70,7 @@ impl PlanCompiler<'_> {
                         at.contradiction("the component needs this input, and it has no value; give it one")
                     );
                 }
-                // Azure ML lets this pass, and published files rely on that.
+                // Only warn: Azure ML accepts a file for a folder input, and published pipelines rely on that.
                 (Some(file), _)
                     if is_written_file(file) && kind == PortType::Data(Some(DataKind::UriFolder)) =>
                 {
@@ -87,7 +87,7 @@ impl PlanCompiler<'_> {
             }
             values.insert(name.to_owned(), value);
         }
-        // The Azure ML client drops them, and published files rely on that.
+        // Only warn about undeclared inputs: the Azure ML client drops them, and published pipelines rely on that.
         if let Some((step, given)) = caller {
             for name in given.keys().filter(|name| !values.contains_key(*name)) {
                 self.check_cancelled(step)?;

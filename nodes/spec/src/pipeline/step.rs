@@ -341,7 +341,7 @@ fn parse_job(keys: &Value, inputs: &InputValues) -> Result<CommandJob, SpecError
         return refuse(&format!("tidegate.{key}"), what.to_owned());
     }
     let job = CommandJob::from_json(keys)?;
-    // Only the server knows whether it has content for an address.
+    // Do not reject inputs from external addresses, because only the server knows whether it can resolve them.
     let addresses = inputs_from_addresses(&job);
     let is_address = |error: &SpecError| addresses.iter().any(|input| input.error.place() == error.place());
     find_unsupported(&job).into_iter().find(|error| !is_address(error)).map_or(Ok(job), Err)
@@ -364,17 +364,18 @@ impl StepDraft {
     /// has are merged key by key.
     fn take(&mut self, from: &Fields<'_>, keys: &[&str], parent: &ParentValues) -> Result<(), SpecError> {
         for (key, field) in keys.iter().filter_map(|key| Some((*key, present(from, key)?))) {
-            // The node fills in the inputs elsewhere, since only it knows their paths.
+            // Substitute inputs at compile time only for these keys. Elsewhere the node does it, since only the node
+            // knows their paths.
             let is_early = ["resources", "distribution", "limits", "queue_settings", "compute", "conf"]
                 .contains(&key)
                 || super::MINI_BATCH_SETTINGS.contains(&key);
             let Some(value) = parent.resolve_setting(&field, is_early.then_some(&self.inputs))? else {
                 continue;
             };
-            let is_whole = ["environment", "entry"].contains(&key)
+            let replaces_map = ["environment", "entry"].contains(&key)
                 || (key == "distribution" && !value["type"].is_null());
             match (self.job.get_mut(key), value) {
-                (Some(Value::Object(earlier)), Value::Object(more)) if !is_whole => {
+                (Some(Value::Object(earlier)), Value::Object(more)) if !replaces_map => {
                     let moved = more
                         .keys()
                         .map(|inner| (join_key_path(key, inner), join_key_path(&field.key, inner)));
@@ -408,7 +409,8 @@ impl StepDraft {
                 }
                 InputValue::Data(GivenData { source: GivenSource::Step(from), kind, mode }) => {
                     let kind = kind.unwrap_or(DataKind::UriFolder).name().to_owned();
-                    // With any address, the job can be checked as it will be once the hole is filled.
+                    // Use a placeholder address, so that the job can be validated before the earlier step's output
+                    // exists.
                     let mut input = json!({"type": kind, "path": PLACEHOLDER_TREE});
                     if let Some(mode) = mode {
                         input["mode"] = mode.as_str().into();
@@ -434,7 +436,7 @@ impl StepDraft {
             let output = (name != ARTIFACTS || mentions_artifacts).then(|| name.clone());
             outputs.extend(output.clone().map(|name| (name, json!({"type": kind.name()}))));
             let source = GivenSource::Step(StepOutput { step, output });
-            // Whatever an element writes, the output of an array has a directory for each.
+            // An array's output is always a folder with one directory per element, whatever type each element writes.
             let kind = if self.is_array() { DataKind::UriFolder } else { kind };
             made.insert(name.clone(), InputValue::Data(GivenData { source, kind: Some(kind), mode: None }));
         }

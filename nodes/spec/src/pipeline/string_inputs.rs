@@ -46,7 +46,7 @@ impl PipelineDocument {
         let all = self.files.iter().flat_map(|(at, file)| {
             file.changed.iter().filter(|changed| is_still_there(&self.json, &join_keys(at, changed), changed))
         });
-        // Many steps may use one component.
+        // Remove duplicate warnings, because many steps may use the same component.
         let mut seen = BTreeSet::new();
         all.filter_map(|changed| changed.warning.clone())
             .filter(|warning| seen.insert(warning.to_string()))
@@ -89,12 +89,12 @@ fn find_declared_types(document: &Value, keys: &[&str], find: FindComponent<'_>)
 /// for a use that declares no type.
 fn find_types_in_steps(pipeline: &Value, name: &str, find: FindComponent<'_>) -> Vec<String> {
     let mention = format!("parent.inputs.{name}}}");
-    // An expression may have spaces inside its braces.
+    // Strip spaces first, because an expression may have them inside its braces.
     let count_mentions = |value: &Value| value.to_string().replace(' ', "").matches(&mention).count();
     let mut types = Vec::new();
     let mut mentions = count_mentions(&pipeline["settings"]);
     for step in pipeline["jobs"].as_object().into_iter().flat_map(|jobs| jobs.values()) {
-        // Within a component, `parent` is that component.
+        // Skip the component, in which `parent` refers to the component itself.
         let own = step.as_object().into_iter().flatten().filter(|(key, _)| *key != "component");
         mentions += own.map(|(_, value)| count_mentions(value)).sum::<usize>();
         for (input, value) in step["inputs"].as_object().into_iter().flatten() {

@@ -164,7 +164,7 @@ fn parse_policy(field: &Field<'_>) -> Result<StoppingPolicy, SpecError> {
     let kinds = [("bandit", &BANDIT), ("median_stopping", &MEDIAN), ("truncation_selection", &TRUNCATION)];
     let kind = Fields::of(field)?.required("type")?;
     let fields = field.read_map(kind.parse_choice(&kinds, snake_case)?)?;
-    // The Azure ML client writes 0 for the slack that is not set.
+    // Treat 0 as unset, because the Azure ML client writes 0 for the unused slack setting.
     let slack = |key| {
         present(&fields, key)
             .filter(|field| !parse_number(field).is_ok_and(|slack| slack == 0.0))
@@ -219,7 +219,7 @@ fn read_limits(
     rules.target = get("target").map(|field| parse_number(&field)).transpose()?;
     let at_once = if sampling == Sampling::Bayesian { BAYESIAN_AT_ONCE } else { AT_ONCE };
     rules.concurrent = count("max_concurrent_trials")?.unwrap_or(at_once);
-    // More trials than the space has points are no mistake, however many they are.
+    // Cap the trial count at the size of the search space first, so that any larger `max_total_trials` is accepted.
     let max = get("max_total_trials").map(|field| field.count(1)).transpose()?.map(u64::from);
     let trials = max.into_iter().chain(size).min().unwrap_or(u64::MAX);
     if trials > TRIAL_LIMIT.into() && (max.is_some() || rules.timeout.is_none()) {

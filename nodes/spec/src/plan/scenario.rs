@@ -134,7 +134,7 @@ fn read(source: &Arc<SourceText>) -> Result<PlanFile, SpecError> {
         changes.read("pools", |pools| check_pools(pools, &scenario))?;
         let changed = overlay(&tree, &without_name(field.node));
         let root = Field::root(&changed, source);
-        // Its keys are those of the file and of the variation, which were checked.
+        // The merged keys need no validation, because those of the file and of the variation were already checked.
         let fields = Fields::of(&root)?;
         Ok((name, PlanSpec::read(&root, &fields)?))
     };

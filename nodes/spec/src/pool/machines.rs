@@ -125,7 +125,7 @@ mod tests {
         };
         assert_eq!((pool.machines(), pool.team()), (Some(&machines), Some("nlp")));
         assert!(find_unsupported_in_pool(&pool).is_empty());
-        // The command line changes a pool in this form, and sends it.
+        // The pool must round-trip through JSON, the form in which the CLI edits and sends it.
         let json = serde_json::to_value(&pool).unwrap();
         assert_eq!(PoolSpec::from_json(&json).unwrap(), pool);
         assert!(find_unsupported_in_pool(&PoolSpec::from_json(&json).unwrap()).is_empty());

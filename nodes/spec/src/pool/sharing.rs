@@ -122,7 +122,7 @@ impl PoolSharing {
 
 /// Reads the name of the environment variable that lists a run's GPUs.
 pub(crate) fn parse_gpu_variable(field: &Field<'_>) -> Result<String, SpecError> {
-    // No driver reads another name, so the run would see all GPUs of its machine.
+    // GPU drivers read only these variables. With any other name, the run would see all GPUs of its machine.
     let names = ["CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"];
     Some(field.text()?)
         .filter(|name| names.contains(&name.as_str()))

@@ -56,7 +56,7 @@ impl Document {
                 [crate::diagnostics::ignored::find_ignored_access(job), job.changed_values(job)].concat()
             }
             Document::Pool(pool) => crate::find_ignored_in_pool(pool),
-            // An error is among the findings.
+            // Ignore errors here, because `findings` reports them.
             Document::Pipeline(document) => {
                 [document.check_alone().unwrap_or_default(), document.changed_values()].concat()
             }

@@ -60,7 +60,7 @@ impl<'a> Field<'a> {
 
     /// Creates an error at the value's position.
     pub(crate) fn error(&self, problem: SpecProblem) -> SpecError {
-        // An empty value has no position of its own.
+        // An empty value has no position, so use the position of its key.
         let position = if self.node.position.length == 0 { self.position } else { self.node.position };
         refuse(problem, position, &self.key, self.source)
     }
@@ -108,7 +108,8 @@ impl<'a> Field<'a> {
         let TextPosition { offset, length, .. } = self.node.position;
         let written = self.source.text.get(offset..offset + length).unwrap_or_default();
         match &self.node.value {
-            // The position of an alias is that of `*name`, not that of its value.
+            // Use the source text only if it parses to the same value. For an alias, the text at this position is
+            // `*name`.
             value if resolve(written) == *value => written.to_owned(),
             Value::Float(number) => python_float(*number),
             Value::Int(number) => number.to_string(),
@@ -149,7 +150,7 @@ impl<'a> Field<'a> {
         if (min..=max).contains(&number) {
             return Ok(number);
         }
-        // A limit that comes only from the integer's type is not worth showing.
+        // Omit an upper bound that is only the limit of the integer type.
         let limit = if max < i64::from(u32::MAX) { format!(" to {max}") } else { String::new() };
         Err(self.invalid(format!("a whole number from {min}{limit}")))
     }

@@ -130,7 +130,7 @@ const KEYS: [(&str, &str); 13] = [
     ("conda_file", "environment"),
     ("auth_mode", "endpoint.online"),
     ("endpoint_name", "deployment.online"),
-    // A job without its command: the error about the missing key helps more than an unknown kind.
+    // Treat these keys as a job without a command, because a missing-key error is more helpful than an unknown kind.
     ("environment", COMMAND_JOB),
     ("code", COMMAND_JOB),
     ("compute", COMMAND_JOB),
@@ -172,7 +172,7 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
             ("deployment.batch", field)
         }
         (None, Some((PARALLEL_JOB, field))) if has("version") => (PARALLEL_COMPONENT, field),
-        // Azure ML has the type `s3` for connections.
+        // In Azure ML, the type `s3` is a connection. With a `bucket`, it is a datastore here.
         (None, Some(("connection", field))) if has("bucket") => ("datastore", field),
         (None, Some((COMMAND_JOB, field))) if COMPONENT_KEYS.iter().any(|key| has(key)) => {
             (COMMAND_COMPONENT, field)
@@ -262,7 +262,7 @@ fn unknown_type(type_name: &str, field: &Field<'_>) -> SpecError {
 
 fn infer_kind(root: &Field<'_>, has: impl Fn(&str) -> bool) -> Result<&'static str, SpecError> {
     let known = KEYS.iter().find(|(key, _)| has(key)).map(|(_, kind)| *kind);
-    // Files of many other programs have the key `build`.
+    // Require `build.path`, because the files of many other programs also have a `build` key.
     let is_built = || root.node.to_json().pointer("/build/path").is_some();
     known.or_else(|| is_built().then_some("environment")).ok_or_else(|| {
         let what = if has("run") {
@@ -286,7 +286,7 @@ fn schema_name(url: &str) -> String {
     let name = file.strip_suffix(".json").unwrap_or(&file);
     let name = name.strip_suffix(".schema").unwrap_or(name);
     match name {
-        // Each type of datastore has a schema of its own.
+        // Azure ML has a separate schema for each datastore type.
         "azureblob" | "azurefile" | "azuredatalakegen1" | "azuredatalakegen2" | "onelake" => {
             "datastore".to_owned()
         }

@@ -27,7 +27,7 @@ pub(crate) fn read_source(path: &Path) -> Result<Arc<SourceText>, SpecError> {
         return Err(refuse(SpecProblem::TooLarge { bytes: Some(metadata.len()), limit: FILE_LIMIT }));
     }
     let mut bytes = Vec::with_capacity(metadata.len() as usize);
-    // The file may grow while it is read, hence the second limit.
+    // Limit the read too, because the file may grow after the size check.
     let reader = File::open(path).map_err(unreadable)?;
     reader.take(FILE_LIMIT + 1).read_to_end(&mut bytes).map_err(unreadable)?;
     decode_source(&name, bytes)
@@ -74,7 +74,7 @@ mod tests {
     fn a_large_file_is_refused_before_it_is_read() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("big.yml");
-        // Sparse: takes no disk space, but reading it would take 50 MB of memory.
+        // A sparse file takes no disk space, but reading it would take 50 MB of memory.
         File::create(&path).unwrap().set_len(50_000_000).unwrap();
         let error = read_source(&path).unwrap_err();
         assert!(matches!(error.problem(), SpecProblem::TooLarge { bytes: Some(50_000_000), .. }), "{error}");

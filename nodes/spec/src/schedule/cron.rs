@@ -74,7 +74,7 @@ fn values(text: &str, min: i64, max: i64, names: &[&str]) -> Option<Vec<i64>> {
     for item in text.split(',') {
         let (range, step) = item.split_once('/').map_or((item, None), |(range, step)| (range, Some(step)));
         let (from, to) = match range.split_once('-') {
-            // Sunday ends a range too.
+            // At the end of a weekday range, treat Sunday as 7 instead of 0.
             Some((from, to)) if max == 7 && value(to)? == 0 && value(from)? > 0 => (value(from)?, 7),
             Some((from, to)) => (value(from)?, value(to)?),
             None if range == "*" => (min, max),

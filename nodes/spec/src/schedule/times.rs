@@ -87,7 +87,8 @@ impl Trigger {
         let mut found = BTreeSet::new();
         let mut empty_days = 0;
         std::iter::from_fn(move || {
-            // When clocks change, the times of neighbouring days can mix.
+            // Look ahead by a day before yielding a time, because a daylight saving change can interleave the times of
+            // adjacent days.
             while found.first().is_none_or(|time| *time >= (day - 1) * DAY) && empty_days < searched {
                 if self.has_day(day, first.div_euclid(DAY)) == Some(true) {
                     found.extend(self.times_on_day(day, first).filter(|time| *time > after));
@@ -108,7 +109,7 @@ impl Trigger {
         let first = date_of(first_day)?;
         let CalendarPattern { week_days, month_days, months, .. } = &self.pattern;
         let month = |date: Date| i64::from(date.year()) * 12 + date.month() as i64;
-        // Weeks begin on Monday, and day 0 was a Thursday.
+        // Weeks start on Monday, and day 0 (1970-01-01) was a Thursday.
         let week = |day: i64| (day + 3).div_euclid(7);
         let length = date.month().length(date.year());
         let (periods, is_default_day) = match self.frequency {
@@ -139,7 +140,7 @@ impl Trigger {
         let second = if minutes.is_empty() { of_day % 60 } else { 0 };
         let hours = or_default(hours, Frequency::Hour, 24, of_day / 3600);
         let minutes = or_default(minutes, Frequency::Minute, 60, of_day / 60 % 60);
-        // An hour that comes twice counts twice only for a schedule that has every hour.
+        // When daylight saving time repeats an hour, only a schedule that fires every hour fires in both occurrences.
         let repeats = if hours.len() == 24 && (self.frequency != Frequency::Hour || self.interval == 1) {
             2
         } else {

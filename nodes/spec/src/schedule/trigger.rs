@@ -80,7 +80,7 @@ impl Trigger {
         } else {
             parse_recurrence(&fields)?
         };
-        // `hours: 9` does not mean the minute in which the schedule happens to be applied.
+        // Default to minute 0, so that `hours: 9` does not depend on the minute in which the schedule was applied.
         if start.is_none()
             && frequency > Frequency::Minute
             && !pattern.hours.is_empty()

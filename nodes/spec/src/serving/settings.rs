@@ -200,11 +200,11 @@ pub(super) fn read_resources(fields: &Fields<'_>) -> Result<Value, SpecError> {
             resources.map.object()?.into_iter().filter(|(key, _)| key != "requests" && key != "limits"),
         );
     }
-    // This is the name that Azure ML's Kubernetes clusters have for no choice.
+    // On Azure ML's Kubernetes clusters, `defaultinstancetype` means that no size was chosen.
     if let Some(size) = fields.text("instance_type")?.filter(|size| size != "defaultinstancetype") {
         all.insert("instance_type".into(), size.into());
     }
-    // A whole node would leave no room for a successor.
+    // Default to one CPU, because an instance that took a whole node would leave no space to start its replacement.
     Ok(if all.is_empty() { json!({"cpus": 1}) } else { all.into() })
 }
 

@@ -22,7 +22,7 @@ pub fn parse_duration(text: &str) -> Option<u64> {
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
         let scale = 10_u64.checked_pow(fraction.len().try_into().ok()?)?;
         let scaled = format!("{whole}{fraction}").parse::<u64>().ok()?.checked_mul(*factor)?;
-        // A part of a second would be dropped in silence.
+        // Reject fractions of a second instead of silently dropping them.
         if !scaled.is_multiple_of(scale) {
             return None;
         }

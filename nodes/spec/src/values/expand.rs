@@ -207,7 +207,7 @@ fn optional_end(body: &str) -> Option<usize> {
         }
         match body[at..end].find("${{") {
             None => return Some(end),
-            // `split_references` reports an expression that is not closed.
+            // Ignore an unclosed expression here, because `split_references` reports it.
             Some(start) => match body[at + start..].find("}}") {
                 None => return Some(end),
                 Some(close) => at += start + close + "}}".len(),

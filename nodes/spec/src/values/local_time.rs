@@ -71,12 +71,12 @@ impl NamedZone {
         let setting = std::env::var(env_vars::TZ).unwrap_or_else(|_| "/etc/localtime".to_owned());
         let setting = setting.trim_start_matches(':');
         let path = Path::new(setting);
-        // The C library also uses UTC in these cases.
+        // Fall back to UTC in these cases, as the C library does.
         if setting.is_empty() || (path.is_absolute() && !path.exists()) {
             return Ok(NamedZone::utc());
         }
         let find_by_path = |path: &Path| NamedZone::find(path.to_str()?.rsplit("zoneinfo/").next()?).ok();
-        // Debian names the zone in this file, which helps where /etc/localtime is a copy and not a link.
+        // Debian stores the zone name in /etc/timezone, which helps if /etc/localtime is a copy instead of a symlink.
         let find_named = || NamedZone::find(std::fs::read_to_string("/etc/timezone").ok()?.trim()).ok();
         find_by_path(path)
             .or_else(|| find_by_path(&path.read_link().ok()?))

@@ -19,7 +19,7 @@ fn parse(text: &str, midnight_of: impl Fn(Date) -> Option<Date>) -> Option<u64> 
         .or_else(|_| PrimitiveDateTime::parse(text, &Iso8601::PARSING).map(PrimitiveDateTime::assume_utc));
     let moment = match moment {
         Ok(moment) => moment,
-        // This comes last, because `Date::parse` also accepts a time of day, and drops it.
+        // Try a plain date last, because `Date::parse` also accepts a time of day and drops it.
         Err(_) => midnight_of(Date::parse(text, &Iso8601::DATE).ok()?)?.midnight().assume_utc(),
     };
     u64::try_from(moment.unix_timestamp_nanos() / 1000).ok()

@@ -60,7 +60,7 @@ impl FromStr for MemorySize {
         if whole.is_empty() || fraction.is_empty() || fraction.len() > 9 {
             return Err(NotAMemorySize);
         }
-        // Computed in billionths, because floats would round.
+        // Compute in integer billionths to avoid floating-point rounding.
         let whole: u128 = whole.parse().map_err(|_| NotAMemorySize)?;
         let fraction: u128 = format!("{fraction:0<9}").parse().map_err(|_| NotAMemorySize)?;
         let billionths =

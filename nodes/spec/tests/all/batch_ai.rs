@@ -120,7 +120,7 @@ fn a_file_with_another_value_does_not_replace_the_secret_of_a_waiting_job() {
     let written = write("ann");
     let first = name();
     assert_eq!(name(), first);
-    // Two writes within one tick of the kernel's clock have the same time.
+    // Rewrite the file until its timestamp changes, because two writes within one kernel clock tick get the same time.
     while write("bob") == written {}
     assert_ne!(name(), first);
 }

@@ -141,7 +141,7 @@ fn distributed_jobs_are_supported() {
     };
     assert_eq!(refused("single-step/tensorflow/mnist-distributed/job.yml"), Vec::<String>::new());
     assert_eq!(refused("single-step/pytorch/cifar-distributed/job.yml"), Vec::<String>::new());
-    // Eight processes per instance.
+    // This example runs eight processes per instance.
     assert!(!refused("deepspeed/deepspeed-training/job.yml").contains(&"distribution".to_owned()));
 }
 
@@ -176,7 +176,7 @@ fn schedules_give_the_azure_ml_clients_rest_body() {
     let mut compared = 0;
     for row in rows(&azureml).iter().filter(|row| row.kind == "schedule" && row.accepted) {
         let file = tidegate_spec::ScheduleFile::read(&azureml.join("examples").join(&row.path)).unwrap();
-        // The steps of a pipeline are compared with those of pipelines.
+        // Compare only the job type and inputs. The pipeline tests cover the steps.
         let [wanted, got] = [golden(&azureml, row, "/schedules/"), file.rest_body()].map(|mut body| {
             let job = &mut body["properties"]["action"]["jobDefinition"];
             *job = serde_json::json!([job["jobType"], job["inputs"]]);

@@ -62,7 +62,7 @@ fn released_keys_and_unknown_ones_count_for_reuse_as_they_did() {
         "own_mpirun array slurm max_concurrent require prepare checkpoints mounts checkpoint_store of_a_later_release"
     );
     assert_eq!(names(&job["environment"]), "image");
-    // A name that the user has chosen may be that of a key.
+    // User-chosen names must be kept, even if they equal the name of a job key.
     for map in ["inputs", "outputs", "environment_variables", "resources"] {
         assert_eq!(job[map], full_job()[map]);
     }

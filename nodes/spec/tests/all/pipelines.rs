@@ -164,7 +164,7 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
         (reads("b", "inputs.rate"), "p.yml:7", "no input `rate`; it has none"),
         (reads("b", "job.a"), "p.yml:7", "use `parent.inputs.NAME`"),
         (file_as_data, "p.yml:6", "found the type uri_file; one is a file"),
-        // The Python package of 0.2.0 looks for these words.
+        // Release 0.2.0 of the Python package matches on this exact text.
         (train("data: d"), "p.yml:6", "write a file or folder as a map with `path`"),
         (train(&format!("{data}, seed: 1.5")), "p.yml:6", "expected the type integer"),
         (train(&format!("{data}, rate: 2")), "p.yml:6", "expected at most 1"),

@@ -21,7 +21,7 @@ fn a_job_becomes_spark_submit_on_a_gang_of_the_size_of_its_executors() {
     let made = job(keys).unwrap();
     let command = r"spark-submit --class 'a.Main' --jars 'b.jar' --archives 'c.zip#c' 'it'\''s.jar' --in ${{inputs.x}} --fast";
     assert_eq!(made["command"], command);
-    // 5120 + 2048 for the executor, 1024 + 409 for the driver, 512 for the daemons.
+    // In MiB: 5120 + 2048 for the executor, 1024 + 409 for the driver, and 512 for the daemons.
     assert_eq!(made["resources"], json!({"instance_count": 3, "cpus": 2, "memory": "9113Mi"}));
     assert_eq!(made["inputs"]["x"]["mode"], Value::Null);
     assert_eq!(made["distribution"]["conf"]["spark.key"], "${env:SPARK_CONF_0}");

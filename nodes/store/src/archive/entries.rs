@@ -47,7 +47,7 @@ impl ArchiveEntries {
         if size > self.left {
             return Err(too_large);
         }
-        // Compressed content can be longer than announced.
+        // Limit the read, because compressed content can be longer than its declared size.
         let (digest, read) = store.put(&mut content.take(self.left.saturating_add(1)))?;
         self.left = self.left.checked_sub(read).ok_or(too_large)?;
         if read != size {
@@ -72,7 +72,8 @@ impl ArchiveEntries {
         match self.entries.get(&normalize_path(target)?) {
             Some(kind @ (TreeKind::File { .. } | TreeKind::Symlink { .. })) => {
                 let kind = kind.clone();
-                // A run gets a copy of the file for each name.
+                // A hard link counts against the size limit, because a run gets a separate copy of the file for each
+                // name.
                 if let TreeKind::File { size, .. } = kind {
                     let left = self.left.checked_sub(size);
                     self.left = left.ok_or(ArchiveError::TooLarge { limit: self.max_bytes })?;
@@ -86,7 +87,7 @@ impl ArchiveEntries {
     }
 
     fn add(&mut self, path: String, kind: TreeKind) -> Result<(), ArchiveError> {
-        // Some archives do not list folders.
+        // Add missing parent directories, because some archives do not list them.
         let mut folder = split(&path).0;
         while !folder.is_empty() && !self.entries.contains_key(folder) {
             self.entries.insert(folder.to_owned(), TreeKind::Dir);

@@ -33,7 +33,8 @@ pub enum ArchiveError {
 impl From<StoreError> for ArchiveError {
     fn from(error: StoreError) -> Self {
         match error {
-            // The content of a file comes from the archive, which may end early or be damaged there too.
+            // A file's content is read from the archive, so a source error means that the archive is truncated or
+            // corrupt.
             StoreError::Source(error) => Self::Broken(error.to_string()),
             other => Self::Store(other),
         }

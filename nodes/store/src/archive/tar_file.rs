@@ -25,7 +25,7 @@ pub(super) fn read(
     let mut is_first = true;
     for entry in archive.entries().map_err(ArchiveError::broken)? {
         let entry = entry.map_err(|error| {
-            // The error may quote the bytes of a header.
+            // Replace the error text if it quotes unprintable bytes of a header.
             let text = error.to_string();
             let is_readable = text.chars().all(|c| matches!(c, ' '..='~'));
             let text = if is_readable { text } else { "a header is not valid".to_owned() };
@@ -66,11 +66,11 @@ fn add(
     let kind = entry.header().entry_type();
     let refuse = |reason| Err(ArchiveError::entry(&name, reason));
     match kind {
-        // The `tar` crate would take the map of such a file for its content.
+        // The `tar` crate would mistake the sparse map of such a file for its content.
         EntryType::Regular if is_pax_sparse(&mut entry)? => {
             refuse("it is a sparse file in pax format; use `tar --format=gnu`")
         }
-        // Old archives mark folders only by their names.
+        // Old archives mark directories only by a trailing slash.
         EntryType::Regular if size == 0 && name.ends_with(b"/") => entries.add_folder(&name),
         EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
             let executable = entry.header().mode().is_ok_and(|mode| mode & 0o100 != 0);
@@ -84,7 +84,7 @@ fn add(
                 _ => entries.add_hard_link(&name, &target),
             }
         }
-        // Attributes for all entries, such as the commit that `git archive` notes.
+        // Ignore global attributes, such as the commit ID that `git archive` records.
         EntryType::XGlobalHeader => Ok(()),
         _ => refuse("a directory can have only files, directories and links"),
     }

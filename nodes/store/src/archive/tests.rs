@@ -139,7 +139,7 @@ fn other_and_incomplete_files_are_refused() {
     assert!(matches!(read(&[b'x'; 2000]), Err(ArchiveError::Unknown(_))));
     let tar = build_tar(&[file("a", &[1; 2000])]);
     assert!(matches!(read(&tar[..1000]), Err(ArchiveError::Broken(_))));
-    // Not compressed, so that the cut is within the file's content too.
+    // Use no compression, so that the truncation falls within the file's content here too.
     let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
     gz.write_all(&tar).unwrap();
     assert!(matches!(read(&gz.finish().unwrap()[..1000]), Err(ArchiveError::Broken(_))));
@@ -198,7 +198,7 @@ fn size_limits_hold_for_compressed_files_and_headers() {
     for large in [
         build_tar(&[file("a", &[1; LIMIT as usize]), file("b", b"1")]),
         build_tar(&[file("a", &[1; LIMIT as usize - 1]), (EntryType::Link, "b", "a", 0o644, b"")]),
-        // The name of the next entry.
+        // A GNU long name header, which holds the name of the next entry, is limited too.
         build_tar(&[(EntryType::GNULongName, "././@LongLink", "", 0o644, &zeros), file("a", b"")]),
     ] {
         let mut compressed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

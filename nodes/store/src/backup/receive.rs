@@ -50,12 +50,12 @@ impl BackupReceiver {
             let name = name_of(path);
             [CONTENT, "lock", "lost+found"].contains(&name) || target_of_draft(name) == Some(MANIFEST)
         };
-        // This comes first, so that no lock file is left in a directory that is refused.
+        // Check before locking, so that no lock file is left in a directory that is rejected.
         if read_earlier()?.is_none() && !list_entries(folder)?.iter().all(is_ours) {
             return Err(BackupError::Occupied(folder.to_owned()));
         }
         let _lock = FolderLock::take(folder)?;
-        // Another backup may have finished in the meantime.
+        // Read again under the lock, because another backup may have finished in the meantime.
         let earlier = read_earlier()?;
         create_folder(&folder.join(CONTENT))?;
         let present = BTreeSet::new();

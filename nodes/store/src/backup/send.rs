@@ -70,7 +70,7 @@ impl BackupSource {
         let keys = stream.send_chunks(self.keys.as_slice())?;
         let state = stream.send_chunks(self.state.as_slice())?;
         let history = stream.send_chunks(&self.history)?;
-        // A blob that the cluster has lost stays in the backup.
+        // List lost blobs too, so that the backup keeps any copy that it already has.
         let mut all: Vec<Digest> = self.blobs.iter().map(|blob| blob.digest).collect();
         all.extend(&self.lost);
         all.sort_unstable();
@@ -151,7 +151,8 @@ impl<W: Write> BackupStream<'_, W> {
         while left > 0 {
             let mut chunk = vec![0; left.min(CHUNK_BYTES) as usize];
             if let Err(error) = blob.read_exact(&mut chunk) {
-                // The record keeps its length, and the receiver drops it for its digest.
+                // Pad the record to its declared length. The receiver then discards it because its digest does not
+                // match.
                 io::copy(&mut io::repeat(0).take(left), &mut self.out)?;
                 return Ok(lost(&error));
             }

@@ -108,7 +108,7 @@ impl StoreError {
         let folder = path.parent().unwrap_or(path);
         let full = match source.sqlite_error_code() {
             Some(ErrorCode::DiskFull) => true,
-            // SQLite reports a quota, or a disk that fills while a file grows, as an I/O error.
+            // SQLite reports an exceeded disk quota, or a disk that fills up while a file grows, as an I/O error.
             Some(ErrorCode::SystemIoFailure) => free_bytes(folder).is_ok_and(|free| free < 64 << 10),
             _ => false,
         };

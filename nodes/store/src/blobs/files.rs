@@ -180,14 +180,15 @@ impl BlobFiles {
     fn move_to_quarantine(&self, digest: Digest, damaged: &fs::Metadata) -> Result<(), StoreError> {
         let _claim = self.claim(digest);
         let place = self.place(&digest);
-        // A good copy may have replaced it while it was read.
+        // A good copy may have replaced the damaged file while it was being read.
         if self.metadata(&place)?.is_none_or(|found| found.ino() != damaged.ino()) {
             return Ok(());
         }
         make_folder(&self.quarantine)?;
         let kept = self.quarantine.join(digest.hex());
         remove_leftover(&kept);
-        // A durable store may have the only copy, most of which is still good. A cache keeps just the name.
+        // A durable store keeps the damaged file, which may be the only copy and mostly intact. A cache records only
+        // its name.
         let noted = if self.durable { fs::hard_link(&place, &kept) } else { fs::write(&kept, "") };
         noted.map_err(|error| StoreError::io("create", &kept, error))?;
         self.remove_claimed(&digest, Duration::ZERO).map(drop)
@@ -306,7 +307,7 @@ impl BlobFiles {
                     tracing::warn!(path = %path.display(), "ignoring a file that is not a blob");
                     continue;
                 };
-                // A sweep may have removed it since it was listed.
+                // A sweep may have removed the file since the directory was listed.
                 let Some(metadata) = self.metadata(&path)? else {
                     continue;
                 };
@@ -330,7 +331,7 @@ impl BlobFiles {
             digests.retain(|digest| Some(*digest) > after);
             digests.sort_unstable();
             for digest in digests {
-                // A sweep may have removed it since it was listed.
+                // A sweep may have removed the file since the directory was listed.
                 let Some(metadata) = self.metadata(&self.place(&digest))? else { continue };
                 if found.len() >= limit {
                     return Ok(found);

@@ -141,7 +141,8 @@ fn is_final(file: &File, len: u64, disposable: &Path) -> bool {
     else {
         return false;
     };
-    // Blobs are not executable, and a restarted agent must find the mode that the run has left.
+    // Exclude executable files: blobs are not executable, and a restarted agent must still find the file mode that the
+    // run set.
     let fits = found.len() == len && found.uid() == geteuid().as_raw() && found.mode() & 0o111 == 0;
     fits && found.nlink() == 1 && path.starts_with(disposable) && has_no_writer(file)
 }

@@ -75,7 +75,7 @@ impl BlobStore {
         let mut append = |at, chunk| self.append_to_part(&part.name, &mut locked(&state), at, chunk);
         let arrived =
             append(offset, Vec::new()).and_then(|()| for_each_chunk(chunks, offset, part.len, &mut append));
-        // Keep the file open for another transfer that is under way.
+        // Keep the file open if another transfer of the same part is in progress.
         let is_shared = has_other_transfer(&state);
         let mut state = locked(&state);
         match (&arrived, part.digest, &mut *state) {
@@ -107,7 +107,7 @@ impl BlobStore {
     pub(super) fn drop_idle_parts(&self, idle: Duration, kept: Option<Digest>) -> Result<(), StoreError> {
         let before = unix_seconds().saturating_sub(idle.as_secs()).cast_signed();
         for path in read_folder(&self.inner.files.incoming)? {
-            // A file without an extension belongs to a running call, which removes it.
+            // A file without an extension belongs to a call in progress, which removes the file itself.
             let Some(extension) = path.extension() else { continue };
             if self.inner.files.metadata(&path)?.is_none_or(|found| found.ctime() > before) {
                 continue;
@@ -174,7 +174,7 @@ impl BlobStore {
     }
 
     fn end_part(&self, name: &Digest, state: &mut PartState) {
-        // The name of a part that has ended may belong to a new one.
+        // Do nothing if the part has already ended, because a new part may have reused its name.
         if matches!(state, PartState::Unread | PartState::Growing(_)) {
             *state = PartState::Dropped;
             self.forget_part(name);

@@ -31,7 +31,7 @@ pub(super) fn open_writer(path: &Path, durable: bool) -> Result<Connection, Stor
         upgrades: &[],
         indexes: "",
         synchronous: if durable { "FULL" } else { "OFF" },
-        // The writer thread checkpoints itself, after it has replied to waiting callers.
+        // The writer thread runs checkpoints explicitly, after it has replied to waiting callers.
         autocheckpoint: 0,
         checks_pages: false,
     };

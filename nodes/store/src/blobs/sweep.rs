@@ -73,7 +73,7 @@ impl BlobStore {
     pub fn for_each(&self, mut visit: impl FnMut(BlobInfo)) -> Result<(), StoreError> {
         let mut after = None;
         loop {
-            // In pages, because a long read transaction would keep the write-ahead log from being truncated.
+            // Read in pages, because a long read transaction would keep the write-ahead log from being truncated.
             let page = self.inner.small.list_page(after, PAGE)?;
             after = page.last().map(|(digest, _, _)| *digest);
             let last = page.len() < PAGE as usize;
@@ -107,7 +107,7 @@ impl BlobStore {
             }
         }
         if !old.is_empty() {
-            // A sweep may have removed some since the first look, so only those count that the writer still finds.
+            // A sweep may have removed blobs since the first check, so count only those that the writer still finds.
             missing.extend(old.iter().copied());
             let touched: Vec<Digest> = self.wait_for(|done| WriteRequest::Touch { digests: old, done })?;
             for digest in &touched {

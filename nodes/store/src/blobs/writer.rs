@@ -140,7 +140,7 @@ impl BlobWriter {
             let error = StoreError::Stopped { folder: self.folder.clone(), cause: cause.clone() };
             return batch.into_iter().for_each(|request| request.fail(&error));
         }
-        // Only new blobs need space, so blobs can be removed from a full disk.
+        // Check for space only if the batch adds blobs, so that blobs can still be removed from a full disk.
         let space = if bytes > 0 { self.ensure_space(bytes) } else { Ok(()) };
         let mut accepted = VecDeque::with_capacity(batch.len());
         for request in batch {
@@ -155,7 +155,7 @@ impl BlobWriter {
 
     /// Checks that there is space for `bytes` more. If not, releases the space of removed blobs and checks again.
     fn ensure_space(&mut self, bytes: u64) -> Result<(), StoreError> {
-        // The content of the write-ahead log will be written a second time, to the database.
+        // Count the write-ahead log too, because a checkpoint will copy its content into the database.
         let (in_log, commits) = self.since_checkpoint;
         let space = check_free_space(&self.folder, self.keep_free, in_log + bytes);
         if space.is_ok() || commits == 0 {

@@ -42,7 +42,7 @@ struct JoinedSaves<'a> {
 /// Chooses the checkpoints from which the instance `rank` can resume, given the `records` of all instances by rank. All
 /// ranks choose the same saves. A run that is not distributed has rank 0.
 pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resumable {
-    // The records of the last attempt include what it has inherited from the others.
+    // Use only the records of the last attempt, which include everything that it inherited from earlier attempts.
     let attempt = records.values().map(|record| record.attempt).max();
     let current: CurrentRecords<'_> = records
         .iter()
@@ -54,7 +54,8 @@ pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resuma
     };
     let instances = current.values().map(|record| record.instances).fold(current.len() as u32, u32::max);
     let build_view = |joined: &JoinedSaves<'_>| {
-        // An instance that is in no set has stored nothing since its attempt began.
+        // An instance without a save in the set has stored nothing since its attempt started, so fall back to its
+        // earlier save.
         let own = match current.get(&rank) {
             Some(own) => own.earlier.first(),
             None => records.get(&rank).and_then(|own| joined.find_nearest(own)),
@@ -82,7 +83,8 @@ pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resuma
             Resumable { checkpoints, set_aside, notes }
         }
     };
-    // Going back costs no retry, so the run must not get to try it again and again.
+    // Falling back to an older checkpoint costs no retry, so mark this one as settled to keep the run from falling back
+    // repeatedly.
     if has_failed && let Some(latest) = found.checkpoints.first_mut() {
         latest.status = SaveStatus::Settled;
     }
@@ -156,7 +158,8 @@ fn save_sets<'a>(records: &CurrentRecords<'a>, rank: u32) -> Vec<SaveSet<'a>> {
         }
         left.insert(latest, rest);
     }
-    // An instance that has forgotten a checkpoint has also deleted its part of it.
+    // Use only the earlier checkpoints that all instances still list, because an instance that dropped one has also
+    // deleted its part.
     let common = records.values().map(|record| record.earlier.len()).min().unwrap_or(0);
     if let Some((rank, record)) = records.get_key_value(&rank).or(records.first_key_value()) {
         sets.extend(record.earlier[..common].iter().map(|save| SaveSet::from([(*rank, save)])));
@@ -191,7 +194,7 @@ fn find_best_snapshot(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
     for (index, joined) in usable {
         let Some(step) = joined.incomplete.first() else { return Some(index) };
         let (newest, newest_step) = *flawed.get_or_insert((index, step.path));
-        // The program has gone on from one step that looks incomplete to another, so that is how its steps look.
+        // If two different steps look incomplete, assume that this program's finished steps always look that way.
         if newest_step != step.path {
             return Some(newest);
         }
@@ -230,7 +233,7 @@ fn join_statuses(saves: &SaveSet<'_>, instances: u32) -> SaveStatus {
 
 impl<'a> JoinedSaves<'a> {
     fn of(saves: SaveSet<'a>, instances: u32) -> Self {
-        // What an attempt has resumed from has the files of all instances already.
+        // A save that the attempt resumed from already has the files of all instances.
         let is_inherited = |save: &&CheckpointSave| save.entries.iter().all(|entry| entry.is_inherited);
         let status = join_statuses(&saves, if saves.values().all(is_inherited) { 1 } else { instances });
         Self { entries: join(&saves), saves, status, incomplete: Vec::new(), mixed: None }
@@ -292,7 +295,7 @@ impl<'a> JoinedSaves<'a> {
     /// Returns `true` if these saves have all the state of `other`, so that going back to `other` would change nothing.
     fn has_progress_of(&self, other: &JoinedSaves<'_>) -> bool {
         let versions: HashSet<_> = self.entries.iter().map(|entry| (&entry.path, entry.modified)).collect();
-        // The file that was waited for in vain passes for a database, but may be half a save.
+        // In an overdue save, the file that never settled looks like a database, but may be half of a save.
         let counts = if other.status == SaveStatus::Overdue {
             SavedEntry::is_state
         } else {
@@ -322,7 +325,8 @@ impl<'a> JoinedSaves<'a> {
         }
         let inherit = |entry: &SavedEntry| SavedEntry { is_inherited: true, ..entry.clone() };
         let status = match &self.status {
-            // Nothing better is stored, and the next attempt must not pass over it again.
+            // Clear the `Unfinished` status, because nothing better is stored and the next attempt must not skip this
+            // save again.
             SaveStatus::Unfinished(_) => SaveStatus::Unknown,
             status => status.clone(),
         };

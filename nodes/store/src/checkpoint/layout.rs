@@ -238,7 +238,8 @@ impl<'a> KnownSteps<'a> {
         if has(".distcp") && !has(".metadata") {
             return Some("it lacks `.metadata`".to_owned());
         }
-        // Trainer writes its state last. With the arguments but without the optimizer, a script may have called `save_model`.
+        // The Hugging Face Trainer writes its state file last. A step with training arguments but no optimizer may come
+        // from `save_model` instead.
         let is_of_trainer = if has("training_args.bin") {
             has("optimizer.pt") || before.is_none()
         } else {
@@ -249,7 +250,7 @@ impl<'a> KnownSteps<'a> {
         }
         let is_of_all_ranks = has(".distcp") || step.names.iter().any(|name| name.starts_with("rng_state_"));
         let size_of = |step: &StepFiles<'_>| step.written_at_size.map_or(self.instances, |(_, size)| size);
-        // What a single instance has written does not show which ranks of a larger run write.
+        // A step written by a single instance does not show which ranks of a larger run are expected to write.
         let before = before.filter(|before| before.writers.contains(&0) && size_of(before) > 1);
         let is_expected = |rank: &u32| match before {
             Some(before) => {
@@ -301,7 +302,7 @@ type FamilyKey<'a> = (&'a str, String);
 fn find_family(entry: &SavedEntry) -> FamilyKey<'_> {
     let step = find_step(entry).unwrap_or_default();
     let rest = &entry.path[step.len()..];
-    // The index of `torch.distributed.checkpoint` belongs to its shards.
+    // Group the `.metadata` index of `torch.distributed.checkpoint` with its shards.
     match split(rest) {
         (directory, name) if name == ".metadata" || name.ends_with(".distcp") => {
             (step, format!("{directory}/"))

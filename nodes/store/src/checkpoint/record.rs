@@ -133,18 +133,19 @@ impl CheckpointRecord {
 
     fn forget_old_saves(&mut self) {
         let last_whole = self.all().position(|save| self.is_whole(save)).filter(|_| !self.is_final);
-        // Other instances may be a save behind.
+        // Keep an extra save if other instances may be one save behind, or if the newest save is not known to be
+        // complete.
         let is_uncertain = self.instances > 1 || !self.is_final && last_whole != Some(0);
         let kept = match (is_uncertain, self.is_final) {
             (false, true) => 1,
             _ => KEPT + usize::from(is_uncertain),
         };
-        // Until the attempt has saved, it may still have to go back.
+        // Keep all earlier saves until this attempt has saved, because it may still have to fall back to one.
         if self.is_final || self.has_saved() {
             let repeats_start = self.saves.last().is_some_and(|oldest| oldest.last_written_at().is_none());
-            let own = self.saves.len() - usize::from(repeats_start && !self.is_final);
+            let own_saves = self.saves.len() - usize::from(repeats_start && !self.is_final);
             let needed = last_whole.map_or(0, |index| (index + 1).saturating_sub(self.saves.len()));
-            self.earlier.truncate(kept.saturating_sub(own).max(needed));
+            self.earlier.truncate(kept.saturating_sub(own_saves).max(needed));
             self.set_aside = None;
         }
         let saves = std::mem::take(&mut self.saves).into_iter().enumerate();

@@ -196,7 +196,7 @@ fn build_tree(entries: Vec<(&str, &SavedEntry)>) -> Result<(FolderTree, FileTime
             .iter()
             .map(|(path, (kind, _))| TreeEntry { path: (*path).to_owned(), kind: kind.clone() })
             .collect();
-        // Links that leave the directory are dropped. The node warned of them when it stored the save.
+        // Drop symlinks that point outside the directory. The node warned about them when it stored the save.
         let leaving: BTreeSet<&str> =
             tree::find_escaping(&entries).into_iter().map(|(path, _)| path).collect();
         if leaving.is_empty() {

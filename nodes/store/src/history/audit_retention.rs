@@ -47,7 +47,8 @@ fn prune_batch(
         .collect::<Result<_, _>>()?;
     let mut last = None;
     for (key, _, what) in events.into_iter().filter(|(_, wall, _)| *wall < cutoff.0) {
-        // The other events of the cluster describe its pools and quotas, which reports about the past still need.
+        // Delete only audit entries. The cluster's other events describe its pools and quotas, which historical reports
+        // still need.
         if matches!(what, What::Requested { .. }) {
             transaction
                 .prepare_cached("DELETE FROM events WHERE log_index = ?1 AND position = ?2")?

@@ -71,7 +71,7 @@ impl RunHistory {
     /// cannot be read or written. If anything that refers to blobs cannot be read, nothing is removed.
     pub fn sweep_blobs(&self, untouched_for: Duration) -> Result<RemovedBlobs, HistoryError> {
         self.writer().check_gap()?;
-        // The index only grows, so it begins anew without the runs that are gone.
+        // The holdings index only grows, so reset it to drop the runs that were deleted.
         *self.holdings() = Holdings::default();
         let found = self.find_referenced()?;
         match found.unreadable {
@@ -88,7 +88,7 @@ impl RunHistory {
         let blobs = &self.inner.blobs;
         let mut files = HashSet::new();
         for digest in checkpoints {
-            // What this controller lacks, or cannot read, is left to the sweep.
+            // A tree that is missing or unreadable on this controller is left to the sweep.
             let tree =
                 blobs.get(digest)?.and_then(|bytes| FolderTree::decode(&bytes).ok()).unwrap_or_default();
             files.extend(
@@ -245,7 +245,8 @@ impl<'a> ReferencedBlobs<'a> {
     }
 
     fn add_checkpoints(&mut self, run: RunId, row: &RunRow, with_outputs: bool) -> Result<(), HistoryError> {
-        // The checkpoint of a completed element expires with its outputs. A retry needs the others, and all those of a gang.
+        // The checkpoint of a completed element expires with its outputs. A retry needs the checkpoints of the other
+        // elements, and of all members of a gang.
         let may_restart_gang = row.submit.scheduling.gang.is_some() && row.ending != Some(Ending::Completed);
         self.history
             .list_checkpoints(run, with_outputs || may_restart_gang)?
@@ -353,7 +354,7 @@ impl<'a> ReferencedBlobs<'a> {
         let blobs = &self.history.inner.blobs;
         while !self.trees.is_empty() {
             for (digest, is_certain) in std::mem::take(&mut self.trees) {
-                // A larger blob cannot be a folder tree.
+                // A blob larger than `MAX_TREE_BYTES` cannot be a folder tree.
                 let may_be_tree = blobs.len(&digest)?.is_some_and(|length| length <= MAX_TREE_BYTES as u64);
                 let bytes = if may_be_tree { self.read_intact(digest)? } else { None };
                 let Some(bytes) = bytes else {

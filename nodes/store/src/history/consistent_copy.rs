@@ -55,7 +55,8 @@ impl PinnedHistory {
             let mut copy = sqlite::connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE, true)?;
             copy.pragma_update(None, "journal_mode", "OFF")?;
             if self.has_checksums {
-                // Pages get checksums only once the header says so, and the copy writes the header last.
+                // Enable checksums up front, because pages get them only once the header declares them, and the copy
+                // writes the header last.
                 checksums::add_checksums(&copy)?;
             }
             let step = Backup::new(&self.db, &mut copy)?.step(-1)?;
@@ -64,7 +65,7 @@ impl PinnedHistory {
                 _ => Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_BUSY), None)),
             }
         };
-        // The new file is only written, so damage is that of the original.
+        // The new file is never read, so any corruption must be in the original database.
         copy().map_err(|error| match StoreError::database(path, error) {
             StoreError::Database { source, .. } if shows_damage(&source) => {
                 let original = &self.history.inner.readers;
@@ -83,7 +84,7 @@ impl PinnedHistory {
     pub fn copy(self) -> Result<File, StoreError> {
         let blobs = &self.history.inner.blobs;
         blobs.check_disk_space_for(self.bytes)?;
-        // The blob store removes what a crash leaves there.
+        // Write into `incoming`, where the blob store cleans up files left by a crash.
         let name = blobs.folder().join("incoming/history");
         let draft = DraftFile::beside(&name);
         self.copy_to(draft.path())?;

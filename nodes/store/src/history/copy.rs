@@ -102,11 +102,13 @@ impl RunHistory {
 fn start(cursor: &CopyCursor, progress: &HistoryProgress) -> CopyStart {
     let applied = progress.applied;
     if progress.floor > cursor.base {
-        // The last log entry may be incomplete here and remove more rows later.
+        // Start one entry earlier, because the last log entry may be only partly applied here and remove more rows
+        // later.
         let base = applied.index.saturating_sub(1).max(progress.floor);
         return CopyStart { at: RowPosition::before(0), base, anew: true };
     }
-    // The last piece may have ended in a log entry that was incomplete then, so send the changes of that entry again.
+    // The last chunk may have ended in a log entry that was only partly applied then, so resend the changes of that
+    // entry.
     let reached = u64::try_from(cursor.at.changed).unwrap_or(0);
     let was_incomplete = reached == cursor.seen.index && applied != cursor.seen;
     let at = if was_incomplete { RowPosition::before(reached) } else { cursor.at };
@@ -129,7 +131,7 @@ fn read_chunk(
             failed = Some(error);
             return false;
         }
-        // A row that is larger than `full` gets a piece of its own.
+        // A row that is larger than `full` gets a chunk of its own.
         if changes.len() > full && before > 0 {
             changes.truncate(before);
             return false;

@@ -34,7 +34,7 @@ impl RunHistory {
 
     /// Checks `count` pages of the file from the page `first` on, and returns whether more may follow.
     pub(crate) fn check_pages(&self, first: u64, count: u64) -> Result<bool, StoreError> {
-        // Only the writer's connection changes the file.
+        // Hold the writer's lock, because only its connection changes the file.
         let writer = self.writer();
         checksums::check_pages(&writer.db, first, count).map_err(|error| self.inner.readers.wrap_error(error))
     }
@@ -63,7 +63,7 @@ impl RunHistory {
     pub fn set_aside(path: &Path) -> Result<(), StoreError> {
         let kept = sqlite::side_file(path, DAMAGED);
         sqlite::delete(&kept)?;
-        // The database goes first, because SQLite ignores a write-ahead log that a crash leaves without one.
+        // Rename the database first, because SQLite ignores a write-ahead log that a crash leaves without its database.
         for suffix in ["", "-wal", "-shm"] {
             let file = sqlite::side_file(path, suffix);
             match fs::rename(&file, sqlite::side_file(&kept, suffix)) {

@@ -52,7 +52,7 @@ impl RunHistory {
         );
         let values = (run.0, integer(from), ending.map(ending_name), limit + 1);
         let together = ending.is_none_or(|ending| ending == Ending::Canceled);
-        // One transaction, so that both queries see the same state.
+        // Use one transaction, so that both queries see the same state.
         let items = self.inner.readers.read(|db| {
             let transaction = db.unchecked_transaction()?;
             let mut items: Vec<ElementRow> = transaction

@@ -63,13 +63,13 @@ impl WorkspaceContent {
                 content;
             let found = match (blobs.get(&digest), content) {
                 (Ok(Some(job)), HeldContent::Job(_)) => of_job(&job),
-                // A blob that is not a tree names no files.
+                // A blob that is not a tree references no files.
                 (Ok(Some(tree)), _) => FolderTree::decode(&tree)
                     .map(|tree| tree.contents().into_iter().map(HeldContent::File).collect())
                     .unwrap_or_default(),
                 (unread, _) => {
                     later.push(content);
-                    // One damaged blob must not keep a workspace from the rest of its content.
+                    // One damaged blob must not block a workspace's access to the rest of its content.
                     if let Err(error) = unread {
                         tracing::warn!(%error, "a directory or job cannot be read, so its content is not known");
                     }
@@ -166,7 +166,8 @@ impl RunHistory {
             }
             Ok(())
         })?;
-        // A copy from another controller brings rows in another order.
+        // Do not advance while history is being copied from another controller, because the copy adds rows out of
+        // order.
         if !self.is_behind() {
             holdings.read_to = applied;
         }

@@ -36,7 +36,8 @@ fn format_literal(value: &RawValue) -> Option<String> {
         _ if json.starts_with(|first: char| first == '-' || first.is_ascii_digit()) => json.to_owned(),
         _ => serde_json::from_str(json).ok()?,
     };
-    // Hiding a password only in responses would not do, because filters could guess it one character at a time.
+    // Mask URLs that may contain a password before indexing. Masking only responses would let filters guess it one
+    // character at a time.
     let has_user = text.contains("://") && text.contains('@');
     let has_query = text.contains(['?', '&']) && text.contains('=');
     Some(if has_user || has_query { "****".to_owned() } else { text })

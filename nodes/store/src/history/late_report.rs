@@ -23,7 +23,7 @@ pub(super) fn merge(attempt: &AttemptRow, late: &Report) -> Option<Report> {
     let mut kept = Artifacts::decode(&report.artifacts).ok()?;
     let new = Artifacts::decode(&late.artifacts).ok()?;
     let written = |log: &Option<StoredLog>| log.as_ref().map_or(0, |log| log.written);
-    // A machine that has lost its power can return with less than it had sent.
+    // Keep the longer log, because a machine that lost power can come back with less output than it had already sent.
     let mut is_longer = attempt.report.is_none();
     let mut is_shorter = false;
     for (kept, new) in [(&mut kept.stdout, new.stdout), (&mut kept.stderr, new.stderr)] {

@@ -115,7 +115,7 @@ impl EventWriter<'_> {
 
     fn record_submit(&self, run: RunId, pool: &str, submit: &Submit) -> SqlResult {
         let labels::RunLabels { display_name, tags } = labels::read(&submit.body);
-        // A copy without the body, which may have 64 KiB.
+        // Copy the submission without its body, which may be 64 KiB.
         let bare = Submit {
             name: submit.name.clone(),
             workspace: submit.workspace.clone(),
@@ -292,7 +292,7 @@ impl EventWriter<'_> {
             self.lose_attempt(slot, "canceled")?;
             return self.end_element(slot, Ending::Canceled, None, None);
         }
-        // The range may include elements that were cancelled together before. Their rows stay as they are.
+        // The range may overlap ranges that were canceled earlier, whose rows stay unchanged.
         let before: Vec<(u32, u32)> = self
             .db
             .prepare_cached(

@@ -206,7 +206,8 @@ impl RunHistory {
         run: RunId,
         limit: u32,
     ) -> Result<Vec<AttemptRow>, HistoryError> {
-        // Reports are stored in MessagePack, which keeps texts and the names of variants as plain bytes.
+        // A byte search works because MessagePack, in which reports are stored, keeps strings and variant names as
+        // plain bytes.
         let matches: Vec<String> = NoteKind::search_patterns()
             .map(|pattern| format!("instr(report, CAST('{pattern}' AS BLOB)) > 0"))
             .collect();

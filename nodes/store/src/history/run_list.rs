@@ -71,7 +71,7 @@ impl RunHistory {
     ) -> Result<HistoryPage<RunRow>, HistoryError> {
         let limit = limit.clamp(1, PAGE);
         let items = self.inner.readers.read(|db| {
-            // One transaction, so that all queries see the same state.
+            // Use one transaction, so that all queries see the same state.
             let transaction = db.unchecked_transaction()?;
             let (query, values) = list_query(&transaction, filter, cursor)?;
             let mut list = transaction.prepare_cached(&query)?;
@@ -168,7 +168,7 @@ pub(super) fn list_query(
         {
             conditions.add(&format!("r.run IN ({runs})"));
             add_endings(&mut conditions, &filter.endings);
-            // Without the hint SQLite may scan an index, instead of looking up these few runs.
+            // Without `NOT INDEXED`, SQLite may scan an index instead of looking up these few runs.
             let query =
                 format!("SELECT r.run FROM runs AS r NOT INDEXED {} ORDER BY r.run DESC", conditions.text);
             return Ok((query, conditions.values));

@@ -38,7 +38,7 @@ impl RunHistory {
         }
         let columns = rows::EVENT_COLUMNS;
         let text = &conditions.text;
-        // Without the hint SQLite scans the whole table, which has an audit entry for every submission.
+        // Without the index hint, SQLite scans the whole table, which has an audit entry for every submission.
         let index =
             if matches!(filter, EventFilter::All) { "INDEXED BY events_of_runs_and_nodes" } else { "" };
         let query =

@@ -25,7 +25,7 @@ pub const VIRTUAL_ENVIRONMENT: &str = "a virtual environment";
 /// Returns the reason why the entry at `path` in the folder `root` is left out by default, or `None` if it is not.
 pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Option<&'static str> {
     let name = split(path).1;
-    // A folder, or a file in a submodule.
+    // `.git` is a directory, or a file in a submodule.
     if name == ".git" {
         return Some("the history of git");
     }

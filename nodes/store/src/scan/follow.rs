@@ -114,7 +114,7 @@ impl FolderContents {
         );
         let files = inner.files.into_iter();
         self.files.extend(files.map(|file| FoundFile { path: within(file.path), followed: true, ..file }));
-        // These paths are relative to the scanned folder already.
+        // These paths are already relative to the scanned directory.
         self.ignored.extend(inner.ignored);
     }
 }

@@ -15,7 +15,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 pub(super) fn read(repository: &Path) -> Result<Gitignore, ScanError> {
     let git = find_git_folder(repository)?;
     let configured = find_configured_excludes(&read_text(&git.join("config"))?);
-    // The last rule that matches decides, and in git `info/exclude` takes precedence.
+    // The last matching rule wins, so `info/exclude` comes last, because it takes precedence in git.
     let files = [
         gitconfig_excludes_path(),
         configured.map(|file| repository.join(file)),
@@ -24,7 +24,7 @@ pub(super) fn read(repository: &Path) -> Result<Gitignore, ScanError> {
     let mut rules = GitignoreBuilder::new(repository);
     for file in files.into_iter().flatten() {
         for line in read_text(&file)?.lines() {
-            // As in git, a line that is no pattern matches nothing.
+            // As in git, an invalid pattern matches nothing.
             let _invalid = rules.add_line(None, line);
         }
     }

@@ -63,7 +63,7 @@ impl GitIgnores {
     pub(super) fn has(&self, path: &str, is_folder: bool) -> bool {
         let path = self.folder.join(path);
         let mut known = self.known.borrow_mut();
-        // Git does not follow links, so it knows nothing of what lies behind one.
+        // Git does not follow symlinks, so it knows nothing about the files behind one.
         let mut is_followed = is_folder && path.is_symlink();
         let mut inside = None;
         let mut anywhere = None;
@@ -82,15 +82,16 @@ impl GitIgnores {
                 inside = anywhere;
             }
         }
-        // Without a repository, the folders above have no say.
+        // Outside a repository, the ignore files of parent directories do not apply.
         inside == Some(true)
     }
 
     fn read(&self, folder: &Path) -> FolderIgnores {
         let is_repository = folder.join(".git").exists();
-        // As in git, a line that is no pattern matches nothing.
+        // As in git, an invalid pattern matches nothing.
         let (patterns, _invalid) = Gitignore::new(folder.join(".gitignore"));
-        // A repository that ignores everything, as one in a home folder does, is not that of the scanned folder.
+        // Disregard an enclosing repository that ignores everything, such as one in a home directory: it is unrelated
+        // to the scanned directory.
         let unless_foreign = |rules: Gitignore| {
             let is_foreign = !folder.starts_with(&self.folder) && rules.matched("\u{1}", false).is_ignore();
             if is_foreign { Gitignore::empty() } else { rules }
@@ -146,7 +147,7 @@ impl GitIgnores {
         };
         let ignored = output.split(|byte| *byte == 0).filter_map(|line| line.strip_prefix(b"!! "));
         let listed: HashSet<PathBuf> = ignored.map(|path| repository.join(OsStr::from_bytes(path))).collect();
-        // If the scanned folder is ignored as a whole, git names nothing in it.
+        // If the scanned directory is ignored as a whole, git lists none of its files, so the list is useless.
         Ok((!start.ancestors().any(|folder| listed.contains(folder))).then_some(listed))
     }
 }

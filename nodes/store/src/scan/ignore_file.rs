@@ -157,11 +157,11 @@ impl IgnoreFile {
         let text = fs::read(folder.join(file)).map_err(|error| ScanError::io("read", folder, file, error))?;
         // Some editors write a byte order mark.
         let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
-        // Paths are relative to the folder already, so the patterns need no root.
+        // Paths are already relative to the directory, so the patterns need no root.
         let mut patterns = GitignoreBuilder::new("");
         let mut lines = HashMap::new();
         for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
-            // A comment may be in any encoding.
+            // Skip comments before decoding, because they may be in any encoding.
             if line.starts_with(b"#") {
                 continue;
             }
@@ -190,24 +190,27 @@ impl IgnoreFile {
         above: IgnoreVerdict,
     ) -> IgnoreVerdict {
         let Some(rules) = &self.0 else { return IgnoreVerdict::default() };
-        // Git's rules do not inherit: files in an ignored folder are never looked at.
+        // Only `.amlignore` rules inherit the parent's verdict. With git's rules, files in an ignored directory are
+        // never visited.
         let above = if rules.file == AZURE { above } else { IgnoreVerdict::default() };
         let matched = rules.patterns.matched(path, is_folder);
-        let own = matched.inner().map(|glob| {
+        let matched_rule = matched.inner().map(|glob| {
             let text = glob.original().trim_end();
             (rules.lines.get(text).copied().unwrap_or(usize::MAX), matched.is_ignore())
         });
-        if let Some(git) = rules.git.as_ref().filter(|_| !is_default || own.is_none()) {
+        if let Some(git) = rules.git.as_ref().filter(|_| !is_default || matched_rule.is_none()) {
             let left_out = git.has(path, is_folder);
             if left_out || !is_default {
-                let line = own.filter(|(_, is_ignored)| *is_ignored).map_or(BY_GIT, |(line, _)| line);
+                let line =
+                    matched_rule.filter(|(_, is_ignored)| *is_ignored).map_or(BY_GIT, |(line, _)| line);
                 return IgnoreVerdict { left_out, wholly: left_out, line };
             }
         }
-        // A general line such as `!*/`, which many ignore files have, does not include caches again.
+        // A generic pattern such as `!*/`, which many ignore files have, must not re-include caches that are ignored by
+        // default.
         let is_named = || matched.inner().is_some_and(|glob| glob.original().contains(split(path).1));
         let wholly = |left_out| left_out && !rules.looks_inside;
-        match own {
+        match matched_rule {
             Some((line, false)) if is_default && is_named() => {
                 IgnoreVerdict { left_out: false, wholly: false, line }
             }

@@ -61,7 +61,7 @@ fn the_digest_depends_on_content_alone() {
         }
         folder
     };
-    // 10 MB, so several threads read it.
+    // Each directory has 10 MB, so that several threads read it.
     let one = make();
     let two = make();
     let digest = code(&one).unwrap().tree.digest();
@@ -101,7 +101,7 @@ fn an_ignored_folder_is_not_searched() {
     let folder = TempDir::new().unwrap();
     write(&folder, ".amlignore", "venv/\n");
     write(&folder, "venv/pip", "x");
-    // An unsupported file in it is not an error.
+    // An unsupported file inside the ignored directory is not an error.
     symlink("/usr/bin/python3", folder.path().join("venv/python")).unwrap();
     assert_eq!(files(&code(&folder).unwrap()), [".amlignore"]);
     write(&folder, "sub/.gitignore", "*\n");
@@ -146,7 +146,7 @@ fn links_that_leave_an_output_folder_are_left_out() {
     let scanned = scan_folder(folder.path(), &ScanOptions::output(1000)).unwrap();
     let left_out: Vec<_> = scanned.left_out.iter().map(|(path, _)| path.as_str()).collect();
     assert_eq!(left_out, ["a/out", "passwd"]);
-    // Absolute links into the folder become relative.
+    // Absolute symlinks that point into the directory become relative.
     assert_eq!(scanned.tree.get("latest"), Some(&TreeKind::Symlink { target: "a/file".into() }));
     assert_eq!(scanned.tree.get("a/top"), Some(&TreeKind::Symlink { target: "../".into() }));
 }
@@ -159,7 +159,7 @@ fn links_that_leave_a_submitted_folder_are_replaced_with_their_targets() {
     write(&folder, "train.py", "x");
     write(&elsewhere, "blobs/1", "weights");
     write(&elsewhere, "big/part", "data");
-    // A link inside the linked folder, and one that leaves it.
+    // Add one symlink that stays inside the linked directory, and one that leaves it.
     symlink("part", elsewhere.path().join("big/latest")).unwrap();
     symlink("../blobs/1", elsewhere.path().join("big/model")).unwrap();
     symlink(elsewhere.path().join("big"), folder.path().join("data")).unwrap();
@@ -335,7 +335,7 @@ fn a_file_that_changes_after_the_scan_is_an_error() {
         let error = scanned.store_in(&store).unwrap_err();
         assert!(matches!(&error, ScanError::Changed(path) if path.ends_with("file")), "{error:?}");
     }
-    // A file that was replaced by a link is not followed.
+    // If a file is replaced by a symlink after the scan, the symlink is not followed.
     let scanned = code(&folder).unwrap();
     fs::remove_file(folder.path().join("file")).unwrap();
     symlink("/etc/passwd", folder.path().join("file")).unwrap();

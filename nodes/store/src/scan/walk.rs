@@ -159,7 +159,7 @@ impl Walk<'_> {
         self.visit_folder(&opened, &path, verdict)?;
         if verdict.left_out {
             if count(&self.found) == before {
-                // Everything in it is ignored, so record only the folder.
+                // Everything in the directory is ignored, so record only the directory itself.
                 self.found.ignored.truncate(ignored);
                 return Ok(());
             }

@@ -106,7 +106,8 @@ unsafe fn control_file(db: &Connection, operation: c_int, argument: *mut c_void)
 fn find_file(db: &Connection) -> rusqlite::Result<*mut ffi::sqlite3_file> {
     let mut vfs: *mut ffi::sqlite3_vfs = ptr::null_mut();
     let mut file: *mut ffi::sqlite3_file = ptr::null_mut();
-    // SAFETY: each operation takes a pointer to such a pointer, and sets it to an object that lives as long as the connection.
+    // SAFETY: each operation takes a pointer to a pointer of the given type, and sets it to an object that lives as
+    // long as the connection.
     let is_ours = unsafe {
         control_file(db, ffi::SQLITE_FCNTL_VFS_POINTER, (&raw mut vfs).cast())?;
         control_file(db, ffi::SQLITE_FCNTL_FILE_POINTER, (&raw mut file).cast())?;
@@ -146,7 +147,7 @@ unsafe extern "C" fn open_file(
     flags: c_int,
     granted_flags: *mut c_int,
 ) -> c_int {
-    // SAFETY: SQLite passes the VFS that `register` has made, and an aligned `file` of the size that it has asked for.
+    // SAFETY: SQLite passes the VFS that `register` created, and an aligned `file` of the size that this VFS requested.
     unsafe {
         let inner_vfs = (*vfs.cast::<ChecksumVfs>()).inner;
         let Some(open) = (*inner_vfs).xOpen else { return ffi::SQLITE_MISUSE };
@@ -172,7 +173,7 @@ unsafe extern "C" fn open_file(
 /// # Safety
 /// Here and below, `file` must be an open database file from [`open_file`], and used by one thread at a time.
 unsafe fn state_of(file: *mut ffi::sqlite3_file) -> *mut ChecksumFile {
-    // SAFETY: `open_file` has pointed the methods to the first field of the state.
+    // SAFETY: `open_file` has set `pMethods` to point to the first field of the state.
     unsafe { (*file).pMethods.cast_mut().cast() }
 }
 
@@ -224,7 +225,8 @@ unsafe extern "C" fn write_file(
             return write(file, buffer, length, offset);
         }
         let mut page = buffer.cast::<[u8; PAGE_BYTES]>().read();
-        // The first page brings the header that decides, also about itself.
+        // The first page contains the header, which determines whether pages have checksums, including the first page
+        // itself.
         let has_trailer = if offset == 0 { reserves_trailers(&page) } else { detect_checksums(file) };
         if has_trailer {
             let (content, trailer) = page.split_at_mut(PAGE_BYTES - TRAILER_BYTES);
@@ -259,7 +261,8 @@ fn is_intact(page: &[u8], offset: i64) -> bool {
     if trailer != [0; TRAILER_BYTES] {
         return trailer == compute_trailer(content, offset);
     }
-    // A sector that reads as zeros takes the checksum with it. A leaf of a B-tree keeps its rows at the end, so it shows there.
+    // A zeroed sector also erases the checksum. That is detectable in a non-empty B-tree leaf, which stores its rows at
+    // the end of the page.
     let is_filled_leaf = matches!(page[0], 10 | 13) && page[3..5] != [0, 0];
     !(is_filled_leaf && page.ends_with(&[0; SECTOR_BYTES]))
 }

@@ -73,7 +73,7 @@ fn entries_must_be_sorted_unique_and_in_folders() {
     assert_eq!(refused(&[file("a", 1), file("a", 1)]), TreeError::Order("a".into()));
     assert_eq!(refused(&[file("a/b", 1)]), TreeError::NoFolder("a/b".into()));
     assert_eq!(refused(&[file("a", 1), file("a/b", 1)]), TreeError::NoFolder("a/b".into()));
-    // Writing through a link is how malicious archives write outside of their folder.
+    // Reject entries below a symlink, which is how malicious archives write outside their directory.
     assert_eq!(refused(&[dir("b"), link("a", "b"), file("a/b", 1)]), TreeError::Order("a".into()));
     assert_eq!(refused(&[link("a", "b"), file("a/b", 1), dir("b")]), TreeError::NoFolder("a/b".into()));
     assert_eq!(refused(&[file("a", u64::MAX), file("b", 1)]), TreeError::Size("b".into()));
@@ -93,7 +93,7 @@ fn links_that_leave_the_tree_are_refused() {
         (vec![link("p/q/l", "../../..")], "p/q/l"),
         (vec![link("p/q/l", "../../../x/p")], "p/q/l"),
         (vec![link("l", "nowhere/../../x")], "l"),
-        // By its text `up/..` is `p/q`, but followed it is above the tree.
+        // Lexically `up/..` is `p/q`, but with symlinks resolved it is outside the tree.
         (vec![link("p/q/up", "../.."), link("z", "p/q/up/..")], "z"),
         (vec![link("a", "b/.."), link("b", "p/q/c"), link("p/q/c", "../.."), link("z", "b/../x")], "a"),
     ] {

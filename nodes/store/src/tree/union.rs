@@ -36,7 +36,7 @@ impl TreeUnion {
     /// # Errors
     /// When the union outgrows the limits of a tree.
     pub fn add_instance(&mut self, instance: u32, tree: &FolderTree) -> Result<(), TreeError> {
-        // For each displaced entry, the path of the clash at or above it.
+        // Maps each displaced entry to the path of the conflict, which is its own or an ancestor's.
         let mut moved: BTreeMap<&str, &str> = BTreeMap::new();
         for entry in tree.entries() {
             let clash = match (moved.get(split(&entry.path).0), self.entries.get(&entry.path)) {

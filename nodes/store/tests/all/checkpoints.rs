@@ -274,7 +274,7 @@ fn overwritten_shards_follow_the_size() {
     let two = resize(&three, &[&[first], &[second]]);
     let new = "c/.metadata@20 c/0.distcp@20 c/1.distcp@20";
     assert_eq!(found(&two, 2)[0], new);
-    // The new rank has no earlier shard whose time could show that it is behind.
+    // The new rank has no earlier shard whose timestamp could show that this rank is behind.
     let saves = ["c/.metadata@30 c/0.distcp@30 c/1.distcp@20", "c/.metadata@20 c/0.distcp@20 c/1.distcp@30"];
     assert_eq!(found(&resize(&two, &[&[saves[0]], &[saves[1]], &[]]), 2)[0], new);
 }

@@ -34,7 +34,7 @@ fn child_that_stores_until_killed() {
                     let mut bytes = vec![0; size];
                     random.fill_bytes(&mut bytes);
                     let digest = store.put(bytes).unwrap();
-                    // A single write per line, so that lines are never mixed or incomplete.
+                    // Use a single write per line, so that lines are never interleaved or incomplete.
                     std::io::stderr().write_all(format!("{digest} {size}\n").as_bytes()).unwrap();
                 }
             });

@@ -102,7 +102,7 @@ fn a_flipped_bit_in_any_page_is_found_and_gives_no_wrong_value() {
 fn another_program_may_read_the_file_and_move_its_write_ahead_log() {
     let (temp, events) = (TempDir::new().unwrap(), make_events(40));
     let running = DamageFixture::fill(temp.path(), &events);
-    // These are the files that a crash leaves.
+    // Copy the database and its write-ahead log while they are open, which is what a crash would leave.
     let crashed = TempDir::new().unwrap();
     for name in ["history.db", "history.db-wal"] {
         fs::copy(temp.path().join(name), crashed.path().join(name)).unwrap();

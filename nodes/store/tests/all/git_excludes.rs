@@ -14,7 +14,7 @@ fn write(folder: &Path, path: &str, text: &str) {
 #[test]
 fn exclude_files_are_read_directly_with_a_warning() {
     let temp = tempfile::tempdir().unwrap();
-    // These repositories have no `HEAD`, so git refuses them.
+    // These repositories have no `HEAD`, so the `git` command rejects them.
     write(temp.path(), "main/.git/info/exclude", "private.csv\n*.tmp\n");
     write(
         temp.path(),

@@ -53,7 +53,7 @@ fn list_names(entry: &PlanMachines) -> impl Iterator<Item = Option<String>> {
 pub(super) fn convert_booking(booking: &PlanBooking, spec: &PlanSpec) -> ScenarioBooking {
     let entries =
         || spec.pools.iter().filter(|pool| pool.name == booking.pool).flat_map(|pool| &pool.machines);
-    // The name of an entry stands for all its machines.
+    // Expand an entry's name to the names of all its machines.
     let expand = |name: &String| match entries().find(|entry| entry.name.as_ref() == Some(name)) {
         Some(entry) => list_names(entry).flatten().collect(),
         None => vec![name.clone()],

@@ -40,7 +40,8 @@ fn fetch_nodes(client: &Client, pool: &PoolView) -> Result<Vec<NodeView>, PlanEr
     let mut nodes = Vec::new();
     loop {
         let page = client.nodes(selection.clone())?;
-        // A server of an early release does not say what each node offers, and its nodes are all equal.
+        // Skip nodes without a size. Servers of early releases do not report per-node sizes, and their nodes are all
+        // identical.
         nodes.extend(page.items.into_iter().filter(|node| node.vcpu > 0));
         selection.cursor = page.next_cursor;
         if selection.cursor.is_none() {
@@ -54,7 +55,7 @@ fn fetch_gpus(client: &Client, pool: &PoolView) -> Result<BTreeMap<String, Vec<P
     let (mut gpus, mut cursor) = (BTreeMap::<_, Vec<_>>::new(), None);
     loop {
         let page = match client.list_gpus(Some(pool.name.clone()), None, None, cursor) {
-            // A server of release 0.3.0 knows only the label of each machine.
+            // Release 0.3.0 lacks this route, and knows only each machine's GPU label.
             Err(ClientError::Refused(problem)) if problem.status == 404 => return Ok(gpus),
             page => page?,
         };

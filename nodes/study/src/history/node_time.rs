@@ -57,7 +57,7 @@ impl NodeTimeSources<'_> {
         if rented.is_empty() {
             return Ok(None);
         }
-        // The bill has whole days. That on which the span begins may have runs from before it.
+        // Costs are billed per day. Skip the first day of the span, which may include earlier runs.
         let first_whole_day = now.saturating_sub(micros(self.span)) / DAY + 1;
         let from = first_whole_day.max(begins.0 / DAY) * DAY;
         let mut days = self.client.costs("day", Some("all".to_owned()), MAX_DAYS)?.items;
@@ -79,18 +79,18 @@ impl NodeTimeSources<'_> {
     }
 
     fn compute_busy(&self, now: u64) -> Result<RecordedNodes, PlanError> {
-        // The keys are a pool and one of its nodes.
-        let mut stays: BTreeMap<(String, String), Vec<(u64, u64)>> = BTreeMap::new();
+        // The map is keyed by pool name and node name.
+        let mut busy_intervals: BTreeMap<(String, String), Vec<(u64, u64)>> = BTreeMap::new();
         for run in self.runs {
             for attempt in self.fetch_all_attempts(run)? {
                 let Some(started) = moment(&attempt.started_at) else { continue };
                 let ended = moment(&attempt.ended_at).unwrap_or(now);
-                let on_node = stays.entry((run.summary.pool.clone(), attempt.node)).or_default();
+                let on_node = busy_intervals.entry((run.summary.pool.clone(), attempt.node)).or_default();
                 on_node.push((started, ended + self.pause.0));
             }
         }
         let mut busy: BTreeMap<String, Millis> = BTreeMap::new();
-        for ((pool, _), on_node) in stays {
+        for ((pool, _), on_node) in busy_intervals {
             busy.entry(pool).or_default().0 += sum_covered_time(on_node) / 1000;
         }
         Ok(RecordedNodes::Busy(busy))

@@ -20,7 +20,7 @@ pub(super) fn read_options(pool: &PoolView) -> Result<PoolOptions, PlanError> {
     let keys = ["fallback_after", "defaults", "limits", "classes", "yield_after", "defragment"].into_iter();
     let mut given: Map<String, Value> =
         keys.filter_map(|key| Some((key.to_owned(), pool.tidegate.get(key)?.clone()))).collect();
-    // A static pool needs no other key.
+    // Parse the options as those of a static pool, which requires no other keys.
     given.insert("provider".to_owned(), json!("static"));
     let file = json!({ "type": "amlcompute", "name": "pool", "tidegate": given });
     Ok(PoolSpec::from_json(&file)?.options().clone())
@@ -35,7 +35,7 @@ pub(super) fn add_sharing(
     scenario: &mut Scenario,
 ) -> Result<Vec<String>, PlanError> {
     let of_runs = match client.run_quotas() {
-        // A server of release 0.3.0 has neither the route nor such quota.
+        // Release 0.3.0 has neither this route nor run quotas.
         Err(ClientError::Refused(problem)) if problem.status == 404 => Vec::new(),
         listed => listed?.items,
     };
@@ -145,7 +145,7 @@ fn convert_machines_quota<'a>(quota: &QuotaView, pools: &'a [PoolView]) -> Optio
     let given = quota.allowance.filter(|_| quota.region == MACHINES_REGION && !quota.ignored)?;
     let mut allowance = convert_allowance(given);
     if quota.team.is_none() {
-        // Only a team owns anything or has a weight within a pool.
+        // Within a pool, only teams have a nominal quota or a weight, so keep just the limit and the budget.
         allowance =
             Allowance { borrowing_limit: allowance.most(), budget: allowance.budget, ..Allowance::default() };
     }

@@ -46,7 +46,7 @@ impl Turnaround {
             let pause = |pair: &[Stay]| pair[1].started - pair[0].ended;
             pauses.extend(stays.windows(2).filter(waited).map(pause).filter(|pause| *pause < LONGEST));
         }
-        // The mean, not the median: what counts is the sum of many pauses.
+        // Use the mean instead of the median, because the sum of many pauses is what matters.
         let pause = Micros(pauses.iter().sum::<u64>().checked_div(pauses.len() as u64).unwrap_or_default());
         Turnaround { pause, pauses: pauses.len() }
     }

@@ -17,10 +17,10 @@ fn has_gpus(size: &PricedSize) -> bool {
 impl Sizes {
     /// Returns the general-purpose sizes of `cloud`, which suit any program.
     fn list_general_sizes(&self, cloud: &Catalogue) -> Vec<PricedSize> {
-        // The list of EC2 has no others.
+        // The EC2 catalogue contains only general-purpose sizes.
         let of_ec2 = cloud.sizes().filter(|size| Sizes::is_of_ec2(&size.name));
         let of_azure = cloud.general_purpose_sizes().filter(|size| !Sizes::is_of_ec2(&size.name));
-        // Sizes with an FPGA have a model and no GPU.
+        // Exclude FPGA sizes, which have a model name but no GPU.
         let all = of_ec2.chain(of_azure).map(|size| self.price_size(size));
         all.filter(|size| has_gpus(size) || size.gpu_model.is_none()).collect()
     }
@@ -115,7 +115,8 @@ impl Sizes {
                 sizes.extend(elsewhere.iter().filter(|size| has(size, model)).cloned());
             }
         }
-        // Jobs that name no model have run on the same cluster as the others.
+        // Jobs without a GPU model ran on the same cluster as the rest, so offer only the named models if those fit
+        // every job.
         let is_named = |size: &PricedSize| models.iter().any(|model| has(size, model));
         let max_gpu_milli =
             sizes.iter().filter(|size| is_named(size)).map(|size| size.capacity.gpu_milli).max();

@@ -220,7 +220,7 @@ impl AgentActor {
     pub(super) fn order(&self, order: Arc<ToKeeper>) {
         let lost = self.orders.as_ref().is_none_or(|orders| orders.send(order).is_err());
         if lost {
-            // If the order still matters, it is given again once the keeper is back and has listed its attempts.
+            // If the order still matters, it is sent again once the keeper has reconnected and listed its attempts.
             tracing::debug!("an order to the keeper is lost: the connection has ended");
         }
     }
@@ -243,7 +243,7 @@ impl AgentActor {
                 agent.remove(fences, ctx.address());
             });
         }
-        // A folder that may still be being purged must not be used again.
+        // Do not offer the folder for reuse if a purge may still be running in it.
         if !self.purged.contains(&fence) {
             self.preparer.node.offer(fence);
         }
@@ -377,7 +377,7 @@ impl AgentActor {
                 self.attempts.on_controller(now, link, message);
             }
             ToNode::Controllers { addresses } => self.link.do_send(UseControllers(addresses)),
-            // The digest proves the content, whichever controller sends it.
+            // Accept a job body from any controller, because its digest verifies the content.
             ToNode::Body { id, body } => self.preparer.bodies().put(id, &body),
             ToNode::SetUp { command } => self.set_up(command, ctx.address()),
             ToNode::RenewCertificates => (self.renew)(),
@@ -402,7 +402,8 @@ impl AgentActor {
         let is_idle = list.is_empty();
         self.attempts.set_keeper_freezes(orders.freezes);
         self.attempts.on_keeper_up(now, list);
-        // Not earlier: a controller that connects asks for all attempts, and only the keeper knows which of them run.
+        // Dial only after the keeper is up: a controller asks for all attempts when it connects, and only the keeper
+        // knows which are running.
         if !self.awaits_check(is_idle) {
             self.link.do_send(StartDialing);
         }

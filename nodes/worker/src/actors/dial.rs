@@ -69,7 +69,8 @@ impl ControllerDialer {
                 link = dialer.link() => link,
             };
             let Ok(id) = self.links.send(LinkOpened { address, link: link.clone() }).await else { return };
-            // `wanted` may have been dropped while nothing else knew of this link.
+            // `wanted` may have been dropped before this link was registered, in which case nobody else would close the
+            // link.
             if wanted.has_changed().is_err() {
                 link.close(CloseCode::Done, "the node no longer connects to this controller");
             }
@@ -127,7 +128,7 @@ impl ControllerDialer {
         };
         tracing::warn!(controller = %link.peer(), link = id.0, %error, "the link to a controller ended");
         let reason = link.close_reason();
-        // The controller may only have finished sending; do not wait for it.
+        // The controller may have closed only its sending side, so close the link instead of waiting for it.
         link.close(CloseCode::Done, "the controller has finished sending");
         reason
     }
@@ -142,7 +143,8 @@ async fn serve_bulk(link: Link, node: WorkerFolder, agent: Addr<AgentActor>) {
                 let node = node.clone();
                 let agent = agent.clone();
                 actix::spawn(async move {
-                    // A node without attempts sends nothing, and would never notice the end of the link.
+                    // Check the link explicitly: a node without attempts sends nothing, so it would never notice that
+                    // the link has closed.
                     let printing = || async {
                         agent.send(ListPrinting).await.ok().filter(|_| link.close_reason().is_none())
                     };
@@ -202,7 +204,7 @@ async fn handle_request(
         }
     };
     let request = LogRequest { fence: Fence(fence), stream: log, offset, follow };
-    // If the agent has ended, answer as for an unknown attempt.
+    // If the agent has exited, respond as for an unknown attempt.
     let is_over = |fence| async move { agent.send(IsOver(fence)).await.ok().flatten() };
     let started = Instant::now();
     let served = serve(request, &node.attempt(request.fence), stream, is_over).await;

@@ -147,12 +147,13 @@ impl AgentActor {
     /// Reports the node's GPUs and health to the leader, with the wall clock, from which the leader detects clock skew.
     pub(super) fn report_health(&self, clock: WallMicros) {
         self.report_gpus();
-        // A refused attempt costs no retry, provided that the leader knows of the problem when it gets the attempt's end.
+        // Report a refused attempt as a health problem: the refusal uses up no retry if the leader knows of the problem
+        // before the attempt's result.
         let refusal = || self.refused.first().map(|(_, problem)| problem.clone());
         let operator_problem =
             self.operator_check.as_ref().and_then(|check| check.problem()).or_else(refusal);
         let shutdown = self.shutdown.as_ref().map(|_| "its machine is shutting down".to_owned());
-        // The runs of a local node wait for its setup, and fail with it.
+        // On a local node a setup problem is not a health problem: its runs wait for the setup, and fail if it fails.
         let setup_problem = self.setup.borrow().problem().filter(|_| self.is_machine);
         let problem = match (shutdown.or(setup_problem).or(operator_problem), &self.health) {
             (Some(problem), _) => Some(problem),

@@ -57,7 +57,7 @@ pub(super) fn stay_connected(location: KeeperLocation, agent: Addr<AgentActor>) 
                     relay_messages(handle, &agent).await;
                     notify(&agent, AgentEvent::KeeperDown).await;
                 }
-                // Without a first keeper this process ends, so that the user who started it sees the error.
+                // If the first keeper cannot be reached, exit, so that the user who started the agent sees the error.
                 Err(error) if !was_connected => {
                     return notify(&agent, AgentEvent::NoKeeper(error.into())).await;
                 }

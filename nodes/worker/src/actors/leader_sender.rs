@@ -37,7 +37,7 @@ impl LeaderSender {
 
     pub(super) fn send(&self, message: FromNode) {
         if self.queue.send(message).is_err() {
-            // Nothing is lost: the next leader asks for all that matters.
+            // Dropping the message is safe, because the next leader requests all relevant state.
             tracing::debug!("a message was not sent: the link has closed");
         }
     }

@@ -165,7 +165,7 @@ impl Actor for ControllerLinksActor {
             }
         });
         ctx.run_interval(READ_INTERVAL, |actor, ctx| {
-            // A QUIC connection outlives a change of this machine's address.
+            // Poll the local address, because a QUIC connection survives an address change without reconnecting.
             if actor.reported.is_some() && actor.address().is_some_and(|now| Some(now) != actor.reported) {
                 actor.report_address();
             }
@@ -245,7 +245,7 @@ impl Handler<LinkClosed> for ControllerLinksActor {
         if self.sender.as_ref().is_some_and(|sender| sender.id() == id) {
             self.send_on(None);
         }
-        // The controller may have a new address.
+        // Reload the addresses, because the controller may have moved.
         self.read_addresses(&ctx.address());
     }
 }
@@ -326,7 +326,8 @@ impl Handler<SendToLeader> for ControllerLinksActor {
         };
         let min_protocol = match message {
             FromNode::Say(FromWorker::Stalls(_)) => STALLS_PROTOCOL,
-            // The first release does not know this message, and no machine joins it.
+            // Controllers of the first release do not understand health reports. Joined machines need no check, because
+            // they never connect to those.
             FromNode::Say(FromWorker::Health { .. }) if !self.dialing.has_joined => CONFIGURE_PROTOCOL,
             _ => 0,
         };

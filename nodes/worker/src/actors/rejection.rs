@@ -52,7 +52,7 @@ impl StartReview {
             tracing::warn!(%error, "cannot delete the files of an attempt that has not started");
         }
         let needed_bytes = self.preparer.shortages.needed_bytes(fence);
-        // The lock is held until the agent has the result, so that results arrive in their order.
+        // Hold the lock until the result is sent to the agent, so that results arrive in order.
         let mut checks = self.checks.lock().await;
         let problem = checks.run(needed_bytes).await;
         self.agent.do_send(AgentEvent::Checked { problem: problem.clone() });
@@ -63,7 +63,8 @@ impl StartReview {
             }
             return;
         };
-        // An unhealthy VM is replaced by an equal one, so a run whose preparation breaks each new VM would rent them for ever.
+        // Blame the run after repeated failures on fresh VMs. Otherwise a preparation that breaks each VM would rent
+        // replacements forever.
         let is_cause = self.is_unused_vm && finish.assignment.attempt >= u32::from(agreed::SYSTEM_TRIES);
         finish.ending.end = if is_cause {
             End::CannotStart {
@@ -80,7 +81,8 @@ impl StartReview {
 fn delete_files(preparer: &Preparer, finish: &mut Finish) -> io::Result<()> {
     let fence = finish.assignment.fence;
     let folder = preparer.node.attempt(fence);
-    // The keeper may have lost a command that did run, and its outputs are still to be stored.
+    // If there is a record, delete only the inputs: the keeper may have lost a command that did run, whose outputs must
+    // still be stored.
     if folder.read_record().is_ok_and(|record| record.assignment.fence == fence) {
         let _acting = folder.act_as_owner()?;
         return remove_folder(&folder.files().join("inputs"));

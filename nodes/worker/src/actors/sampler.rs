@@ -103,7 +103,8 @@ impl GpuPoller {
         }
         let is_held = commands.iter().any(|command| !command.gpus.is_empty());
         let interval = if is_held || started < self.active_until { GPU_INTERVAL } else { IDLE_GPU_INTERVAL };
-        // One more reading confirms a change in foreign use, so even a slow driver gets no longer pause.
+        // Do not back off while a change in foreign GPU use awaits confirmation by the next reading, even if the driver
+        // is slow.
         let find_pause =
             |took| if self.node.is_use_changing() { GPU_INTERVAL } else { pause(interval, took) };
         if self.last.is_some_and(|(started, took)| started.elapsed() < find_pause(took)) {
@@ -220,7 +221,7 @@ async fn sample(
 /// Reads the disk space and the certificate's expiry. Failures are left to the health check and the links to report.
 fn read_vitals(VitalsFiles { folder, identity }: &VitalsFiles, unlimited: Option<String>) -> NodeVitals {
     NodeVitals {
-        // The clock makes each reading differ from the last, so that an idle node sends samples too.
+        // Including the clock makes each reading differ from the last, so that an idle node sends samples too.
         clock: unix_seconds(SystemTime::now()),
         disk: DiskSpace::of(folder).ok().map(|disk| (disk.free_bytes(), disk.total_bytes())),
         certificate_expires: Identity::load(identity).ok().map(|identity| unix_seconds(identity.not_after())),
@@ -267,7 +268,7 @@ impl Handler<ListMeasured> for AgentActor {
         let Some(keeper) = self.keeper_pid else { return MessageResult(None) };
         self.preparer.base.gpus().mark_held(self.attempts.find_held_gpus());
         let now = AgentClock.now().wall;
-        // The clock may have been set back.
+        // Use the absolute difference, because the clock may have been set back.
         let old_enough =
             self.attempts.commands().filter(|(_, _, since)| since.0.abs_diff(now.0) >= FIRST_READING_MICROS);
         let measured = |assignment: &Assignment, pid: u32| MeasuredCommand {

@@ -26,7 +26,7 @@ impl AgentActor {
             && self.shutdown.replace(PendingShutdown { request, last_held: Instant::now() }).is_none()
         {
             tracing::warn!("the machine shuts down: stopping all runs");
-            // The leader must know before it gets the runs back, or it would assign them here again.
+            // Report the shutdown before returning the runs, or the leader would assign them to this node again.
             self.report_health(now.wall);
             self.attempts.on_shutdown(now, Millis::seconds(SHUTDOWN_TIMEOUT.as_secs()));
         }

@@ -49,14 +49,14 @@ pub(super) async fn watch(
             let segments = segments.clone();
             let folder = folder.clone();
             let checking = move || {
-                // Programs that clean `/tmp` may remove the link of a long run.
+                // Recreate the symlink if needed, because `/tmp` cleaners may remove it during a long run.
                 folder.temporary_link();
                 if let Some(Err(error)) = locked(&segments).as_mut().map(RunSegments::look) {
                     tracing::debug!(%error, "cannot look for the shared memory of an attempt");
                 }
                 read_progress(&folder)
             };
-            // If the check panics, only this attempt is no longer watched.
+            // If the check panics, stop watching this attempt. Other attempts are unaffected.
             let Ok(found) = spawn_blocking(checking).await else { return };
             if let Some(progress) = found.filter(|progress| Some(progress) != reported.as_ref()) {
                 reported = Some(progress.clone());
@@ -80,7 +80,7 @@ pub(super) async fn watch(
         () = watching => return,
         never = preparer.api.follow_event_files(fence) => match never {},
     }
-    // Nothing waits for this: the attempt has ended.
+    // Clean up in the background without waiting, because the attempt has already ended.
     drop(spawn_blocking(move || {
         if let Some(Err(error)) = locked(&segments).take().map(RunSegments::remove) {
             tracing::warn!(%error, "cannot remove the shared memory that an attempt has left");

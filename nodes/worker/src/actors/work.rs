@@ -95,7 +95,8 @@ impl AgentActor {
         self.preparer.checkpoints.remove_idle_directories();
         for (assignment, ..) in self.attempts.commands() {
             if !self.watched.contains_key(&assignment.fence) {
-                // Done on this thread: on another one, it could happen after the attempt has ended.
+                // Create the link on the actor's thread: on another thread, it could happen after the attempt has
+                // ended.
                 self.preparer
                     .checkpoint_paths()
                     .link_back(assignment, &self.preparer.node.attempt(assignment.fence));
@@ -178,7 +179,7 @@ impl AgentActor {
             let report =
                 parcel.map(|parcel| StoredReport { assignment: assignment.clone(), parcel: parcel.clone() });
             self.threads.run(move || {
-                // The attempt may have been acknowledged and deleted meanwhile.
+                // Ignore a missing folder: the attempt may have been acknowledged and deleted meanwhile.
                 if let Err(error) = crate::folder::ignore_absent(folder.purge(report.as_ref())) {
                     tracing::warn!(%error, directory = %folder.root().display(), "cannot free the space of an ended attempt");
                 }
@@ -188,14 +189,14 @@ impl AgentActor {
 
     /// Reads an attempt's report from disk and sends it to the leader. Used for reports that are not kept in memory.
     pub(super) fn deliver_file(&self, fence: Fence) {
-        // Without a leader there is nothing to do: the next one asks for the report.
+        // Without a leader there is nothing to do, because the next leader requests the report.
         let Some(leader) = self.attempts.leaders_link() else { return };
         let _span = self.attempts.span(fence).entered();
         let folder = self.preparer.node.attempt(fence);
         let link = self.link.clone();
         self.threads.run(move || match read_report(&folder) {
             Ok(reported) => link.do_send(super::link::SendToLeader::parcel(leader, reported.parcel)),
-            // The report was sent once already, and is sent again to the next leader.
+            // Only log the error: the report was already sent once, and is sent again to the next leader.
             Err(error) => {
                 tracing::error!(%error, "cannot read the report of an attempt back from disk")
             }
@@ -215,7 +216,7 @@ impl AgentActor {
                     data::release(&preparer, *fence);
                 }
                 let folder = node.attempt(*fence);
-                // A folder that may still be being purged must not become a spare one.
+                // Do not keep the folder as a spare if a purge may still be running in it.
                 let removed = if purged.contains(fence) { folder.remove() } else { node.release(&folder) };
                 if let Err(error) = removed {
                     tracing::warn!(%error, "cannot delete the whole directory of an attempt");
@@ -240,8 +241,8 @@ async fn prepare_unless_canceled(
         Ok(()) = &mut canceled => return Err(PreparationFailure { end: End::Stopped, record: None }),
     }
     for _ in 0..FETCHES {
-        // Gathering can be canceled, but making the folder cannot: nothing touches the folder once this function has
-        // returned.
+        // Only the gathering is cancelable. Creating the folder runs to completion, so that nothing touches it after
+        // this function returns.
         let gathered = tokio::select! {
             gathered = preparer.gather(&assignment) => gathered?,
             Ok(()) = &mut canceled => return Err(PreparationFailure { end: End::Stopped, record: None }),
@@ -343,7 +344,7 @@ impl AttemptFinisher {
         if data::is_staged(&self.preparer, &finish) {
             data::finish(&self.preparer, &mut finish).await;
         }
-        // Before the other results: the node may have little time left.
+        // Store the checkpoint before the other results, because the node may have little time left.
         if has_checkpoint {
             let announce = |content| self.agent.do_send(AgentEvent::Saved { fence, content });
             checkpoint::store_last(&self.preparer, &mut finish, &announce).await;
@@ -352,13 +353,14 @@ impl AttemptFinisher {
             let collected = self.collect(finish, Effort::Full);
             (collected.unwrap_or_else(|finish| finish::without_results(finish, "there is too much")), self)
         };
-        // `collect` catches panics.
+        // The join cannot fail with a panic, because `collect` catches panics.
         let Ok((mut found, finisher)) = spawn_blocking(collect).await else { return };
-        // Before the report: once the attempt has ended, controllers take nothing from it.
+        // Flush the run's API calls before the report, because controllers accept nothing from an attempt that has
+        // ended.
         found.notes.extend(finisher.preparer.api.finish(fence).await);
         if !found.is_small() {
             tracing::debug!(bytes = found.contents.bytes(), "uploading the results before the report");
-            // The semaphore is never closed.
+            // The semaphore is never closed, so acquiring cannot fail.
             let _permit = UPLOADS.acquire().await;
             found = finish::store(found, &finisher.preparer).await;
         }
@@ -373,7 +375,8 @@ impl AttemptFinisher {
         let agent = self.agent.clone();
         let finished = AgentEvent::Finished { parcel, on_disk };
         let Some((check, runtime)) = self.check.clone() else { return agent.do_send(finished) };
-        // The attempt keeps its resources meanwhile, so the leader hears of a failure before it can place the next one.
+        // The attempt keeps its resources during the health check, so the leader learns of a failure before it can
+        // place another run here.
         runtime.spawn(async move {
             if check.run(CheckOccasion::After(assignment)).await.is_some() {
                 agent.do_send(AgentEvent::OperatorChecked);

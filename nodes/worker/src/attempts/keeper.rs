@@ -51,7 +51,8 @@ impl Attempts {
                 self.on_phase(Fence(fence), KeeperPhase::StartFailed { error });
             }
             FromKeeper::Exited(exit) => self.on_phase(Fence(exit.fence), KeeperPhase::Exited(exit)),
-            // Only sent at the start of a connection; the driver passes the list to `on_keeper_up`.
+            // The keeper sends these only at the start of a connection, and the driver passes the list to
+            // `on_keeper_up`.
             FromKeeper::Welcome { .. } | FromKeeper::Attempts { .. } => {}
         }
     }
@@ -84,7 +85,7 @@ impl Attempts {
                     self.report_phase(fence);
                 }
             }
-            // Mistakes of the user were found during preparation, so this is a failure of the system.
+            // User errors are caught during preparation, so a failed start counts as a system failure.
             KeeperPhase::StartFailed { error } => {
                 let end = End::System { reason: format!("the keeper could not start the command: {error}") };
                 self.finish(
@@ -97,7 +98,7 @@ impl Attempts {
                 if exit.cause == Cause::LeaseEnded {
                     attempt.stopping.get_or_insert(StopReason::LeaseEnds);
                 }
-                // A keeper stops commands by itself only when it is told to end.
+                // A keeper stops commands on its own only when it is shutting down.
                 if exit.cause == Cause::Stopped && attempt.noticed.is_none() {
                     attempt.stopping.get_or_insert(StopReason::Shutdown);
                 }
@@ -116,8 +117,8 @@ impl Attempts {
                 self.finish(fence, AttemptEnding::early(End::Stopped, self.now.wall));
             }
             AttemptStage::Starting(start) => self.actions.push(Action::Order(start.clone())),
-            // An earlier agent prepared it and never started it. The controller does not find it among the attempts that we
-            // list, and sends it again if it is still wanted.
+            // A previous agent prepared this attempt but never started it. The controller will not find it in our list
+            // of attempts, and sends it again if it is still wanted.
             AttemptStage::Recovered => {
                 attempt.set_stage(AttemptStage::Removing(None));
                 self.actions.push(Action::Remove(fence));

@@ -45,7 +45,8 @@ impl Attempts {
         if self.needs_lease() {
             return;
         }
-        // Nothing has renewed the lease since the last attempt. The rest of an old one may end before the next answer.
+        // The lease has not been renewed since the last attempt, so drop it if it could expire before the next renewal
+        // arrives.
         self.lease = self
             .lease
             .filter(|lease| self.now.elapsed.0 + MIN_GRACE_PERIODS_LEFT * lease.grace_max_ms < lease.end_ms);
@@ -57,7 +58,7 @@ impl Attempts {
     pub(super) fn on_renewed(&mut self, sent: Millis, lost_after: Millis) {
         let end = sent.after(Millis(lost_after.0 - lost_after.0 / MARGIN_DIVISOR));
         self.lease = Some(Lease { end_ms: end.0, grace_max_ms: lost_after.0 / GRACE_DIVISOR });
-        // A leader of an earlier release sends no list of valid attempts, so none is frozen.
+        // A leader of an earlier release sends no list of valid attempts, so no attempt may be frozen in that case.
         let (requested, mut named) = std::mem::take(&mut self.valid);
         let may_freeze = |fence: &Fence| {
             self.known
@@ -101,7 +102,7 @@ impl Attempts {
         let mut due = Vec::new();
         let mut next: Option<Millis> = None;
         for (fence, attempt) in &self.known {
-            // An attempt that waits has no process, and may begin once the lease is renewed.
+            // Skip waiting attempts: they have no process yet, and can start once the lease is renewed.
             let may_run = attempt.stage.is_live() && !matches!(attempt.stage, AttemptStage::Waiting);
             let has_command = !matches!(attempt.stage, AttemptStage::Preparing | AttemptStage::Removing(_));
             let freezes = self.keeper_freezes && has_command && self.freezable.contains(fence);

@@ -41,7 +41,8 @@ fn a_leased_attempt_begins_once_the_leader_has_granted_a_lease() {
     assert_eq!(bench.start(3), "prepare 3; tell soon", "an attempt without a lease does not wait");
     assert_eq!(renew(&mut bench, 0, 60), format!("{LEASE}; prepare 1; check lease in 42000"));
     assert_eq!(bench.after(1), "say Renew { sent: 1000ms }");
-    // The machine slept during the preparation. Nothing may start before the leader answers.
+    // Simulate a machine that was suspended during the preparation. Nothing may start until the leader renews the
+    // lease.
     bench.now.elapsed = Millis::seconds(500);
     assert!(bench.mark_prepared(1).starts_with("finish 1 stopped"));
 }
@@ -78,7 +79,8 @@ fn only_answered_requests_renew_the_lease() {
     assert_eq!(bench.after(10), "say Renew { sent: 10000ms }");
     assert_eq!(renew(&mut bench, 10, 60), LEASE.replace("57000", "67000"));
     assert_eq!(check(&mut bench, 42_000), "check lease in 10000");
-    // The leader is heard, but it does not hear this machine.
+    // Other messages from the leader do not renew the lease, because the leader may not be receiving this machine's
+    // messages.
     bench.receive(ToWorker::CheckpointKept { fence: Fence(1), content: ContentId([1; 32]) });
     assert_eq!(check(&mut bench, 52_000), "notify 1 Disconnected 15000; order stop 1 15000");
 }
@@ -118,7 +120,7 @@ fn only_a_named_attempt_is_left_to_a_keeper_that_can_freeze() {
     let (mut bench, order) = named(leased(1, 20), true);
     assert!(order.contains("fences: [1]"), "{order}");
     assert_eq!(check(&mut bench, 100_000), "");
-    // The names of an earlier answer do not count for this one.
+    // A list of valid attempts for an earlier renewal request does not apply to this one.
     bench.receive(ToWorker::Valid { sent: Millis(0), fences: vec![Fence(1)] });
     assert!(renew(&mut bench, 100, 60).contains("fences: []"));
 

@@ -21,7 +21,8 @@ impl Attempts {
         for fence in fences {
             self.give_notice(fence, NoticeReason::Evicted);
             let Some(attempt) = self.known.get(&fence) else { continue };
-            // An attempt that is already being stopped may have been given more time than the node has left.
+            // Repeat the stop order, because an attempt that is already stopping may have a grace period longer than
+            // the node has left.
             if attempt.stopping.is_some()
                 && matches!(attempt.stage, AttemptStage::Starting(_) | AttemptStage::Running)
             {
@@ -56,9 +57,9 @@ impl Attempts {
             .into_iter()
             .chain(self.shutdown_at)
             .map(|at| Millis(at.since(self.now.elapsed).0 / 4 * 3));
-        // Without a leader the lease may never be renewed, so the grace period must end with it.
-        let is_unheard = matches!(attempt.stopping, Some(StopReason::Unheard | StopReason::LeaseEnds));
-        let lease = self.lease.filter(|_| is_unheard && attempt.assignment.is_leased);
+        // Without a leader the lease may never be renewed, so cap the grace period at the lease's expiry.
+        let is_disconnected = matches!(attempt.stopping, Some(StopReason::Unheard | StopReason::LeaseEnds));
+        let lease = self.lease.filter(|_| is_disconnected && attempt.assignment.is_leased);
         let lease = lease.map(|lease| Millis(lease.end_ms).since(self.now.elapsed));
         evicted.chain(lease).fold(attempt.assignment.grace, Millis::min)
     }
@@ -138,7 +139,7 @@ pub(super) fn classify_exit(exit: Exit, noticed: Option<(NoticeReason, WallMicro
             End::Stopped
         }
         (CommandOutcome::Code(0), Cause::Natural) => End::Succeeded,
-        // A shell outlives its child that was killed, and returns the signal as its exit code.
+        // A shell survives the OOM kill of its child, and reports the signal as an exit code.
         (CommandOutcome::Code(_), Cause::Natural) if exit.oom_killed => killed(libc::SIGKILL),
         (CommandOutcome::Code(code), Cause::Natural) => End::Exited { code },
         (CommandOutcome::Signal(signal), Cause::Natural) if exit.oom_killed => killed(signal),

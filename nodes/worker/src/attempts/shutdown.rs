@@ -15,7 +15,7 @@ impl Attempts {
         for fence in fences {
             let Some(attempt) = self.known.get(&fence) else { continue };
             match attempt.stage {
-                // It may have been given more time than is left.
+                // Repeat the stop order, because the attempt's grace period may be longer than the time left.
                 AttemptStage::Starting(_) | AttemptStage::Running if attempt.stopping.is_some() => {
                     self.order_stop(fence)
                 }

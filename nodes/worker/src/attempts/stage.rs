@@ -91,7 +91,7 @@ pub(super) struct AgentAttempt {
 
 /// Creates a tracing span that adds the run's name and the fence to each log line about an attempt.
 pub(crate) fn attempt_span(assignment: &Assignment) -> Span {
-    // A span of a lower level would be filtered out of warnings and errors.
+    // Use the error level, or the log filter could drop the span from warnings and errors.
     tracing::error_span!(parent: None, "attempt", run = %assignment.run, fence = %assignment.fence)
 }
 

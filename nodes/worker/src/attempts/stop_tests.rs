@@ -43,7 +43,7 @@ fn a_command_that_ends_after_its_notice_counts_as_stopped() {
         (StopCause::Evicted, 0, 300, "stopped"),
         (StopCause::Preempted, 0, 300, "stopped"),
         (StopCause::GangBroken, 1, 300, "stopped"),
-        // The command ended before its notice.
+        // The command exited before it received the notice.
         (StopCause::Evicted, 0, 99, "exit code 0"),
         (StopCause::Canceled, 0, 300, "exit code 0"),
     ] {
@@ -71,7 +71,7 @@ fn each_leader_is_told_of_a_checkpoint_until_it_is_acknowledged() {
     assert!(bench.take_actions().contains("epoch 4"));
     bench.attempts.on_saved(bench.now, Fence(1), second);
     bench.take_actions();
-    // The acknowledgement of an earlier checkpoint says nothing of the later one.
+    // Acknowledging an earlier checkpoint does not acknowledge the later one.
     assert_eq!(bench.receive(ToWorker::CheckpointKept { fence: Fence(1), content: first }), "");
     let again = bench.attach();
     assert!(again.starts_with("attach [1 Running]; say Checkpoint") && again.contains("epoch 4"), "{again}");

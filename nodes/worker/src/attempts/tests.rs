@@ -271,7 +271,7 @@ fn an_attempt_is_reported_from_start_to_acknowledgement() {
     );
     assert_eq!(bench.attempts.is_over(Fence(1)), Some(true));
     assert_eq!(bench.mark_finished(1, End::Succeeded, 0), "deliver 1 0");
-    // The report of the end made the phase unnecessary.
+    // No phase is reported, because the final report supersedes it.
     assert_eq!(bench.report_phases(), "");
     assert_eq!(bench.acknowledge(1), "remove 1");
     assert_eq!(bench.acknowledge(1), "");
@@ -423,14 +423,14 @@ fn an_attempt_that_an_earlier_agent_never_started_starts_anew_if_assigned_again(
     bench.attempts.on_recovered(bench.now, found.into());
     assert_eq!(bench.keeper_up(vec![]), "remove 1; remove 2; remove 3");
     assert_eq!(bench.attach(), "attach []");
-    // Assigned again before its folder is deleted, ...
+    // Attempts 1 and 3 are assigned again before their old folders are deleted.
     assert_eq!(bench.start(1), "");
     assert_eq!(bench.start(3), "");
     assert_eq!(bench.stop(3), "");
     assert_eq!(bench.attach(), "attach [1 Preparing, 3 Preparing]");
     bench.attempts.on_removed(bench.now, &[Fence(1), Fence(2), Fence(3)]);
     assert_eq!(bench.take_actions(), "order forget [1, 2, 3]; prepare 1; tell soon; prepare 3; cancel 3");
-    // ... and after.
+    // Attempt 2 is assigned again after its old folder is deleted.
     assert_eq!(bench.start(2), "");
     assert_eq!(bench.mark_prepared(1), "prepare 2; order start 1");
 }
@@ -556,7 +556,7 @@ fn only_the_silence_of_the_leader_counts() {
     bench.mark_running(1);
     bench.report_phases();
     let others = LinkId(90);
-    // The loss of another controller's link does not count as silence.
+    // Losing the link to a follower does not count as losing the leader.
     bench.attempts.on_lost(bench.now, others, Millis::seconds(3));
     assert_eq!(bench.after(10), "");
     // The leader is lost, and the next one attaches before the lease ends.
@@ -564,7 +564,7 @@ fn only_the_silence_of_the_leader_counts() {
     assert_eq!(bench.after(2), "");
     assert_eq!(bench.attach(), "attach [1 Running]");
     assert_eq!(bench.after(10), "");
-    // A former leader does not end the silence, even if it sends messages.
+    // Messages from a previous leader do not reset the disconnect timeout.
     bench.detach();
     assert_eq!(bench.receive_on(others, ToWorker::Attach { term: 2 }), "");
     assert_eq!(bench.after(3), "notify 1 Disconnected 50; order stop 1 50");

@@ -32,7 +32,7 @@ pub(super) fn ends_with_line(place: &Path) -> bool {
         let mut end = vec![0; size.min(TEXT_BYTES) as usize];
         file.read_exact_at(&mut end, size.saturating_sub(TEXT_BYTES)).ok().map(|()| end)
     };
-    // Progress bars and colours need a few control characters, but no text has these.
+    // Text may contain a few control characters for progress bars and colours, but never the bytes 0 to 6.
     read_end().is_some_and(|end| end.ends_with(b"\n") && end.iter().all(|byte| *byte > 6))
 }
 
@@ -63,9 +63,9 @@ pub(super) fn is_whole(place: &Path, name: &str) -> Option<bool> {
             let header: Value = serde_json::from_slice(&read(8, length)?).ok()?;
             Some(header.as_object()?.values().all(|tensor| tensor["data_offsets"][1].as_u64() <= Some(data)))
         }
-        // The old format of `torch.save` has protocol 2, and data after its pickles.
+        // Skip pickle protocol 2: the legacy `torch.save` format uses it, and appends data after its pickles.
         "pkl" | "pickle" if matches!(start[..], [0x80, 3..=5, ..]) => Some(read(size - 1, 1)? == b"."),
-        // Python writes `NaN`, so a text that is no JSON may still be whole.
+        // Python writes `NaN`, which is invalid JSON, so a parse error does not prove that the file is truncated.
         "json" if size <= JSON_BYTES => serde_json::from_slice::<Value>(&read(0, size)?).ok().map(|_| true),
         _ => None,
     }

@@ -68,7 +68,7 @@ fn stop_family(command: u32, guard: &mut impl Write) -> io::Result<()> {
         for pid in found.iter().filter(|pid| !is_spared(**pid)) {
             guard.write_all(format!("{}\n", pid.as_raw_nonzero()).as_bytes())?;
             match kill_process(*pid, Signal::STOP) {
-                // It has ended, or runs below `sudo`.
+                // Skip a process that has exited, or that runs under `sudo` and cannot be signalled.
                 Ok(()) | Err(Errno::SRCH | Errno::PERM) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -78,7 +78,7 @@ impl CheckpointSaver {
             overdue: None,
         };
         let mut outcome = self.try_freely(&mut tries)?;
-        // The writers of a shared directory are on other nodes too.
+        // Freezing does not help with a shared directory, because other nodes write to it too.
         let may_freeze = Instant::now() >= self.freeze_due && self.ledger.shared_directory.is_none();
         if let (TryOutcome::Moved, Some(command), true) = (&outcome, command, may_freeze) {
             outcome = self.try_frozen(&mut tries, command)?;
@@ -162,7 +162,7 @@ impl CheckpointSaver {
         for file in changed {
             let method = self.choose_method(&file, tries.is_running);
             let wanted = CapturedFile { method, place: file.place, stamp: file.stamp.clone() };
-            // The other files are captured nevertheless, so that a freeze has less to do.
+            // If a capture fails, continue with the other files, so that less work remains while the command is frozen.
             is_complete &= tries.snapshot.capture(file.path, wanted, deadline)?;
             if deadline.is_some_and(|deadline| Instant::now() > deadline) {
                 return Ok(TryOutcome::Moved);

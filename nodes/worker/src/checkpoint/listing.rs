@@ -105,7 +105,8 @@ impl DirectoryListing {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            // Hidden names are drafts, but `torch.distributed.checkpoint` cannot load its files without `.metadata`.
+            // Treat hidden files as temporary, except `.metadata`, which `torch.distributed.checkpoint` needs to load a
+            // checkpoint.
             let is_draft = !keeps_hidden && name.starts_with('.') && name != ".metadata";
             ignore_vanished(if is_draft || is_reserved_name(&name) {
                 entry.metadata().map(|found| self.hidden.push((name, read_modified(&found))))

@@ -78,7 +78,7 @@ impl CheckpointSaver {
         let writer = rank(&self.attempt.assignment);
         let newest: BTreeMap<&String, &SavedEntry> =
             record.all().take(1).flat_map(|save| &save.entries).map(|entry| (&entry.path, entry)).collect();
-        // The program may delete a file of the shared directory, so no other entry can rely on its content.
+        // Do not deduplicate against files in the shared directory, because the program may delete them.
         let is_lasting = |entry: &&SavedEntry| {
             let located = self.ledger.datastore.as_ref().zip(entry.object.as_ref());
             entry.writer == writer && !located.is_some_and(|(datastore, object)| datastore.is_shared(object))
@@ -108,7 +108,8 @@ impl CheckpointSaver {
                     (kind, new.add(&path, file, &mut stored)?)
                 }
             };
-            // Files of another run, and databases after the command's end, are read again although they may be unchanged.
+            // Keep the previous entry of a file that was read again but is unchanged. This happens for files of another
+            // run, and for databases after the command exits.
             let is_unchanged = |before: &&SavedEntry| {
                 [OTHER_RUN, writer].contains(&before.writer)
                     && before.kind == kind

@@ -17,10 +17,10 @@ pub(super) fn list_open_files(command: u32, device: u64) -> io::Result<BTreeMap<
     let mut open = BTreeMap::new();
     for process in find_process_family(command.cast_signed(), Vec::new())? {
         let process = Path::new("/proc").join(process.as_raw_nonzero().to_string());
-        // Processes end, and close files, meanwhile.
+        // Ignore errors, because processes may exit or close files during the scan.
         for entry in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
             let is_writable = entry.metadata().is_ok_and(|link| link.mode() & 0o200 != 0);
-            // Other files may be on a mount that hangs.
+            // Inspect only likely checkpoint files, because other files may be on a hung mount.
             let may_be_ours = || {
                 fs::read_link(entry.path()).is_ok_and(|file| {
                     ["checkpoint", "/wd/"].iter().any(|part| file.to_string_lossy().contains(part))

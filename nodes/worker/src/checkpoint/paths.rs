@@ -256,7 +256,7 @@ impl CheckpointPaths {
         if finish.record.as_ref().is_some_and(|record| record.has_lent_directory)
             && !self.holder(&name).exists()
         {
-            // After any other end, the next attempt needs the path.
+            // Keep the directory for reuse only after a success. Otherwise the next attempt needs this path.
             if finish.ending.end == End::Succeeded && self.idle.keep_if_untouched(directory.clone()) {
                 return Ok(true);
             }
@@ -278,7 +278,8 @@ impl CheckpointPaths {
             return Ok(());
         }
         fs::create_dir_all(&self.home)?;
-        // The record is written later, so create its file now. A reused folder has it already.
+        // The hard link needs the record's file, which is normally written later, so create it here. A reused folder
+        // already has it.
         File::options().append(true).create(true).mode(0o600).open(folder.assignment())?;
         ignore_absent(remove_if_abandoned(&self.home, &self.shown, name))?;
         link()
@@ -384,7 +385,8 @@ fn remove_if_abandoned(home: &Path, shown: &Path, name: &str) -> io::Result<()> 
     if holder.metadata()?.uid() != geteuid().as_raw() || name.trim_matches('.').is_empty() {
         return Ok(());
     }
-    // Another agent of this machine may be removing it too, or may have given the name to a new attempt.
+    // Lock and check again: another agent on this machine may be removing the directory too, or may have given its name
+    // to a new attempt.
     holder.lock()?;
     let found = fs::symlink_metadata(&path)?;
     if found.nlink() > 1 || found.ino() != holder.metadata()?.ino() {

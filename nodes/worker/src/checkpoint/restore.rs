@@ -140,7 +140,8 @@ impl FetchedCheckpoint {
             self.notes.push(Note::incomplete(reason));
             return Ok(());
         }
-        // Other instances may have the damaged file in their caches. So all start again, from a record without that checkpoint.
+        // Other instances may have the damaged file cached, so restart all of them from a record that omits this
+        // checkpoint.
         let mut contents = UploadContents::default();
         let stored = async {
             self.ledger.seal(assignment, &mut contents)?;
@@ -177,7 +178,8 @@ impl FetchedCheckpoint {
             datastore.take_over_departed(&records, assignment.count);
         }
         let mut found = resumable(&records, rank(assignment));
-        // The program finds a shared directory as it is, whichever save is chosen for its outputs.
+        // Omit the notes for a shared directory: the program sees it as it is, whichever save is chosen for its
+        // outputs.
         let notes = found.notes.iter().filter(|_| self.shared.is_none());
         self.notes.extend(notes.map(|note| Note::incomplete(format!("in the last checkpoint, {note}"))));
         if assignment.resume.from == ResumeFrom::Previous && found.checkpoints.len() > 1 {
@@ -330,7 +332,7 @@ impl FetchedCheckpoint {
                 .iter()
                 .try_for_each(|entry| self.move_in(entry, &place, &mut placed))
                 .map_err(in_folder)?;
-            // A later change of the owner would disturb the order of the change times.
+            // Change the owner first, because doing so later would disturb the order of the files' ctimes.
             if let Some(account) = account.filter(|_| place == folder.checkpoint()) {
                 give(&place, &account.as_file_user()).map_err(in_folder)?;
             }
@@ -374,7 +376,7 @@ fn stamp_restored_files(
     let entries: BTreeMap<&String, _> = entries.map(|entry| (&entry.path, entry)).collect();
     let is_stored = |path: &String, stamp: &mut FileStamp| {
         let Some(entry) = entries.get(path) else { return !ledger.is_shared };
-        // The files of another run are stored again, as this run's own.
+        // Files that belong to another run must be stored again as this run's own.
         let located = ledger.datastore.as_ref().zip(entry.object.as_ref());
         let is_foreign = located.is_some_and(|(datastore, object)| datastore.is_foreign(object));
         // A shared directory may have changed since it was last recorded.
@@ -418,7 +420,7 @@ fn is_damage(error: &CheckpointError) -> bool {
 }
 
 fn classify_fetch_error(assignment: &Assignment, error: &CheckpointError) -> End {
-    // A controller may still get a missing blob from another one.
+    // A missing blob is not fatal, because the controller may still fetch it from another controller.
     if !is_damage(error) || matches!(error, CheckpointError::Transfer(BlobTransferError::Missing(_))) {
         return classify_error("cannot fetch the run's checkpoint", error);
     }

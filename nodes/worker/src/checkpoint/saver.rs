@@ -116,7 +116,7 @@ impl CheckpointSaver {
     }
 
     pub(super) fn log(&self, text: &str) {
-        // The folder of a superseded attempt may be gone, and must not be made again.
+        // The folder of a superseded attempt may have been deleted, and logging must not recreate it.
         if self.folder.exists() {
             PreparationLog::new(self.folder.stderr()).line(text);
         }
@@ -171,7 +171,8 @@ impl CheckpointSaver {
         self.remove_marker(marker)?;
         let status = match overdue {
             _ if is_still_declared => self.declare(),
-            // Nobody has looked for a save in progress.
+            // The declaration is stale, and the snapshot skipped the check for a save in progress, so discard the
+            // snapshot.
             _ if is_declared => return Ok(None),
             Some(path) => {
                 let text = format!(
@@ -188,11 +189,12 @@ impl CheckpointSaver {
     /// Makes the final save of a command that has ended, which consists of all the files that the command has left.
     pub(super) fn save_final(&mut self, ending: &AttemptEnding) -> Result<Option<NewSave>, CheckpointError> {
         let has_succeeded = ending.end == End::Succeeded;
-        // The working directory is now among the results. Only a gang may still start again.
+        // After a success the working directory is stored with the results. Only a gang may still restart and need its
+        // copy.
         if has_succeeded && self.attempt.assignment.gang.is_none() {
             self.ledger.working_copy = None;
         }
-        // A write to a mapped file may leave its time unchanged.
+        // Read databases again, because a write through `mmap` may leave the mtime unchanged.
         let writes = &self.writes;
         self.ledger.stamps.retain(|path, _| writes.role(path) != SavedRole::Database);
         self.read_marker()?;
@@ -239,11 +241,12 @@ impl CheckpointSaver {
         status: SaveStatus,
         end: Option<&End>,
     ) -> Result<Option<NewSave>, CheckpointError> {
-        // A script that requeues itself means what it has deleted, such as a lock file.
-        let is_meant = matches!(end, Some(End::Succeeded | End::GivenBack { .. }))
+        // Accept deleted files as intentional after a success, a declared save or a requeue. For example, a script may
+        // remove a lock file.
+        let is_intentional = matches!(end, Some(End::Succeeded | End::GivenBack { .. }))
             || matches!(status, SaveStatus::Declared(_));
         let (mut new, save) = self.read_snapshot(snapshot, status, end.is_some())?;
-        if !is_meant && self.ledger.record.would_lose_state(&save) {
+        if !is_intentional && self.ledger.record.would_lose_state(&save) {
             tracing::debug!("not storing the checkpoint: it lacks state that the stored one has");
             self.mark_handled(new.snapshot.stamps);
             return Ok(None);
@@ -306,7 +309,7 @@ impl CheckpointSaver {
                 .filter(|(path, stamp)| self.handled.get(*path) != Some(stamp));
             let is_quiet =
                 state.all(|(_, stamp)| measure_age(stamp.modified).is_some_and(|age| age >= QUIET));
-            // Instances that are never quiet take their snapshots in the same second, so that they see the same save.
+            // If writes never pause, snapshot on even seconds, so that all instances capture the same save.
             let second = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             is_quiet || self.had_new_state && second.is_multiple_of(2)
         } else if Instant::now() < self.logs_due {
@@ -349,13 +352,13 @@ impl CheckpointSaver {
     /// the declaration if the directory has changed since.
     fn check_declaration(&mut self, listing: &DirectoryListing) -> bool {
         let Some(declared_at) = self.declared_at else { return false };
-        // The times of directories show deletions, unless the journal of a database keeps changing them.
+        // Directory mtimes reveal deletions, but are ignored if there is a database, whose journal keeps changing them.
         let has_database = self.writes.select(&listing.stamps, &[SavedRole::Database]).next().is_some();
         let directories = listing.stamps.values().filter(|stamp| stamp.kind == StampKind::Directory);
         let directories =
             directories.map(|stamp| stamp.modified).chain([listing.modified]).filter(|_| !has_database);
         let files = self.writes.select(&listing.stamps, STATE).map(|(_, stamp)| stamp.modified);
-        // A time in the future was set by the program, and says nothing about the order of its writes.
+        // Ignore an mtime in the future: the program set it explicitly, so it says nothing about the order of writes.
         if files.chain(directories).all(|modified| modified <= declared_at || measure_age(modified).is_none())
         {
             return true;

@@ -34,7 +34,7 @@ impl ScratchDirectory {
 impl Drop for ScratchDirectory {
     fn drop(&mut self) {
         if let Err(error) = remove_folder(&self.0) {
-            // It is deleted with the directory above.
+            // The files are deleted later, together with the parent directory.
             tracing::debug!(%error, directory = %self.0.display(), "cannot delete the files of a checkpoint yet");
         }
     }
@@ -134,7 +134,8 @@ fn copy(source: &Path, target: &Path, stamp: &FileStamp, deadline: Option<Instan
     if clone_file(&source, &copy) {
         return is_current();
     }
-    // The command needs the disk more than its snapshot does.
+    // Refuse a copy that would use too much of the disk, because the command needs the space more than the snapshot
+    // does.
     if stamp.size > CHUNK_BYTES && DiskSpace::of(target)?.is_less_than(stamp.size.saturating_mul(2)) {
         return Err(io::Error::new(
             io::ErrorKind::StorageFull,

@@ -45,7 +45,7 @@ impl SaveTimer {
             if !stamp.is_file() || before == Some(stamp) {
                 continue;
             }
-            // A file that is overwritten keeps its time of birth, so its write is dated from the first change that is seen.
+            // An overwritten file keeps its birth time, so date its write from the first observed change instead.
             let born = || {
                 let time = fs::symlink_metadata(resolve(path)).ok()?.created().ok()?;
                 let is_new = before.is_none_or(|before| before.inode != stamp.inode);

@@ -64,7 +64,8 @@ pub(crate) fn store_while_running(
                 SaverTurn { preparer: &preparer, fence, saver: &mut saver, kept, announce: &*announce };
             let started = Instant::now();
             let looked = match turn.with(move |saver| saver.save_running(command)).await {
-                // The command's exit may have closed a half-written file, which the save after its end judges better.
+                // Discard this save if the command has exited: that may have closed a half-written file, which the
+                // final save handles better.
                 Ok(Some(new))
                     if !new.is_declared() && ended.try_recv() != Err(oneshot::error::TryRecvError::Empty) =>
                 {
@@ -77,7 +78,8 @@ pub(crate) fn store_while_running(
             let pause = looked.map_or_else(|error| turn.report_failure(&error, started), |()| Duration::ZERO);
             drop(saver);
             sleep(pause).await;
-            // All instances check on the full second, so that they see the same save even if there are several per second.
+            // Align checks to whole seconds, so that all instances see the same save even if there are several per
+            // second.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             sleep(Duration::from_nanos((1_000_000_000 - now.subsec_nanos()).into())).await;
         }
@@ -186,7 +188,7 @@ impl SaverTurn<'_> {
         let fence = self.fence;
         let saver =
             spawn_blocking(move || CheckpointSaver::load(&preparer, preparer.node.attempt(fence))).await??;
-        // An earlier agent may have died before it reported this.
+        // Announce the stored checkpoint again, because a previous agent may have died before reporting it.
         if let Some(content) = saver.ledger.content {
             (self.announce)(content);
         }
@@ -197,7 +199,7 @@ impl SaverTurn<'_> {
     fn report_failure(&mut self, error: &CheckpointError, started: Instant) -> Duration {
         tracing::warn!(%error, "cannot store a checkpoint; trying again");
         match (self.saver.as_mut(), error) {
-            // The next snapshot copies the file.
+            // Retry at once, and have the next snapshot copy the overwritten file.
             (Some(saver), CheckpointError::Overwritten(path)) => {
                 saver.overwritten.insert(path.clone());
                 return Duration::ZERO;
@@ -254,7 +256,8 @@ impl SaverTurn<'_> {
         check(new).await?;
         if let (Some(datastore), Some(objects)) = (&new.ledger.datastore, &new.objects) {
             let sent = datastore.upload(self.preparer, self.fence, objects.clone()).await;
-            // Unlike the controllers, a datastore checks no digest.
+            // Check that the files did not change during the upload: unlike the controllers, a datastore verifies no
+            // digest.
             check(new).await.and(sent)?;
         }
         // Keep checking during the upload: the controllers refuse an overwritten file, and the upload would retry it in vain.

@@ -120,7 +120,8 @@ impl WriteWatch {
             self.awaited = Some(AwaitedSave { since, open });
             return WriteVerdict::InProgress;
         }
-        // No save keeps a file open for this long, so these must not hold back the next one.
+        // No save keeps a file open this long, so reclassify these files as databases or logs, which do not delay the
+        // next save.
         self.roles.extend(open.into_iter().map(|(path, (_, access))| {
             (path, if access == WriteAccess::ReadWrite { SavedRole::Database } else { SavedRole::Log })
         }));
@@ -133,14 +134,15 @@ impl WriteWatch {
         }
         let known = self.roles.get(file.path).copied();
         let Some(access) = access else {
-            // A program closes its log before it exits, and the next attempt must still know it for one.
+            // Keep treating a closed log as a log: programs close their logs before they exit, and the next attempt
+            // must still recognise them.
             let has_grown = file
                 .stored
                 .is_some_and(|stored| stored.inode == file.stamp.inode && stored.size < file.stamp.size);
             return known.filter(|role| *role == SavedRole::Log && has_grown);
         };
         let name = file.path.rsplit('/').next().unwrap_or_default();
-        // Text that replaces a stored file is more likely to be a table than a log.
+        // Text counts as a log only in a new file. Text that replaces a stored file is more likely a table.
         let is_log = access == WriteAccess::Append
             || !may_be_part_of_save(file.path)
             || name.split('.').any(|part| part == "log")

@@ -71,14 +71,16 @@ impl ImageBuild<'_> {
             key.extend(id.filter(|_| *is_fetched));
         }
         let images: Vec<ImageName> = images.into_keys().collect();
-        // A build with a login may contain a private image, so it is not shared with other logins.
+        // A build that uses registry credentials may contain a private image, so add their fingerprint to the cache
+        // key.
         let login = LoginFile::fetch(logins, &images).await?;
         key.extend(login.as_ref().map(LoginFile::fingerprint));
         let digits = short_digest(key.as_bytes());
         let name = format!("localhost/tidegate-build:{digits}");
         let _lock = lock_image(folder, &ImageName::parse(&name), log).await?;
         if engine.inspect(&name).await.map_err(cannot_start)?.is_none() {
-            // podman passes a file of such a name through `cpp`, whose `#include` reads the node's files.
+            // Copy a Dockerfile named `*.in`: podman would preprocess it with `cpp`, whose `#include` can read the
+            // node's files.
             let file = if text == original && !written.ends_with(".in") {
                 context.join(written)
             } else {

@@ -25,7 +25,7 @@ pub(super) struct RunningBuild(pub(super) Option<Child>);
 impl Drop for RunningBuild {
     fn drop(&mut self) {
         let Some(mut child) = self.0.take() else { return };
-        // A process that has ended has no id.
+        // `id` returns `None` if the process has already exited.
         let Some(engine) = child.id().map(u32::cast_signed) else { return };
         kill_steps(engine);
         let Ok(runtime) = Handle::try_current() else { return };
@@ -48,7 +48,7 @@ impl Drop for RunningBuild {
 
 async fn discard(pipe: Option<impl AsyncRead + Unpin>) {
     if let Some(mut pipe) = pipe {
-        // An error ends the output too.
+        // Treat a read error as the end of the output.
         let _ended = copy(&mut pipe, &mut sink()).await;
     }
 }

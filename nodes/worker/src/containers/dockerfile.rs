@@ -56,7 +56,8 @@ impl Dockerfile {
         }
         let mut images = BTreeMap::new();
         let mut changed = BTreeMap::new();
-        // From the end: stages use earlier ones, and a replacement moves nothing that stands before it.
+        // Iterate in reverse: stages depend only on earlier stages, and a replacement does not shift the offsets before
+        // it.
         for ImageMention { instruction, place, name, stage, is_base, is_native } in mentions.into_iter().rev()
         {
             let known = if is_base { &stages[..stage] } else { &stages[..] };
@@ -106,7 +107,7 @@ fn platform_variables() -> BTreeMap<String, String> {
 fn mentions(instructions: &[Instruction]) -> (Vec<ImageMention<'_>>, Vec<Option<&str>>) {
     let mut all = Vec::new();
     let mut stages = Vec::new();
-    // Variables from before the first `FROM`, and those of the stages.
+    // `global` holds the variables declared before the first `FROM`, and `staged` holds those declared inside stages.
     let mut global = platform_variables();
     let mut staged = BTreeMap::new();
     for instruction in instructions {
@@ -169,7 +170,7 @@ fn source_in(flag: &str) -> Option<(usize, &str)> {
         .into_iter()
         .find_map(|start| flag.split_once(start).map(|(before, rest)| (before.len() + start.len(), rest)))?;
     let name = rest.split(',').next()?;
-    // A quote may belong to the whole flag.
+    // Strip quotes, which may enclose the whole flag rather than the name.
     let bare = name.trim_start_matches(['"', '\'']);
     Some((before + name.len() - bare.len(), bare.trim_end_matches(['"', '\''])))
 }
@@ -185,7 +186,7 @@ mod tests {
 
     #[test]
     fn only_the_names_of_images_change() {
-        // `@` marks an image, which is expected with the local registry in its place.
+        // `@` marks an image name, and is replaced by the local registry in the expected output.
         for text in [
             "FROM --platform=linux/amd64 @amd64:3 AS base\nRUN echo from x\nfrom Base\nFROM scratch",
             "FROM @a:1\r\nRUN python -c \"\\\r\n# why\r\n\r\nfrom x import y\"\r\n",

@@ -57,14 +57,14 @@ fn read_cdi_file(file: &Path) -> Option<GpuDriver> {
     let path = |value: &Value| value.as_str().map(PathBuf::from);
     let mounts = listed("mounts")
         .filter_map(|mount| Some((path(&mount["hostPath"])?, path(&mount["containerPath"])?)));
-    // Sockets of services that do not run are missing.
+    // Skip missing files, such as the sockets of services that are not running.
     let mut driver =
         GpuDriver { files: mounts.filter(|(file, _)| file.exists()).collect(), ..GpuDriver::default() };
     if driver.cuda_library().is_none() {
         tracing::warn!(file = %file.display(), "the CDI file is that of another driver: `nvidia-ctk cdi generate` renews it");
         return None;
     }
-    // The hooks need a container runtime, so the launcher does their work.
+    // CDI hooks need a container runtime, so the launcher does their work instead.
     for hook in listed("hooks") {
         let args: Vec<&str> =
             hook["args"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();

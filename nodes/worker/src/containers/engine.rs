@@ -185,7 +185,7 @@ impl ImageEngine {
         log: &PreparationLog,
     ) -> Result<(), ImageEngineError> {
         let mut command = self.command(&["build", "--force-rm", "--tag", name, "--file"]);
-        // In its own format podman ignores `SHELL` and `ONBUILD`.
+        // Use the Docker format, because podman ignores `SHELL` and `ONBUILD` in its default format.
         command.arg(file).arg(context).env(env_vars::BUILDAH_FORMAT, "docker");
         let mut running = RunningBuild(None);
         Self::log_until_exit(running.0.insert(self.start(command, login)?), log).await
@@ -204,7 +204,7 @@ impl ImageEngine {
             let errors = async {
                 let mut stderr = BufReader::new(stderr);
                 let mut bytes = Vec::new();
-                // A progress bar never ends its line.
+                // Limit the line length, because a progress bar never prints a newline.
                 while let Ok(1..) = (&mut stderr).take(LINE_BYTES).read_until(b'\n', &mut bytes).await {
                     let line = hide_passwords(String::from_utf8_lossy(&bytes).trim_end()).into_owned();
                     writeln!(file, "{line}")?;
@@ -231,10 +231,11 @@ impl ImageEngine {
     /// Unpacks the files of `image` into the existing directory `root`.
     pub(super) async fn unpack(&self, image: &str, root: &Path) -> Result<(), ImageEngineError> {
         let container = format!("tidegate-{}", short_digest(root.as_os_str().as_encoded_bytes()));
-        // An interrupted unpacking may have left the container. Usually there is none, which some engines report as an error.
+        // Remove any container left by an interrupted unpack. Usually there is none, which some engines report as an
+        // error.
         let remove = async || self.command(&["rm", "--force", "--volumes", &container]).output().await;
         drop(remove().await);
-        // It never starts, but must name a command.
+        // The container is never started, but `create` requires a command.
         let made = self.command(&["create", "--name", &container, image, "true"]).output().await;
         let made = made.map_err(|error| self.cannot_start(error))?;
         if !made.status.success() {
@@ -261,7 +262,7 @@ impl ImageEngine {
         if rustix::process::geteuid().is_root() {
             tar.args(["--numeric-owner"])
         } else {
-            // Only root can give files to others and make devices. Containers have the host's devices anyway.
+            // Only root can change file owners and create device files. Containers use the host's devices anyway.
             tar.args(["--no-same-owner", "--anchored", "--exclude=dev/*", "--exclude=./dev/*"])
         };
         tar.arg("--directory").arg(root).stdin(stream).stdout(Stdio::null()).stderr(Stdio::piped());

@@ -47,7 +47,8 @@ impl ImageFetch<'_> {
     /// Fetches the image unless the engine has it. There is no time limit: a large image may take hours, and podman and
     /// docker give up on a silent registry by themselves.
     pub(super) async fn run(&self) -> Result<EngineImage, End> {
-        // Lock before looking: an image that another run is fetching is not marked as private yet.
+        // Lock before looking up the image, because an image that another run is still fetching is not yet marked as
+        // private.
         let _lock = lock_image(self.folder, self.name, self.requester.log).await?;
         if let Some(facts) = self.find().await? {
             return Ok(EngineImage { facts, own_names: Vec::new() });
@@ -101,7 +102,7 @@ impl ImageFetch<'_> {
         let private = if is_pulled {
             login.map(|login| login.fingerprint().to_owned())
         } else {
-            // A mark that cannot be read admits no login.
+            // An unreadable marker yields an empty fingerprint, which matches no credentials.
             self.shared_file()
                 .map(|file| private_marker(&file))
                 .filter(|marker| marker.exists())

@@ -37,7 +37,7 @@ const TRANSIENT: [&str; 14] = [
 
 /// Returns `true` if the engine's output `printed` ends with a transient error, so that a retry may succeed.
 pub(super) fn is_transient(printed: &str) -> bool {
-    // Earlier lines may report errors from which the engine has recovered.
+    // Check only the last line, because earlier lines may report errors from which the engine has recovered.
     let last = printed.lines().last().unwrap_or_default().to_lowercase();
     TRANSIENT.iter().any(|text| last.contains(text))
 }

@@ -69,7 +69,7 @@ impl PreparedImage {
         account: Option<&UnixAccount>,
     ) -> Vec<(String, String)> {
         let set = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        // The host's locale is rarely installed in an image.
+        // Use `C.UTF-8`, because the host's locale is rarely installed in an image.
         let mut all = vec![set(env_vars::LANG, "C.UTF-8")];
         all.extend(std::env::var_os(env_vars::LC_ALL).map(|_| set(env_vars::LC_ALL, "")));
         all.extend(self.variables.iter().cloned());
@@ -102,7 +102,7 @@ mod tests {
         let End::CannotStart { reason } = image.command_line("x").unwrap_err() else { panic!() };
         assert!(reason.contains("x:1"), "{reason}");
         fs::create_dir(temp.path().join("bin")).unwrap();
-        // As in Alpine's images.
+        // In Alpine images, `/bin/sh` is an absolute symlink to busybox.
         std::os::unix::fs::symlink("/bin/no-such-busybox", temp.path().join("bin/sh")).unwrap();
         assert_eq!(image.command_line("x y").unwrap(), ["/bin/sh", "-c", "x y"]);
         fs::write(temp.path().join("bin/bash"), "").unwrap();

@@ -130,7 +130,7 @@ impl Images {
             log.line(&format!("unpacking the image {name}"));
             let unpacked = unpack(engine, &facts.id, &place, &root).await;
             if unpacked.is_err() {
-                // A full disk must not stay full. If this fails, the next attempt deletes it.
+                // Delete the partial image, which may have filled the disk. If this fails, the next attempt deletes it.
                 let partial = place.clone();
                 drop(spawn_blocking(move || fs::remove_dir_all(partial)).await);
             }
@@ -201,7 +201,8 @@ async fn unpack(
     make().map_err(|error| ImageEngineError::NoFolder { folder: root.to_owned(), error })?;
     let unpacked = engine.unpack(image, root).await;
     if !rustix::process::geteuid().is_root() {
-        // Folders that are closed to their owner could not be deleted later. Files that cannot be opened are of no use either.
+        // Grant the owner full access: inaccessible directories could not be deleted later, and unreadable files are
+        // useless.
         let mut open = tokio::process::Command::new("chmod");
         open.args(["-R", "u+rwX"]).arg(root).stdin(Stdio::null()).kill_on_drop(true);
         let opened = open.output().await.map_err(|error| ImageEngineError::Step("start chmod", error))?;

@@ -72,7 +72,8 @@ impl LoginFile {
     fn write(&self, logins: Map<String, Value>) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         let mut settings = json!({"auths": logins});
-        // The same folder tells docker where its engine is, such as a rootless one.
+        // Carry over the current docker context, because the config directory also tells docker where its engine is,
+        // such as a rootless one.
         let home = || Some(PathBuf::from(std::env::var_os(env_vars::HOME)?).join(".docker"));
         if let Some(own) = std::env::var_os(env_vars::DOCKER_CONFIG).map(PathBuf::from).or_else(home)
             && let Ok(text) = fs::read(own.join("config.json"))

@@ -39,7 +39,7 @@ pub fn write(path: &Path, progress: &Progress) -> io::Result<()> {
 /// Reads the progress file at `path`. Returns `None` if it is missing, is not a regular file, or cannot be parsed.
 pub(crate) fn read(path: &Path) -> Option<Progress> {
     let mut options = OpenOptions::new();
-    // Follow no link, and do not wait for a pipe that has no writer.
+    // Do not follow symlinks, and do not block on a FIFO that has no writer.
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
     let file: File = options.read(true).custom_flags(flags).open(path).ok()?;
     if !file.metadata().ok()?.is_file() {

@@ -51,7 +51,7 @@ impl TransferActivity {
         if !status.is_done {
             change(&mut status);
             if let Err(error) = self.folder.write_status(&status) {
-                // Exit, which the agent notices. Otherwise it would wait for this status forever.
+                // Exit so that the agent notices the failure. Otherwise it would wait for this status forever.
                 tracing::error!(run = %self.plan.run, %error, "cannot write the status of a transfer");
                 std::process::exit(1);
             }
@@ -77,7 +77,7 @@ impl TransferActivity {
     /// Returns `true` if the notice file shows that the command is being stopped. An eviction notice does not count,
     /// because it may come long before the stop.
     pub(super) fn is_stopped(&self) -> bool {
-        // The run could have replaced the file by a link or a pipe.
+        // The run could have replaced the file with a symlink or a FIFO, so neither follow symlinks nor block.
         let file = File::options()
             .read(true)
             .custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW)
@@ -99,7 +99,7 @@ impl TransferActivity {
     /// Starts the step `what`, which counts as hanging if it shows no progress for `times` the store timeout, plus a
     /// margin.
     pub(super) fn begin(&self, what: String, times: u32) {
-        // The store's own limit comes first, and has the better message.
+        // Add a margin, so that the store's own timeout, which has the better error message, fires first.
         let limit = self.timeout() * times + Duration::from_secs(10);
         *locked(&self.step) = Some((what, Instant::now() + limit));
     }

@@ -254,7 +254,7 @@ pub(super) fn create_view(
 ) -> io::Result<PathBuf> {
     activity.end_step();
     DirBuilder::new().mode(0o700).create(own)?;
-    // Root could write through a hard link into the cache.
+    // Use no hard links for a run as root, which could modify the cache through them.
     let is_root =
         rustix::process::geteuid().is_root() && activity.plan.user.as_ref().is_none_or(|user| user.user == 0);
     if is_root && overlay(files, own, point).is_ok() {
@@ -276,7 +276,7 @@ pub(super) fn create_view(
             None => drop(fs::copy(&from, &to)?),
         }
     }
-    // The top comes last: until then the user cannot enter.
+    // Change the owner of the top directory last, so that the user cannot enter the tree before it is complete.
     if let Some(user) = &activity.plan.user {
         for folder in folders.iter().rev() {
             lchown(folder, Some(user.user), Some(user.group))?;

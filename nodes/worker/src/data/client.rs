@@ -46,7 +46,7 @@ pub(crate) const UNSENT: i32 = 74;
 const DIED: &str = "the process that moves the run's data has died";
 
 fn transfer_folder(preparer: &Preparer, fence: Fence) -> TransferFolder {
-    // Nodes of several clusters may share the machine's folder for mounts.
+    // Include a hash of the node's path, because nodes of several clusters may share the machine's folder for mounts.
     let node = Digest::of(preparer.node.root().as_os_str().as_encoded_bytes());
     let node = data_encoding::HEXLOWER.encode(&node.as_bytes()[..6]);
     TransferFolder(preparer.environments.folder().join(format!("transfers/{node}-{}", fence.0)))
@@ -59,7 +59,7 @@ pub(crate) async fn stage(
     assignment: &Assignment,
     job: &CommandJob,
 ) -> Result<TransferStatus, End> {
-    // The agent moves checkpoints itself.
+    // Checkpoints do not count here, because the agent transfers them itself.
     let has_items =
         |data: &&RemoteData| !(data.inputs.is_empty() && data.outputs.is_empty() && data.mounts.is_empty());
     let Some(data) = job.tidegate.data.as_deref().filter(has_items) else {
@@ -69,7 +69,7 @@ pub(crate) async fn stage(
     let folder = transfer_folder(preparer, assignment.fence);
     let attempt = preparer.node.new_attempt(assignment.fence, false);
     let log = PreparationLog::new(attempt.stderr());
-    // If this attempt was prepared before, wait until its earlier process has cleaned up.
+    // If this attempt was prepared before, wait until its previous transfer process has cleaned up.
     while folder.released().exists() && is_alive(&folder) {
         sleep(POLL).await;
     }
@@ -282,7 +282,7 @@ fn send(program: PathBuf, folder: &TransferFolder, order: &TransferOrder) -> io:
             let mut command = Command::new(program);
             command.arg("transfer").arg(&folder.0).current_dir("/").stdout(Stdio::null());
             command.stdin(File::options().read(true).write(true).open(folder.orders())?);
-            // SAFETY: it makes one system call.
+            // SAFETY: the closure makes a single system call.
             unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
             let mut child = command.spawn()?;
             std::thread::Builder::new().spawn(move || child.wait())?;
@@ -395,17 +395,17 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
     }
     let end = &mut finish.ending.end;
     if let Some(failure) = status.failure.take_if(|failure| failure.is_lasting) {
-        // After a system failure the run would be queued again, only to fail in the same way.
+        // Fail the run instead of reporting a system failure, which would requeue it only to fail in the same way.
         *end = End::Exited { code: UNSENT };
         status.unsent.insert(0, failure.reason);
     } else if let Some(TransferFailure { reason, .. }) = status.failure {
         *end = End::System { reason };
     } else if !status.unsent.is_empty() && *end == End::Succeeded {
-        // Not a system failure, since that would rerun a command that has done its work.
+        // Do not report a system failure, which would rerun a command that has already succeeded.
         *end = End::Exited { code: UNSENT };
         status.unsent.push("the command itself has succeeded".to_owned());
     }
-    // The first of these is already shown as the reason why the run failed.
+    // These notes are only details, because the first one is already shown as the run's failure reason.
     finish.notes.splice(..0, status.unsent.into_iter().map(Note::detail));
     finish.notes.extend(status.notes.into_iter().map(|text| status.note_kinds.restore(text)));
     finish.inputs = status.inputs;

@@ -212,7 +212,7 @@ impl TransferFolder {
 
     /// Returns the cache directory for the mount of `item`.
     pub(super) fn cache(&self, item: &TransferItem) -> PathBuf {
-        // The name of a mount may contain dots.
+        // Append the extension instead of replacing it, because a mount's name may contain dots.
         self.place(item).with_added_extension("cache")
     }
 

@@ -30,7 +30,7 @@ pub(super) struct MountFolder(pub(super) PathBuf);
 
 impl MountFolder {
     pub(super) fn of(folder: &TransferFolder) -> io::Result<Self> {
-        // Some systems let other users mount only below /tmp and their homes.
+        // Some systems let unprivileged users mount only under `/tmp` and their home directories.
         let root = PathBuf::from("/run/tidegate-mounts");
         let own = format!("/tmp/tidegate-mounts-{}", geteuid().as_raw());
         let all = if geteuid().is_root() && make_private(&root, None).is_ok() { root } else { own.into() };
@@ -165,7 +165,7 @@ pub(super) fn run(command: &mut Command) -> Result<(), TransferFailure> {
     let program = command.get_program().display().to_string();
     let mut printed = File::from(memfd_create("printed", MemfdFlags::CLOEXEC).map_err(io::Error::from)?);
     command.stdin(Stdio::null()).stdout(printed.try_clone()?).stderr(printed.try_clone()?);
-    // SAFETY: it makes one system call.
+    // SAFETY: the closure makes a single system call.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
     let status = command
         .status()

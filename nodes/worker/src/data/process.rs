@@ -83,7 +83,8 @@ fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
             }
         }
         activity.end_step();
-        // A process that waits for a mount cannot be killed until that mount answers or ends.
+        // End the mounts after the grace period, because a process that is blocked on a mount cannot be killed until
+        // the mount responds or ends.
         noticed = noticed.or_else(|| activity.is_stopped().then(Instant::now));
         if noticed.is_some_and(|at| at.elapsed() > Duration::from_millis(activity.plan.grace_ms) + TICK * 10)
         {
@@ -132,7 +133,7 @@ fn clean_up(folder: &TransferFolder) -> io::Result<()> {
     }
     MountFolder::of(folder)?.clear(folder.plan().ok().as_ref());
     if !folder.read_status()?.keeps_outputs {
-        // A new start of the same attempt may make the folder again at once.
+        // Rename the folder before deleting it, because a restart of the same attempt may recreate it at once.
         let old = folder.0.with_extension(std::process::id().to_string());
         return remove_folder(if fs::rename(&folder.0, &old).is_ok() { &old } else { &folder.0 });
     }

@@ -178,7 +178,7 @@ impl<'a> DataStaging<'a> {
             [file] if listing.is_file => file,
             _ => return Ok(view),
         };
-        // Commands get the path without quotes.
+        // The path is inserted into commands unquoted, so provide a symlink with a shell-safe name.
         let plain = view.join(plain_name(&file.path));
         if plain != view.join(&file.path) {
             self.access.act().and_then(|_acting| symlink(&file.path, &plain))?;
@@ -271,7 +271,7 @@ impl<'a> DataStaging<'a> {
                 fs::create_dir(&point)?;
             }
             match mounts::bind(opened, &point, item.is_written) {
-                // Root in a container may be unable to mount.
+                // Fall back if the bind mount fails, because even root may be unable to mount inside a container.
                 Err(_) if !is_mounted(&point) => {
                     fs::remove_dir(&point).or_else(|_| fs::remove_file(&point))?
                 }
@@ -345,7 +345,7 @@ impl<'a> DataStaging<'a> {
         let point = mounts.point(item);
         let cache = self.cache(item);
         let socket = mounts.sockets().join(self.by_rclone.len().to_string());
-        // Nobody but root can write into the bare folder.
+        // Keep the mount point private, so that nobody but root can write to it while nothing is mounted there.
         DirBuilder::new()
             .mode(0o700)
             .create(&point)
@@ -400,12 +400,13 @@ impl<'a> DataStaging<'a> {
     pub(super) fn check_mounts(&mut self) -> Staged<()> {
         for mount in &mut self.by_rclone {
             let fault = mount.rclone.take_error();
-            // Programs take a folder that cannot be listed for an empty one, so their success would mean nothing.
+            // Fail on I/O errors: programs mistake a directory that cannot be listed for an empty one, and could
+            // succeed with missing data.
             if let Some(fault) = mount.rclone.take_io_error() {
                 let error = RemoteError { address: mount.item.source.address.clone(), fault };
                 return Err(TransferFailure::from(error).of(mount.item));
             }
-            // The command sees only an I/O error.
+            // Add a note with the cause, because the command sees only a generic I/O error.
             if let Some(fault) = fault.filter(|_| !mount.has_failed) {
                 mount.has_failed = true;
                 self.activity.note(Note::detail(format!(

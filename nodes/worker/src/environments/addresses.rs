@@ -19,13 +19,13 @@ pub(super) fn resolve_all(text: &str, outside: &OutsideAccess) -> Result<String,
     while let Some(colon) = rest.find("://") {
         let is_scheme = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
         let start = rest[..colon].trim_end_matches(is_scheme).len();
-        // pip takes a short option without a space: `-ihttps://...`.
+        // pip accepts a short option without a space, as in `-ihttps://...`.
         let start = if rest[start..].starts_with('-') { colon.min(start + "-i".len()) } else { start };
         let address = &rest[start..];
         let length = address.find(|c: char| c.is_whitespace() || ENDS.contains(&c)).unwrap_or(address.len());
         let local = resolve(&address[..length], outside)?;
         resolved.push_str(&rest[..start]);
-        // Where a URL stands, a plain path may mean something else.
+        // Turn a local path into a `file://` URL, because a plain path may mean something else where a URL is expected.
         resolved.push_str(if local.starts_with('/') { "file://" } else { "" });
         resolved.push_str(&local);
         rest = &address[length..];

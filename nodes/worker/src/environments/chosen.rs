@@ -75,7 +75,7 @@ impl ChosenEnvironment {
     pub(crate) fn variables(&self, path: &str) -> Vec<(String, String)> {
         let mut variables = self.image.as_ref().map(|image| image.variables.clone()).unwrap_or_default();
         if let Some(venv) = self.venv.as_ref().or(self.users_path.as_ref()) {
-            // In an image, its own programs come next.
+            // In an image, the image's own `PATH` follows the environment's.
             let of_image = variables
                 .iter()
                 .position(|(name, _)| name == env_vars::PATH)

@@ -95,7 +95,7 @@ impl CondaFileContent {
     /// Returns the equivalent `PlainPython`, or `None` if the file requires something that only conda has.
     pub(super) fn without_conda(&self) -> Option<PlainPython> {
         let mut found = PlainPython::default();
-        // A `requirements.txt` has this form, and gets what `python -m venv` gives.
+        // A `requirements.txt` is represented in this form, and gets only the tools that `python -m venv` installs.
         if self.packages == ["python", "pip"] && self.channels.is_empty() {
             return Some(found);
         }

@@ -96,9 +96,9 @@ impl EnvironmentBuilder<'_> {
 
     /// Returns the channels that the machine's conda program is configured for, or else the default channel.
     async fn query_machine_channels(&self, content: &CondaFileContent) -> Result<Vec<String>, BuildError> {
-        // micromamba and mamba 2 know the first form, conda knows the second.
-        for question in [["list", "channels", "--sources"].as_slice(), &["--show", "channels"]] {
-            let query = BuildStep::new(self.conda()?).args(["config"]).args(question).args(["--json"]);
+        // micromamba and mamba 2 support the first form of the command, and conda supports the second.
+        for query_args in [["list", "channels", "--sources"].as_slice(), &["--show", "channels"]] {
+            let query = BuildStep::new(self.conda()?).args(["config"]).args(query_args).args(["--json"]);
             let output = self.capture_output(query.on_host()).await?;
             let Some(output) = output.and_then(|text| serde_json::from_str::<Value>(&text).ok()) else {
                 continue;

@@ -21,7 +21,7 @@ impl NodeEnvironments {
             let folders = made
                 .ancestors()
                 .take_while(|folder| folder.starts_with(&self.folder) && *folder != self.folder);
-            // An image's files may lie deeper than its mark.
+            // Search the ancestors, because an image's root may be nested below the folder that has the ready marker.
             let marked = folders.clone().find(|folder| is_ready(folder)).or_else(|| folders.last());
             if let Some(folder) = marked
                 && !note_use(folder, attempt)?

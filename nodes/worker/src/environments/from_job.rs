@@ -175,7 +175,7 @@ impl NodeEnvironments {
         match &recipe.content {
             Described::Conda(content) => chosen.sets.extend(content.variables.iter().cloned()),
             Described::Project { pyproject, .. } => {
-                // So `uv run` in a command finds its packages installed.
+                // Point uv at this environment, so that `uv run` in the command finds its packages installed.
                 chosen.sets.push(set(env_vars::UV_PROJECT_ENVIRONMENT));
                 let maker = self.maker(name, &recipe, &place, image, requester);
                 chosen.own_package = project::own_package(pyproject, &maker);

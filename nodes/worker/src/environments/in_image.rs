@@ -117,7 +117,8 @@ impl EnvironmentBuilder<'_> {
     ///
     /// The launcher opens these paths as root, so a job cannot name any of them unless it has the rights of the agent.
     fn list_shared_paths(&self, step: &BuildStep) -> Vec<PathBuf> {
-        // These come from files that the run's user may have written.
+        // Ignore the index settings if the run has its own user, because they come from files that this user may have
+        // written.
         let indexes =
             self.indexes.for_pip.iter().chain(&self.indexes.for_uv).filter(|_| self.programs.user.is_none());
         let variables = self.programs.variables.iter().chain(indexes);
@@ -142,7 +143,8 @@ impl EnvironmentBuilder<'_> {
             named.iter().map(|text| text.trim_start_matches("file://").into()).collect();
         paths.extend(self.uv.iter().chain(&self.conda).map(|program| real_path(program)));
         paths.extend(self.place.parent().map(Path::to_owned));
-        // The launcher attaches the system's folders, and an image has its own programs and libraries.
+        // Skip system directories: the launcher mounts `/proc`, `/sys` and `/dev` itself, and an image has its own
+        // programs and libraries.
         let is_of_system = |path: &Path| {
             ["/proc", "/sys", "/dev"].iter().any(|own| path.starts_with(own))
                 || ["/usr/local/bin", "/usr/local/lib", "/usr/bin", "/usr/lib", "/bin", "/lib", "/etc"]

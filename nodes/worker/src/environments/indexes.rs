@@ -41,7 +41,8 @@ impl MachineIndexes {
     /// Reads the configuration files that pip and `uv` would read with `variables` and as the user `account`. This
     /// function blocks.
     pub(super) fn read(variables: &[(String, String)], account: Option<&UnixAccount>) -> Self {
-        // Read as the user, who may have linked to files of root. If switching fails, the build will fail to start anyway.
+        // Read as the run's user, who may have created symlinks to root's files. If switching users fails, the build
+        // will fail to start anyway.
         let Ok(_acting) = account.map(|account| account.as_file_user().act()).transpose() else {
             return Self::default();
         };
@@ -69,7 +70,7 @@ impl MachineIndexes {
         let default =
             || vec![config.join("uv/uv.toml"), "/etc/xdg/uv/uv.toml".into(), "/etc/uv/uv.toml".into()];
         for file in get(env_vars::UV_CONFIG_FILE).map_or_else(default, |own| vec![own.into()]) {
-            // uv itself reports a file that is invalid.
+            // Skip an invalid file, because uv reports it itself.
             let Some(table) = text(&file).and_then(|text| text.parse::<Table>().ok()) else { continue };
             for table in table.get("pip").and_then(Value::as_table).into_iter().chain([&table]) {
                 let found = PackageIndexes::from_uv(table);
@@ -79,7 +80,7 @@ impl MachineIndexes {
         }
         let mut for_uv = uv.missing_variables(&pip, [env_vars::UV_DEFAULT_INDEX, env_vars::UV_INDEX]);
         if value(&for_uv, env_vars::UV_INDEX).is_some() && get(env_vars::UV_INDEX_STRATEGY).is_none() {
-            // These are pip's indexes, and pip looks at all of them.
+            // These indexes come from pip's settings, so make uv search all of them, as pip does.
             for_uv.push((env_vars::UV_INDEX_STRATEGY.to_owned(), "unsafe-best-match".to_owned()));
         }
         Self {
@@ -107,7 +108,7 @@ impl PackageIndexes {
     /// Returns the variables that set the indexes which only `other` has. `names` are the variable names for the
     /// default index and for the additional ones.
     fn missing_variables(&self, other: &Self, names: [&str; 2]) -> Vec<(String, String)> {
-        // uv also takes `NAME=URL`.
+        // uv also accepts an index in the form `NAME=URL`.
         fn address(index: &str) -> &str {
             index
                 .split_once('=')

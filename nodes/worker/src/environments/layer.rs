@@ -33,7 +33,7 @@ impl NodeEnvironments {
         *self.can_overlay.get_or_init(|| {
             let scratch = self.node.join("overlay");
             let can = remove_folder(&scratch).is_ok() && can_overlay(&scratch);
-            // The next agent deletes it otherwise.
+            // If the removal fails, the next agent deletes the folder.
             let _removed = remove_folder(&scratch);
             can
         })
@@ -50,7 +50,7 @@ impl NodeEnvironments {
         let is_read_only = !has_image && !self.can_overlay();
         let owner = requester.account.map(UnixAccount::as_file_user);
         let seal = move || {
-            // Its packages may have put links to files of root there.
+            // Act as the environment's owner, because its packages may have created symlinks to root's files.
             let _acting = owner.as_ref().map(|owner| owner.act()).transpose()?;
             if let Some(packages) = site_packages(&place) {
                 fs::write(place.join(packages).join("00-tidegate-layer.pth"), TO_LAYER)?;
@@ -76,7 +76,8 @@ impl NodeEnvironments {
         account: Option<&UnixAccount>,
     ) -> Option<&'a Path> {
         let venv = self.folder_of(chosen).and(chosen.venv.as_deref())?;
-        // An overlay keeps the owners of files, and the environments of the table are the agent's.
+        // An overlay preserves file owners, so the run's user must own the environment. Those from the node's
+        // configuration belong to the agent.
         let is_own = account
             .is_none_or(|account| venv.metadata().is_ok_and(|found| found.uid() == account.rights.user));
         (chosen.image.is_some() || is_own && self.can_overlay()).then_some(venv)
@@ -112,7 +113,7 @@ impl NodeEnvironments {
 /// `None` if there is none.
 fn site_packages(environment: &Path) -> Option<PathBuf> {
     let folders = fs::read_dir(environment.join("lib")).ok()?.flatten();
-    // Conda also has a link `python3.1`.
+    // Skip symlinks, because conda also creates one named `python3.1`.
     let names = folders
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
         .map(|entry| entry.file_name());
@@ -140,7 +141,8 @@ fn make_layer(layer: &Path, below: &Path, packages: &Path) -> io::Result<()> {
             format!("home = {}\ninclude-system-site-packages = false\n", below.join("bin").display()),
         )?;
     }
-    // Python reads such files in the order of their names, so editable packages of the layer come first too.
+    // Python reads `.pth` files in name order, so the `zz-` prefix lets the layer's editable packages take precedence
+    // too.
     let line = format!("import site; site.addsitedir({})\n", serde_json::to_string(&below.join(packages))?);
     fs::write(layer.join(packages).join("zz-tidegate-environment.pth"), line)
 }

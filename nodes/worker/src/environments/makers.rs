@@ -36,8 +36,8 @@ impl NodeEnvironments {
         requester: EnvironmentUser<'a>,
     ) -> EnvironmentBuilder<'a> {
         let all = agent_variables();
-        // Only builds from the node's own table get all of the agent's variables. A job's packages may execute untrusted
-        // code.
+        // Only environments from the node's own configuration get all of the agent's variables, because a job's
+        // packages may execute untrusted code.
         let (mut variables, downloads) = match recipe.content {
             Described::Packages { .. } => (all.collect(), None),
             _ => self.for_job(variables::filter_machine_variables(all), requester),
@@ -101,7 +101,7 @@ impl NodeEnvironments {
         let is_limited = self.settings.limit_mib.is_some() && requester.account.is_none() && shared.is_none();
         let downloads = is_limited.then(|| self.folder.join("downloads"));
         if shared.is_some() {
-            // The folder is on another disk, so uv would warn that it cannot link.
+            // The shared cache is on another disk, so uv would warn that it cannot create hard links.
             variables.push((env_vars::UV_LINK_MODE.to_owned(), "copy".to_owned()));
         }
         if let Some(downloads) = shared.as_ref().or(downloads.as_ref()) {

@@ -168,7 +168,7 @@ pub(crate) fn remove_unused(folder: &Path, first: impl FnOnce() -> io::Result<()
         return Ok(false);
     }
     first()?;
-    // Without its mark, a folder that is deleted only in part is made again.
+    // Remove the ready marker first, so that a partly deleted folder is rebuilt.
     fs::remove_file(marker_path(folder))?;
     remove_folder(folder)?;
     Ok(true)
@@ -196,7 +196,7 @@ pub(crate) fn list_made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
         let used = found.modified()?.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         match read_recorded_bytes(&path) {
             Ok(bytes) => made.push(MadeFolder { path, used, bytes }),
-            // Another process of the machine is deleting it.
+            // Another process on this machine is deleting the folder.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
@@ -234,7 +234,7 @@ pub(crate) fn measure_bytes(folder: &Path, only_own: bool) -> io::Result<u64> {
     let mut sum = 0;
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        // A temporary file may be gone already.
+        // Skip temporary files that were deleted since the directory was listed.
         let Ok(found) = entry.metadata() else { continue };
         sum += match found.is_dir() {
             true => measure_bytes(&entry.path(), only_own)?,
@@ -342,7 +342,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let folder = temp.path().join("made");
         fs::create_dir(&folder).unwrap();
-        // A dangling link is found and then cannot be read, like a file that was deleted in between.
+        // A dangling symlink is listed but cannot be read, like a file that is deleted during the listing.
         std::os::unix::fs::symlink("gone", marker_path(&folder)).unwrap();
         assert_eq!(list_made_folders(temp.path()).unwrap(), []);
     }

@@ -65,7 +65,7 @@ impl Programs<'_> {
         command.current_dir(folder).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
         let become_user = move || {
             user.as_ref().map_or(Ok(()), RunUser::become_it)?;
-            // After the change of the user, which would clear it. An agent that is killed leaves no build behind.
+            // Make the build die with the agent. Set the signal after switching users, which would clear it.
             Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
         };
         // SAFETY: both functions make only system calls.
@@ -95,7 +95,7 @@ impl Programs<'_> {
         command.stdout(output.try_clone().map_err(in_log)?).stderr(output);
         let program = PathBuf::from(command.as_std().get_program());
         let child = command.spawn().map_err(|error| BuildError::NoProgram { program, error })?;
-        // The command holds the pipe's writing end, which would keep the copy from ending.
+        // Drop the `Command`, which holds the pipe's write end and would keep the copy from reaching EOF.
         drop(command);
         let mut ended = pin!(ProgramGroup(Some(child)).wait());
         let mut copy = pin!(self.log.copy(printed));

@@ -78,7 +78,8 @@ impl EnvironmentBuilder<'_> {
             let base = self.place.join("python");
             self.create(&order, &base).await?;
             self.make_venv(Some(&base.join("bin/python").to_string_lossy())).await?;
-            // For any other Python, `uv` would delete the folder and begin anew.
+            // Name this environment's Python explicitly: with any other, `uv` would delete the environment and recreate
+            // it.
             sync = sync.args(["--python"]).path(&self.python());
         }
         self.run("uv sync", sync.set(env_vars::UV_PROJECT_ENVIRONMENT, self.place.to_string_lossy())).await?;
@@ -93,7 +94,7 @@ impl EnvironmentBuilder<'_> {
 
     pub(super) async fn install_by_pip(&self) -> Result<(), BuildError> {
         let pip = self.build_pip_step().args(["-r", LIST]);
-        // The repositories of `-e` are part of the environment.
+        // Check out editable (`-e`) requirements inside the environment, because they are part of it.
         self.run("pip install", pip.args(["--src"]).path(&self.place.join("src"))).await
     }
 

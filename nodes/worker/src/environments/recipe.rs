@@ -49,7 +49,7 @@ impl Recipe {
 
     /// Returns the digest of the recipe, which names the environment's folder.
     pub(super) fn key(&self) -> String {
-        // Only a path that is no text would fail.
+        // Serialization fails only for a path that is not UTF-8.
         let text = serde_json::to_string(self).unwrap_or_else(|_| format!("{self:?}"));
         short_digest(&text)
     }

@@ -104,7 +104,7 @@ impl EnvironmentBuilder<'_> {
             },
             Described::Project { pyproject, lock } => self.build_project(pyproject, !lock.is_empty()).await,
         };
-        // If this fails, the next build deletes them.
+        // If the cleanup fails, the next build deletes these folders.
         let _deleted = (remove_folder(&self.files), remove_folder(&self.scratch()));
         result
     }

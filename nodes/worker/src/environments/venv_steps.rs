@@ -54,7 +54,7 @@ impl NodeEnvironments {
         let programs = self.maker("", recipe, &self.folder, None, requester).programs;
         for name in list_python_names(wanted) {
             let mut probe = programs.command(Path::new(&name), Path::new("/"));
-            // A Python that is missing or unsuitable only means that the next one is tried.
+            // If this Python is missing or unsuitable, try the next one.
             if let Ok(output) = probe.args(["-I", "-c", PROBE, wanted]).output().await
                 && output.status.success()
             {

@@ -82,7 +82,8 @@ fn keep_checkpoint_as_output(preparer: &Preparer, folder: &AttemptFolder, finish
 
 fn move_checkpoint(folder: &AttemptFolder) -> io::Result<()> {
     let _acting = folder.act_as_owner()?;
-    // A file with a second name cannot be linked into the store. This also ends a save that waits for space.
+    // Remove the snapshot's hard links, because a file with a second link cannot be linked into the store. This also
+    // aborts a save that is waiting for space.
     tidegate_os::closed_folders::remove_folder(&folder.linked())?;
     fs::create_dir_all(folder.work().join("outputs"))?;
     fs::rename(folder.checkpoint(), folder.work().join(MOVED_CHECKPOINT))

@@ -25,7 +25,7 @@ pub(super) fn collect(
     max_bytes: u64,
     contents: &mut UploadContents,
 ) -> io::Result<Option<StoredLog>> {
-    // Most logs of short runs are empty, which one system call tells.
+    // Fast path: most logs of short runs are empty, which a single `lstat` detects.
     let file = match path.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Ok(found) if found.is_file() && found.len() == 0 => return Ok(None),
@@ -161,7 +161,7 @@ mod tests {
             &content[content.len() - half..],
         ]
         .concat();
-        // The log has no hole, as on a file system without holes.
+        // First test a log without a hole, as on a file system without sparse files.
         let (log, bytes) = collect_stored(&path, Some(64 << 10)).unwrap();
         assert!(bytes == expected && log.written == 1 << 20);
         fallocate(

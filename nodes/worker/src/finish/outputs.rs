@@ -31,7 +31,7 @@ pub(super) fn not_empty(folder: &AttemptFolder, notes: &mut Vec<Note>) -> Vec<&'
                 notes
                     .push(Note::incomplete(format!("`{kept}` is not a directory any more: it was not kept")));
             }
-            // Scanning the folder reports any other error.
+            // Keep the folder on any other error, which the later scan reports.
             Ok(false) | Err(_) => rest.push(kept),
         }
     }

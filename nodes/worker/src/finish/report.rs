@@ -107,12 +107,12 @@ pub(crate) fn collect(
     if effort == Effort::Light && found.collect_if_untouched(&folder, log_limit_bytes) {
         return if found.too_much { Err(found.finish) } else { Ok(found) };
     }
-    // An attempt that was never prepared has no folder, or only a part of one: perhaps the log of its preparation.
+    // An attempt that was never prepared has at most a partial folder, so collect only its preparation log, if any.
     let Some(record) = record.filter(|_| folder.assignment().exists()) else {
         found.collect_logs(&folder, log_limit_bytes, effort);
         return if found.too_much { Err(found.finish) } else { Ok(found) };
     };
-    // Check the disk first: reading may take long, and there may be free space again afterwards.
+    // Measure the free space first: collecting the results may take long, and space may have been freed by then.
     let disk_space = found.measure_disk_space(&folder, effort);
     let is_short_of_space = found.finish.space != SpaceAtEnd::Enough;
     if is_short_of_space {
@@ -122,7 +122,7 @@ pub(crate) fn collect(
     found.check_shared_inputs(&folder);
     let has_beside = record.knows_code_files && found.finish.ending.has_started() && !folder.has_only_kept();
     let code = if effort == Effort::Full { found.read_code_files(&folder) } else { CodeFiles::default() };
-    // Read the caches of mounts as the agent, which owns them. The run cannot have put links there.
+    // Read the mount caches as the agent, which owns them. The run cannot have created symlinks there.
     found.collect_unsent(|output| output.cached.is_some());
     let _acting = match folder.act_as_owner() {
         Ok(acting) => acting,
@@ -159,7 +159,7 @@ impl CollectedResults {
     /// `false` and collects nothing for any other attempt.
     fn collect_if_untouched(&mut self, folder: &AttemptFolder, log_limit_bytes: u64) -> bool {
         let has_no_outputs = self.finish.record.as_ref().is_some_and(|record| record.outputs.is_empty());
-        // The note of a stall may still be on its way into a log.
+        // Skip the fast path after a possible stall, because the stall note may still be written to a log.
         if !has_no_outputs || !self.finish.ending.has_started() || self.may_have_stalled() {
             return false;
         }
@@ -331,7 +331,8 @@ pub(crate) fn make_report(node: &WorkerFolder, mut found: CollectedResults) -> F
     let CollectedResults { finish, mut artifacts, notes, .. } = found;
     let notes = notes.into_iter().map(|note| artifacts.note_kinds.record(note)).collect();
     let Finish { assignment, mut ending, was_shut_down, .. } = *finish;
-    // An earlier agent may have stopped it for another reason, of which only the notice file tells.
+    // Check the notice file, the only evidence that a previous agent stopped the run for another reason than the
+    // shutdown.
     if was_shut_down
         && ending.end == End::Stopped
         && !Notice::has_other_reason(&node.attempt(assignment.fence).notice(), NoticeReason::Evicted)
@@ -363,7 +364,7 @@ fn write(folder: &AttemptFolder, reported: &StoredReport) -> bool {
         _ => folder.write_report(reported),
     };
     if let Err(error) = &made {
-        // The report is in memory: it is lost only if this agent dies before it is delivered.
+        // Only warn: the report is in memory, and is lost only if this agent dies before delivering it.
         let fence = reported.assignment.fence;
         tracing::warn!(%fence, %error, "cannot write a report to disk");
     }

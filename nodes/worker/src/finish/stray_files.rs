@@ -76,7 +76,7 @@ fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFi
     let mut files = Vec::new();
     let mut folders = vec![String::new()];
     let mut unreadable = None;
-    // A command that has removed its folder, or put a link there, has left nothing in it.
+    // If the command has removed its working directory or replaced it with a symlink, there is nothing to collect.
     let root = fs::symlink_metadata(work).is_ok_and(|found| found.is_dir()).then(|| File::open(work));
     let root = match root {
         None => return files,
@@ -88,7 +88,7 @@ fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFi
                 let entry = entry?;
                 let path = format!("{folder}{}", entry.file_name().to_string_lossy());
                 let found = match entry.metadata() {
-                    // A command that still runs has deleted it.
+                    // The command is still running and has deleted the file.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     found => found?,
                 };

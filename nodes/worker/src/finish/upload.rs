@@ -20,7 +20,8 @@ const TRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Stores contents that are too large to go with the report.
 pub(crate) async fn store(mut found: CollectedResults, preparer: &Preparer) -> CollectedResults {
     let fence = found.finish.assignment.fence;
-    // Results that have filled a disk of their own get the full time, since space on the controllers does not depend on them.
+    // Results that filled a separate disk get the full timeout, because they are not what keeps the controllers short
+    // of space.
     let has_filled_own_disk = found.has_filled_disk && found.finish.space == SpaceAtEnd::Enough;
     let remote = if has_filled_own_disk {
         preparer.remote.clone()
@@ -40,7 +41,8 @@ pub(crate) async fn store(mut found: CollectedResults, preparer: &Preparer) -> C
                     &reason.to_string(),
                 );
             }
-            // The run has done its work, and another attempt would leave as much.
+            // Wait for space instead of failing: the run has done its work, and another attempt would produce just as
+            // much data.
             Err(BlobTransferError::Refused(BulkRefusal::DiskFull(reason)))
                 if since.elapsed() < SPACE_TIMEOUT =>
             {

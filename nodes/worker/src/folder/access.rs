@@ -25,7 +25,7 @@ impl WorkerFolder {
         let open = [self.programs(), self.environments(), self.runs()];
         for entry in fs::read_dir(&self.root)? {
             let entry = entry?;
-            // A temporary file may be gone already.
+            // Skip temporary files that were deleted since the directory was listed.
             let Ok(found) = entry.metadata() else { continue };
             let mode = found.permissions().mode() & 0o7777;
             let is_ours = !found.is_symlink() && !open.contains(&entry.path());
@@ -143,7 +143,7 @@ mod tests {
         assert!(fs::read_dir(node.root()).is_err() && fs::write(mine.root().join("report"), "").is_err());
         drop(acting);
 
-        // A later agent finds the run's files, and deletes them with links that the user has made.
+        // A restarted agent finds the run's files, and deletes them without following the user's symlinks.
         assert_eq!(node.attempt(Fence(1)).files(), mine.files());
         fs::remove_dir_all(mine.temporary()).unwrap();
         std::os::unix::fs::symlink(other.root(), mine.temporary()).unwrap();

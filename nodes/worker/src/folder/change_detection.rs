@@ -139,7 +139,7 @@ impl UntouchedFolder {
 fn has_only(folder: &OwnedFd, names: &[&str]) -> io::Result<bool> {
     let mut attributes = [0; 256];
     let has_attributes = match flistxattr(folder, &mut attributes[..]) {
-        // The system puts its own labels on every file.
+        // Ignore `security.*` attributes, which the system sets on every file.
         Ok(len) => attributes[..len]
             .split(|byte| *byte == 0)
             .any(|name| !name.is_empty() && !name.starts_with(b"security.")),

@@ -27,7 +27,7 @@ impl DiskSpace {
     pub(crate) fn of(folder: &Path) -> io::Result<Self> {
         let stat = statvfs(folder)?;
         let free_bytes = stat.f_bavail.saturating_mul(stat.f_frsize);
-        // Without free inodes nothing can be written either. Some file systems do not count them, and report 0 of 0.
+        // Treat a disk without free inodes as full. Some file systems do not count inodes, and report 0 of 0.
         let no_inodes = stat.f_files > 0 && stat.f_favail == 0;
         let total_bytes = stat.f_blocks.saturating_mul(stat.f_frsize);
         let free_bytes = if no_inodes { 0 } else { free_bytes };

@@ -128,10 +128,10 @@ impl InputCopy<'_> {
         let (Some(input), Some(directory)) = (self.open(link)?.filter(leaves), link.parent()) else {
             return Ok(());
         };
-        // `cp -rs` copies the mode of a read-only directory.
+        // Make the directory writable, because `cp -rs` copies the mode of a read-only directory.
         fs::set_permissions(directory, fs::Permissions::from_mode(directory.metadata()?.mode() | 0o700))?;
         let partial = directory.join(PARTIAL);
-        // An earlier agent may have died here.
+        // Remove any partial copy left by a previous agent that died.
         discard(&partial)?;
         if let Err(error) = self.copy(&input, &partial) {
             return discard(&partial).and(Err(error));
@@ -174,7 +174,7 @@ impl InputCopy<'_> {
         let path = self.follow_checkpoint_links(path);
         let opened = match File::options().read(true).custom_flags(libc::O_PATH).open(path) {
             Ok(opened) => opened,
-            // A mount has failed, so the file may well exist.
+            // `EIO` means that a mount has failed, so the file may well exist.
             Err(error) if error.raw_os_error() == Some(libc::EIO) => return Err(error),
             Err(_) => return Ok(None),
         };
@@ -203,7 +203,8 @@ impl InputCopy<'_> {
             let name = entry.file_name();
             match self.open(&entry.path())? {
                 Some(inner) => self.copy(&inner, &to.join(name))?,
-                // The notes of the run name it, as any link that leaves an output.
+                // Keep the entry as a symlink. The run's notes report it, like any symlink that points outside an
+                // output.
                 None => symlink(input.real.join(&name), to.join(&name))?,
             }
         }

@@ -53,7 +53,7 @@ fn plain_path_by(root: PathBuf, places: &[&Path]) -> (PathBuf, Option<PlainLink>
     for folder in places {
         let link = PlainLink { place: folder.join(&name), target: target.to_owned() };
         match link.make() {
-            // Joining an empty path would add a slash.
+            // Joining an empty path would add a trailing slash.
             Ok(()) if rest.as_os_str().is_empty() => return (link.place.clone(), Some(link)),
             Ok(()) => return (link.place.join(rest), Some(link)),
             Err(error) => {
@@ -116,13 +116,13 @@ mod tests {
         let (path, link) = plain_path_by(node.clone(), &places);
         assert!(path.starts_with(&second) && path.ends_with("nodes/7"), "{}", path.display());
         assert_eq!(path.canonicalize().unwrap(), node);
-        // A later agent gets the same path, and a deleted link is made again.
+        // A restarted agent gets the same path, and a deleted symlink is recreated.
         assert_eq!(plain_path_by(node.clone(), &places).0, path);
         let link = link.unwrap();
         fs::remove_file(&link.place).unwrap();
         link.make().unwrap();
         assert!(path.exists());
-        // Another file has the link's name.
+        // If another file occupies the symlink's name, the original path is used.
         fs::remove_file(&link.place).unwrap();
         fs::write(&link.place, "").unwrap();
         assert_eq!(plain_path_by(node.clone(), &places), (node, None));

@@ -22,9 +22,10 @@ pub(super) fn attempt(folder: &AttemptFolder) -> io::Result<()> {
         folder.checkpoint(),
         folder.root().to_owned(),
     ];
-    // Another user may have put links in their place. What follows deletes links themselves.
+    // Skip this shortcut if the run had another user, who may have replaced directories with symlinks. `remove_folder`
+    // does not follow them.
     for empty in empty.into_iter().filter(|_| !folder.has_other_user()) {
-        // A folder that is not empty is deleted below.
+        // Ignore the error: `remove_folder` below deletes non-empty directories.
         let _removed = fs::remove_dir(empty);
     }
     remove_folder(folder.root())
@@ -33,7 +34,7 @@ pub(super) fn attempt(folder: &AttemptFolder) -> io::Result<()> {
 /// Deletes everything but the report, and logs that are small enough to keep for their readers.
 pub(super) fn all_but_report(folder: &AttemptFolder) -> io::Result<()> {
     const KEPT_LOG_BYTES: u64 = 1 << 20;
-    // With the record, a later agent would collect what is left and take it for the results.
+    // Delete the record first, or a restarted agent would mistake the remaining files for the results.
     ignore_absent(fs::remove_file(folder.assignment()))?;
     for entry in fs::read_dir(folder.root())? {
         let entry = entry?;
@@ -60,7 +61,7 @@ pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
     for folder in [node.cache(), node.environments(), node.programs(), node.spare(), node.restoring()] {
         remove_folder(&folder)?;
     }
-    // The end of an attempt may be in the keeper's journal only.
+    // Keep the keeper's journal with the runs, because it may be the only record of an attempt's exit.
     if keep_runs {
         return Ok(());
     }
@@ -87,7 +88,7 @@ pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
     ] {
         ignore_absent(fs::remove_file(root.join(file)))?;
     }
-    // The folder may contain other files, which are not ours.
+    // Ignore the error: the folder may contain other files that are not ours.
     let _removed = fs::remove_dir(root);
     Ok(())
 }

@@ -76,7 +76,7 @@ impl SpareFolders {
 
     /// Moves the folder of an acknowledged attempt straight to its successor, which saves a busy node one of two renames.
     fn take_offered(&self, folder: &AttemptFolder) -> io::Result<Option<FolderStamps>> {
-        // The lock also keeps readers from the logs until they are empty.
+        // Holding this lock also keeps log readers out until the logs have been emptied.
         let read = locked(&self.read);
         let offered = locked(&self.taken).iter_mut().find_map(|(root, taken)| match *taken {
             TakenFolder::Offered(untouched) if !read.contains(Path::new(root)) => {
@@ -97,7 +97,7 @@ impl SpareFolders {
     fn take_free(&self, place: &Path, folder: &AttemptFolder) -> Option<FolderStamps> {
         let (number, stamps) = locked(&self.free).pop()?;
         let Err(error) = fs::rename(numbered(place, number), folder.root()) else { return Some(stamps) };
-        // Something else is at its path. Making a new folder handles that.
+        // Something already exists at the target path. The caller handles that when it creates a new folder.
         tracing::debug!(%error, "cannot use a spare directory");
         if error.kind() == io::ErrorKind::DirectoryNotEmpty {
             locked(&self.free).push((number, stamps));
@@ -113,7 +113,7 @@ impl SpareFolders {
     /// Checks whether the folder of an attempt whose command has ended was a spare one and is unchanged. The result also
     /// decides whether the folder is used again, so nothing may write to its logs afterwards.
     pub(super) fn check_ended(&self, folder: &AttemptFolder) -> Option<UntouchedFolder> {
-        // After an error the folder is searched like a changed one, which reports the error.
+        // On an error, treat the folder as changed. The full scan then reports the error.
         let untouched = UntouchedFolder::check(folder.root(), self.stamps(folder)?).ok()??;
         *locked(&self.taken).get_mut(folder.root().as_os_str())? = TakenFolder::Untouched(untouched);
         Some(untouched)
@@ -132,7 +132,7 @@ impl SpareFolders {
     /// whether the folder has left its path.
     pub(super) fn put(&self, place: &Path, folder: &AttemptFolder) -> io::Result<bool> {
         let taken = {
-            // Another attempt may be taking the folder.
+            // Take the lock, because another attempt may be claiming this folder.
             let _read = locked(&self.read);
             locked(&self.taken).remove(folder.root().as_os_str())
         };
@@ -160,7 +160,7 @@ impl SpareFolders {
             if read.remove(folder.root()) {
                 return Ok(false);
             }
-            // From here on neither a later agent nor a reader of logs can find the attempt.
+            // After this rename, neither a restarted agent nor a log reader can find the attempt.
             fs::rename(folder.root(), &spare)?;
         }
         if empty_logs(&spare, &untouched)? {
@@ -260,7 +260,8 @@ mod tests {
         let second = make_used_folder(&node, 2, "");
         assert_eq!(inode(&second), first_inode);
         assert_eq!(fs::read(second.stdout()).unwrap(), b"");
-        // There is no other spare folder. A later agent finds the right record in each folder.
+        // No spare folder is left, so the third attempt gets a new one. A restarted agent finds the right record in
+        // each folder.
         let third = make_used_folder(&node, 3, "");
         assert_ne!(inode(&third), first_inode);
         let found = node.recover().unwrap();
@@ -269,7 +270,7 @@ mod tests {
         for (fence, recovered) in found {
             assert!(matches!(recovered, RecoveredAttempt::Prepared(of) if *of == record(fence.0)));
         }
-        // A later agent begins without spare folders.
+        // A restarted agent discards the spare folders.
         node.release(&second).unwrap();
         node.recover().unwrap();
         assert!(!temp.path().join("spare").exists());
@@ -383,7 +384,7 @@ mod tests {
                 let set =
                     rustix::fs::setxattr(folder.work(), c"user.x", b"1", rustix::fs::XattrFlags::empty());
                 match set {
-                    // Some file systems have no attributes; then the folder is changed in another way.
+                    // If the file system has no extended attributes, change the folder in another way.
                     Err(rustix::io::Errno::NOTSUP) => fs::write(folder.work().join("x"), ""),
                     set => Ok(set?),
                 }

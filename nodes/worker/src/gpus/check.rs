@@ -114,7 +114,7 @@ impl GpuCheck {
         if list.is_nvidia() {
             let has_failed =
                 gpus.lock_inventory().devices.iter().any(|gpu| matches!(gpu.cuda, CudaStart::Failed(_)));
-            // Starting CUDA takes seconds, so it is only tried when there is a doubt.
+            // Initialising CUDA takes seconds, so test it only on the first check or when a fault is suspected.
             if is_first || is_suspect || has_failed || details.iter().any(|found| found.awaits_fabric) {
                 self.try_cuda(&own, &|gpu| find_details(gpu).is_none_or(|found| found.fault.is_none()));
             }
@@ -122,7 +122,7 @@ impl GpuCheck {
                 self.update_links(&own);
             }
         }
-        // The first report must already say which GPUs are foreign.
+        // Read the usage at once, because the first report must already say which GPUs other programs use.
         if is_first && let Err(error) = gpus.read_usage(false) {
             tracing::debug!(%error, "the memory and the foreign use of the GPUs are not known yet");
         }
@@ -232,7 +232,7 @@ impl NodeGpus {
         if uuids.is_empty() {
             return Vec::new();
         }
-        // Some drivers describe no GPU if the query includes a lost one.
+        // Query only the GPUs that are present, because some drivers return nothing if the query includes a lost GPU.
         let details = parse_details(&self.probe.run_optional(&["-q", "-i", &uuids.join(",")]));
         let minors = details.iter().filter_map(|found| Some((found.uuid.clone(), found.minor?)));
         self.lock_inventory().minors.extend(minors);
@@ -243,7 +243,7 @@ impl NodeGpus {
 fn judge_nvidia_gpu(details: Option<&SmiDetails>, cuda: CudaStart) -> GpuHealth {
     match (details, cuda) {
         (Some(SmiDetails { fault: Some(fault), .. }), _) => GpuHealth::Unhealthy(fault.describe().to_owned()),
-        // A GPU that is passed through to a VM may work without its fabric.
+        // A GPU that is passed through to a VM may work without its NVLink fabric.
         (_, CudaStart::Works) => GpuHealth::Healthy,
         (Some(details), _) if details.awaits_fabric => GpuHealth::Unhealthy(NO_FABRIC.to_owned()),
         (_, CudaStart::Failed(reason)) => GpuHealth::Unhealthy(reason),
@@ -264,7 +264,7 @@ pub(super) fn fill_identity(record: &mut GpuRecord, gpu: &ListedGpu, is_amd: boo
     {
         record.model = model;
     }
-    // The profile of a slice, such as `1g.10gb+me`, states its memory.
+    // The profile name of a MIG slice, such as `1g.10gb+me`, includes its memory size.
     let slice_gib = gpu
         .profile
         .as_deref()

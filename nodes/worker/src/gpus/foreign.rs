@@ -41,7 +41,7 @@ impl GpuOccupancy {
     pub(super) fn attribute(used_mib: u64, processes: &[(i32, u64)], folder: Option<&Path>) -> Self {
         let mut occupancy = Self { strangers: Vec::new(), unexplained_mib: used_mib };
         for &(pid, mib) in processes {
-            // A process that has just ended can no longer be told from one of ours.
+            // Skip a process that has just exited, because its owner can no longer be determined.
             let Some(is_own) = is_own_process(pid, folder) else { continue };
             if !is_own {
                 let Some(description) = describe_process(pid) else { continue };
@@ -113,7 +113,8 @@ impl ForeignUse {
         let GpuOccupancy { strangers, unexplained_mib } = occupancy;
         let known_mib = strangers.iter().map(|(_, mib)| *mib).fold(0, u64::saturating_add);
         let possible_mib = known_mib.saturating_add(*unexplained_mib);
-        // While a run holds the GPU, unexplained memory may be its own, so that memory changes nothing in either direction.
+        // While a run holds the GPU, unattributed memory may belong to that run, so it neither sets nor clears foreign
+        // use.
         let is_held = self.held_at.is_some_and(|at| now < at + SETTLE_TIME);
         let delay = match self.process {
             None if known_mib >= FOREIGN_MIB => Some(Duration::ZERO),
@@ -127,7 +128,7 @@ impl ForeignUse {
             self.process = self.process.is_none().then(|| UNKNOWN_PROCESS.to_owned());
         }
         self.is_changing = self.contradicted_since.is_some() && delay == Some(CONFIRM_AFTER);
-        // The name stays as long as its process does, even if another one grows larger.
+        // Keep reporting the same process while it exists, even if another one uses more memory.
         if let Some(process) = &mut self.process
             && strangers.iter().all(|(name, _)| name != process)
             && let Some((largest, _)) = strangers.iter().max_by_key(|(_, mib)| *mib)

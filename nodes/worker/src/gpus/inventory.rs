@@ -65,7 +65,7 @@ impl NodeGpus {
         let file = self.folder.as_ref().map(|folder| folder.join(KNOWN_GPUS));
         let known = file.as_deref().map(load_known_gpus).unwrap_or_default();
         let is_complete = found.first_missing().is_none() && found.count() >= self.present;
-        // CUDA does not count a lost GPU, so its indices can no longer be trusted.
+        // CUDA skips a lost GPU, which shifts its indices, so identify the GPUs by UUID instead.
         let list = if is_complete { found } else { found.align_with(&known).with_uuids() };
         if let Some((file, now)) = file.zip(list.to_known()).filter(|(_, now)| is_complete && *now != known)
             && let Err(error) = save_known_gpus(&file, &now)
@@ -137,7 +137,7 @@ impl NodeGpus {
         if others.is_empty() || may_borrow {
             return None;
         }
-        // The processes on a MIG slice are listed under its GPU, which no run holds.
+        // Skip runs on MIG slices: their processes are listed under the parent GPU, which no run holds.
         let list = self.lock_inventory().list.clone()?;
         if self.select_devices(&list, assignment.devices).iter().any(|gpu| gpu.profile.is_some()) {
             return None;

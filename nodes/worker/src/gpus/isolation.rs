@@ -45,7 +45,8 @@ impl NodeGpus {
     fn find_nvidia_file(&self, gpu: &ListedGpu, list: &GpuList) -> Option<PathBuf> {
         let uuid = gpu.uuids.first()?;
         let find_minor = || self.lock_inventory().minors.get(uuid).copied();
-        // An agent that restarts beside running attempts takes new ones before its first check has ended.
+        // Query on demand: an agent that restarts with running attempts accepts new ones before its first GPU check has
+        // finished.
         let minor = find_minor().or_else(|| {
             self.query_details(list);
             find_minor()

@@ -134,7 +134,7 @@ fn only_current_faults_count() {
         ("Remapping Failure Occurred", "Yes", Some(SmiFault::FailedRemap)),
         ("GPU Current Temp", "GPU requires reset", Some(SmiFault::NeedsReset)),
         ("GPU Current Temp", "GPU is lost", Some(SmiFault::Lost)),
-        // The first such line is that of the MIG mode.
+        // The first `Pending` line refers to the MIG mode, and is not a fault.
         ("Pending", "Yes", None),
     ] {
         assert_eq!(parse(&change_detail(key, value)).fault, fault, "{key}: {value}");

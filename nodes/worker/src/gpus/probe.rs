@@ -21,7 +21,8 @@ pub(crate) struct GpuProbe {
 
 impl Default for GpuProbe {
     fn default() -> Self {
-        // Without a persistent driver, `nvidia-smi` initialises every GPU first, which takes seconds.
+        // Allow a long timeout: without persistence mode, `nvidia-smi` first initialises every GPU, which takes
+        // seconds.
         Self { command: vec!["nvidia-smi".to_owned()], time_limit: Duration::from_secs(15), root: "/".into() }
     }
 }

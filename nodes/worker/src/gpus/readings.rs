@@ -87,7 +87,7 @@ impl NodeGpus {
         if loads.is_empty() {
             return Err(output.into_error());
         }
-        // The processes take a second call, which an idle machine is spared.
+        // Listing the processes takes a second `nvidia-smi` call, so skip it on an idle machine.
         let is_used = has_commands || loads.iter().any(|load| load.used_mib >= Some(FOREIGN_MIB));
         let processes = if is_used { self.probe.run_optional(&[PROCESSES, CSV]) } else { String::new() };
         let mut gpus: Vec<QueriedGpu> = loads.into_iter().take(MAX_GPUS).map(QueriedGpu::new).collect();

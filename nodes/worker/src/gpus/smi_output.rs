@@ -97,7 +97,7 @@ pub(crate) fn parse_listing(text: &str) -> Vec<SmiDevice> {
             lost_count += 1;
         }
     }
-    // The lost GPUs that have left no gap between the indices are the last ones.
+    // Lost GPUs that left no gap in the indices must have been the last ones, so append them.
     for _ in devices.iter().filter(|device| device.is_lost).count()..lost_count {
         devices.push(lost(next_index(&devices)));
     }
@@ -150,7 +150,7 @@ fn find_fault(keys: &[&str], value: &str) -> Option<SmiFault> {
         (["Remapped Rows" | "Retired Pages", key], "Yes") if key.starts_with("Pending") => {
             Some(SmiFault::PendingRemap)
         }
-        // The aggregate counters also count errors that an earlier reset has repaired.
+        // Use only the volatile counters, because the aggregate ones include errors that an earlier reset has cleared.
         (["ECC Errors", "Volatile", key, ..], _) if key.contains("Uncorrectable") || *key == "Double Bit" => {
             is_positive.then_some(SmiFault::UncorrectableErrors)
         }
@@ -164,7 +164,7 @@ pub(crate) fn parse_links(text: &str) -> Vec<(usize, usize)> {
         let mut cells = str::split_whitespace(line);
         let index: usize = cells.next()?.strip_prefix("GPU")?.parse().ok()?;
         let cells: Vec<&str> = cells.collect();
-        // The header may also begin with `GPU0`, but it has no cell for the diagonal.
+        // The header line may also start with `GPU0`, but only data rows have an `X` on the diagonal.
         cells.contains(&"X").then_some((index, cells))
     };
     let rows: Vec<(usize, Vec<&str>)> = text.lines().filter_map(parse_row).take(MAX_DEVICES).collect();

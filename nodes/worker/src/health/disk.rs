@@ -59,7 +59,7 @@ impl DiskCheck {
         } else {
             self.keep_free
         };
-        // A quarter more must be free again, so that the node does not change its state with each small file.
+        // Require 25% more free space to recover, so that the node's health does not flap with each small file.
         let is_short = space.is_less_than(if self.is_full { min_free + min_free / 4 } else { min_free });
         self.is_full = is_short || space.is_short_of_inodes();
         self.review_shortage(&space);

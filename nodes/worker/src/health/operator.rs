@@ -88,7 +88,7 @@ impl OperatorCheck {
     /// check what was wrong.
     pub(crate) async fn repeat(&self) {
         let first = || self.failed().first().map(|(occasion, _)| occasion.clone());
-        // Others only append to the list.
+        // Index 0 stays valid across the await, because other tasks only append to the list.
         while let Some(occasion) = first() {
             match self.execute(&occasion).await {
                 Some(problem) => {
@@ -107,7 +107,7 @@ impl OperatorCheck {
             CheckOccasion::After(run) => ("after", "after a run", Some(run)),
         };
         let mut shell = Command::new("sh");
-        // One stream keeps the order of the lines.
+        // Merge stderr into stdout to preserve the order of the lines.
         shell.arg("-c").arg(format!("exec 2>&1\n{}", self.settings.command)).current_dir(&self.folder);
         shell
             .env(env_vars::TIDEGATE_HEALTH_CHECK, label)

@@ -100,10 +100,11 @@ pub(super) fn split_words(command: &str) -> Option<Vec<&str>> {
     }
     let words: Vec<&str> = command.split([' ', '\t']).filter(|word| !word.is_empty()).collect();
     let program = words.first()?;
-    // An assignment, an option without a program, the number of a job, or a word that only a shell knows.
-    let odd =
+    // Use a shell if the first word is a variable assignment, an option, a job spec such as `%1`, or a shell builtin or
+    // keyword.
+    let needs_shell =
         program.contains('=') || program.starts_with(['-', '%', '+']) || SHELL_KEYWORDS.contains(program);
-    (!odd).then_some(words)
+    (!needs_shell).then_some(words)
 }
 
 /// Returns `true` if `byte` is a blank, or a character that has no special meaning in any shell, wherever it is in a
@@ -126,7 +127,7 @@ pub(super) fn can_start(program: &str, path: &str, folder: &Path) -> bool {
     }
     let mut places =
         path.split(':').filter(|place| place.starts_with('/')).map(|place| Path::new(place).join(program));
-    // Only a shell understands a relative or empty part of PATH.
+    // Leave the lookup to a shell if `PATH` has a relative or empty entry.
     !path.split(':').any(|place| !place.starts_with('/'))
         && places.find(|place| is_executable(place)).is_some_and(|place| loader::works(&place))
 }

@@ -60,7 +60,8 @@ pub(super) fn works(place: &Path) -> bool {
         return true;
     }
     let works = check(place) == Loading::Works;
-    // A new file, such as one of a run's code, may change again without getting another time.
+    // Do not cache the result for a recently changed file, such as a run's code, which may change again with the same
+    // timestamp.
     if works && !is_recent(SystemTime::UNIX_EPOCH + Duration::from_secs(changed.0.unsigned_abs())) {
         let mut working = locked(&WORKING);
         working.retain(|(_, checked)| is_recent(*checked));
@@ -120,7 +121,7 @@ fn program(head: &[u8]) -> Loading {
             ours.name()
         ));
     }
-    // We know where the name of the loader is only for 64-bit, little-endian programs.
+    // Only 64-bit little-endian ELF files are parsed for their loader. Assume that the others work.
     if (target.bits, target.order) != (2, 1) {
         return Loading::Works;
     }

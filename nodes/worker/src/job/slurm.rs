@@ -21,7 +21,8 @@ pub(super) fn slurm_plan(assignment: &Assignment, plan: &JobPlan) -> Option<Slur
     let Assignment { slot, count, resources, .. } = assignment;
     let array = job.tidegate.array.as_ref();
     let is_array = array.is_some() || *count > 1 && assignment.gang.is_none();
-    // Scripts name folders after the job id, so each element of an array gets its own. Lightning needs it to be a number.
+    // Scripts name folders after the job id, so each array element gets its own id. Lightning requires the id to be
+    // numeric.
     let number = assignment.run.parse::<u32>().ok().map(u64::from);
     let job_id = number.map_or_else(|| slot.run.0.to_string(), |number| number.to_string());
     let id = match number {

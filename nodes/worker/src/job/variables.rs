@@ -48,7 +48,7 @@ impl NodeVariables {
         all.set(env_vars::HOME, "/");
         all.set(env_vars::LANG, "C.UTF-8");
         for name in PASSED {
-            // A value that is not text could not be sent to the keeper. Such values are rare.
+            // Skip values that are not UTF-8, which are rare and cannot be sent to the keeper.
             if let Ok(value) = std::env::var(name) {
                 all.set(name, value);
             }
@@ -107,7 +107,7 @@ pub(crate) fn variables(
     for (name, value) in environment {
         all.set(name, value);
     }
-    // Shells report this path, which may be plainer than the one that the system reports.
+    // Shells report `PWD` as the working directory, and it may have fewer special characters than the resolved path.
     all.set(env_vars::PWD, folder.work().to_string_lossy());
     let temporary = folder.temporary_link().unwrap_or_else(|| {
         tracing::warn!(
@@ -161,7 +161,7 @@ fn set_gpus(
 ) {
     let policy = &assignment.gpu_policy;
     let names_gpus = job.spec.resources.as_ref().is_some_and(|resources| resources.gpus.is_some());
-    // An isolated run could not open a GPU that is only lent to it.
+    // Do not lend free GPUs to an isolated run, which could not open them.
     let visible = gpus.visible(assignment.devices, names_gpus || policy.is_isolated, folder.root());
     tracing::debug!(?visible, "chose the GPUs that the command sees");
     let only_variable = job.spec.tidegate.gpu_variable.as_deref().or(policy.variable.as_deref());
@@ -169,7 +169,8 @@ fn set_gpus(
         |name: &str| job_variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
     let chosen =
         gpus.variables(visible, GpuNaming { is_isolated: policy.is_isolated, only_variable }, of_job);
-    // The node's and the job's own values of the other variables would narrow the choice once more.
+    // Remove the other GPU visibility variables set by the node or the job, which would narrow the selection a second
+    // time.
     if chosen.iter().any(|(name, _)| Some(*name) == only_variable) {
         *all = all.iter().filter(|(name, _)| !LIMITING.contains(name)).collect();
     }
@@ -227,10 +228,10 @@ fn set_data_paths(
 
 fn set_identity(all: &mut CommandVariables, assignment: &Assignment) {
     let Assignment { run, workspace, slot, count, gang, .. } = assignment;
-    // The members of a gang are one run.
+    // The members of a gang form one run, so they do not count as an array.
     let array = *count > 1 && gang.is_none();
     let rank = if gang.is_some() { slot.element } else { 0 };
-    // Programs for Azure ML see each element of an array as a run of its own.
+    // Programs written for Azure ML expect each array element to have its own run id.
     all.set(env_vars::AZUREML_RUN_ID, if array { format!("{run}_{}", slot.element) } else { run.clone() });
     all.set(env_vars::AZUREML_ARM_WORKSPACE_NAME, workspace);
     all.set(env_vars::AZUREML_CR_NODE_RANK, rank.to_string());
@@ -319,7 +320,7 @@ mod tests {
         assert!(one["AZURE_ML_OUTPUT_m"].ends_with("/named/m"));
         assert!(one["TMPDIR"].ends_with("/tmp"));
         assert!(!one.contains_key("TIDEGATE_ARRAY_INDEX"));
-        // The test's own process has many more variables, such as cargo's.
+        // Variables of the test process, such as cargo's, must not leak into the command.
         assert!(std::env::var_os("CARGO_MANIFEST_DIR").is_some() && !one.contains_key("CARGO_MANIFEST_DIR"));
         let array = all(body, 8);
         assert_eq!(

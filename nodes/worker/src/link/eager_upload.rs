@@ -82,14 +82,16 @@ impl EarlySender {
         if len < self.min_bytes {
             return hash_reader(&mut file.take(max_bytes));
         }
-        // A restarted agent finds the same name, and continues the transfer.
+        // Derive the name from the file's identity, so that a restarted agent computes the same name and resumes the
+        // transfer.
         let version = (self.remote.node, found.dev(), found.ino(), len, found.mtime(), found.mtime_nsec());
         let name = Digest::of(format!("{version:?}").as_bytes());
         if let Some(digest) = locked(&self.known).get(&name) {
             return Ok((*digest, len));
         }
         let mut file = Arc::new(file);
-        // The agent's thread begins, because this one may have only the rights of the run's user.
+        // Start the upload on the agent's thread, because the current thread may have only the permissions of the run's
+        // user.
         let beginning = begin(
             self.remote.clone(),
             BlobPart { name, len, digest: None },
@@ -174,6 +176,6 @@ async fn discard(parts: Vec<EarlyPart>, link: Option<Link>) {
             tracing::debug!(%error, "the controller keeps an unused part until it expires");
         }
     }
-    // Deleting large files takes time.
+    // Drop the files on a blocking thread, because deleting large files is slow.
     drop(spawn_blocking(move || drop(handed)));
 }

@@ -33,7 +33,8 @@ impl FetchTurns {
     async fn take(&self, digest: Digest) -> OwnedMutexGuard<()> {
         let turn = {
             let mut turns = locked(&self.0);
-            // At most a few hundred blobs are under way, so a full table has mostly those that have arrived.
+            // Prune the map when it is full. At most a few hundred fetches are in flight, so most entries are then
+            // finished ones.
             if turns.len() == turns.capacity() {
                 turns.retain(|_, turn| turn.strong_count() > 0);
             }
@@ -96,7 +97,8 @@ impl LeaderClient {
                 Err(BlobTransferError::Store(StoreError::Mismatch { .. })) => {
                     tracing::warn!(%digest, "a blob has arrived damaged")
                 }
-                // The part that a canceled attempt left was dropped meanwhile, which says nothing about the controller's copy.
+                // The partial download of a canceled attempt was deleted meanwhile. That is not the controller's fault,
+                // so fetch again.
                 Err(BlobTransferError::Store(StoreError::PartGone)) => {
                     return self.fetch_one(cache, nearby, digest).await;
                 }
@@ -115,7 +117,8 @@ impl LeaderClient {
     ) -> Result<(), BlobTransferError> {
         if let Some(store) = nearby.cloned() {
             let cache = cache.clone();
-            // An agent that is root gives its runs only copies. Any other gives them links, which must not reach the controller's file.
+            // Hard-link only as root, where runs get copies from the cache. Other agents give runs hard links, which
+            // must not reach the controller's file.
             let may_link = rustix::process::geteuid().is_root();
             if run_blocking(move || cache.take_from(&store, digest, may_link)).await? {
                 return Ok(());
@@ -172,7 +175,7 @@ async fn get_rest(link: Link, cache: BlobStore, digest: Digest) -> Result<(), Re
     while left > 0 {
         let chunk = receive_data(&mut stream, left).await?;
         left -= chunk.len() as u64;
-        // If the cache has stopped reading, its result says why.
+        // If the storing task has stopped receiving, its result has the error.
         if chunks.send(chunk).await.is_err() {
             break;
         }

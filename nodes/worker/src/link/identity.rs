@@ -108,7 +108,7 @@ mod tests {
         issue(&ca, PeerRole::Worker, "n2").save(&path).unwrap();
         files.follow(&node);
         assert_eq!(name(connect().await), "n2");
-        // A damaged file changes nothing.
+        // A damaged identity file is ignored, and the previous certificate stays in use.
         fs::write(&path, "").unwrap();
         files.follow(&node);
         let (before, accepted) = connect().await;

@@ -36,7 +36,7 @@ pub(crate) async fn join(folder: &AttemptFolder, stream: BulkStream) -> Result<(
     let requesting = async {
         loop {
             let message: ToInstance = recv.message().await?;
-            // What the instance said before it closed is still passed on.
+            // Keep going after a write error, so that messages that the instance sent before closing are still relayed.
             if write_message(&mut to, &message).await.is_ok() {
                 is_written.set(true);
             }
@@ -45,7 +45,8 @@ pub(crate) async fn join(folder: &AttemptFolder, stream: BulkStream) -> Result<(
     let responding = async {
         let mut from = BufReader::new(from);
         let mut next = read_message::<FromInstance>(&mut from).await;
-        // A socket that is closed with unread bytes is reset.
+        // Report the request as declined if the instance never read it. Closing a socket with unread data causes a
+        // reset.
         if next
             .as_ref()
             .is_err_and(|error| !is_written.get() || error.kind() == io::ErrorKind::ConnectionReset)

@@ -61,7 +61,7 @@ pub(crate) async fn copy_logs<F: Future<Output = Option<PrintingAttempts>>>(
     printing: impl Fn() -> F,
 ) -> Result<(), BulkError> {
     let mut logs: BTreeMap<LogId, CopyPosition> = BTreeMap::new();
-    // Logs that may have more to send. They take turns, so that none holds up the others.
+    // These logs may have more to send. They are served round-robin, so that none starves the others.
     let mut due: Vec<LogId> = Vec::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -102,7 +102,7 @@ pub(crate) async fn copy_logs<F: Future<Output = Option<PrintingAttempts>>>(
 fn select(logs: &mut BTreeMap<LogId, CopyPosition>, printing: &PrintingAttempts) {
     logs.retain(|(fence, _), _| printing.attempts.contains_key(fence));
     for (fence, started) in &printing.attempts {
-        // The clock may have been set back.
+        // Use the absolute difference, because the clock may have been set back.
         let is_old = |started: &WallMicros| started.0.abs_diff(printing.now.0) >= FIRST_COPY_MICROS;
         let Some(started) = started.filter(is_old) else { continue };
         for stream in [LogStream::Stdout, LogStream::Stderr] {
@@ -133,7 +133,7 @@ fn read_chunks(node: &WorkerFolder, logs: &[(LogId, CopyPosition)], limit: u64) 
                 chunks.push(CopiedChunk { fence, started, stream: *stream, offset, bytes: BlobData(bytes) });
             }
             Ok(None) => {}
-            // The report of the attempt tells its owner of a log that cannot be read.
+            // Log only at debug level, because the attempt's report tells the user about an unreadable log.
             Err(error) => tracing::debug!(%fence, %error, "a log cannot be copied now"),
         }
     }
@@ -157,7 +157,7 @@ fn read_chunk(file: &File, end: u64, limit: u64) -> io::Result<Option<(u64, Vec<
     }
     let mut bytes = vec![0; (until - offset).min(CHUNK_BYTES) as usize];
     file.read_exact_at(&mut bytes, offset)?;
-    // What the keeper has cut out meanwhile was read as zeros.
+    // The keeper may have punched a hole during the read, which reads as zeros, so drop everything from the hole on.
     let hole = seek(file, SeekFrom::Hole(offset))?;
     bytes.truncate(usize::try_from(hole - offset).unwrap_or(usize::MAX));
     Ok((!bytes.is_empty()).then_some((offset, bytes)))

@@ -48,7 +48,7 @@ pub(crate) async fn serve<F: Future<Output = Option<bool>>>(
     let mut offset = request.offset;
     let mut reader_left = std::pin::pin!(stream.send.stopped());
     loop {
-        // Ask before reading: so everything that was written before the end is read.
+        // Check for the end before reading, so that everything written before the end is included.
         let over = is_over(request.fence).await;
         if log.is_none() {
             log = match folder.open_log(&path) {
@@ -57,7 +57,8 @@ pub(crate) async fn serve<F: Future<Output = Option<bool>>>(
                 Err(error) => return end(stream, refused(&error)).await,
             };
         }
-        // The end is acknowledged, and the folder deleted or soon to be: the controller has the whole log.
+        // An unknown attempt has been acknowledged, and its folder is or will be deleted. The controller has the whole
+        // log.
         let Some(over) = over.or(log.is_some().then_some(true)) else {
             return end(stream, BulkReply::Missing).await;
         };
@@ -78,11 +79,11 @@ pub(crate) async fn serve<F: Future<Output = Option<bool>>>(
         }
         if over || !request.follow {
             let len = log.as_ref().map_or(Ok(0), AttemptLog::len);
-            // A request beyond the end asks for the length.
+            // A client can query the log's length by requesting an offset beyond its end.
             let len = len.map_or(offset, |len| offset.min(len));
             return end(stream, BulkReply::LogEnd { len, complete: over }).await;
         }
-        // Nothing is sent for a silent command, so no failed write would show that the reader has left.
+        // Watch for the reader's disconnect explicitly: a silent command causes no writes that could fail.
         if tokio::time::timeout(POLL, &mut reader_left).await.is_ok() {
             return Err(BulkError::Abandoned);
         }
@@ -115,7 +116,7 @@ impl AttemptLog {
         }
         let data = match seek(&self.file, SeekFrom::Data(offset)) {
             Ok(data) => data,
-            // A hole up to the end: the data after it is still to be written.
+            // The hole extends to the end of the file, so the data after it has not been written yet.
             Err(rustix::io::Errno::NXIO) => return Ok(None),
             Err(error) => return Err(error.into()),
         };

@@ -223,7 +223,7 @@ pub(super) async fn put_part(
     let BulkReply::Resume { offset } = first else { return expect_stored(first) };
     let (give, mut chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
     let mut left = part.len.saturating_sub(offset);
-    // The receiver is gone once the controller needs no more pieces.
+    // Reading stops when the receiver is dropped, which happens once the controller needs no more chunks.
     drop(spawn_blocking(move || match source.open(offset) {
         Ok(reader) => ReadChunks::new(&mut reader.take(left))
             .all(|chunk| give.blocking_send(chunk.map_err(BlobTransferError::Io)).is_ok()),

@@ -159,7 +159,7 @@ impl LeaderClient {
         let found = current.wait_for(|current| current.as_ref().is_some_and(&fits)).await;
         match found.ok().and_then(|found| found.clone()) {
             Some(found) => found,
-            // The actor that owns the links has ended, and this process ends soon.
+            // The actor that owns the links has stopped, so this process is about to exit.
             None => std::future::pending().await,
         }
     }

@@ -218,7 +218,7 @@ impl GpuList {
     /// returns.
     pub(crate) fn filter_visible(self, value_of: impl Fn(&str) -> Option<String>) -> Self {
         let of_cuda = value_of(env_vars::CUDA_VISIBLE_DEVICES);
-        // HIP chooses among the GPUs that ROCr shows.
+        // HIP's variable indexes into the GPUs that ROCr exposes, so apply ROCr's filter first.
         let values = match self.vendor {
             DeviceVendor::Amd => [
                 value_of(env_vars::ROCR_VISIBLE_DEVICES),
@@ -258,7 +258,7 @@ impl GpuList {
             return vec![files];
         }
         if self.is_amd() {
-            // HIP takes an empty variable for one that is not set, so only all three hide every GPU.
+            // HIP treats an empty variable as unset, so hiding every GPU requires all three variables.
             if let Some(only) = LIMITING.into_iter().find(|name| only == Some(*name) && self.count() > 0) {
                 return vec![(only, names), files];
             }
@@ -290,7 +290,7 @@ fn nvidia_gpus(listing: Option<&str>, root: &Path) -> Vec<ListedGpu> {
         ..numbered(index)
     };
     let list = GpuList::new(parse_listing(listing).into_iter().map(convert).collect(), DeviceVendor::Nvidia);
-    // CUDA's numbers differ from those of `nvidia-smi` once there are slices.
+    // With MIG slices, CUDA's indices differ from those of `nvidia-smi`, so use UUIDs.
     if list.iter().any(|gpu| gpu.uuids.len() > 1) { list.with_uuids().gpus } else { list.gpus }
 }
 

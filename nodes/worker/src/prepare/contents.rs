@@ -221,7 +221,7 @@ impl FetchedContents {
         let mode = if input.writable {
             FileMode::Copy
         } else if is_root || tree.total_bytes() <= COPIED_BYTES {
-            // Root can write to read-only files: through a hard link, a run could change the cache.
+            // Use no hard links as root, which can write to read-only files and so could corrupt the cache.
             FileMode::ReadOnly
         } else {
             FileMode::HardLink
@@ -230,7 +230,7 @@ impl FetchedContents {
         if mode == FileMode::HardLink {
             let linked =
                 shared.add(folder, &input.name, tree).map_err(|error| folder_failure(&place, &error))?;
-            // Another run may have written to a file between its check and its link.
+            // Check again: another run may have modified a cached file between its verification and its linking.
             if linked.iter().any(|digest| cache.checked_ago(digest).is_none()) {
                 return Err(FolderFailure::Dropped);
             }
@@ -239,7 +239,7 @@ impl FetchedContents {
         if !input.is_file {
             return Ok(shown.to_string());
         }
-        // Where Spark is told to write a file, it writes a folder of parts.
+        // When Spark is asked to write a file, it writes a directory of part files, so return that directory.
         if let Some(parts) = tree.files().find_map(|(name, ..)| name.strip_suffix("/_SUCCESS"))
             && parts.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
             && tree.files().all(|(name, ..)| Path::new(name).starts_with(parts))

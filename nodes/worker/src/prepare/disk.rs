@@ -82,7 +82,7 @@ impl Preparer {
         if let Err(error) = self.cache.shrink().await {
             tracing::warn!(%error, "cannot shrink the cache");
         }
-        // The run need not wait until large environments are deleted.
+        // Shrink in the background, so that the run does not wait for large environments to be deleted.
         drop(spawn_blocking(move || {
             if let Err(error) = self.environments.shrink(self.cache.opened()) {
                 tracing::warn!(%error, "cannot delete old environments");

@@ -122,7 +122,7 @@ impl Preparer {
             return Ok(None);
         };
         let Some(tree) = path.tree_digest() else { return Ok(None) };
-        // The name tells images with other files apart.
+        // Name the directory after the tree's digest, which distinguishes images built from different files.
         let place = attempt.join("build").join(tree.to_string());
         contents::fetch_folder(self, tree, &place).await?;
         *path = DataPath::Local(place.display().to_string());

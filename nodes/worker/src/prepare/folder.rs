@@ -205,7 +205,8 @@ impl Preparer {
         let of_account: Vec<(String, String)> =
             account.into_iter().flat_map(UnixAccount::variables).collect();
         let home = of_account.iter().find(|(name, _)| name == env_vars::HOME).map(|(_, home)| home.as_str());
-        // An image or another Unix user may not have the agent's certificate files, and would then trust no server.
+        // Pass the agent's CA certificate paths only if the run can read them. An image or another Unix user may not,
+        // and would then trust no server.
         let shares_files = chosen.image.is_none() && account.is_none();
         let mut environment = if shares_files { self.base.certificates().to_vec() } else { Vec::new() };
         environment.extend(shell.variables(&path, home.or(self.base.home())));
@@ -221,7 +222,8 @@ impl Preparer {
         let argv = match (&chosen.image, account) {
             (Some(image), _) => image.command_line(&command)?,
             (None, None) if job.spec.tidegate.data.is_none() => command_line(&command, &env, &cwd),
-            // The agent does not know which programs another user can start, and looks into no mount. A shell finds out.
+            // Let a shell resolve the program: the agent cannot tell what another user may execute, and never looks
+            // inside mounts.
             (None, _) => shell_line(&command),
         };
         Ok(StartRequest {
@@ -325,7 +327,7 @@ fn check(start: &StartRequest) -> Result<(), End> {
 fn check_size(start: &StartRequest) -> Result<(), End> {
     let variables = start.env.iter().map(|(name, value)| name.len() + 1 + value.len());
     let sizes: Vec<usize> = start.argv.iter().map(String::len).chain(variables).collect();
-    // Each has a final NUL, and a pointer to it.
+    // Each string also takes a trailing NUL and an 8-byte pointer.
     let all: usize = sizes.iter().map(|size| size + 9).sum();
     if all <= ARGUMENT_MAX_BYTES {
         return Ok(());

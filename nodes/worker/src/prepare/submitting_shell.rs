@@ -36,7 +36,7 @@ impl RecentShell {
         }
         let mut recent = locked(&self.0);
         recent.take_if(|(_, fetched, _)| fetched.elapsed() >= REUSED_FOR);
-        // Any user can copy the address into a job, so it is the run that must match.
+        // Key the cache by run rather than by address, because any user can copy the address into a job.
         recent.as_ref().filter(|(run, ..)| *run == assignment.slot.run).map(|(.., shell)| shell.clone())
     }
 

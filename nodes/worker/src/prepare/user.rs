@@ -44,7 +44,7 @@ impl Preparer {
             check_access(program, account, &user)?;
         }
         if let Some(venv) = &chosen.venv {
-            // It often is a link to a Python elsewhere.
+            // Check the interpreter itself, which is often a symlink to a Python outside the environment.
             let python = venv.join("bin/python");
             let path = if python.exists() { python } else { venv.clone() };
             check_access(&path, account, &user)?;

@@ -90,7 +90,8 @@ impl AttemptCalls {
 
     /// Sends a call and returns the controller's response, or appends the call to the spool and returns `None`.
     pub(super) async fn write(self: &Arc<Self>, call: &LoggingCall) -> io::Result<Option<JsonResponse>> {
-        // A thread of MLflow logs `system/` metrics, and goes on while the training hangs.
+        // Do not count `system/` metrics as progress: an MLflow background thread keeps logging them while the training
+        // hangs.
         if call
             .items("metrics")
             .iter()
@@ -120,7 +121,7 @@ impl AttemptCalls {
     }
 
     pub(super) async fn wait_for(&self, wanted: impl Fn(SpoolState) -> bool) -> SpoolState {
-        // The sender is a part of `self`, so waiting cannot fail.
+        // `self` owns the sender, so waiting cannot fail.
         self.state
             .subscribe()
             .wait_for(|state| wanted(*state))

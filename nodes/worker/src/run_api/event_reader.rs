@@ -85,7 +85,7 @@ impl RunApi {
 
     async fn log_events(&self, fence: Fence, reader: &mut EventReader) -> io::Result<()> {
         while self.relay.is_understood() && (!reader.files.is_empty() || reader.is_search_due()) {
-            // The reader moves on only once the points are logged.
+            // Read with a clone, so that the reader advances only after the points have been logged.
             let mut next = reader.clone();
             let folder = self.node.attempt(fence);
             let (read, mut next) = spawn_blocking(move || (next.read(&folder), next)).await?;
@@ -165,7 +165,7 @@ impl EventReader {
             for path in
                 find_event_files(vec![folder.work(), folder.files().join("named"), folder.checkpoint()])
             {
-                // Older files came with the code, or with the checkpoint of an earlier attempt.
+                // Skip older files, which came with the code or with the checkpoint of an earlier attempt.
                 let is_new =
                     || path.metadata().and_then(|file| file.modified()).is_ok_and(|time| time >= started);
                 if self.files.iter().all(|(known, _)| known.path != path) && is_new() {

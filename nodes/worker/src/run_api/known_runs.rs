@@ -78,10 +78,11 @@ impl KnownRuns {
     pub(super) fn complete(&self, call: &mut LoggingCall) {
         let start_own = || File::create_new(&self.started).is_ok();
         if call.route == "create" {
-            // `sitecustomize.py` tags the runs of all ranks but the first.
+            // `sitecustomize.py` sets the tag `tidegate.rank` on the MLflow runs of all ranks except the first.
             let is_other = |tag: &Value| tag["key"] == "mlflow.parentRunId" || tag["key"] == "tidegate.rank";
             let tags = call.items("tags");
-            // A script that runs again is another trial, with other values for the same parameters.
+            // A script that runs a second time is a new trial, with different values for the same parameters, so it
+            // needs a new MLflow run.
             let is_new_script = || {
                 let script = tags.iter().find(|tag| tag["key"] == "mlflow.source.name");
                 let script =
@@ -91,20 +92,21 @@ impl KnownRuns {
             let may_be_own = !tags.iter().any(is_other) && self.instance == 0;
             let is_first = may_be_own && start_own();
             let is_implicit = tags.iter().any(|tag| tag["key"] == IMPLICIT);
-            // The first script is recorded too, so that its next run is a new one.
+            // Record the first script too, so that running it again creates a new MLflow run.
             let is_unseen = may_be_own && (is_first || is_implicit) && is_new_script();
             let is_own = is_first || is_unseen;
             if let Some(tags) = call.body.get_mut("tags").and_then(Value::as_array_mut) {
-                // The run keeps the source of its first script.
+                // Drop the tags of later scripts, so that the job's MLflow run keeps the source of its first script.
                 tags.retain(|tag| tag["key"] != IMPLICIT && (is_first || !is_own));
             }
             let id = if is_own {
                 self.own.clone()
             } else {
-                // The ids of jobs begin with a lower digit.
+                // Set the top bit, so that the id cannot collide with the ids of jobs, which start with a lower digit.
                 format!("{:x}{}", rand::random::<u64>() | (1 << 63), self.suffix)
             };
-            // The client sends the node's Unix user. Without a user, the run belongs to the job's owner.
+            // Clear the user, which the client sets to the node's Unix user, so that the MLflow run belongs to the
+            // job's owner.
             call.body["user_id"] = Value::Null;
             call.body["run_id"] = id.into();
         } else if call.run().is_empty() {

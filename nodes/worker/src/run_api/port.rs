@@ -35,9 +35,9 @@ pub(super) async fn serve(listener: TcpListener, api: Arc<RunApi>) {
         async move { Ok::<_, Infallible>(handle_request(&api, request).await.unwrap_or_else(respond)) }
     });
     let factory = HttpService::build()
-        // Closing an idle connection could cut a request that a client does not repeat.
+        // Keep idle connections open: closing one could race with a request that the client does not retry.
         .keep_alive(KeepAlive::Os)
-        // A run can be frozen in the middle of a request.
+        // Use a long timeout, because a run can be frozen in the middle of a request.
         .client_request_timeout(HOLD)
         .h1_allow_half_closed(false)
         .h1(handler)
@@ -47,7 +47,7 @@ pub(super) async fn serve(listener: TcpListener, api: Arc<RunApi>) {
     };
     loop {
         match listener.accept().await.and_then(|(stream, _)| stream.set_nodelay(true).map(|()| stream)) {
-            // A connection that fails concerns its client alone.
+            // Ignore the result, because a failed connection affects only its own client.
             Ok(stream) => drop(actix::spawn(service.call(stream))),
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection of a run");
@@ -163,7 +163,8 @@ async fn pass_on(
         }
         return response;
     }
-    // The body can be read only once, so it waits for a controller that has just answered.
+    // A streamed body cannot be retried, so first probe until a controller responds, and then send the body to that
+    // controller.
     let probe = format!("get?run_id={}", locked(&log.runs).own);
     let turn =
         hold(log, async |turn| log.relay.call(log.fence, turn, &probe, None).await.map(|_| turn)).await?;

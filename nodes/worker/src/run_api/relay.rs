@@ -71,16 +71,18 @@ impl ApiRelay {
             let mut reply = pin!(recv.message::<PeerReply>());
             tokio::select! {
                 reply = &mut reply => reply,
-                // A controller that refuses a request does not read its body. The reply tells more than that failure.
+                // A controller that rejects a request does not read its body, so ignore the send error and use the more
+                // informative reply.
                 _sent = send_body(send, body) => reply.await,
             }
         };
-        // The agent retries throttled MLflow calls, which must not fail a training. Clients of our own API back off by
-        // themselves.
-        let repeated: &[u16] = if head.path_and_query.starts_with("/api/v1/") { &[503] } else { &[429, 503] };
+        // Retry throttled MLflow calls here, because they must not fail a training run. Clients of our own API back off
+        // by themselves.
+        let retried_statuses: &[u16] =
+            if head.path_and_query.starts_with("/api/v1/") { &[503] } else { &[429, 503] };
         let PeerReply::Head(head) = reply? else { return Err(RelayRetryReason::Starting) };
         let response = RelayedResponse { head, recv };
-        if repeated.contains(&response.head.status) {
+        if retried_statuses.contains(&response.head.status) {
             return Err(RelayRetryReason::Later(response.read_json().await?.message()));
         }
         Ok(response)

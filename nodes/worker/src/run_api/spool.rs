@@ -93,7 +93,8 @@ impl Spool {
             return Err(io::Error::other("1 GiB waits there already"));
         }
         let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(&self.path)?;
-        // The line break comes first, so that what a full disk or a killed agent has left of a line spoils no other.
+        // Write the newline first, so that a partial line left by a full disk or a killed agent cannot corrupt this
+        // one.
         file.write_all(format!("\n{}", serde_json::to_string(call)?).as_bytes())?;
         self.len = file.stream_position()?;
         Ok(())

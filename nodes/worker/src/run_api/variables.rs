@@ -54,7 +54,8 @@ impl RunApi {
         all.set(MLFLOW_TRACKING_TOKEN, &token);
         bypass_proxy(all);
         let texts = shell_texts(command, work);
-        // Setting the variable would override a default such as `${PYTHONPATH:-src}`.
+        // Do not add the hook if the command has a default such as `${PYTHONPATH:-src}`, which setting `PYTHONPATH`
+        // would override.
         let is_hooked = !texts.iter().any(|text| has_default(text, PYTHONPATH));
         let is_requested = || {
             texts
@@ -63,7 +64,8 @@ impl RunApi {
                 .chain(scripts(command, work, ".py"))
                 .any(|text| text.contains(MLFLOW_RUN_ID))
         };
-        // Without its hook the variable breaks some scripts. So a command that turns the hook off gets it only if it asks for it.
+        // Without our Python hook, `MLFLOW_RUN_ID` breaks some scripts. So a command that disables the hook gets the
+        // variable only if it mentions it.
         if all.get(MLFLOW_RUN_ID).is_some()
             || (!is_hooked || texts.iter().any(|text| ignores_pythonpath(text))) && !is_requested()
         {
@@ -88,7 +90,7 @@ fn bypass_proxy(all: &mut CommandVariables) {
         .iter()
         .any(|(name, _)| name.eq_ignore_ascii_case(HTTP_PROXY) || name.eq_ignore_ascii_case("all_proxy"))
     {
-        // Python prefers the name in lower case.
+        // Python prefers the lowercase `no_proxy` if both spellings are set.
         let lower = NO_PROXY.to_ascii_lowercase();
         let name = if all.get(&lower).is_some() { &lower } else { NO_PROXY };
         let hosts = all.get(name).unwrap_or_default();

@@ -26,7 +26,7 @@ impl OutputFileWatch {
             return false;
         }
         let started = Instant::now();
-        // This fails only if the attempt's folder is gone.
+        // Switching to the folder's owner fails only if the folder is gone.
         let Ok(_acting) = folder.act_as_owner() else { return false };
         let fingerprint = compute_fingerprint(folder);
         self.readings_to_skip = (started.elapsed().as_millis() / MILLIS_PER_SKIP) as u64;
@@ -37,14 +37,14 @@ impl OutputFileWatch {
 fn compute_fingerprint(folder: &AttemptFolder) -> u64 {
     let mut directories = Vec::from(KEPT_FOLDERS.map(|kept| folder.work().join(kept)));
     directories.push(folder.files().join("named"));
-    // A link may lead to a mount that hangs.
+    // Skip symlinks, which may point to a hung mount.
     directories.retain(|directory| fs::symlink_metadata(directory).is_ok_and(|found| found.is_dir()));
     let mut fingerprint = 0_u64;
     let mut entries_left = MAX_ENTRIES;
     let mut next = 0;
     while let Some(directory) = directories.get(next).filter(|_| entries_left > 0).cloned() {
         next += 1;
-        // The command deletes entries meanwhile.
+        // Ignore errors, because the command may delete entries during the scan.
         for entry in fs::read_dir(directory).into_iter().flatten().flatten().take(entries_left) {
             entries_left -= 1;
             match entry.metadata() {

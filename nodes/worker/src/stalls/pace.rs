@@ -147,7 +147,7 @@ impl CommandPace {
         if has_advanced {
             self.age_at_advance = self.age;
             self.advances = self.advances.saturating_add(1);
-            // The bytes of logs and checkpoints must not count again as a transfer.
+            // Reset the window, so that bytes written to logs and checkpoints do not count again as a transfer.
             self.window = TransferWindow::default();
         }
         self.quiet = 0;
@@ -158,7 +158,8 @@ impl CommandPace {
     /// Returns `true` if the command has advanced enough for a pause to count as a stall. A busy CPU excuses only a
     /// command that has printed nothing since its start-up, because a waiting collective spins too.
     fn has_advanced_before(&self, stall_after: Millis) -> bool {
-        // An idle instance may be a driver whose workers compute.
+        // Idleness does not count in a distributed run, where an idle instance may be a driver that waits for its
+        // workers.
         let is_idle = self.instance.is_none() && self.quiet_cpu < self.quiet * COMPUTING_MILLI;
         self.advances >= MIN_ADVANCES && (self.is_past_start(stall_after) || is_idle)
     }

@@ -5,7 +5,7 @@ use tidegate_spec::{CommandJob, RunPurpose};
 /// Returns the purpose by which a job's command is watched: the declared one, or else the one that the job suggests.
 pub(crate) fn resolve_purpose(job: &CommandJob) -> RunPurpose {
     match job.resolve_purpose() {
-        // A training may declare services for debugging, so a job with its own rule is always watched.
+        // A training job may declare services for debugging, so always watch a job that sets `on_stall`.
         RunPurpose::Interactive if job.tidegate.on_stall.is_some() => RunPurpose::Batch,
         purpose => purpose,
     }

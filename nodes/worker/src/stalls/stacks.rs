@@ -144,7 +144,7 @@ async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal
         run_detached(move || download_py_spy(&installer)).await??;
     }
     let calls = processes.iter().copied().take(MAX_PROCESSES).map(|process| async move {
-        // The semaphore is never closed.
+        // The semaphore is never closed, so acquiring cannot fail.
         let permit = CALLS.acquire().await;
         let program = program.clone();
         let call = move || {
@@ -230,7 +230,7 @@ fn run_py_spy(program: &Path, pid: i32) -> Result<Vec<DumpedThread>, DumpError> 
     let mut complaint = String::new();
     for _ in 0..TRIES {
         let mut command = Command::new(program);
-        // Pausing would hang on a process that is frozen or waits in a driver.
+        // Use `--nonblocking`, because pausing the target would hang if it is frozen or blocked in a driver.
         command.args(["dump", "--json", "--nonblocking", "--pid", &pid.to_string()]);
         let output = exchange(&mut command, Vec::new(), CALL_LIMIT)?;
         if output.status.success() {
@@ -240,7 +240,7 @@ fn run_py_spy(program: &Path, pid: i32) -> Result<Vec<DumpedThread>, DumpError> 
             String::from_utf8_lossy(&output.stderr).trim().lines().next().unwrap_or("it gave no reason"),
         );
     }
-    // Opening this file takes the same right as py-spy needs.
+    // Opening this file requires the same permission as py-spy, so it shows whether permissions caused the failure.
     match std::fs::File::open(format!("/proc/{pid}/mem")) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             let is_pod = std::env::var_os(env_vars::KUBERNETES_SERVICE_HOST).is_some();

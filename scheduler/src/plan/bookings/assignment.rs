@@ -74,7 +74,7 @@ fn list_taken(input: &PlanInput<'_>, bookings: &[PlannedBooking], at: usize) -> 
     for (position, other) in bookings.iter().enumerate() {
         let booking = &other.stored.booking;
         let is_named = !matches!(booking.resources, BookedResources::Gpus { .. });
-        // A window that has ended may overlap the part of this one that has passed.
+        // Ignore the elapsed part of this window, which may overlap another window that has already ended.
         let is_in_the_way = booking.overlaps(BookingWindow { from: window.from.max(input.wall), ..window });
         for (node, part) in other.parts.iter().filter(|_| (is_named || position < at) && is_in_the_way) {
             let devices = taken.entry(*node).or_default();

@@ -74,7 +74,8 @@ impl PlannedBooking {
     ) -> Option<Millis> {
         let run = input.state.run(attempt.slot.run)?;
         if input.now < period.start {
-            // A child in its parent's place would start there again at once, so it stays for as long as it may.
+            // A child that borrows its parent's place would restart there immediately if stopped early, so let it run
+            // until the window starts.
             let may_finish = attempt.stated_end() <= period.start || attempt.loan.is_some();
             return Some(if may_finish { period.start } else { period.start.since(run.grace) });
         }

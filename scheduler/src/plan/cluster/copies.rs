@@ -22,7 +22,8 @@ pub(crate) fn delays_removal(
     id: ControllerId,
     is_reachable: bool,
 ) -> Option<String> {
-    // It may have the only copy of a file. If it is dead, a majority of the others has each acknowledged file between them.
+    // A reachable voter may have the only copy of a file, so wait until it is scanned. If the voter is dead, any
+    // majority of the others together has every acknowledged file.
     if is_reachable && !scan.missing.contains_key(&id) {
         return Some("the leader has not compared the controllers' files yet".to_owned());
     }

@@ -78,7 +78,8 @@ pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
             DesiredRole::Voter
                 if follows
                     && !mutants::is(Mutant::NeverPromote)
-                    // Two new voters could be a majority without the files that arrived after the survey.
+                    // Promote one voter at a time: two new voters could form a majority that lacks the files uploaded
+                    // since the last scan.
                     && (view.survey.is_none() || steps.iter().all(|(_, role)| *role != Role::Voter))
                     && delays_vote(state, view, id, controller).is_none() =>
             {
@@ -100,11 +101,11 @@ pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
         if let Some(successor) = successor(state, view) {
             return Some(MembershipStep::Transfer(successor));
         }
-        // Keep the steps of the others: one of them makes the voter that can take over.
+        // Postpone the leader's own step but keep the other steps, one of which creates the voter that can take over.
         steps.retain(|(id, _)| *id != view.own.0);
     }
-    // After a removal the remaining voters must be able to decide, also on this very change: a removal waits until a
-    // majority of them is heard. Learners can be removed at any time.
+    // The remaining voters must be able to commit entries, including this change, so a removal waits until a majority
+    // of them is reachable. Learners can be removed at any time.
     let removes_voter = |(id, role): &(u64, Role)| *role == Role::Gone && members.voters.contains(id);
     let (removed_voters, mut steps): (Vec<_>, Vec<_>) = steps.into_iter().partition(removes_voter);
     for step in removed_voters {
@@ -214,7 +215,7 @@ fn leaves_a_majority(steps: &[(u64, Role)], view: &LeaderView<'_>) -> bool {
 
 /// Returns `true` if the member with this `progress` is active, and has nearly all entries up to `committed`.
 pub(crate) fn has_caught_up(progress: &Progress, committed: u64) -> bool {
-    // Raft counts a new member as active before it was heard at all.
+    // Also require a matched entry, because Raft marks a new member as active before it has ever responded.
     progress.active && progress.matched > 0 && progress.matched + CAUGHT_UP >= committed
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn retain(input: &PlanInput<'_>, plan: &mut Plan) {
     let forgotten =
         ended.take_while(|(at, (ended, _))| *at < surplus || ended.after(limits.retention) <= input.now);
     let is_kept = |run: &RunId| input.state.is_kept(*run, input.wall);
-    // Children go with their tree.
+    // Select only root runs, because children are forgotten together with their tree.
     let roots = forgotten.map(|(_, (_, run))| run).filter(|run| input.state.trees().parent(*run).is_none());
     let forget: Vec<RunId> = roots.take(RUNS_PER_PASS).filter(|run| !is_kept(run)).collect();
     if !forget.is_empty() {

@@ -40,7 +40,7 @@ pub fn offer(state: &State, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<
 /// resources that waiting attempts hold and cannot lend. Such resources are nodes, quota, or a share of a limit on
 /// running elements.
 pub fn deadlocked_children(state: &State, attempt: Fence, waiting: &BTreeSet<Fence>) -> Vec<RunId> {
-    // A run that is held, or exceeds a limit by itself, waits for a person and not for its parent.
+    // A run that is held, or that exceeds a limit on its own, is waiting for a user's action and not for its parent.
     let could_start = |id: &RunId| {
         state.run(*id).is_some_and(|run| run.startable() > 0 && HeldCapacity::default().admits(state, run))
             && state.allows_start_after(*id, None, &|_| true)
@@ -58,10 +58,12 @@ pub fn deadlocked_children(state: &State, attempt: Fence, waiting: &BTreeSet<Fen
     if youngest_stuck(state, waits) != Some(attempt) {
         return Vec::new();
     }
-    // A sweep would only replace a cancelled trial, so the whole child is given up.
-    let own = state.attempt(attempt).map(|attempt| attempt.slot.run);
+    // Give up the direct child instead of the blocked descendant, because a sweep would just replace a cancelled trial.
+    let parent_run = state.attempt(attempt).map(|attempt| attempt.slot.run);
     let child_above = |run: RunId| {
-        std::iter::once(run).chain(state.trees().ancestors(run)).find(|run| state.trees().parent(*run) == own)
+        std::iter::once(run)
+            .chain(state.trees().ancestors(run))
+            .find(|run| state.trees().parent(*run) == parent_run)
     };
     let children: BTreeSet<RunId> = blocked.into_iter().filter_map(child_above).collect();
     children.into_iter().collect()

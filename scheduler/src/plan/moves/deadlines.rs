@@ -101,7 +101,7 @@ fn wait_or_move(
         return plan.look_again_at(run.queued.after(deadline.behind_after(done)).after(Millis(1)));
     }
     plan.waits = true;
-    // The nodes that are coming may go to other runs: a run without time to lose does not count on them.
+    // Booting nodes may go to other runs, so a run with no slack before its deadline does not wait for them.
     if deadline.is_last(done, passed) || !is_coming(index, run, pool, growth) {
         move_run(input, id, others, PoolsView::of(index), growth, plan);
     }
@@ -138,7 +138,8 @@ fn return_to_low_priority(input: &PlanInput<'_>, id: RunId, run: &Run, pool: &Po
     let Some(settings) = run.terms.as_deref() else { return };
     let first = run.elements.placed().next().and_then(|(_, fence)| input.state.attempt(fence));
     let Some(first) = first.filter(|first| first.stopping.is_none()) else { return };
-    // A run without checkpoints would start anew, and one that was evicted too often stays on dedicated VMs.
+    // Do not move back a run without checkpoints, which would restart from scratch, or a run that was evicted too
+    // often.
     let was_evicted_too_often = settings.dedicated_after.is_some_and(|max| first.tries.evicted >= max);
     if settings.checkpoints.is_empty() || run.is_protected() || was_evicted_too_often {
         return;
@@ -147,7 +148,7 @@ fn return_to_low_priority(input: &PlanInput<'_>, id: RunId, run: &Run, pool: &Po
     let Some(cheaper) = cheaper.and_then(|from| input.state.pool(from)) else { return };
     let change = pool.usual_boot_time().max(cheaper.usual_boot_time());
     let Some(deadline) = deadline(run, change) else { return };
-    // Only work up to the last checkpoint counts: the rest is lost by the move.
+    // Only work up to the last checkpoint counts, because the move loses the rest.
     match deadline.ahead_in(settings.worked, input.now.since(run.queued)) {
         Some(Millis(0)) => plan.commands.push(PlanCommand::Postpone { run: id }),
         Some(more) => plan.look_again_at(input.now.after(more.max(Millis::seconds(1)))),

@@ -38,7 +38,7 @@ pub(crate) fn fall_back(
     let evicted =
         queue.evicted_too_often().filter(|_| pool.settings.tier == Tier::LowPriority).take(MOVES_PER_PASS);
     for run in evicted {
-        // Changes in the other pools do not mark this one, so it must be planned again before long.
+        // Changes in other pools do not mark this pool as dirty, so replan it periodically.
         plan.waits = true;
         move_run(input, run, &find_dedicated_pools(input.state, pool), pools, growth, plan);
     }
@@ -161,14 +161,15 @@ impl<'a, 'g> Mover<'a, 'g> {
             if run.elements.counts().placed > 0 {
                 continue;
             }
-            let to = self.find_due_pools(id, run);
-            if move_run(self.input, id, &to, self.pools, self.growth, self.plan) {
+            let targets = self.find_due_pools(id, run);
+            if move_run(self.input, id, &targets, self.pools, self.growth, self.plan) {
                 self.moves_left -= 1;
-            } else if to.len() >= fallbacks
+            } else if targets.len() >= fallbacks
                 && state.home_pool(id).is_none()
-                && to.iter().all(|(to, _)| state.meets_limits_of(id, *to))
+                && targets.iter().all(|(targets, _)| state.meets_limits_of(id, *targets))
             {
-                // The runs behind it have the same demand and quota, and no more candidates.
+                // The remaining runs cannot move either: they have the same demand and quota, and no additional
+                // candidate pools.
                 return;
             }
         }
@@ -178,7 +179,8 @@ impl<'a, 'g> Mover<'a, 'g> {
         let (input, pools) = (self.input, self.pools);
         let state = input.state;
         self.plan.steps += 1;
-        let is_limited = state.workspace_of(run.workspace).is_some_and(|own| own.room() < run.members());
+        let is_limited =
+            state.workspace_of(run.workspace).is_some_and(|workspace| workspace.room() < run.members());
         // An unfinished pass may not have tried to place the run.
         let is_untried = self.plan.unfinished.contains(&run.pool);
         if is_limited || is_untried || self.decided.contains(&id) || !is_settled(input, id, run) {
@@ -186,7 +188,7 @@ impl<'a, 'g> Mover<'a, 'g> {
         }
         let mut to = self.find_due_pools(id, run);
         if gets_nodes(run.pool, host, pools, self.growth) {
-            // Only a start at home is better than the node that is coming.
+            // A node is already on its way, so move the run only if it can start in its home pool.
             let home = state.home_pool(id);
             to.retain(|(to, _)| Some(*to) == home && can_start_in(input, *to, id, pools, &self.growth.moved));
         }
@@ -235,7 +237,7 @@ pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: 
             None => {}
         }
     }
-    // Serverless pools are deleted while they are unused, and are no concern of the user.
+    // Do not report missing serverless pools: they are deleted while unused, and users do not manage them.
     let names = pool.settings.policy.fallbacks.iter().filter(|_| !pool.is_serverless());
     let missing = names.filter(|name| state.find_pool(pool.workspace, name).is_none());
     found.blocked.extend(missing.map(|name| (MoveObstacle::Closed, name.clone())));

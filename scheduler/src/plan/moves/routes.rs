@@ -51,12 +51,13 @@ impl<'a> Routes<'a> {
         if let Some(home) = state.home_pool(id) {
             routes.extend(state.pool(home).map(|pool| FallbackRoute { to: (home, pool), due: Millis(0) }));
             routes.extend(self.list_fallbacks(home, id, run));
-            // The rules for deadlines and evictions choose the tier of such runs, and a return must not undo their choice.
+            // The deadline and eviction rules chose the tier of such a run, so returning home must not change that
+            // tier.
             let tier = state.pool(run.pool).map(|pool| pool.settings.tier);
             let keeps_tier = run.is_timed() || run.is_tired();
             routes.retain(|route| !keeps_tier || Some(route.to.1.settings.tier) == tier);
         }
-        // The delay of the home holds even if the present pool has the same fallback.
+        // If the home pool and the current pool share a fallback, keep the home pool's route and its delay.
         let further = self.list_fallbacks(run.pool, id, run);
         let known: Vec<PoolId> = routes.iter().map(|route| route.to.0).collect();
         routes.extend(further.into_iter().filter(|route| !known.contains(&route.to.0)));

@@ -70,7 +70,7 @@ pub(crate) fn move_run(
     let Some(run) = input.state.run(id) else { return false };
     let found = to.iter().find(|to| find_obstacle(input, id, run, **to, pools, growth).is_none());
     let Some((to, pool)) = found else { return false };
-    // A run that starts on free capacity may take idle nodes too.
+    // Deduct spare nodes even if the run starts on free capacity, because that may include idle nodes.
     let spare = growth.spare(*to, pool, pools);
     *spare = spare.saturating_sub(count_nodes(pool, &run.demand()));
     growth.moved.push((id, *to));
@@ -154,10 +154,10 @@ fn has_spare_nodes(
     growth: &mut Growth<'_>,
 ) -> bool {
     let state = input.state;
-    // A count of nodes says nothing where an idle machine may be too small, or lack a label.
+    // Counting nodes is meaningless if an idle machine may be too small or lack a required label.
     let are_alike = !pool.is_unequal() && (demand.require == 0 || !state.machines().has_pool(id));
-    // Avoid a pool that has failed recently. Long after the failure it may have no runs of its own to probe it, so this
-    // run does.
+    // Avoid a pool that has failed recently. Long after the failure, let this run probe the pool, which may have no
+    // runs of its own to do so.
     let is_healthy =
         !state.has_failed(pool) || state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) <= input.now;
     let needed = if mutants::is(Mutant::MoveToFullPool) { 0 } else { count_nodes(pool, demand) };

@@ -145,7 +145,8 @@ impl<'a> PoolConstraints<'a> {
 
     /// Returns whether [`Self::is_guaranteed`] can hold for any demand of at least `min`.
     pub(crate) fn may_be_guaranteed(&self, run: RunId, min: &Demand) -> bool {
-        // A run that holds nothing of a resource has no guarantee on it, but a slightly larger one may.
+        // Round zero amounts up: a run that needs none of a resource has no guarantee on it, but a slightly larger run
+        // may.
         let need = match min.need {
             Need::Part(part) => {
                 Need::Part(Resources { vcpu: part.vcpu.max(1), gpu_milli: part.gpu_milli.max(1), ..part })

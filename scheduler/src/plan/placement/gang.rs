@@ -95,10 +95,10 @@ pub(crate) fn choose_among(
     let shares = share_out(&capacities, demand.members, topology)?;
     let mut chosen = Vec::with_capacity(demand.members as usize);
     for (mut hosts, mut share) in domains.into_iter().zip(shares) {
-        // The fullest nodes first. The sort is stable, so that equal nodes keep their order.
+        // Use the fullest nodes first. The sort is stable, so equal nodes keep their order.
         hosts.sort_by_key(|(_, times)| *times);
         if nodes.are_unequal() {
-            // Members go to machines with more GPUs only if the others are full.
+            // Use machines with more GPUs only when the smaller machines are full.
             hosts.sort_by_cached_key(|(node, _)| state.node(*node).map(|node| node.gpus.free().len()));
         }
         let begins = chosen.len();
@@ -107,7 +107,7 @@ pub(crate) fn choose_among(
             chosen.extend(std::iter::repeat_n(node, taken as usize));
             share -= taken;
         }
-        // Ranks follow the node numbers, so that neighbours stay neighbours when a gang starts anew.
+        // Assign ranks in order of node ID, so that neighbouring ranks stay neighbours when the gang restarts.
         chosen[begins..].sort_unstable();
     }
     debug_assert_eq!(chosen.len(), demand.members as usize, "every member needs a node");

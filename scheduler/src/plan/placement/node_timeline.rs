@@ -240,7 +240,7 @@ impl NodeTimeline {
             let active = holds.iter().filter(|hold| hold.is_active_at(time));
             active.flat_map(|hold| &hold.amount).fold(unreserved, NodeAmount::saturating_sub)
         };
-        // Attempts only end, so the free amount can shrink only when a hold begins.
+        // Running attempts can only free resources, so the free amount shrinks only when a hold begins.
         let begins = overlapping().map(|hold| hold.from).filter(|begin| *begin > from);
         let free = begins.fold(free_at(from), |free, begin| free.min(&free_at(begin)));
         let is_vacated = !self.has_unknown_end && self.steps.last().is_none_or(|(end, _)| *end <= from);

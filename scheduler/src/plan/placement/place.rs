@@ -146,7 +146,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             self.holder_turn.and_then(|turn| Some((turn, self.input.state.run(run)?)))
         {
             who.within = Some(turn.booking);
-            // A later booking must not keep a holder from its own, so the run may cross that one.
+            // Let the run cross later bookings, which must not keep a holder from using its own booking.
             who.lead = who.lead.min(found.crossing_lead());
         }
         who
@@ -165,7 +165,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             require: demand.require,
             exclusions,
         };
-        // Within a booking, openings also depend on whether the run needs GPUs.
+        // Bypass the cache within a booking, where the openings also depend on whether the run needs GPUs.
         if who.within.is_some() || !self.openings.contains_key(&key) {
             let without = self.without_labels(who.run, demand);
             self.openings.insert(
@@ -199,7 +199,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         self.unplaced.excluded.extend(&plan.over_quota);
         let (state, first) = (self.input.state, plan.commands.len());
         let is_queue_outdated = self.serve_holders(plan) || self.serve_claims(plan);
-        // An elastic claimant may borrow only what the queue leaves, so the queue must have its turn in the same pass.
+        // An elastic run that started on its claim may borrow only what queued runs leave over, so walk the queue in
+        // this same pass.
         let is_elastic = |id: &RunId| state.run(*id).is_some_and(|run| run.elastic().is_some());
         if !is_queue_outdated || self.started_claimants.iter().any(is_elastic) {
             self.walk_queue(&|_| true, plan);
@@ -207,7 +208,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             self.widen_starts(first, plan);
         }
         if is_queue_outdated {
-            // The queue still lists the elements that have just started, so the rest is left to the next pass.
+            // The queue still lists the elements that have just started, so leave the remaining stages to the next
+            // pass.
             plan.unfinished.insert(self.id);
             return Unplaced { constraints: self.unplaced.constraints, ..Unplaced::default() };
         }
@@ -273,7 +275,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
                 Some(SpreadChoice::NewNode) => {
                     self.unplaced.first_single.get_or_insert(run);
                     self.unplaced.apart += 1;
-                    // It is not blocked: later runs with the same demand may take the room that it leaves.
+                    // Do not report the run as blocked, because later runs with the same demand may use the capacity
+                    // that it skips.
                     group.remaining = 0;
                     return PlaceResult::Placed(placed);
                 }
@@ -329,7 +332,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             self.openings[&key].limit_hosts(&demand.need, self.nodes.pool(self.id)?.hosts(&demand.need));
         let forbidden = self.find_forbidden(run, demand);
         hosts.retain(|(node, _)| !forbidden.contains(node));
-        // VMs may hold several members of a run that asks for distinct nodes, but only if too few of them have room.
+        // A run that requests distinct nodes may still get several members on one VM, but only if too few VMs have
+        // capacity.
         let prefers_distinct = who.has_requirement && self.input.state.wants_distinct_nodes(run);
         let choose = |hosts: Vec<(NodeId, u32)>| {
             let distinct = prefers_distinct.then(|| hosts.iter().map(|(node, _)| (*node, 1)).collect());

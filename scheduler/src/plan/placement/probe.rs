@@ -32,8 +32,10 @@ pub(crate) fn can_start_in(
     let state = input.state;
     let Some(found) = state.run(run) else { return false };
     let demand = found.demand();
-    let is_limited = state.workspace_of(found.workspace).is_some_and(|own| own.room() < demand.members);
-    // It is not known on which nodes an earlier move lands, so only equal runs follow it in the same pass.
+    let is_limited =
+        state.workspace_of(found.workspace).is_some_and(|workspace| workspace.room() < demand.members);
+    // It is unknown which nodes the runs moved earlier in this pass will get, so only runs with the same demand may
+    // follow them.
     let earlier = || moved.iter().filter(|(_, to)| *to == pool).filter_map(|(run, _)| state.run(*run));
     if is_limited || earlier().any(|other| other.demand() != demand) {
         return false;
@@ -62,13 +64,14 @@ fn fits_behind_queue(
     pools: PoolsView<'_>,
 ) -> Option<()> {
     let (pool, nodes) = (input.state.pool(id)?, pools.nodes.pool(id)?);
-    // Most pools are simply full, which is cheap to see.
+    // Return early if the pool is simply full, which is common and cheap to check.
     nodes.last_host(&demand.need, demand.members.into(), input.silent)?;
     let view = PoolInPass { input, id, pool, nodes: pools.nodes };
     let excluded = find_excluded_nodes(input, pool, Some(nodes));
     let constraints = PoolConstraints::find(input, id, input.state.run_quota());
     let mut timeline = PoolTimeline::new(bookings::list_planned(input, id));
-    // Only the pool's own pass can tell whether a holder waits, so nothing is counted on to be lent.
+    // Only the pool's own pass knows whether a booking's holder is waiting, so assume that no booked resources can be
+    // borrowed.
     timeline.bookings.iter_mut().for_each(|booking| booking.is_recalled = true);
     let mut probe = Probe { view, nodes, excluded, constraints, timeline };
     if let Some(queue) = pools.queues.get(&id) {

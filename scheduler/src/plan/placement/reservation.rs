@@ -64,7 +64,7 @@ impl PoolTimeline {
     /// Returns whether the backfill `policy` allows a reservation for one more run of the queue.
     pub(crate) fn takes_reservations(&self, policy: Backfill) -> bool {
         let max = match policy {
-            // Without backfill no run may pass the first one, but its nodes must not be released.
+            // Even without backfill, the first run needs a reservation so that its nodes are not released.
             Backfill::None | Backfill::Easy | Backfill::Predicted => 1,
             Backfill::Conservative => MAX_RESERVATIONS,
         };
@@ -123,7 +123,8 @@ impl<'a> StartSearch<'a> {
             let coming = view.nodes.pool(view.id).into_iter().flat_map(PoolNodes::coming);
             search.new_nodes.extend(coming.map(|(since, _)| since.after(boot).max(now)));
             if growth > 0 {
-                // More nodes than the reservations and this run need make no difference: all would come at once.
+                // Add only as many new nodes as the reservations and this run need. More would not help, because all
+                // arrive at the same time.
                 let reserved: usize = timeline.reservations().iter().map(|other| other.future_nodes).sum();
                 let needed = request.demand.members.div_ceil(search.count_per_new_node()) as usize;
                 search
@@ -192,7 +193,7 @@ impl<'a> StartSearch<'a> {
         if ends.peek().is_none() && other_times.is_empty() {
             return None;
         }
-        // These counts ignore the reservations, so they only grow with time and are an upper bound.
+        // These counts ignore reservations, so they are an upper bound that only grows over time.
         let hosts = self.view.nodes.pool(self.view.id).map(|nodes| nodes.hosts(&demand.need));
         let mut counts: BTreeMap<NodeId, u32> =
             hosts.into_iter().flatten().filter(|(node, _)| !without.contains(node)).collect();
@@ -219,7 +220,7 @@ impl<'a> StartSearch<'a> {
     /// Returns the number of members that fit on `node` at the time `at`, ignoring reservations.
     fn count_unreserved(&self, node: NodeId, at: Millis) -> u32 {
         let need = &self.request.demand.need;
-        // The index knows when a node's last attempt ends, which saves building most timelines.
+        // The index knows when a node's last attempt ends, which avoids building the timelines of most nodes.
         let is_busy = || self.view.nodes.find_ready(node).is_none_or(|(_, clears)| clears > at);
         if (*need == Need::WholeNode || mutants::is(Mutant::ReserveEmptyNodes)) && is_busy() {
             return 0;
@@ -253,7 +254,7 @@ impl<'a> StartSearch<'a> {
         let nodes = self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing);
         let nodes = nodes.map(|(_, node)| node).filter(|node| !without.contains(node));
         let nodes = nodes.map(|node| (node, self.count_usable_when_empty(node))).filter(|(_, max)| *max > 0);
-        // A gang that needs one domain may find it anywhere in the pool.
+        // A gang that needs a single domain may find one anywhere in the pool, so consider all nodes.
         let considered = match demand.topology {
             Topology::Required => usize::MAX,
             Topology::Any | Topology::Preferred => demand.members as usize + SPARE_NODES_CONSIDERED,
@@ -307,7 +308,7 @@ impl<'a> StartSearch<'a> {
             let domain = self.view.input.state.node(host.node).map_or("", |node| &node.domain);
             domains.entry(domain).or_default().push(host);
         }
-        // New nodes may come near to any of the existing ones.
+        // New nodes may land in any domain, so count them towards each domain.
         let starts = domains.values().filter_map(|hosts| self.fill(at, hosts, new_nodes));
         starts.min_by_key(|start| (start.uncertain, start.future_nodes))
     }

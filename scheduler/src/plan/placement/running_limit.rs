@@ -89,7 +89,7 @@ impl RunningLimits {
             let Some(limits) = state.workspace_of(workspace) else {
                 return RunningLimit { all: 0, gang: None };
             };
-            // A workspace that may run nothing more has nothing to reserve.
+            // A workspace that is at its limit has no spare slots to reserve.
             let max_running = limits.limits.max_running.filter(|_| limits.room() > 0);
             let gang = max_running.and_then(|max_running| {
                 find_gang_to_reserve(input, index, growth, workspace, max_running, released)
@@ -137,8 +137,8 @@ fn find_gang_to_reserve(
             {
                 return false;
             }
-            // Ignore the topology for a whole branch: even if its smallest gang is scattered, a larger one may fit with new
-            // nodes.
+            // Ignore the topology when testing a whole branch: even if the free nodes are too far apart for its
+            // smallest gang, a larger gang may fit on new nodes.
             let demand = if demands.is_item() { min } else { Demand { topology: Topology::Any, ..min } };
             let fits =
                 fits_pool(input, pool, index.pool_nodes(id), &demand, growth.nodes(id, pool), released);
@@ -190,7 +190,8 @@ fn fits_pool(
     let capacity =
         nodes.map_or(0, |nodes| gang::members_that_fit(&gang::hosts(nodes, &demand.need, &excluded)));
     if capacity >= demand.members {
-        // There are enough nodes, if they are near enough to each other. It is unknown whether others would be.
+        // The existing nodes suffice if they are close enough together. Do not count on new nodes, whose domain is
+        // unknown.
         return demand.topology != Topology::Required
             || nodes.is_some_and(|nodes| gang::choose(input.state, nodes, demand, &excluded).is_some());
     }

@@ -197,7 +197,8 @@ impl PoolTimeline {
         let reserved = self.holds.keys().copied().filter(|node| self.is_restricted(*node, now, time));
         let excluding = self.bookings.iter().filter(|booking| booking.excludes(state, who, now));
         let booked = excluding.flat_map(|booking| booking.parts.keys().copied());
-        // The index knows neither the models of GPUs, nor the bounds of a booking, nor which members must be apart.
+        // The index does not know GPU models, booking boundaries or which members need distinct machines, so check the
+        // affected nodes individually.
         let ready = view.nodes.pool(view.id).filter(|_| who.has_requirement || who.within.is_some());
         let ready = ready.into_iter().flat_map(PoolNodes::free).map(|(_, node)| node);
         let uneven = ready.filter(|node| {

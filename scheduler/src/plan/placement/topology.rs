@@ -15,7 +15,7 @@ pub(crate) fn share_out(capacities: &[u32], members: u32, topology: Topology) ->
     match topology {
         _ if all < members.into() => None,
         Topology::Any => {
-            // Small gaps first, so that large ones stay whole.
+            // Fill the smallest domains first, to keep the large ones free.
             let mut order: Vec<usize> = (0..capacities.len()).collect();
             order.sort_by_key(|at| capacities[*at]);
             fill(&mut shares, capacities, &order, members);
@@ -27,7 +27,8 @@ pub(crate) fn share_out(capacities: &[u32], members: u32, topology: Topology) ->
         }
         Topology::Required => None,
         Topology::Preferred => {
-            // As few domains as possible: the largest ones, and for the rest the smallest that takes all of it.
+            // Use as few domains as possible: take the largest ones, then the smallest domain that holds all remaining
+            // members.
             let mut order: Vec<usize> = (0..capacities.len()).collect();
             order.sort_by_key(|at| Reverse(capacities[*at]));
             let mut left = members;

@@ -107,9 +107,10 @@ impl<'a> Unplaced<'a> {
             constraints.iter_mut().for_each(|constraints| constraints.refund_attempt(attempt));
             ended += 1;
         }
-        // A limit that was lowered below what runs gives no room until the excess has ended.
+        // If the limit was lowered below the number of running elements, stopping elements frees no slot until that
+        // excess is gone.
         let workspace = runs.first().and_then(|id| state.workspace_of(state.run(*id)?.workspace));
-        let excess = workspace.and_then(|own| own.running.checked_sub(own.limits.max_running?));
+        let excess = workspace.and_then(|limited| limited.running.checked_sub(limited.limits.max_running?));
         limit.refund(ended.saturating_sub(excess.unwrap_or(0)));
         Unplaced { queue: self.queue, constraints, limit, ..Unplaced::default() }
     }
@@ -151,7 +152,7 @@ impl<'a> Unplaced<'a> {
             self.walk_gangs(input, pool).next(|_| true).map(|gangs| gangs.first)
         };
         self.singles = match self.first_single {
-            // None of them lacks a node: those that wait may not run.
+            // No single run is short of a node: the waiting ones are all blocked by a limit.
             None if saw_whole_queue => 0,
             _ => self.singles_within(state, limit),
         };
@@ -179,7 +180,7 @@ impl<'a> Unplaced<'a> {
     }
 
     fn singles_within(&self, state: &State, limit: &RunningLimit) -> u64 {
-        // An unfinished pass may have looked at no run.
+        // `first_single` can be `None` if the pass ran out of steps before it visited any run.
         let max = self.first_single.map_or(limit.unreserved(), |first| limit.of(state, first));
         self.singles.min(max.into())
     }

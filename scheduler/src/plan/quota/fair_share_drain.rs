@@ -118,7 +118,7 @@ impl FairShareDrain {
         let is_enough = search.find_nodes(&mut donors, reserved_for, self.nodes_left);
         let taken = search.taken;
         let changed = search.changed;
-        // A failed search that took nodes has changed the donors: they are listed again next time.
+        // A failed search that took nodes has modified the donor list, so do not cache that list.
         if is_enough || !changed {
             self.donors.insert(quota_group, donors);
         }
@@ -127,7 +127,7 @@ impl FairShareDrain {
             return false;
         }
         self.nodes_left -= taken.len();
-        // Nodes that drain for fair share already need no command.
+        // Nodes that are already in a fair-share drain need no new command.
         let stays = |node: &NodeId| input.state.node(*node).is_some_and(|node| !node.gives_way());
         let pool = request.pool;
         plan.commands.extend(taken.into_iter().filter(stays).map(|node| PlanCommand::GiveWay { node, pool }));
@@ -209,13 +209,14 @@ impl<'a> DrainSearch<'a> {
             let Some(mut donor) = donors.pop() else { break };
             let Some(pool) = self.input.state.pool(donor.pool.0) else { continue };
             let account = pool.account();
-            // Earlier grants and drains may have lowered the share.
+            // Earlier grants and drains may have lowered the donor's share. If so, put the donor back with its current
+            // share.
             let share = self.projected.held.share(&account, 0);
             if share < donor.share {
                 donors.push(DonorPool { share, ..donor });
                 continue;
             }
-            // A quota account that cannot spare a node in one pool cannot spare one in its others.
+            // If a quota account cannot spare a node in one pool, it cannot spare one in its other pools either.
             let scope = self.refusal_scope(donor.pool.0, &account);
             let is_candidate = donor.pool.0 != self.request.pool
                 && (donor.idle > 0 || !refused.contains(&scope))
@@ -233,7 +234,7 @@ impl<'a> DrainSearch<'a> {
                         donors.push(donor);
                     }
                 }
-                // The idle nodes are used up: try the busy ones.
+                // The donor has no idle nodes left, so try its busy nodes.
                 None if is_candidate && donor.idle > 0 => donors.push(DonorPool { idle: 0, ..donor }),
                 None => {
                     if is_candidate {
@@ -245,7 +246,8 @@ impl<'a> DrainSearch<'a> {
         }
         donors.extend(skipped);
         let is_enough = self.has_quota();
-        // Several small nodes may have been taken before a large one that is enough alone.
+        // Put back the nodes that are not needed: several small nodes may have been taken before a large node that
+        // suffices alone.
         for at in (0..self.taken.len()).rev() {
             let node = self.taken[at];
             let Some(pool) = self.find_pool(node) else { continue };
@@ -311,7 +313,7 @@ impl<'a> DrainSearch<'a> {
         let needed = request.batch_vcpu();
         let vcpu = u64::from(pool.capacity().vcpu);
         if account.owner() == request.account.owner() {
-            // Nodes whose drain takes too long may stay, so they count for the receiver as they do for a donor.
+            // Nodes whose drain is overdue may end up staying, so count them for the receiver, just as for a donor.
             let slow = self.projected.slow.get(&request.pool).into_iter().flatten();
             let stay = slow.filter(|node| !self.projected.gone.contains(node)).count() as u64;
             return donor.has.saturating_sub(vcpu) >= request.has + stay * request.vcpu + needed;
@@ -331,14 +333,14 @@ impl<'a> DrainSearch<'a> {
     /// node is tried; the slow one is taken only if there is no other.
     fn next_node(&self, id: PoolId) -> Option<NodeId> {
         let free = |node: &NodeId| !self.projected.gone.contains(node);
-        // Idle nodes of a pool with queued runs are kept for those runs.
+        // Skip idle nodes, which a pool with queued runs keeps for those runs.
         let works = |node| self.input.state.node(node).is_some_and(|node| !node.is_idle());
         let usable =
             |(_, node): &(Millis, NodeId)| free(node) && works(*node) && !self.input.silent.contains(node);
         let mut nodes = self.index.pool_nodes(id)?.clearing().filter(usable).peekable();
         let mut slow = self.projected.slow.get(&id).into_iter().flatten().copied().filter(free);
         match (slow.next(), nodes.peek().copied()) {
-            // No expected end is known: nodes are tried in turn, by number.
+            // No node has a known end, so try the nodes round-robin by ID.
             (Some(last), Some((Millis::NEVER, _))) => {
                 nodes.map(|(_, node)| node).min_by_key(|node| (*node < last, *node))
             }

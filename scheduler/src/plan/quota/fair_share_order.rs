@@ -71,7 +71,8 @@ impl FairShareOrder {
         let request = &self.requests[at];
         *self.standings.entry((request.pool, request.batch)).or_insert_with(|| {
             let mut standing = quota.standing(&request.account, request.batch_vcpu(), self.now);
-            // A request within its team's own quota comes before all that borrow, whatever the rest of its workspace uses.
+            // A request within its team's nominal quota goes before all borrowers, even if its workspace as a whole is
+            // borrowing.
             let (borrows, share) = standing.workspace;
             if borrows && standing.claim().is_some() && quota.owned(&request.account) > 0 {
                 standing.workspace = (false, share);

@@ -43,7 +43,7 @@ pub(crate) fn grant(input: &PlanInput<'_>, index: &Index, mut requests: Vec<Node
     if let [single] = requests.as_mut_slice() {
         grants.grant_at_once(single, plan);
     }
-    // Shares are compared per VM family, so a large share of one does not delay grants in another.
+    // Shares are compared per VM family, so a large share of one family does not delay grants in another.
     let mut groups: BTreeMap<QuotaGroup, Vec<NodeRequest>> = BTreeMap::new();
     for request in requests.into_iter().filter(|request| request.nodes > 0) {
         groups
@@ -108,14 +108,15 @@ impl QuotaGrants<'_> {
             self.reserved_for.insert(request.account.clone());
         } else {
             self.refused.insert(requester, request.batch);
-            // A gang that has lost its quota in this pass no longer holds back the runs behind it.
+            // If the gang lost its quota to another request in this pass, replan its pool, because the gang no longer
+            // holds back the runs behind it.
             let quota = self.input.state.quota();
             if request.batch > 1 && quota.room(&request.account, request.vcpu, self.now) >= request.batch {
                 plan.holds.insert(request.pool);
             }
             return false;
         }
-        // Nodes that were taken for this batch may leave more quota than it needs.
+        // Nodes taken for this batch may free more quota than it needs, so refused requests get another chance.
         self.refused.clear();
         self.quota.grant(&request.account, request.batch_vcpu(), self.now);
         if let Some(projected) = &mut self.projected {
@@ -127,7 +128,7 @@ impl QuotaGrants<'_> {
     /// Returns `true` if the quota for one batch of `request` will become free, reclaiming or draining nodes if that is
     /// necessary.
     fn will_have_quota(&mut self, request: &NodeRequest, plan: &mut Plan) -> bool {
-        // Only time renews a budget.
+        // A budget resets without any event, so schedule a pass for that time.
         if let Some(span) = self.quota.resets_in(&request.account, self.now) {
             plan.look_again_at(self.now.time.after(span));
         }
@@ -157,7 +158,7 @@ impl QuotaGrants<'_> {
         let input = self.input;
         let index = self.index;
         let gives_way = |node| input.state.node(node).is_some_and(|node| node.gives_way());
-        // After an unfinished pass not all requests are known.
+        // After an unfinished pass, some requests may be missing, so a drain may only appear unneeded.
         let is_known = plan.unfinished.is_empty() && input.drain == DrainMode::No;
         if is_known && (self.projected.is_some() || index.leaving_nodes().any(gives_way)) {
             let projected =

@@ -102,7 +102,7 @@ pub(crate) fn shed(input: &PlanInput<'_>, plan: &mut Plan) {
             }
             refund(&mut quota, node);
             plan.over_quota.insert(*id);
-            // A change in another pool can spare this node.
+            // Replan this pool, because a change in another pool can bring this node back within quota.
             plan.holds.insert(node.pool);
             if node.is_idle() {
                 plan.commands.push(PlanCommand::ReleaseNode { node: *id, reason: ReleaseReason::PoolShrunk });

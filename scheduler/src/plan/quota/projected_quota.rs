@@ -60,7 +60,7 @@ impl ProjectedQuota {
         let until = if node.serves() {
             Millis::NEVER
         } else if node.gives_way() && node.clears < Millis::NEVER {
-            // All runs on the node have an `expected_time`, so wait until the last should end.
+            // All runs on the node have an `expected_time`, so wait until the last run is expected to end.
             node.since.after(LEAVE_TIMEOUT).max(node.clears)
         } else {
             node.since.after(LEAVE_TIMEOUT)
@@ -90,7 +90,7 @@ impl ProjectedQuota {
 
     /// Adds to the projections `vcpu` vCPUs that `account` gets, now or as soon as they are free.
     pub(crate) fn grant(&mut self, account: &Account, vcpu: u64) {
-        // Quota that waits for a fair-share drain gives no claim: no run is stopped for it.
+        // Quota that depends on a fair-share drain is left out of `soon`, so that no run is stopped to reclaim it.
         let soon = u64::try_from(self.soon.available(account, self.now)).unwrap_or(0).min(vcpu);
         self.soon.grant(account, soon, self.now);
         self.later.grant(account, vcpu, self.now);

@@ -64,14 +64,14 @@ impl QuotaReclaim {
         let Some(claim) = standing.claim() else { return false };
         let (team_borrows, _) = standing.own;
         let claim = ReclaimScope { other_workspaces: claim == Claim::Region, siblings: !team_borrows };
-        // Changes on the nodes of others mark their pools and not this one, so it must be planned again before long.
+        // Changes on other pools' nodes do not mark this pool as dirty, so replan it periodically.
         plan.waits = true;
         let known = self.candidates.remove(&request.pool).filter(|(scope, _)| *scope == claim);
         let candidates = match known {
             Some((_, candidates)) => candidates,
             None => reclaimable_nodes(input, index, request, claim, &mut projected.soon, plan),
         };
-        // Taken nodes stay in the list: one that is spared later may be taken again.
+        // Taken nodes stay in the cached list, because a node that is later spared may be taken again.
         let left = candidates.iter().filter(|candidate| !projected.gone.contains(&candidate.node));
         let taken = choose_fewest(input, request, left, &mut projected.soon);
         self.candidates.insert(request.pool, (claim, candidates));
@@ -122,7 +122,7 @@ fn reclaimable_nodes(
             plan.look_again_at(at);
         }
     }
-    // A node on which this pass starts a run is not idle, and its run would be lost.
+    // Skip nodes on which this pass starts a run. They are no longer idle, and reclaiming them would lose that run.
     let starting = collect_starting_nodes(plan);
     nodes.retain(|candidate: &ReclaimCandidate| !starting.contains(&candidate.node));
     nodes.sort_unstable();
@@ -160,7 +160,7 @@ fn choose_fewest<'a>(
         if has_quota(quota) || taken.len() >= NODES_PER_BATCH {
             break;
         }
-        // An account that has no more than its own quota by now gives nothing.
+        // Skip a node whose account is no longer borrowing once the nodes taken so far are gone.
         if pool_of(candidate).is_some_and(|pool| quota.may_go(&pool.account(), &request.account)) {
             count(quota, candidate, Quota::refund);
             taken.push(*candidate);

@@ -36,7 +36,7 @@ pub(crate) fn nodes_for_singles(
 /// largest first.
 fn nodes_for(singles: impl Iterator<Item = (Need, u64)>, capacity: &Resources, max: u64) -> u64 {
     let mut nodes: u64 = 0;
-    // Partly filled nodes, by free capacity.
+    // The number of partly filled nodes for each amount of free capacity.
     let mut open: BTreeMap<Resources, u64> = BTreeMap::new();
     for (need, mut waiting) in singles {
         let part = match &need {
@@ -46,7 +46,7 @@ fn nodes_for(singles: impl Iterator<Item = (Need, u64)>, capacity: &Resources, m
             }
             Need::Part(part) => part,
         };
-        // What is left of a node sorts before what it had, so no node is met twice.
+        // A node's remaining capacity sorts before its previous capacity, so the search never visits a node twice.
         let mut from = Bound::Included(*part);
         let has_capacity = |(free, _): &(&Resources, &u64)| free.fits(part) && times(free, part) > 0;
         while waiting > 0

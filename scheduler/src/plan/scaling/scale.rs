@@ -50,7 +50,7 @@ pub(crate) fn scale(
     };
     let state = input.state;
     let release = |node, reason| PlanCommand::ReleaseNode { node, reason };
-    // An unreachable machine that joined may come back, so it is kept unless it was revoked.
+    // A joined machine that is unreachable may come back, so keep it unless it was revoked.
     let is_revoked = |node: &NodeId| state.machines().node(*node).is_some_and(|machine| machine.is_revoked);
     let goes = |node: &NodeId| pool.deleting || !state.is_own_machine(*node) || is_revoked(node);
     plan.commands.extend(nodes.unusable().filter(goes).map(|node| release(node, ReleaseReason::Unusable)));
@@ -106,7 +106,7 @@ pub(crate) fn drain(input: &PlanInput<'_>, nodes: Option<&PoolNodes>, plan: &mut
     let cordoned =
         |is_busy: bool| nodes.cordoned().filter(move |(busy, _)| *busy == is_busy).map(|(_, id)| id);
     let free = free.chain(nodes.unusable()).chain(nodes.drained()).chain(cordoned(false));
-    // Machines that joined stay members while the cluster is stopped.
+    // Joined machines stay in their pools while the cluster is stopped.
     let free = free.filter(|node| !input.state.is_own_machine(*node));
     let release = |node, reason| PlanCommand::ReleaseNode { node, reason };
     plan.commands.extend(free.map(|node| release(node, ReleaseReason::Drained)));
@@ -182,18 +182,18 @@ fn plan_node_requests(
     let mut supply = NodeSupply { coming, open, growth, limit: unplaced.limit };
     let batches = plan_gang_requests(input, nodes, pool, unplaced, &mut supply, plan);
     let extra = unplaced.scattered.map_or(0, |gang| count_extra_nodes(input, gang, &mut supply, plan));
-    // Nodes that a gang requests beyond the present quota may never come, so they are not counted.
+    // This excludes nodes that a gang requests beyond the current quota, because they may never arrive.
     let requested = open - supply.open;
     let NodeSupply { coming: spare, open, limit, growth: unclaimed } = supply;
     let max = open.min(max_grantable(input.state, pool, growth)) + spare;
     let needed = unplaced.nodes_for_singles(input.state, pool, &limit, max);
     let singles = needed.saturating_sub(spare).max(below.saturating_sub(requested)).min(open);
-    // Elastic runs only get free quota, and only what the waiting runs leave of it.
+    // Elastic runs grow only into quota that is still free after the waiting runs are served.
     let borrowed = unplaced.elastic_nodes.saturating_sub((spare + singles).saturating_sub(needed));
     let extra = extra + borrowed.min(open.min(unclaimed.saturating_sub(extra)).saturating_sub(singles));
     let account = pool.account();
     let vcpu = u64::from(pool.capacity().vcpu);
-    // Cordoned nodes hold quota, and count for a pool's share as they do for that of its owner.
+    // Cordoned nodes still hold quota, so they count towards the pool's share, as they do towards its owner's.
     let cordoned = nodes.map_or(0, |nodes| nodes.cordoned().count() as u64);
     let has = vcpu * (u64::from(serving) + cordoned);
     let refusals = input.state.scarce().of(pool).map_or(0, |(_, scarce)| scarce.refusals);
@@ -249,7 +249,7 @@ fn plan_gang_requests(
     let mut batches = Vec::new();
     let mut used: u64 = 0;
     let mut gangs = unplaced.walk_gangs(input, pool);
-    // Of the batches that exceed the present quota: their sum, and the smallest.
+    // The sum and the minimum of the batches that exceed the current quota.
     let mut unmet = 0;
     let mut smallest = u64::MAX;
     while batches.len() < GANGS_PER_PASS {
@@ -272,7 +272,7 @@ fn plan_gang_requests(
         }
         let each @ 1.. = u64::from(each) else { continue };
         let hosts = hosts.into_iter().filter(|(node, _)| !input.silent.contains(node));
-        // Nodes that one gang will use are not counted for the next.
+        // Capacity that an earlier gang will use is not available to this gang.
         let mut capacity = hosts.map(|(_, times)| u64::from(times)).sum::<u64>().saturating_sub(used);
         let members = u64::from(*members);
         for _ in 0..*count {
@@ -349,10 +349,10 @@ fn release_idle(
         serving -= nodes.idle().filter(|(_, node)| over_quota.contains(node)).count() as u32;
     }
     let coming = nodes.coming().filter(|_| pool.deleting);
-    // Nodes that are reserved for a waiting run are not idle, unless the pool has too many.
+    // Nodes that are reserved for a waiting run do not count as idle, unless the pool has to shrink.
     let shrinks = |serving| pool.deleting || serving > settings.max_instances;
     let kept = |node: &NodeId| unplaced.kept.contains(node) || input.silent.contains(node);
-    // The gang for which the nodes stood idle, if it waited all that time.
+    // Attribute a node's idle time to the first waiting gang, if that gang was queued for all of that time.
     let gang = unplaced.first_gang.or(unplaced.scattered.map(|gang| gang.run));
     let gang = gang.and_then(|run| Some((run, input.state.run(run)?.queued)));
     let held_for = |since| gang.filter(|(_, queued)| *queued <= since).map(|(run, _)| run);

@@ -26,7 +26,7 @@ pub(crate) fn delete_unused(input: &PlanInput<'_>, plan: &mut Plan) {
         is_empty && state.pool_drain(*id).is_none() && state.is_as_created_for_runs(*id, pool)
     });
     for (id, pool) in empty {
-        // Runs may still move here from a pool for which this one stands in.
+        // Runs may still move here from any pool that has this pool as a fallback, so their use counts too.
         let before = state.pools().filter(|(other, before)| *other == id || may_move(before, pool));
         let due = before.map(|(_, pool)| last_use(pool, now)).max().unwrap_or_default().after(unused);
         if due > now {

@@ -54,7 +54,7 @@ pub(super) fn defragment(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, plan: &m
     if cooldown_ends(view.pool) > view.input.now {
         return plan.look_again_at(cooldown_ends(view.pool));
     }
-    // Moves free nothing, so they help only a run that would fit if all free capacity were on one node.
+    // Moves free no capacity, so they help only a run that would fit if all free capacity were on one node.
     let free = nodes.free().fold(Resources::default(), |sum, (free, _)| sum.plus(&free));
     let query = ChallengerQuery { max_need: free, sort_key: None, max_runs: RUNS_PER_PASS };
     for (id, run) in query.list_runs(view, unplaced, plan) {
@@ -113,7 +113,8 @@ impl MoveSearch<'_> {
         };
         let nodes =
             self.nodes.free().map(|(free, node)| (is_claimed(node), Reverse((free.gpu_milli, free)), node));
-        // The emptiest nodes may all lie in different domains.
+        // Do not cap the list for a gang that needs a single domain, because the emptiest nodes may all be in different
+        // domains.
         let is_bounded = self.run.demand().topology != Topology::Required;
         let max = if is_bounded { self.run.members() as usize + CHOICES_PER_RUN } else { usize::MAX };
         let sorted = nodes.collect::<BTreeSet<_>>().into_iter().map(|(.., node)| node);
@@ -169,7 +170,7 @@ impl MoveSearch<'_> {
             .reservations()
             .iter()
             .find(|other| other.run == self.id && other.from > now);
-        // An attempt without a known end is assumed to run for as long again as it has.
+        // Assume that an attempt without a known end is halfway done.
         let find_rest = |attempt: &Attempt| match attempt.until {
             until if until > now && until != Millis::NEVER => until.since(now),
             _ => now.since(attempt.placed),

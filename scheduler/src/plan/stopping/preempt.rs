@@ -86,7 +86,7 @@ pub(crate) fn preempt(
     if is_resting {
         plan.look_again_at(cooldown_ends(view.pool));
     }
-    // A claim can be taken over during the rest, since that stops nothing more.
+    // A claim can be taken over even during the cooldown, because that stops no additional run.
     let has_claims = timeline.reservations().iter().any(|reservation| reservation.is_claim);
     if (is_resting && !has_claims) || nodes.coming().next().is_some() {
         return;
@@ -115,7 +115,7 @@ pub(crate) fn preempt(
         }
         return;
     }
-    // A run that is spared because it has just started is not spared for ever.
+    // Replan when the protection of a recently started run expires.
     if let Some(at) = victims::next_stoppable_at(state, view.pool, nodes, now) {
         plan.look_again_at(at);
     }

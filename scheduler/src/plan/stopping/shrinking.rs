@@ -45,7 +45,7 @@ impl<'a, 'q> ShrinkSearch<'a, 'q> {
         let (mut borrowers, mut is_resizing) = (BTreeSet::new(), false);
         for (id, run) in running.iter().filter_map(|id| Some((*id, state.run(*id)?))) {
             is_resizing |= state.is_resizing(run);
-            // Children may be running in the places of their parent.
+            // Do not shrink a run with unfinished children, which may be running in its members' places.
             let borrows = run.list_borrowed_members().next().is_some() && state.trees.open_children(id) == 0;
             let Some(members) = state.list_steady_members(run).filter(|_| borrows) else { continue };
             let stoppable_at = members[0].placed.after(view.pool.settings.policy.min_run_time);
@@ -84,7 +84,7 @@ impl<'a, 'q> ShrinkSearch<'a, 'q> {
         let is_limited = !self.unplaced.allows(state, id, run, &[]);
         let hosts: BTreeSet<NodeId> = self.list_borrowed_members().map(|attempt| attempt.node).collect();
         let ready = view.nodes.pool(view.id).into_iter().flat_map(PoolNodes::free).map(|(_, node)| node);
-        // A single run that only lacks a place has already been tried on the other nodes.
+        // If a single run lacks only capacity, placement has already tried the nodes without borrowed members.
         let mut nodes = ready.filter(|node| is_limited || run.members() > 1 || hosts.contains(node));
         let constraints = relieved.constraints.as_ref();
         let choice = search_places(view, self.unplaced, constraints, id, &mut nodes, &list_victims, None)?;
@@ -99,7 +99,7 @@ impl<'a, 'q> ShrinkSearch<'a, 'q> {
             return None;
         }
         plan.commands.extend(shrunk.into_iter().map(|run| PlanCommand::Resize { run, by: Some(id) }));
-        // A claim needs its quota at once. Without one, the run still comes before any borrowed member.
+        // A claim needs its quota immediately. Even without a claim, the run starts before any borrowed member.
         if is_allowed {
             plan.commands.push(PlanCommand::Claim { run: id, nodes: choice.nodes });
         }

@@ -169,7 +169,8 @@ impl<'a> Tenures<'a> {
             let (debt, gang) = self.find_debt(victim.fence, team)?;
             gang.is_none_or(|gang| !gangs.contains(&gang)).then_some(debt)
         };
-        // Of each team, the largest victim is the one that may go beyond the excess, and the cheapest among equals.
+        // For each team, only the largest victim may exceed the amount that the team borrows. Ties go to the cheapest
+        // victim.
         let mut last: BTreeMap<TeamAccount<'a>, (Reverse<u64>, Victim)> = BTreeMap::new();
         for (victim, debt) in victims
             .iter()

@@ -74,7 +74,8 @@ impl VictimSearch<'_> {
                 *choice = smaller;
             }
         }
-        // Members of one gang on several nodes are separate victims, although all of them stop with the first.
+        // A gang's members on different nodes are listed as separate victims, although stopping one member stops them
+        // all.
         let victims: BTreeSet<Fence> =
             chosen.iter().flat_map(|choice| &choice.victims).map(|victim| victim.fence).collect();
         let nodes: BTreeMap<NodeId, u32> =
@@ -152,7 +153,8 @@ impl VictimSearch<'_> {
         let mut unplaced = self.demand.members;
         let (mut chosen, mut victims) = (Vec::new(), Vec::new());
         for choice in choices {
-            // The last node needs to hold only the remaining members, and earlier victims count against what a team borrows.
+            // Recompute the choice if the node needs to hold fewer members, or if earlier victims already count against
+            // what a team borrows.
             let is_outdated = choice.members > unplaced || !victims.is_empty();
             let choice =
                 if is_outdated { self.choose_on_node(choice.node, unplaced, &victims) } else { Some(choice) };

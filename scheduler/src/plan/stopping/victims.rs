@@ -96,7 +96,7 @@ pub(crate) fn rate_victim(state: &State, fence: Fence, now: Millis) -> Option<Vi
     } else {
         Protection::None
     };
-    // If one member of a gang stops, all others lose their work too.
+    // If one member of a gang stops, all other members lose their work too.
     let members = u64::from(run.members());
     let millionths = u128::from(attempt.resources.dominant_part(pool.capacity()));
     let vcpu = millionths * u128::from(pool.capacity().vcpu) * u128::from(members);

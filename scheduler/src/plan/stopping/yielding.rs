@@ -36,7 +36,7 @@ pub fn find_fresh_time(share: Millis) -> Millis {
 /// Returns whether the run `id` can be stopped and resumed with no effect other than the delay.
 pub(crate) fn is_interruptible(state: &State, id: RunId) -> bool {
     let is_attended = state.settings(id).is_some_and(|settings| settings.is_session || settings.is_service);
-    // A parent may have lent its place to its children, and a deadline allows for no wait.
+    // A parent may have lent its place to its children, and a run with a deadline cannot afford to wait.
     let is_tied = state.trees.open_children(id) > 0 || state.run(id).is_none_or(|run| run.is_timed());
     !is_attended && !is_tied
 }
@@ -70,7 +70,7 @@ fn list_fresh_attempts(view: PoolInPass<'_>, share: Millis) -> BTreeMap<Fence, u
             state.run(attempt.slot.run).filter(|run| run.pool == view.id && !fresh.contains_key(&fence));
         let Some((run, level)) = run.zip(find_yielding_level(state, attempt, share, now)) else { continue };
         let members = || run.elements.placed().filter(|_| run.gang().is_some()).map(|(_, fence)| fence);
-        // In many gangs only one member saves. Those that do must all have saved just now.
+        // In many gangs only one member saves checkpoints. Every member that does save must have just saved one.
         let is_ready =
             |member: &Attempt| member.stopping.is_none() && (!has_saved(member) || is_fresh(member));
         if members().filter_map(|fence| state.attempt(fence)).all(is_ready) {

@@ -100,7 +100,7 @@ impl State {
         if self.run_quota.is_empty() {
             return;
         }
-        // A queue is rebuilt after changes that do not name their runs.
+        // An `Order` update does not name the affected runs, so recount everything.
         if changes.iter().any(|change| matches!(change, IndexUpdate::Order(_))) {
             self.run_quota = self.recount_quota();
             return;

@@ -379,7 +379,7 @@ impl State {
 fn describe_configuration(command: &ConfigCommand) -> Description {
     let (action, target) = match command {
         ConfigCommand::Set { key, value: None } => ("config.unset", key.clone()),
-        // A table can hold a URL with a password.
+        // Omit the value, because a table can contain a URL with a password.
         ConfigCommand::Set { key, value: Some(value) } if value.starts_with('{') => {
             ("config.set", key.clone())
         }
@@ -414,7 +414,7 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
         AssetChange::Label { labels, .. } if let Some(paused) = labels.get(crate::asset::PAUSED) => {
             (if paused.is_some() { "pause" } else { "resume" }, None)
         }
-        // Without their values, which may be long.
+        // Record only the keys, because the values may be long.
         AssetChange::Label { labels, .. } => {
             ("label", Some(labels.keys().cloned().collect::<Vec<_>>().join(", ")))
         }

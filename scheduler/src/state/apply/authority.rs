@@ -38,7 +38,7 @@ impl State {
 
     pub(super) fn on_node_certified(&mut self, node: NodeId, by: ContentId, context: &mut ApplyContext<'_>) {
         if self.nodes.contains(&node) && self.authority.record_certificate(node, by) {
-            // The leader has to give it a new certificate.
+            // Wake the leader, which has to issue the node a new certificate.
             context.touch(IndexUpdate::Controllers);
         }
     }

@@ -78,7 +78,7 @@ impl State {
         }
         self.check_booking_holder(booking)?;
         self.check_booked_resources(booking, pool)?;
-        // The holder's runs may be on the chosen GPUs already, so a change keeps them as far as they still suit.
+        // The holder's runs may already use the chosen GPUs, so an updated booking keeps those that are still suitable.
         let gpus = known.filter(|known| known.pool == pool).map(|known| known.gpus.clone());
         let gpus =
             gpus.filter(|_| matches!(booking.resources, BookedResources::Gpus { .. })).unwrap_or_default();

@@ -169,7 +169,7 @@ impl State {
         for run in [id].into_iter().chain(self.descendants(id)) {
             self.settings.change(run, |settings| settings.keep_until = until);
         }
-        // A run that is no longer kept may be due to be dropped.
+        // A run that is no longer kept may already be due for removal.
         context.touch(IndexUpdate::Run(id));
         Ok(Outcome::Done)
     }
@@ -192,7 +192,8 @@ impl State {
             RunQuotaKey::from_machines_key(key).filter(|_| self.version >= version::SHARED_POOLS)
         {
             self.set_run_quota(&RunQuotaChange::new(of_runs, allowance), context)?;
-            // Earlier versions stored this allowance among those of VMs, where it had no effect.
+            // Earlier machine versions stored this allowance in the VM quota, where it had no effect, so remove it
+            // there.
             self.quota.set(key, None, now);
         } else if allowance.is_some() || !mutants::is(Mutant::KeepLimit) {
             self.quota.set(key, allowance, now);
@@ -480,7 +481,7 @@ impl State {
             .ok_or_else(unknown)?;
         let pool = self.pools.get_mut(&id).ok_or_else(unknown)?;
         if pool.deleting {
-            // The pool is being deleted already, and waits for its last run to end.
+            // The pool is already being deleted, and is waiting for its last run to end.
             return Ok(Outcome::Done);
         }
         if pool.open_runs > 0 && !force {

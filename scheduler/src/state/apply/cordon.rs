@@ -74,7 +74,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let outcome = self.drain_node_for_client(id, reason, context)?;
-        // A machine that is away has no runs.
+        // A lost machine is not cordoned and has no runs, so it needs no deadline.
         if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.is_cordoned()) {
             node.drain_deadline = Some(WallMicros(self.wall.0.saturating_add(time.0.saturating_mul(1000))));
         }
@@ -151,7 +151,7 @@ impl State {
         let id = self.open_pool(workspace, name)?;
         let reason = shortened(reason);
         self.drained_pools.insert(id, reason.clone());
-        // Nodes that a client drained alone stay drained when the pool is resumed.
+        // Skip nodes that a client drained individually, so that they stay drained when the pool is resumed.
         let with_pool = |node: &Node| {
             node.is_ready() || matches!(node.phase, NodePhase::Cordoned { with_pool: true, .. })
         };

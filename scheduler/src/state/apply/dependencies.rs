@@ -56,7 +56,7 @@ impl State {
     fn list_milestones(&self, id: RunId) -> impl Iterator<Item = (RunId, &AfterMilestone, Option<bool>)> {
         self.settings(id).into_iter().flat_map(|settings| &settings.milestones).filter_map(move |after| {
             let (first, run) = self.runs.find(self.runs.get(id)?.workspace, &after.run)?;
-            // A later run may have taken the name of a deleted one.
+            // Ignore a newer run that has reused the name of a deleted prerequisite.
             (first < id).then(|| (first, after, judge_milestone(run, after.milestone)))
         })
     }

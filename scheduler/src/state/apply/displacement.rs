@@ -26,7 +26,7 @@ impl State {
             || victims.iter().filter_map(find_running).filter_map(|attempt| self.run(attempt.slot.run));
         let pool = runs().next()?.pool;
         let is_valid = match by {
-            // A client may have deleted the booking since the plan.
+            // A client may have deleted the booking since this was planned.
             None => self.list_pool_bookings(pool).next().is_some(),
             Some(by) => {
                 self.run(by)?.startable() > 0
@@ -110,7 +110,7 @@ impl State {
         if attempt.stopping.is_none() && matches!(end, End::Succeeded | End::Exited { .. } | End::TimedOut) {
             return self.learn_run_time(id, before.served.after(ran));
         }
-        // The elements of an array are interrupted one by one, so the run keeps their mean.
+        // The elements of an array are interrupted individually, so the run records their mean service time.
         let served = before.served.after(Millis(ran.0 / u64::from(run.elements.count() / run.members())));
         let change = |extras: &mut RunExtras| {
             extras.service.served = served;

@@ -242,7 +242,7 @@ impl State {
         let region = pool.settings.region.clone();
         let tier = pool.settings.tier;
         let source = match scarce {
-            // Out of stock: only this pool waits, as after any VM that could not be created.
+            // A stock-out makes only this pool back off, like any other failure to create a VM.
             Scarcity::Stock if coming => return self.on_node_failed(id, reason, context),
             Scarcity::Stock => return,
             Scarcity::Family => Source::Family { region, family: pool.settings.size.family.clone(), tier },
@@ -252,7 +252,7 @@ impl State {
             self.scarce.refused(source, self.now, reason.chars().take(agreed::REASON).collect());
         }
         context.touch(IndexUpdate::Quota);
-        // The shortage holds for all pools, even if this node is no longer being created.
+        // The shortage was recorded above in any case, but only a node that is still being created can fail.
         if coming {
             self.set_phase(id, NodePhase::Unusable { reason: reason.to_owned() }, context);
             self.record_node(id, NodeChange::Failed { reason: reason.to_owned() }, context);

@@ -106,7 +106,8 @@ impl State {
         let pool = self.node(id)?.pool;
         let name = |run: RunId| self.run(run).map_or_else(|| run.to_string(), |run| run.name.to_string());
         let evidence = self.outcomes.get(&pool)?.evidence_against(id, &name)?;
-        // A short quarantine may become a long one.
+        // An already quarantined node needs no `may_quarantine` check, because its short quarantine is only being
+        // extended.
         if self.set_aside_until(id).is_none() && !self.may_quarantine(id) {
             return None;
         }
@@ -117,7 +118,7 @@ impl State {
         };
         self.cordon(id, false, &reason, context);
         self.notify_quarantine(id, &reason);
-        // These failures are explained now, so they must not count against the other nodes of their gangs.
+        // These failures are attributed to this node, so they must not count against the other nodes of the same gangs.
         self.outcomes.get_mut(&pool)?.forget(id);
         let until = Some(self.now.after(Millis::seconds(LONG_QUARANTINE_DAYS * 86_400)));
         self.failing
@@ -159,7 +160,7 @@ impl State {
         match reported {
             Some(End::Succeeded) => self.note_success(attempt, context),
             Some(End::Stopped | End::GivenBack { .. }) => {}
-            // Its next attempt should try another node.
+            // The next attempt of a stalled run should try another node.
             Some(End::Stalled { .. }) => self.avoid_node(attempt),
             Some(_) if attempt.stopping.is_none() => self.note_failure(attempt),
             Some(_) | None => {}
@@ -177,7 +178,7 @@ impl State {
             past.own_failures += u32::from(had_failed);
             past.works_elsewhere = !past.failed_on.is_empty() && (past.works_elsewhere || !had_failed);
         }
-        // A success ends a streak, but does not refute a high rate of failures.
+        // A success ends a streak of failures, but does not lift a quarantine for a high failure rate.
         if self.quarantine_evidence(attempt.node).is_none()
             && self.failing.remove(&attempt.node).is_some_and(|failing| failing.until.is_some())
         {
@@ -196,14 +197,15 @@ impl State {
 
     fn note_failure(&mut self, attempt: &Attempt) {
         self.avoid_node(attempt);
-        // Members of a gang fail together, whichever node is the cause.
+        // The members of a gang fail together, so their failure does not show which node is at fault.
         if self.run(attempt.slot.run).is_none_or(|run| run.gang().is_some()) {
             return;
         }
         let mut failing = self.failing.remove(&attempt.node).unwrap_or_default();
         failing.failures.retain(|(slot, _)| *slot != attempt.slot);
         if failing.failures.len() >= REMEMBERED {
-            // Drop one from the middle. The oldest failures matter, since their runs are the first to succeed elsewhere.
+            // Drop a failure from the middle. The oldest failures matter, because their runs are the first to succeed
+            // elsewhere.
             failing.failures.remove(REMEMBERED / 2);
         }
         failing.failures.push((attempt.slot, self.now.since(attempt.placed)));
@@ -241,7 +243,8 @@ impl State {
         let outlasts = |other: &Attempt| {
             !past.failed_on.contains(&other.node) && self.now.since(other.placed) > lasted.after(lasted)
         };
-        // One element alone is no evidence before it has succeeded: its next attempt may only be slower to start.
+        // A single-element run counts as evidence only once it has succeeded, because its next attempt may just be
+        // slower to start.
         let mut running = run.elements.placed().filter_map(|(_, fence)| self.attempts.get(&fence));
         !is_flaky
             && past.failed_on.len() <= max

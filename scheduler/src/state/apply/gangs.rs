@@ -42,7 +42,7 @@ impl State {
         if !self.has_quota_for(id, places) {
             return None;
         }
-        // A provider may have named the domain of a node since the plan.
+        // The provider may have reported a node's domain since this was planned.
         let domain = |place: &Place| self.nodes.get(&place.node).map(|node| &node.domain);
         if self.version >= version::GANG_DOMAINS
             && run.gang()?.topology == Topology::Required
@@ -64,7 +64,7 @@ impl State {
             debug_assert!(fence.is_some(), "member {element} of {id} does not fit, although the gang does");
             fences.push(fence?);
         }
-        // Each member gets the addresses of all, so none is told before all are placed.
+        // Each member receives the addresses of all members, so send the starts only after all are placed.
         for fence in fences {
             self.send_start(fence, context);
         }
@@ -94,14 +94,14 @@ impl State {
         let Some(extras) = run.terms.as_mut() else { return verdict };
         match (verdict, extras.restart) {
             (AttemptVerdict::Ended(ending), _) if canceled => AttemptVerdict::Ended(ending),
-            // The gang is starting again, so the member is queued however it ended.
+            // The gang is restarting, so the member is requeued regardless of how it ended.
             (_, Some(tries)) => {
                 debug_assert!(!canceled, "{slot:?} is requeued although its gang was cancelled");
                 AttemptVerdict::Requeued(tries)
             }
             (AttemptVerdict::Ended(Ending::Completed), None) => AttemptVerdict::Ended(Ending::Completed),
             (AttemptVerdict::Ended(ending), None) => {
-                // The others cannot continue without this member.
+                // The other members cannot continue without this member.
                 run.cancel_requested = true;
                 self.stop_other_members(slot, context);
                 AttemptVerdict::Ended(ending)
@@ -148,7 +148,7 @@ impl State {
         };
         let placed: Vec<(u32, Fence)> = run.elements.placed().collect();
         let first = placed.first().map_or(0, |(_, fence)| fence.0);
-        // The port must change from entry to entry, and between the gangs of one entry.
+        // The port must differ between log entries, and between gangs that start in the same entry.
         let port = PORTS.start + (first ^ first >> 16) % (PORTS.end - PORTS.start);
         let mut addresses: Vec<String> =
             placed.into_iter().map(|(_, fence)| address(fence).unwrap_or_default()).collect();

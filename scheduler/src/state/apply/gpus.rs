@@ -25,7 +25,8 @@ impl State {
         let changes_models = list_kinds(records) != list_kinds(self.gpu_records(id));
         self.change_inventory(id, &|inventory| inventory.records = Arc::new(records.to_vec()), context);
         if changes_models && !self.run_quota.is_empty() {
-            // Attempts on the node are refunded by the new models, so they must be charged by them too.
+            // Recount, because the node's attempts will be refunded under the new GPU models and so must be charged
+            // under them too.
             self.run_quota = self.recount_quota();
             context.touch(IndexUpdate::Quota);
         }

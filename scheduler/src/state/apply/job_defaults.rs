@@ -18,7 +18,7 @@ pub(super) fn apply_rules(
     is_exempt: bool,
 ) -> Option<String> {
     let limits = if is_exempt { RunValues::default() } else { rules.limits };
-    // These limits would refuse every job that is silent on them, so they are also defaults.
+    // These limits also act as defaults. Otherwise they would refuse every job that does not set the value.
     let mut implied = RunValues::default();
     implied.time = limits.time;
     implied.priority = Some(DEFAULT_PRIORITY);
@@ -37,7 +37,8 @@ pub(super) fn apply_rules(
 fn apply_defaults(defaults: RunValues, submit: &mut Submit, settings: &mut JobSettings) {
     if let Some(time) = defaults.time.filter(|_| settings.find_time_limit().is_none()) {
         settings.attempts.time_limit = Some(time);
-        // A deadline is checked against the job's own estimate, so only a job without one gets the limit as its estimate.
+        // A deadline is checked against the job's own estimate, so use the time limit as the estimate only if there is
+        // no deadline.
         if submit.scheduling.deadline.is_none() {
             submit.scheduling.expected_time.get_or_insert(time);
         }

@@ -35,7 +35,7 @@ impl State {
     /// Transfers the resources that the `ended` attempt had lent to its borrowers, so that they are not given to a
     /// third run.
     pub(super) fn pass_to_borrowers(&mut self, fence: Fence, ended: &Attempt) {
-        // Only parents lend, so other runs do not pay for the search.
+        // Only parents lend, so skip the search for runs without children.
         if self.trees.children(ended.slot.run).next().is_none() {
             return;
         }

@@ -42,20 +42,21 @@ impl State {
         let is_drained = machine.drained.is_some();
         match self.nodes.get(&id).map(|node| &node.phase) {
             Some(NodePhase::Ready) => self.cordon_unhealthy(id, context),
-            // A new VM that cannot take runs counts as a failed boot: the next one would be the same.
+            // A new VM that cannot take runs counts as a failed boot, because the next VM would have the same problem.
             Some(NodePhase::Requested | NodePhase::Booting) => {
                 if let Some(problem) = problem {
                     self.on_node_failed(id, problem, context);
                 }
             }
-            // A check that passes now and then does not refute a high rate of failures.
+            // An occasional passing health check does not lift a quarantine for a high failure rate.
             Some(_) if self.quarantine_evidence(id).is_some() => {}
-            // No client has drained the node, so cordon it afresh: that lifts the cordon or updates its reason.
+            // No client has drained the node, so re-evaluate its cordon. This either lifts the cordon or updates its
+            // reason.
             Some(NodePhase::Cordoned { with_pool: false, .. }) if !is_drained => {
                 self.end_cordon(id, context);
                 self.cordon_with_pool(id, context);
             }
-            // A machine that is away, or that a client drained, is looked at again when that ends.
+            // A disconnected or drained machine is re-evaluated when it reconnects or is resumed.
             Some(_) | None => {}
         }
     }

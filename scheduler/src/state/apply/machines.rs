@@ -137,7 +137,7 @@ impl State {
             return Err(Refusal::OtherJoinToken { admits: "controllers".into(), wanted: "worker".into() });
         };
         let found = self.workspace(&workspace).and_then(|id| Some(self.find_pool(id, &pool)?.0));
-        // The pool may have been created after the token.
+        // A pool of VMs with this name may have been created after the token was issued.
         if self.version >= version::JOINS_CHECK_POOL && found.is_some_and(|id| !self.machines.has_pool(id)) {
             return Err(pool_of_vms(&pool));
         }
@@ -192,7 +192,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Result<PoolId, Refusal> {
         let capacity = offered.unwrap_or(NO_MACHINE);
-        // Quota counts families, and each such pool is a family of its own.
+        // Quota is counted per VM family, so each pool of machines gets its own family.
         let size = VmSize { name: name.into(), family: name.into(), capacity, hourly_price_micros: 0 };
         let settings = PoolSettings {
             workspace: workspace.to_owned(),
@@ -303,7 +303,7 @@ impl State {
         if self.nodes.get(&id).is_some_and(|node| !node.attempts.is_empty()) {
             self.cordon(id, false, why, context);
         } else if self.rentals.vm(id).is_some() {
-            // It is billed until the cloud has deleted it.
+            // A rented VM is billed until the cloud has deleted it, so its node cannot be removed yet.
             self.on_node_failed(id, why, context);
         } else {
             self.on_node_gone(id, context);

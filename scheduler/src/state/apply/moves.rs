@@ -48,7 +48,7 @@ impl State {
             return None;
         }
         let name = pool.settings.name.clone();
-        // A prediction belongs to the pool that made it.
+        // A predicted run time is valid only in the pool that predicted it.
         self.change_extras(id, &|extras| extras.predicted_time = None, context);
         self.pools.get_mut(&to)?.open_runs += 1;
         if let Some(pool) = self.pools.get_mut(&from) {

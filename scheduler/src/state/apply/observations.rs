@@ -75,7 +75,7 @@ impl State {
                 if let Some(pool) = self.pools.get_mut(&pool) {
                     pool.boot_succeeded(took);
                     if self.scarce.granted(pool) {
-                        // Other pools may have waited for the end of the same shortage.
+                        // Other pools may have been waiting for the same shortage to end.
                         context.touch(IndexUpdate::Quota);
                     }
                 }
@@ -153,7 +153,7 @@ impl State {
         if !self.nodes.get(&id).is_some_and(|node| node.is_up()) {
             return;
         }
-        // A cloud may evict a VM without notice.
+        // A cloud may evict a low-priority VM without notice, so treat its loss as an eviction.
         let pool = self.nodes.get(&id).and_then(|node| self.pools.get(&node.pool));
         if self.rentals.vm(id).is_some() && pool.is_some_and(|pool| pool.settings.tier == Tier::LowPriority) {
             return self.on_node_evicted(id, Millis(0), context);
@@ -201,7 +201,7 @@ impl State {
     }
 
     fn attempt_ended(&mut self, node: NodeId, report: &Report, context: &mut ApplyContext<'_>) {
-        // The agent may forget the attempt even if its report is superseded or was accepted before.
+        // Acknowledge even a superseded or duplicate report, so that the agent can forget the attempt.
         context.send(node, ToWorker::Acknowledge { fence: report.fence });
         if self.attempts.get(&report.fence).is_some_and(|attempt| attempt.node == node) {
             self.accept_report(report, context);
@@ -248,7 +248,7 @@ impl State {
         node.since = self.now;
         let after = node.stage();
         if served && !node.serves() {
-            // Plans for other pools may count on its quota from now on.
+            // Other pools can start counting on this node's quota, so they must be replanned.
             context.touch(IndexUpdate::Quota);
         }
         if let Some(pool) = self.pools.get(&node.pool).filter(|_| before != after) {
@@ -280,7 +280,7 @@ impl State {
             self.bookings.remove(&|stored| stored.pool == id);
             self.machines.remove_pool(id);
             self.rentals.pools.remove(&id);
-            // Guests from this pool are no longer charged to its team.
+            // Runs that moved from this pool to a fallback are no longer charged to this pool's team.
             self.run_quota = self.recount_quota();
             context.touch(IndexUpdate::Pool(id));
             context.event(What::PoolDeleted { workspace: settings.workspace, pool: settings.name });

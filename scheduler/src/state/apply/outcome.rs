@@ -174,7 +174,7 @@ impl State {
         if self.version >= version::PAST_ATTEMPTS {
             attempt_numbers::note_end(run, slot.element, ending, attempt.tries.next_attempt());
         }
-        // A completed element resumes no more, unless its gang starts again. History keeps its checkpoint for users.
+        // A completed element never resumes, unless its gang restarts. History still keeps its checkpoint for users.
         let may_start_again = run.gang().is_some() && self.version >= version::LASTING_CHECKPOINTS;
         if let Some(extras) = run.terms.as_mut().filter(|_| ending == Ending::Completed && !may_start_again) {
             extras.checkpoints.remove(&slot.element);
@@ -296,7 +296,7 @@ impl State {
             return false;
         };
         let first = attempt.stopping.is_none();
-        // A cancel replaces any other reason to stop, and is never replaced by one.
+        // A cancellation overrides any other stop cause, and is never overridden itself.
         let is_cancel = cause == StopCause::Canceled && !mutants::is(Mutant::ForgetCancel);
         let is_new = first || (is_cancel && attempt.stopping != Some(cause));
         if is_new {

@@ -106,7 +106,7 @@ impl State {
             Ok(elements) => elements,
             Err(refusal) => return Err(refusal),
         };
-        // If the run has still ended, only its descendants are retried, and it must be reopened for them.
+        // If the run is still ended at this point, only its descendants are retried, so reopen it for them.
         let has_steps = self.has_steps(id);
         let now = self.now;
         if let Some(run) = self.runs.get_mut(id).filter(|run| run.ended.is_some()) {

@@ -276,7 +276,7 @@ impl State {
             self.lose_attempts(id, requeue_reason::CAPPED, context);
         }
         if reason == ReleaseReason::Stopped {
-            // Attempts are first asked to stop. They are given up only if the planner says so again.
+            // The first command asks the attempts to stop. They are abandoned only if the planner repeats the command.
             if self.version >= crate::version::DRAIN_WITH_NOTICE
                 && self.request_stop_all(id, StopCause::NodeLeaving, context)
             {
@@ -293,7 +293,7 @@ impl State {
         if !node.attempts.is_empty() || node.phase == NodePhase::Leaving {
             return false;
         }
-        // A client may have drained the node since this was planned.
+        // A client may have drained the node since this was planned. A cordoned node is released only in these cases.
         let may_go =
             matches!(reason, ReleaseReason::Drained | ReleaseReason::Stopped | ReleaseReason::Capped)
                 || self.machines.node(id).is_some_and(|machine| machine.is_revoked)

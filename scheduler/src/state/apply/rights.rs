@@ -124,7 +124,7 @@ impl State {
                 owner: owner.to_owned(),
                 workspace: workspace.unwrap_or_default().to_owned(),
             }),
-            // The run does not exist. The command itself reports that.
+            // The run does not exist. Let the command itself report that.
             None if own_run.is_some() && granted >= Some(AccessRole::Contributor) => Ok(()),
             Some(_) | None => {
                 let role = if own_run.is_some() { AccessRole::Contributor } else { role };
@@ -176,7 +176,7 @@ impl State {
     fn check_user_change(&self, user: &str, change: &UserChange) -> Result<(), Refusal> {
         let owns = |scope: Option<&str>| self.users.check_owns(user, scope);
         match change {
-            // The holder of the new token gets the rights of a Unix user on all machines.
+            // The new token grants a Unix user's rights on all machines, so only an owner of the cluster may issue it.
             UserChange::Add { name, .. } | UserChange::SetToken { name, .. }
                 if name != user && self.has_unix_user(name, None) =>
             {
@@ -184,7 +184,7 @@ impl State {
             }
             UserChange::Add { unix_user: Some(_), .. } => owns(None),
             UserChange::Add { roles, .. } if roles.highest().is_some() => roles.scopes().try_for_each(owns),
-            // Users cannot request these changes: a controller derives them from the issuer's answer.
+            // Users cannot request these changes: a controller derives them from the identity provider's response.
             UserChange::SignIn(_) | UserChange::RenewSignIn { .. } | UserChange::SetGroupRights { .. } => {
                 Ok(())
             }
@@ -211,7 +211,7 @@ impl State {
     /// Returns `true` if a new `token` with `lifetime` would outlast the current token of the user `name`. Users may
     /// not extend their own expiry, or they could avoid it for ever.
     fn extends_expiry(&self, name: &str, token: &ContentId, lifetime: Option<Millis>) -> bool {
-        // A repeated request carries the current token, and extends nothing.
+        // A retried request carries the user's current token, and does not extend the expiry.
         let present = self.users.get(name).filter(|user| user.token != *token).and_then(|user| user.expires);
         lifetime.is_some()
             && present.is_some_and(|present| expiry(self.wall, lifetime).is_none_or(|new| new > present))

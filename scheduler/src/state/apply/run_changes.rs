@@ -107,14 +107,15 @@ impl State {
             let reason = format!("it is part of run {}; delete that run, with all its children", root.name);
             return Err(Refusal::BadRun { run: name.to_owned(), reason });
         }
-        // A run that starts after this one may read its outputs.
+        // A run that depends on this run may still need to read its outputs.
         let successors =
             self.descendants(id).into_iter().chain([id]).flat_map(|run| self.runs.successors(run));
         let newest_open = successors.filter(|(_, run)| run.ended.is_none()).max_by_key(|(id, _)| *id);
         if let Some((_, by)) = newest_open {
             return Err(Refusal::StillNeeded { run: name.to_owned(), by: by.name.to_string() });
         }
-        // A run that has ended in this entry may still be in the index, which cannot find it once it is gone.
+        // A run that ended in this same entry may still be in the index, which could not locate it after the deletion.
+        // Rebuild the affected queues.
         if self.runs.get(id).is_some_and(|run| run.ended == Some(self.now)) {
             let runs = self.descendants(id).into_iter().chain([id]).filter_map(|run| self.runs.get(run));
             let pools: BTreeSet<_> = runs.filter(|run| run.has_pool()).map(|run| run.pool).collect();

@@ -48,7 +48,7 @@ impl State {
         let is_usable = |other: &&Serverless| spans_accounts && self.rentals.account(&other.region).is_some();
         accounts.extend(other_accounts.iter().filter(is_usable).take(agreed::FALLBACKS - 1));
         let sizes_each = FALLBACK_GROUP_SIZE.min(agreed::FALLBACKS / accounts.len());
-        // Check everything before the first pool is created.
+        // Validate all choices before creating the first pool.
         let mut choices = Vec::new();
         for account in &accounts {
             choices
@@ -74,9 +74,9 @@ impl State {
         }
         let refusal = || Refusal::NoSize { need: submit.need.to_string(), tier: serverless.tier };
         let first = *pools.first().ok_or_else(refusal)?;
-        // The sizes of an account have the prices of one tier, so they say nothing about dedicated VMs.
+        // A cloud account's sizes are priced for one tier only, so no dedicated pool can be derived from them.
         if serverless.tier == Tier::LowPriority && may_need_dedicated(&submit.scheduling) && !is_rented {
-            // The run may move to this pool later. If no size fits, it stays where it is.
+            // The run may later move to this dedicated pool. If no size fits, the run stays where it is.
             let dedicated = Serverless { tier: Tier::Dedicated, ..serverless.clone() };
             self.ensure_serverless_pools(workspace, submit, &dedicated, &[], context).ok();
         }
@@ -105,7 +105,7 @@ impl State {
                 && pools::check(choice).is_ok()
                 && known.is_none_or(|(_, pool)| !pool.deleting && pool.can_hold(&submit.need))
         });
-        // The sort is stable: among equal choices the cheapest stays first.
+        // The sort is stable, so the cheapest of otherwise equal choices stays first.
         choices.sort_by_cached_key(|choice| self.obstacles(workspace, choice, submit));
         Ok(choices)
     }
@@ -194,7 +194,7 @@ fn settings(workspace: &str, serverless: &Serverless, size: &VmSize, is_rented: 
         Tier::Dedicated => "",
         Tier::LowPriority => "-low-priority",
     };
-    // Several accounts may have a size of the same name.
+    // Include the region in the name, because several cloud accounts may offer a size with the same name.
     let name = if is_rented {
         format!("{}-{}", serverless.region, size.name.replace('.', "-"))
     } else {

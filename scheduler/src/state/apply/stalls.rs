@@ -45,7 +45,7 @@ impl State {
             let Some(attempt) = self.attempt(fence).filter(|attempt| attempt.stopping.is_none()) else {
                 continue;
             };
-            // A parent has a reason to be quiet while its children work.
+            // A parent is expected to be idle while its children are working.
             let is_excused = self.trees.open_children(attempt.slot.run) > 0;
             let since = |kind: StallKind| {
                 let report = reports.iter().find(|report| report.fence == fence && report.kind == kind)?;
@@ -76,7 +76,8 @@ impl State {
         };
         let quiet_since = latest(|reported| reported.no_progress);
         let no_progress = match before.no_progress {
-            // The only member that printed may have ended. That neither ends the stall nor makes it older.
+            // The only member that produced output may have ended. That must neither end the stall nor move its start
+            // earlier.
             Some(last_progress) => quiet_since.map(|since| since.max(last_progress)),
             None => quiet_since.filter(|_| members().flatten().any(|stalls| stalls.had_advanced)),
         };

@@ -44,7 +44,8 @@ impl State {
         let mut submit = Cow::Borrowed(submit);
         if let Some(team) = &submit.scheduling.team {
             check_name("team", team)?;
-            // A client that repeats an accepted submission must learn of its run, even if the team has closed since.
+            // Skip the check for a resubmission: the client must get its existing run, even if the team has been closed
+            // since.
             if self.find_run(&submit.workspace, &submit.name).is_none() {
                 self.check_owners_team(settings, &submit.workspace, team)?;
             }
@@ -60,7 +61,7 @@ impl State {
         if !settings.tree.has_steps && (submit.pool.is_some() || submit.scheduling.serverless.is_none()) {
             return Err(Refusal::NoPool);
         }
-        // A workspace is created with its first pool, also if that pool is created for a run.
+        // A workspace is created with its first pool, even if that pool is created implicitly for a run.
         let before = self.next_workspace;
         let workspace = self.ensure_workspace(&submit.workspace);
         let result = self.submit_to(workspace, submit, settings, SubmittedAs::Run, context);
@@ -193,7 +194,7 @@ impl State {
         };
         let mut job = Job::new(submit.clone(), settings.clone());
         self.apply_run_rules(id, &mut job.submit, &mut job.settings)?;
-        // The defaults for each GPU may have made the run larger.
+        // Check again, because the per-GPU defaults may have increased the run's demand.
         self.check_fits(id, pool, &job.submit.need)?;
         Ok(Some(job))
     }
@@ -376,7 +377,7 @@ fn build_extras(
         team: team.as_deref().map(Box::from),
         after,
         max_concurrent: *max_concurrent,
-        // One element alone is no gang, unless more may join it.
+        // A single element is not a gang, unless the run is elastic and may grow.
         gang: gang.filter(|_| submit.count > 1 || settings.elasticity.is_some()),
         elastic: settings.elasticity.map(|range| Box::new(ElasticRun::new(submit.count, range))),
         expected_time: *expected_time,

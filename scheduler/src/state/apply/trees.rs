@@ -33,8 +33,8 @@ impl State {
         let bad = |reason: String| Err(Refusal::BadRun { run: submit.name.clone(), reason });
         let owner = self.owner(parent);
         let user = settings.owner.as_deref().unwrap_or(SERVER_USER);
-        // The child executes with the rights of the parent's owner. Only an owner of the cluster could obtain those rights
-        // anyway.
+        // The child runs with the rights of the parent's owner, so only that user may submit it, or an owner of the
+        // cluster, who could obtain those rights anyway.
         if !principal::covers(user, owner) && self.users.role(user, None) != Some(AccessRole::Owner) {
             return bad(format!("its parent {name} belongs to {owner}; submit it as {owner}"));
         }
@@ -215,7 +215,7 @@ impl State {
             return false;
         }
         let Some(run) = self.runs.get_mut(id) else { return false };
-        // A run whose children were cancelled must not look as if all had gone well.
+        // A cancelled parent must not appear successful just because its own command had already completed.
         if run.cancel_requested && run.elements.count() == 1 && run.elements.counts().completed == 1 {
             run.elements.reopen(Tries::default());
             run.elements.cancel_waiting(None);

@@ -52,7 +52,7 @@ impl State {
         if before == max {
             return;
         }
-        // The use of teams is counted in parts of that capacity.
+        // Team usage is stored as a fraction of the pool's capacity, so rescale it to the new capacity.
         for (_, attempt) in self.attempts.iter() {
             if let Some(run) = self.runs.get(attempt.slot.run).filter(|run| run.pool == id) {
                 pool.remove_team_use(run.team(), attempt.resources.dominant_part(&before), self.now);
@@ -88,7 +88,7 @@ impl State {
             let Node { pool, free, gpus, .. } = Node::requested(node.pool, size, self.now);
             node.size = Some(size);
             node.free = free;
-            // The devices may have new numbers, so what is known about them no longer holds.
+            // The GPUs may have been renumbered, so their records are no longer valid.
             if std::mem::replace(&mut node.gpus, gpus) != gpus {
                 self.gpus.remove(&id);
             }

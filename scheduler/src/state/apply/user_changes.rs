@@ -52,7 +52,7 @@ impl State {
         let mut owners = self.settings.iter().filter_map(|(_, settings)| settings.owner.as_deref());
         let has_runs = owners.any(|owner| principal::user_of(owner) == name);
         drop(owners);
-        // A reader owns nothing.
+        // The reader role is skipped, because a reader cannot own anything.
         for ceiling in [AccessRole::Contributor, AccessRole::Operator, AccessRole::Owner] {
             let from = principal::restricted(name, ceiling);
             let to = principal::restricted(&previous, ceiling);

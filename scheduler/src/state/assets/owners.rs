@@ -148,7 +148,7 @@ impl Assets {
 fn is_open_to_all(kind: AssetKind, change: &AssetChange) -> bool {
     match change {
         AssetChange::Put { .. } | AssetChange::Append { .. } | AssetChange::Create { .. } => true,
-        // MLflow's clients tag and describe a model when they add a version.
+        // MLflow clients set a model's tags and description when they add a version.
         AssetChange::Label { version: None, labels } => {
             kind.is_registry && !labels.contains_key(OWNER) && !labels.contains_key(AUTHOR)
         }

@@ -149,7 +149,8 @@ impl State {
     fn shorten_outages(&mut self, now: Millis, wall: WallMicros) {
         for outage in Arc::make_mut(&mut self.rentals.outages) {
             let end = wall.before(now.since(outage.ended));
-            // The cluster's time has bridged the first part of the outage.
+            // Allow an end slightly before `from`, because the cluster's time already covered the first part of the
+            // outage.
             let earliest = outage.from.before(LONGEST_QUIET).before(LONGEST_QUIET);
             if (earliest..outage.until).contains(&end) {
                 outage.remove_from(&mut self.rentals.ledger);

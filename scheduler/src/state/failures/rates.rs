@@ -130,7 +130,8 @@ pub(crate) struct RecentOutcomes(PageMap<u64, AttemptOutcome>);
 impl RecentOutcomes {
     pub(crate) fn add(&mut self, outcome: AttemptOutcome, pool_size: u32) {
         debug_assert!(outcome.nodes.is_sorted(), "`ran_on` needs sorted nodes: {outcome:?}");
-        // Another failure of the same element is no new evidence, but it clears the nodes that took no part in it.
+        // A repeated failure of the same element is not new evidence, but it clears the nodes that were not involved
+        // this time.
         if outcome.is_failure()
             && let Some(earlier) = self.find_failure(outcome.slot)
         {
@@ -201,7 +202,8 @@ fn own_failures<'a>(
     kinds: &[OutcomeKind],
 ) -> Option<UnlikelyFailures<'a>> {
     let failures = unlikely_failures(here, elsewhere, kinds, FEWEST_INCIDENTS, SIGNIFICANCE)?;
-    // A healthy node fails as often as a bad one with which it shares its gangs.
+    // A healthy node fails as often as a bad node in the same gangs, so the evidence must also hold without each
+    // neighbour.
     let neighbours: BTreeSet<NodeId> =
         failures.incidents.iter().flat_map(|incident| &incident.nodes).copied().collect();
     for neighbour in neighbours.into_iter().filter(|neighbour| *neighbour != node) {

@@ -32,7 +32,7 @@ impl BudgetUse {
     /// Returns the usage in the current period up to `now`, in vCPU-milliseconds.
     pub(in crate::state) fn used(&self, budget: &Budget, now: Now) -> u64 {
         let since = now.time.since(self.until);
-        // A wall clock that was set back does not begin a period again.
+        // Setting the wall clock back does not restart a budget period.
         if now.wall < self.period.1 {
             return self.used.saturating_add(self.rate.saturating_mul(since.0));
         }

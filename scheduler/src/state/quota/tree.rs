@@ -232,7 +232,7 @@ impl QuotaTree {
                 Some(limit) => available.min(lent + limit),
                 None => available,
             };
-            // What the account never lends stays its own, however much others use.
+            // The part that the account never lends is always available to it, however much other accounts use.
             available = if own > 0 { own + upward.max(0) } else { upward };
         }
         match self.region_headroom() {
@@ -331,7 +331,7 @@ impl QuotaTree {
             _ => {
                 let branch = of(scope);
                 let workspace = level(branch, signed(vcpu), root);
-                // Use without a team is compared with that of teams. All of it counts as borrowed.
+                // Usage without a team competes with the teams' usage, and all of it counts as borrowed.
                 let over = u128::from(self.without_team(scope, branch) + vcpu) * 1000;
                 let own = (true, Ratio { over, under: branch.subtree.max(1) as u128 });
                 Standing { workspace, own }

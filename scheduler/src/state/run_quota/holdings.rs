@@ -122,7 +122,7 @@ impl State {
             resources: attempt.resources,
             elements: 1,
             names,
-            // An attempt without GPUs belongs to the same owners as its node.
+            // Match an attempt without GPUs against all GPUs of its node, so that it has the same owners as the node.
             devices: if attempt.devices.is_empty() { Devices::ALL } else { attempt.devices },
             running: u64::from(run.gang().is_none() || first == Some(attempt.slot.element)),
             queued: 0,
@@ -237,7 +237,7 @@ impl State {
         if !quota.is_empty()
             && let Some((subject, mut holding)) = self.find_charge(attempt)
         {
-            // A gang counts as a run from the start of its first member to the end of its last, whichever that is.
+            // A gang counts as one running run from the start of its first member until its last member ends.
             let gang = self.run(attempt.slot.run).filter(|run| run.gang().is_some());
             let mut members = gang.into_iter().flat_map(|run| run.elements.placed());
             holding.running = u64::from(members.all(|(element, _)| element == attempt.slot.element));

@@ -166,8 +166,8 @@ impl Meter {
         ];
         for (level, account, inherited) in accounts {
             let used = account.used;
-            // The nodes themselves keep a limit on all runs that is no lower than their capacity. Counting it too would
-            // hide a waiting owner as soon as borrowers have filled the pool.
+            // A limit on all runs that is at least the capacity is already enforced by the nodes. Applying it here
+            // would hide a waiting owner as soon as borrowers fill the pool.
             let can_bind = |limit: &u64| {
                 !matches!(level, AccountLevel::Everyone)
                     || self.capacity.is_none_or(|capacity| *limit < capacity)
@@ -260,7 +260,7 @@ impl Meter {
 
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn set(&mut self, change: &RunQuotaChange, now: Now) {
-        // A budget with another period starts at zero, as that of VMs does.
+        // Changing a budget's period resets its spending to zero, as it does for VM budgets.
         let period = |budget: Option<Budget>| budget.map(|budget| budget.period);
         let inherited = self.each_user.filter(|_| matches!(change.key.holder, QuotaHolder::User(_)));
         let mut set = |account: &mut MeterAccount| {

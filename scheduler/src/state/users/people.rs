@@ -87,7 +87,7 @@ impl Users {
         }
         self.set_group_rights(&new.name, &new.person, &new.rights)?;
         let user = self.user_mut(&new.name)?;
-        // The later expiry must not bring back the tokens that have ended.
+        // Drop expired tokens first, so that extending the user's expiry does not revive them.
         user.drop_expired_tokens(wall);
         user.expires = Some(wall.after(AFTER_SIGN_IN));
         user.evict_oldest_sign_in();

@@ -96,7 +96,7 @@ fn pools_made_for_runs_without_a_pool_are_deleted_once_their_runs_are() {
     assert_eq!(pools(&cloud), 1, "the low-priority pool has been empty for 30 days");
     cloud.seconds(3600);
     assert_eq!(pools(&cloud), 0);
-    // The next run makes them again.
+    // The next run recreates the pools.
     cloud.submit(submit("third", Tier::Dedicated), 60);
     cloud.seconds(2);
     assert!(cloud.started.contains_key("third"));

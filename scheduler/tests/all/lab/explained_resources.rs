@@ -184,7 +184,7 @@ fn a_booking_in_force_is_named_to_others_and_to_its_holder() {
         "mine",
         "booking friday holds 1 GPU of pool lab for team class, and ends in 2 hours",
     );
-    // The holder may start a run that outlasts the window.
+    // The holder may start a run that outlasts the window, so there is no latest start.
     let advice = explain(&cluster, "mine");
     assert_eq!(advice.start().unwrap(), "it should start in about 2 hours, unless other runs go first");
     assert_eq!(advice.range.unwrap().latest_ms, None);

@@ -76,7 +76,7 @@ fn a_limit_is_the_only_reason_and_only_operators_get_its_command() {
     assert_eq!(explain(&cluster, "mine").position, None);
     follow_hints(&mut cluster, "mine");
 
-    // Runs that quota holds are ahead of nobody.
+    // Runs that are blocked by quota do not count as ahead in the queue.
     submit(&mut cluster, build_job("next", "cem", 2));
     assert_eq!(explain(&cluster, "next").position.unwrap().ahead, 0);
 }

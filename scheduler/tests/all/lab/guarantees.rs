@@ -84,7 +84,7 @@ fn a_gang_takes_from_a_team_no_more_than_it_borrows() {
     guarantee(&mut cluster, "vision", 4);
     submit(&mut cluster, build_job("guest", "cem", 2));
     cluster.advance(Millis::seconds(60));
-    // These two would lose less work than the guest.
+    // These two runs would lose less work than `guest`.
     submit(&mut cluster, build_job("nlp-1", "ann@nlp", 2));
     submit(&mut cluster, build_job("nlp-2", "ann@nlp", 2));
     submit(&mut cluster, build_gang("gang", "ben@vision", 2, 2));

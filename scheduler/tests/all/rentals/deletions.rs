@@ -72,7 +72,7 @@ fn a_vm_that_is_listed_after_its_deletion_is_deleted_again_counted_and_named() {
     released.play(10, None, true);
     assert_eq!((released.counted_vms(), released.reconciler.problem()), (0, None));
 
-    // Even a listing that has agreed may have been wrong.
+    // Even a listing that confirmed the deletion may have been wrong.
     assert!(released.play(360, Some(VmState::Live), true) > 1);
     assert!(released.reconciler.problem().unwrap().starts_with("i-1 is still listed"));
 }

@@ -92,7 +92,7 @@ fn a_pool_without_vms_prefers_the_zone_that_has_not_run_out() {
     two.list(Vec::new());
     two.run_out(1);
     two.run_out(2);
-    // Zone `a` is open again by then.
+    // The back-off of zone `a` has expired by then.
     two.now = Millis::seconds(600);
     assert_eq!(two.step(), ["n1 in b", "n2 in b"]);
 }

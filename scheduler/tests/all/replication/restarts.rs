@@ -128,7 +128,7 @@ fn a_drain_survives_a_rolling_restart_and_on_request_that_of_all_controllers() {
         let mut group = RestartingGroup::of(&[1, 2, 3]);
         group.send_command(ClientCommand::SetDrain(Some(ClusterDrain { force: false, persists })));
         group.advance(10);
-        // Only the voters can tell this leader that they have kept running.
+        // After its own restart, this leader can learn only from the other voters that the cluster kept running.
         let first = group.leader().id().0;
         let term = group.leader().term();
         group.restart(first);

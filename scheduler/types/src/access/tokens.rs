@@ -74,7 +74,8 @@ impl User {
     pub fn drop_expired_tokens(&mut self, wall: WallMicros) {
         let mut tokens = std::mem::take(&mut self.tokens);
         tokens.retain(|_, token| match &token.sign_in {
-            // A sign-in that has expired during an outage of the issuer can still be renewed.
+            // Keep a sign-in until its final end, so that it can still be renewed if it expired during an outage of the
+            // identity provider.
             Some(sign_in) => sign_in.ends > wall,
             None => self.expiry_of(token).is_none_or(|expires| expires > wall),
         });

@@ -86,7 +86,7 @@ impl Refusal {
             }
             Self::NotAllowed { user, role, workspace } => {
                 let user = principal::user_of(user);
-                // The request has probably named no workspace.
+                // A refusal in the default workspace probably means that the request did not name a workspace.
                 let other = match workspace.as_deref() {
                     Some(DEFAULT_WORKSPACE) => "; if you mean another workspace, name it with `--workspace`",
                     _ => "",

@@ -11,7 +11,7 @@ const DEPTH: u16 = 200;
 /// An error from deserializing stored bytes, with its cause and byte offset.
 #[derive(Debug, PartialEq, Eq, Error)]
 #[error("{}, at byte {}", .0.what, .0.at)]
-// The error is boxed because every field's reader propagates it, and a single pointer takes the least code.
+// The error is boxed because every field's reader propagates it, and a single pointer generates the least code.
 pub struct Unreadable(Box<UnreadableDetail>);
 
 #[derive(Debug, PartialEq, Eq)]

@@ -237,7 +237,7 @@ impl<'de, const NAMED: bool> de::VariantAccess<'de> for Variant<'_, 'de, NAMED> 
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _length: usize, visitor: V) -> Result<V::Value, Unreadable> {
-        // If the variant had no fields when it was stored, all get their defaults.
+        // If the variant had no fields when it was stored, all fields get their defaults.
         let length = if self.has_fields { self.reader.cursor.read_array_len(&visitor)? } else { 0 };
         self.reader.visit_array(length, visitor)
     }

@@ -53,7 +53,7 @@ impl RecordedNodes {
     /// Compares the recorded node hours and cost with those of `outcome`, which must be a simulation of the recorded
     /// runs under `scenario`.
     pub fn compare(&self, scenario: &Scenario, outcome: &ClusterOutcome) -> ComparedNodes {
-        // Hours and dollars of all pools.
+        // Sums the hours and dollars over all pools.
         let sum = |time: &dyn Fn(&PlannedPool, &PoolOutcome) -> f64| {
             let of_pool = |(plan, pool): (&PlannedPool, &PoolOutcome)| {
                 let hours = time(plan, pool) / HOUR;

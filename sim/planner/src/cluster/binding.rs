@@ -18,7 +18,7 @@ pub(super) fn find_binding_limit(
     now: Millis,
 ) -> Limit {
     if gauge.vms(VmUse::Idle) > 0 && (!pool.is_unequal() || has_idle_large_machine(state, id, pool)) {
-        // They are reserved for another job, or too few for this one.
+        // The idle VMs are reserved for another job, or are too few for the waiting job.
         return Limit::Fairness;
     }
     if pool.nodes >= pool.settings.max_instances {

@@ -26,7 +26,8 @@ pub(super) fn make_bookings(
         let Some(pool) = scenario.find_pool(&planned.pool).map(pool_name) else { continue };
         let command = BookingCommand::Put(build_booking(planned, &pool, teams, wall));
         execute(state, wall, ClientCommand::Booking(Box::new(command))).map_err(|refusal| {
-            // The core has another name for the pool, and the date of a conflict would mean nothing to the reader.
+            // Use the scenario's pool name instead of the core's, and omit the simulated date of a conflict, which
+            // would mean nothing to the user.
             let reason = match refusal {
                 Refusal::BadBooking { reason, .. } | Refusal::BookingConflict { reason, .. } => reason,
                 other => other.to_string(),

@@ -55,7 +55,8 @@ impl PoolGauge {
             return;
         }
         self.spent.iter_mut().zip(self.vms).for_each(|(spent, vms)| *spent += u64::from(vms) * span.0);
-        // No next batch is known, so nothing fills the time of the VMs that idle until this one is done.
+        // An unfinished batch is charged for its idle VMs even outside the cost window, because no next batch is known
+        // that would use them.
         if !(self.window.is_batch() && self.running + self.waiting > 0) {
             self.outside += u64::from(self.size().min(self.standing)) * self.window.outside(self.at, now).0;
         }

@@ -246,7 +246,8 @@ impl<'a> Ledger<'a> {
         attempt.open -= 1;
         attempt.held += span.0;
         if how != Leaves::Done {
-            // An instance that was not told to stop was lost at once, and the others with it.
+            // An instance that got no stop request was lost abruptly, and the other instances' work ends at the same
+            // time.
             attempt.stopped.get_or_insert_with(|| attempt.work.after(span, false));
         }
         let is_last = attempt.open == 0;
@@ -329,7 +330,7 @@ impl<'a> Ledger<'a> {
             let kept = attempt.stopped.unwrap_or_else(|| attempt.work.after(span, true)).kept;
             simulated.done = simulated.done.after(Millis(scale_time(kept, attempt.size, job.instances)));
             attempt.record_size(simulated, open.last_size, end);
-            // What a running job has done counts as work, since nothing has taken it away.
+            // The time of a job that is still running counts as work, because none of it has been lost.
             let time = TeamUse { work: attempt.held + running, ..TeamUse::default() };
             self.vms.pools[open.pool].charge(self.teams.of_job(job), attempt.resources, time);
         }
@@ -403,7 +404,7 @@ impl DurationModel for Ledger<'_> {
     }
 
     fn saves_in(&mut self, state: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
-        // The first instance saves for all of them, as in most distributed trainings.
+        // The first instance saves the checkpoint for all instances, as in most distributed training jobs.
         let is_elastic = || state.run(attempt.slot.run).is_some_and(|run| run.elastic().is_some());
         if attempt.slot.element > 0 || !(self.reports_checkpoints || is_elastic()) {
             return None;
@@ -418,7 +419,7 @@ impl DurationModel for Ledger<'_> {
         let Some(open) = self.open.get_mut(&number) else { return STOPS };
         let notice = match cause {
             Some(StopCause::Evicted) => self.vms.pools[open.pool].plan.notice,
-            // The other instances cannot save the state of one that is lost.
+            // The remaining instances cannot save the state of a lost instance, so they get no time to checkpoint.
             Some(StopCause::GangBroken) => Millis(0),
             _ => Millis::NEVER,
         };

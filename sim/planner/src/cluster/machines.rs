@@ -20,7 +20,7 @@ pub(super) fn join_machines(
     wall: WallMicros,
 ) -> Result<(), Refusal> {
     let pool = &scenario.pools[number];
-    // Each pool has used up its token before the next one adds its own.
+    // All pools can use the same token ID, because each pool uses up its token before the next pool adds one.
     let id = ContentId([1; 32]);
     let admits =
         Admits::Workers { workspace: DEFAULT_WORKSPACE.to_owned(), pool: pool_name(number), node: None };

@@ -189,7 +189,7 @@ mod tests {
         };
         let ages: Vec<u64> = ages().map(|age| age.expect("each VM is evicted").0).collect();
         assert!(ages.iter().all(|age| *age >= HOUR));
-        // e^-1 survive the second phase, and live an hour more on average.
+        // A fraction of e^-1 of the VMs survives the second phase, and lives one more hour on average.
         let old = ages.iter().filter(|age| **age >= 3 * HOUR);
         let share = old.clone().count() as f64 / ages.len() as f64;
         assert!((share - 0.367_879).abs() < 0.01, "{share}");

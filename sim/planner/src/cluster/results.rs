@@ -16,7 +16,7 @@ pub(super) fn pools(ledger: &Ledger<'_>) -> Vec<PoolOutcome> {
 fn pool(scenario: &Scenario, pool: &PoolLedger<'_>) -> PoolOutcome {
     let vm_time = vm_time(pool);
     let sizes = scenario.list_sizes(pool.plan);
-    // Machines that differ in size all exist for the same time, so their mean size counts.
+    // Machines of different sizes all exist for the same time, so use their mean size.
     let of = |taken: u128, amount: fn(&Resources) -> u32| {
         let of_size =
             sizes.iter().map(|(size, count)| u128::from(amount(&size.capacity)) * u128::from(*count));
@@ -47,7 +47,8 @@ fn vm_time(pool: &PoolLedger<'_>) -> ByReason {
     let spent = |what: VmUse| pool.gauge.spent[what as usize];
     let sum = |part: fn(&TeamUse) -> u64| pool.teams.iter().map(part).sum::<u64>();
     let weights = [sum(|team| team.work), sum(|team| team.lost), sum(|team| team.checkpoints)];
-    // Jobs that need different resources can have more than one VM's worth of largest parts on a VM.
+    // Cap at the busy time: if jobs have different dominant resources, their shares of one VM can add up to more than
+    // one.
     let taken = sum(TeamUse::total).min(spent(VmUse::Busy));
     let [work, lost, checkpoints] = divide(taken, weights);
     let mut outside = pool.gauge.outside;
@@ -74,7 +75,7 @@ pub(super) fn teams(ledger: &Ledger<'_>) -> Vec<TeamOutcome> {
     for pool in &ledger.vms.pools {
         let mut weights: Vec<u64> = pool.teams.iter().map(TeamUse::total).collect();
         if weights.iter().all(|weight| *weight == 0) {
-            // Nobody used the pool: its owner pays for it.
+            // If no team used the pool, its owner pays for it.
             weights[pool.plan.team.as_deref().map_or(0, |team| ledger.teams.number(team))] = 1;
         }
         let vm_time = vm_time(pool);

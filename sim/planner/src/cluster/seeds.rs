@@ -43,7 +43,7 @@ pub fn simulate_seeds<T: Send>(
             let Some(seed) = seeds.get(number) else { return };
             let result = simulate(workload, scenario, *seed, &watch)
                 .map(|outcome| (outcome.is_complete, outcome.ended, summarise(outcome)));
-            // A thread that has panicked ends the whole call anyway.
+            // Ignore lock poisoning, because a panic in any thread aborts the whole call anyway.
             simulated.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((number, result));
         }
     };

@@ -74,7 +74,7 @@ mod tests {
     fn a_long_series_stays_short_and_keeps_its_averages() {
         let mut series = LoadSeries::<1>::default();
         let day = 24 * 3_600_000;
-        // Ten by day, nothing by night.
+        // The load is ten during the day and zero at night.
         for half in 0..2000 {
             series.add(Millis((half + 1) * day / 2), [10_000 * (half % 2)]);
         }

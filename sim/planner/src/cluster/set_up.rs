@@ -131,7 +131,8 @@ fn set_run_quotas(
         let sizes = scenario.sizes.iter().filter(|size| quota.names_model_of(size));
         change.vm_sizes = sizes.map(|size| encode_size(scenario, size)).collect();
         execute(state, wall, ClientCommand::SetRunQuota(Box::new(change))).map_err(|refusal| {
-            // The key has the core's names, which would mean nothing to the reader.
+            // Report only the reason, because the key contains the core's internal names, which would mean nothing to
+            // the user.
             let reason =
                 if let Refusal::BadQuota { reason, .. } = refusal { reason } else { refusal.to_string() };
             ScenarioError { field: format!("run_quotas[{at}]"), reason }
@@ -200,10 +201,10 @@ fn settings(
     let renamed = |name: &String| scenario.pools.iter().position(|pool| pool.name == *name).map(pool_name);
     let fallbacks = plan.policy.fallbacks.iter().filter_map(renamed).collect();
     let size = VmSize {
-        // A quota on a model counts machines by their GPUs, so their pool must not have the name of a size.
+        // Quota on a GPU model counts machines by their GPUs, so a pool of machines must not use the name of a VM size.
         name: if plan.has_machines() { pool_name(number) } else { encode_size(scenario, size) },
         family: size.family.clone(),
-        // A pool without a capacity takes each machine as one node.
+        // In a pool without a capacity, each machine becomes a single node.
         capacity: if plan.has_machines() { Resources::default() } else { size.capacity },
         hourly_price_micros: plan.hourly_price(size).unwrap_or(0),
     };

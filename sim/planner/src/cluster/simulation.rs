@@ -110,7 +110,7 @@ pub(crate) fn simulate_unless(
     scenario.check()?;
     let mut simulation = ClusterSimulation::begin(workload, scenario, seed)?;
     let end = scenario.length.unwrap_or(Millis::NEVER);
-    // A simulation rests before each submission anyway, so a pause there changes nothing.
+    // The simulation stops before each submission anyway, so pausing there does not change the result.
     let coming = simulation.coming.iter().step_by(workload.jobs.len() / 32 + 1).rev();
     let pauses: Vec<Millis> = coming.map(|(at, _)| *at).filter(|at| *at < end).collect();
     for pause in pauses {
@@ -135,7 +135,7 @@ impl<'a> ClusterSimulation<'a> {
         let vms = Vms::new(scenario, seed, teams.count());
         let mut ledger = Ledger::new(workload, scenario, teams, vms);
         let state = set_up(scenario, &mut ledger, workload.begins.unwrap_or_default())?;
-        // Runs are dropped after each round, not by the planner.
+        // Disable the planner's retention, because ended runs are dropped after each round instead.
         let limits = Limits { retained_runs: u64::MAX, retention: Millis::NEVER, ..Limits::default() };
         let longest = workload.jobs.iter().map(|job| job.runs.0 / 1000).max().unwrap_or(0);
         Ok(ClusterSimulation {
@@ -195,7 +195,8 @@ impl<'a> ClusterSimulation<'a> {
             }
         }
         let replies = self.simulation.ask_at(now, requests);
-        // Only a limit on queued runs can refuse a job that its pool accepts. Any other refusal breaks an identity.
+        // Only a limit on queued runs can refuse a job that its pool accepts. Any other refusal is caught by
+        // `identities::check`.
         let quotas = &self.simulation.outside().scenario.run_quotas;
         if quotas.iter().any(|quota| quota.unit == QuotaUnit::QueuedRuns) {
             for (number, _) in numbers.into_iter().zip(replies).filter(|(_, reply)| reply.is_err()) {
@@ -289,7 +290,8 @@ impl<'a> ClusterSimulation<'a> {
         let mut outcome = ClusterOutcome { seed: self.seed, jobs, pools, teams, window, ended, is_complete };
         let requested = self.pools.iter().flatten().count() as u64;
         identities::check(ledger, &self.counts, requested, &moments, &outcome)?;
-        // Such a cost pays for the time until the scenario's end, and not for the jobs that came in the window.
+        // If much work is still waiting, the cost covers the time until the scenario's end and not the jobs that
+        // arrived in the window, so extend the window.
         if is_complete
             && ledger.scenario.length.is_some()
             && outcome.unpaid_work(ledger.workload).still_waits > MUCH_WORK

@@ -48,7 +48,7 @@ impl<'a> PoolChoice<'a> {
             Some(PoolLimit { plan, kinds: EqualNodes::group(scenario, plan), within_quota })
         };
         let grace = scenario.checkpoints.as_ref().filter(|checkpoints| checkpoints.on_notice);
-        // A scenario that the core refuses is reported when its simulation is set up.
+        // Ignore errors here. An invalid scenario is reported when its simulation is set up.
         let create = || configure(scenario, &Teams::of(&Workload::default(), scenario), WallMicros(0)).ok();
         PoolChoice {
             scenario,
@@ -85,7 +85,8 @@ impl<'a> PoolChoice<'a> {
             let is_operator = self.scenario.operators.iter().any(|user| job.user.as_deref() == Some(user));
             let (mut submit, mut settings) =
                 (self.build_submit(0, job, number), build_settings(job, pool.plan));
-            // A job without an owner belongs to the server's own user, who is exempt as an operator is.
+            // Operators' jobs get no owner: such a job belongs to the server's own user, which is exempt from limits
+            // like an operator.
             settings.owner = (!is_operator).then(|| "user".to_owned());
             state.apply_run_rules(id, &mut submit, &mut settings).map_err(|_| Misfit::BeyondPoolLimits)?;
             needs = submit.need.on(&job.needs);

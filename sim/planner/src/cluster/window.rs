@@ -112,7 +112,7 @@ fn bulk(moments: &[u64]) -> &[u64] {
     }
     let hours = moments.chunk_by(|one, next| one / OCCASION.0 == next / OCCASION.0).count();
     let occasions = (hours / STRAYS).clamp(1, MAX_OCCASIONS);
-    // How many of the first jobs may be strays.
+    // Returns the maximum number of leading jobs that may be treated as outliers.
     let few = |pauses: &[u64]| {
         let mut ends = (1..).zip(pauses).filter(|(_, pause)| **pause > OCCASION.0);
         ends.nth(occasions - 1).map_or(usize::MAX, |(jobs, _)| jobs).min(moments.len() / STRAYS)

@@ -108,7 +108,8 @@ impl Sums {
         let seconds = |sum: u128| sum as f64 / 1e6 / weight;
         let percentile = |percent| {
             let at = position(&self.waits, percent, |(_, _, weight)| *weight)?;
-            // A job with no longer wait may still wait, and its true wait may be longer.
+            // The percentile is only a lower bound if a job at or below it is still waiting, because that wait may
+            // grow.
             let at_least = self.waits[..=at].iter().any(|(_, goes_on, _)| *goes_on);
             Some(Measured { value: self.waits[at].0, at_least })
         };
@@ -160,11 +161,11 @@ mod tests {
         let figures = Figures::of(samples, SPAN).expect("there are jobs");
         assert_eq!((figures.jobs, figures.still_waiting, figures.still_running), (4, 1, 1));
         assert_eq!(figures.wait.p50, seconds(20, false));
-        // One of the jobs that waited for no more than 40 seconds still waits, for 30 by now.
+        // The worst wait is a lower bound, because one job is still waiting after 30 seconds.
         assert_eq!(figures.wait.worst, seconds(40, true));
         assert_eq!(figures.wait.mean, Measured { value: 22.5, at_least: true });
         assert_eq!(figures.makespan, seconds(90, true));
-        // 20, 40, 60 and 50 seconds for a run of 20.
+        // The four jobs, which run for 20 seconds, have taken 20, 40, 60 and 50 seconds in total.
         assert_eq!(figures.bounded_slowdown, Measured { value: 2.125, at_least: true });
         assert_eq!(figures.wait.worst.to_string(), "at least   40.000000");
     }

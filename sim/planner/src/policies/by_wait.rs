@@ -28,7 +28,7 @@ pub fn wfp3(request: &Request) -> f64 {
 /// Returns the weight of `request` under UNICEP, which ranks jobs by `wait / (log2(processors) * estimate)` (Tang et
 /// al., CLUSTER'09).
 pub fn unicep(request: &Request) -> f64 {
-    // The logarithm is 0 for one processor: such jobs come before all others.
+    // The logarithm is 0 for one CPU, so clamp it. Such jobs come before all others.
     let width = libm::log2(f64::from(request.cpus.max(1))).max(1e-9);
     1.0 / (width * estimate(request))
 }

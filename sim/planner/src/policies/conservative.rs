@@ -61,7 +61,7 @@ impl<'a> Conservative<'a> {
             if freed.max_before(end) < cpus {
                 continue;
             }
-            // A place before the present one may overlap it, so the processors from there on count as free.
+            // An earlier slot may overlap the job's current reservation, so treat the CPUs from `begin` on as free.
             let earlier = self.profile.earliest(now, cpus, estimate, begin);
             if earlier.is_none_or(|earlier| earlier.at >= begin) {
                 continue;

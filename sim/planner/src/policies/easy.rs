@@ -51,7 +51,7 @@ impl<'a> Easy<'a> {
     /// Backfills jobs that do not delay `first`, the job at the head of the queue, which is waiting for processors.
     fn pass_by(&mut self, now: Micros, first: usize, machine: &mut ReferenceMachine) {
         let needed = self.requests[first].cpus;
-        // If nobody knows when the first job can start, nobody knows either what would delay it.
+        // If the first job's start time is unknown, no job can be shown not to delay it, so backfill nothing.
         let Some(reserved) = self.running.earliest(now, needed, Micros(0), Micros(u64::MAX)) else { return };
         let mut capacity = BackfillCapacity {
             free: self.running.free_now(),

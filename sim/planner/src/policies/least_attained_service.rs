@@ -107,7 +107,7 @@ impl<'a> LeastAttained<'a> {
             widths.iter_mut().enumerate().filter_map(first).collect();
         while let Some(Reverse((place, at))) = next.pop() {
             let (needed, jobs) = &mut widths[at];
-            // If this job does not fit, no other of its width does.
+            // If this job does not fit, no other job with the same CPU count does.
             if *needed <= free {
                 free -= *needed;
                 chosen.insert(place.1);

@@ -211,7 +211,7 @@ mod tests {
     fn openings_are_those_of_a_plain_timetable() {
         let mut random = Random::new(3);
         let mut profile = FreeProfile::new(50);
-        // Longer than any job, so that the end of the table is no limit.
+        // The table extends beyond the end of any job, so that its length never limits a search.
         let mut free = vec![50u32; 2 * END];
         let mut taken = Vec::new();
         for now in 0..END {

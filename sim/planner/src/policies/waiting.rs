@@ -100,7 +100,7 @@ impl WaitingJobs {
         if from >= self.leaves {
             return None;
         }
-        // From the first rank, the search begins at the root.
+        // A search from the first rank starts at the root.
         let mut at = if from == 0 { 1 } else { self.leaves + from };
         loop {
             if passes(&self.tree[at]) {
@@ -110,7 +110,7 @@ impl WaitingJobs {
                 at *= 2;
                 continue;
             }
-            // On to the next part on the right: a right child is the end of its parent.
+            // Move to the next subtree on the right: climb while the node is a right child, then step to its sibling.
             at >>= at.trailing_ones();
             if at == 0 {
                 return None;

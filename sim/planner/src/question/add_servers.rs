@@ -32,7 +32,7 @@ pub(super) fn add_servers(
     let machines = today.list_machines(&today.pools[number]).into_iter().map(|(machine, _)| machine);
     let machines = machines.chain(vec![server; change.count as usize]).collect();
     scenario.set_machines(number, machines);
-    // Only the machines of today are paid for already. The price of the new ones is spread over the whole pool.
+    // Only the existing machines are already paid for. The price of the new machines is averaged over the whole pool.
     let pool = &mut scenario.pools[number];
     let hourly = offer.owned.map(|price| price * u64::from(change.count) / u64::from(pool.max_nodes));
     pool.commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly });

@@ -68,7 +68,7 @@ impl<'a> ChangedQuota<'a> {
     fn with(&self, change: i64) -> Option<Scenario> {
         let limit = self.quota.limit().checked_add_signed(change)?;
         let vcpu_after = self.quota.vcpu.saturating_add_signed(change);
-        // What the nominal quota cannot give is taken from what may be borrowed.
+        // A reduction that exceeds the nominal quota is taken from the borrowing limit.
         let is_beyond = self.quota.vcpu.checked_add_signed(change).is_none();
         let borrow = if is_beyond { limit } else { self.quota.borrow };
         let mut scenario = self.scenario.clone();
@@ -92,7 +92,7 @@ impl<'a> ChangedQuota<'a> {
             if change > 0 && pool.max_nodes < max && self.scenario.can_resize(pool) {
                 set_nodes(pool, pool.max_nodes.saturating_add(more).min(max));
             } else if is_fixed && pool.max_nodes > max {
-                // Nodes that are always there must fit into the quota.
+                // A fixed-size pool must fit within the quota.
                 set_nodes(pool, max.max(1));
             }
         }

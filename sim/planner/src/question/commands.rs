@@ -56,9 +56,10 @@ impl ScenarioChange<'_> {
     pub(super) fn commands(&self) -> Vec<String> {
         let quotas = self.quotas();
         let quotas = quotas.iter().map(|quota| quota_command(&key(quota), &self.allowance(quota)));
-        // Pools come after their fallbacks, which are mostly behind them.
+        // Create pools in reverse order, because a pool needs its fallbacks to exist and they are usually listed after
+        // it.
         let new = self.after.pools.iter().rev().filter(|pool| self.old(pool).is_none()).map(|pool| {
-            // JSON is YAML, too.
+            // The file is written as JSON, which is valid YAML.
             let SuggestedFile { name, content, .. } = self.pool_file(pool);
             format!("echo {} > {name} && tidegate pool apply {name}", quoted(&content.to_string()))
         });
@@ -85,7 +86,7 @@ impl ScenarioChange<'_> {
     pub(super) fn files(&self) -> Vec<SuggestedFile> {
         let quotas = self.quotas();
         let quotas = quotas.iter().map(|quota| self.quota_file(quota));
-        // No file says how many machines a pool has.
+        // A pool file does not contain the number of machines, so a change in that number needs no file.
         let differs =
             |pool: &&PlannedPool| self.old(pool).is_none_or(|old| format_pool_change(old, pool).is_some());
         quotas.chain(self.after.pools.iter().filter(differs).map(|pool| self.pool_file(pool))).collect()
@@ -138,11 +139,12 @@ impl ScenarioChange<'_> {
     fn quotas(&self) -> Vec<PlannedQuota> {
         let differs = |quota: &&PlannedQuota| self.is_new || self.old_quota(quota) != Some(*quota);
         let mut quotas: Vec<PlannedQuota> = self.after.quotas.iter().filter(differs).cloned().collect();
-        // A cluster that has no quota for a family is not given one: other pools may count on that.
+        // Do not add a quota for a family that an existing cluster leaves unlimited, because other pools may rely on
+        // that.
         if self.is_new {
             quotas.extend(self.unknown_quotas());
         }
-        // A region has at least what its teams own: it is raised before them, and lowered after them.
+        // A region's quota must cover its teams' quotas, so raise it before theirs and lower it after theirs.
         quotas.compact_sort_by_key(|quota| {
             let is_raised = self.is_new || self.old_quota(quota).is_some_and(|old| old.vcpu < quota.vcpu);
             (!is_raised, quota.team.is_some() == is_raised)

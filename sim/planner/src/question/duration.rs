@@ -24,7 +24,7 @@ pub(super) fn read(text: &str) -> Option<Micros> {
             "s" | "sec" | "secs" | "second" | "seconds" => 1.0,
             _ => return None,
         };
-        // Each unit may come once, the longest first.
+        // Each unit may appear only once, from longest to shortest.
         if factor >= last {
             return None;
         }

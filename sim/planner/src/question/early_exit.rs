@@ -9,7 +9,7 @@ use tidegate_sim_base::Micros;
 /// Returns `true` if a target in `demand` is missed however soon the remaining jobs start. Delay targets are judged by
 /// the waits too, because a delay is never shorter than the wait.
 pub(super) fn is_lost(subject: &Subject<'_>, demand: &TargetSet, jobs: &[SimulatedJob], now: Micros) -> bool {
-    // A seed submits each job up to this much later than the workload says.
+    // A simulation may submit each job up to this much later than its time in the workload.
     let later = Micros::millis(subject.free.shake.0.saturating_add(subject.free.resolution.0));
     let waited = |number: usize| {
         let job = &jobs[number];

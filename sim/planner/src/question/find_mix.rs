@@ -73,7 +73,8 @@ impl NodeSearch<'_, '_> {
         let Some(mut best) = with(self, "reserved or owned nodes", &first, &found.nodes)? else {
             return Ok(None);
         };
-        // Jobs do not move back to a node that becomes free, so the estimate can be a few nodes off.
+        // Jobs do not move back to a committed node that becomes free, so the estimate can be off by a few nodes.
+        // Search around it.
         let mut fixed = first.clone();
         let can_vary = |at: &usize| first[*at] > 0 && !sizing.base.pools[sizing.pools[*at]].is_paid;
         for (at, sign) in (0..first.len()).filter(can_vary).flat_map(|at| [(at, -1), (at, 1)]) {

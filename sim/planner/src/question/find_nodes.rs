@@ -91,7 +91,7 @@ impl NodeSearch<'_, '_> {
         let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let delays: Vec<Target> = waits.iter().map(as_delay).collect();
         let dedicated = self.try_dedicated(waits)?.map(|dedicated| (dedicated, waits));
-        // An early start is worth nothing if evictions let the run end late.
+        // Compare delays instead of waits, because an early start is worthless if evictions make the run finish late.
         let waits = if self.buys && dedicated.is_some() { &delays } else { waits };
         let mut findings = Findings { targets: [waits, costs].concat(), ..Findings::default() };
         findings.others.extend(dedicated.iter().map(|(dedicated, _)| dedicated.scenario.clone()));
@@ -138,7 +138,8 @@ impl NodeSearch<'_, '_> {
         ways.push((found.clone(), waits));
         ways.extend(self.try_more_nodes(waits, &found)?.map(|more| (more, waits)));
         ways.extend(self.try_committed(waits, &found)?.map(|mixed| (mixed, waits)));
-        // What is cheaper only by an assumption is no more than a hint, unless nothing else is cheap enough.
+        // If low-priority VMs are cheaper only under assumed values, offer them as a hint, unless no other option is
+        // cheap enough.
         if low_priority::is_known(self.scenario) || self.find_cheapest(ways, costs)?.is_none() {
             ways.extend(self.low_priority_with_note(delays, &found, findings)?.map(|low| (low, delays)));
         } else {
@@ -241,7 +242,7 @@ impl NodeSearch<'_, '_> {
         } else {
             self.simulations.best_so_far = None;
             let nodes: Vec<u32> = sizing.pools.iter().map(|pool| all.pools[*pool].max_nodes).collect();
-            // Machines that are paid for do the work for nothing, however long that takes.
+            // Machines that are already paid for add no cost, however long the work takes.
             let is_rented = sizing.pools.iter().all(|pool| !self.scenario.pools[*pool].is_paid);
             let work = obstacle::work_is_too_dear(self.simulations, &all, costs).filter(|_| is_rented);
             let mut found = match work {

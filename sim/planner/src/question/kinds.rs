@@ -84,7 +84,7 @@ pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scen
         kinds.iter().map(|kind| kind.rank_sizes(&scenario.pools[kind.pool], price)).collect()
     };
     let on_demand = ranked(&listed);
-    // Other sizes may be cheaper once they are reserved, owned or low-priority.
+    // Other sizes may be the cheapest at reserved, owned or low-priority prices.
     let mut ways = Vec::new();
     if inquiry.offers.iter().any(|offer| offer.commitment().is_some()) {
         ways.push(ranked(&|offer, pool| {
@@ -142,7 +142,7 @@ fn classify_jobs<'a>(
         return Err("some of its jobs take whole nodes, and do not say what they need");
     }
     let has_gpus = scenario.size(&pool.size).is_some_and(|size| size.capacity.gpu_milli > 0);
-    // A pool keeps its model of GPU, since run times on others are unknown.
+    // A pool keeps its GPU model, because run times on other models are unknown.
     let model = scenario.size(&pool.size).and_then(|size| size.gpu_model.as_ref());
     let suits = |offer: &&OfferedSize| {
         let is_alike = inquiry.is_size_open || !has_gpus || offer.size.gpu_model.as_ref() == model;
@@ -150,7 +150,8 @@ fn classify_jobs<'a>(
     };
     let (mut plain, mut with_gpus): (Vec<_>, Vec<_>) =
         inquiry.offers.iter().filter(suits).partition(|offer| offer.size.capacity.gpu_milli == 0);
-    // A missing price is no reason to change the model.
+    // Choose the jobs' GPU models before dropping sizes without a price, so that a missing price does not change a
+    // model.
     let to_place: Vec<JobToPlace<'a>> = jobs.iter().map(|job| JobToPlace::among(job, &with_gpus)).collect();
     for offers in [&mut plain, &mut with_gpus] {
         offers.retain(|offer| pool.hourly_price(&offer.size).is_some());
@@ -232,7 +233,8 @@ impl<'a> JobKind<'a> {
     ) -> Vec<(u64, &'a OfferedSize)> {
         let mut all: Vec<(u64, &OfferedSize)> =
             self.offered.iter().filter_map(|offer| Some((price(offer, pool)?, *offer))).collect();
-        // Among equals: the size of today, then one that can be low-priority, then the latest series.
+        // Break ties by preferring the current size, then a size that is available as low-priority, then the latest
+        // series.
         all.compact_sort_by_key(|(price, OfferedSize { size, .. })| {
             let order = (size.name != pool.size, size.low_priority.is_none(), Reverse(size.name.clone()));
             (*price, Reverse(size.capacity), order)
@@ -283,7 +285,7 @@ fn layout(inquiry: &Inquiry<'_>, kinds: &[JobKind<'_>], sets: &[&SizeSet<'_>]) -
         for (at, (OfferedSize { size, .. }, nodes)) in sizes.iter().enumerate() {
             let mut new =
                 PlannedPool { size: size.name.clone(), min_nodes: 0, max_nodes: *nodes, ..pool.clone() };
-            // A pool that exists keeps its name only with its size.
+            // An existing pool keeps its name only if it keeps its size.
             let is_other = if inquiry.is_new { sizes.len() > 1 } else { size.name != pool.size };
             if is_other {
                 let kind = if size.capacity.gpu_milli > 0 { "gpu" } else { "cpu" };

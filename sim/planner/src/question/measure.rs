@@ -207,8 +207,8 @@ fn observe(number: usize, job: &WorkloadJob, simulated: &SimulatedJob, end: Micr
         let wait = waited.max(end.since(job.submitted));
         return Observed { number, wait, delay: wait, has_started: false };
     };
-    // A seed may submit the job a little later than the workload says, and later waits follow evictions: the shorter time
-    // is nearer to the first wait.
+    // Both values can overstate the first wait: `waited` includes waits after evictions, and the simulation may submit
+    // the job later than the workload does. Use the smaller value.
     let wait = waited.min(started.since(job.submitted));
     Observed { number, wait, delay: waited.after(Micros::millis(simulated.lost.0)), has_started: true }
 }

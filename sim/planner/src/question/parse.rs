@@ -74,7 +74,7 @@ fn read_part(part: &str) -> Result<Part, &'static str> {
     let part = part.trim_end_matches('?');
     let (subject, limit) = part.split_once('<').unwrap_or((part, ""));
     let (limit, of) = limit.split_once(" for ").unwrap_or((limit, ""));
-    // People write `<= 1 h` and `500 / week` too.
+    // Also accept spellings such as `<= 1 h` and `500 / week`.
     let limit: String = limit.trim_start_matches('=').split_whitespace().collect();
     let mut tokens: Vec<&str> = subject.split_whitespace().collect();
     if part.contains('<') {

@@ -127,7 +127,7 @@ impl Presentation<'_> {
             let Some(rival) = around.iter().find(is_rival).map(|near| near.scenario.clone()) else {
                 return Ok(around);
             };
-            // The few seeds of a neighbour may have been lucky.
+            // A neighbour was simulated with few seeds and may have been lucky, so confirm it with fresh seeds.
             self.unless_stopped(simulations.with_fresh_seeds(&rival))?;
             let wins =
                 self.build_choice(simulations, Some(&rival), pools, &findings.targets, 0)?.is_some_and(

@@ -159,7 +159,8 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Ques
         };
         is_complete = contender.as_ref().is_some_and(|contender| contender.is_complete);
         contenders.extend(contender);
-        // Only a wait says what the sizes must give, so that their costs can be compared.
+        // Costs of different VM sizes are comparable only under a wait target, so try no more sizes if all targets are
+        // costs.
         if !is_complete || search.targets.iter().all(Target::is_cost) {
             break;
         }
@@ -217,7 +218,7 @@ impl<'a> QuestionSearch<'a> {
         let mut baseline =
             measure_baseline(&simulations.subject, self.inquiry, &self.targets, simulations.effort)?;
         if self.targets.iter().any(|target| matches!(target.jobs, JobsOf::Pool(_))) {
-            // The figures of a pool would miss the nodes that are moved out of it.
+            // Skip commitments, which move nodes into another pool and so out of the figures of the targeted pool.
             baseline.commitments.fill(None);
         }
         let changed_pool = match &self.change {

@@ -71,7 +71,7 @@ pub(super) fn find_min_nodes(
             Some(near) => near[at].clamp(min, top),
             None => sizing.baseline.demands[sizing.pools[at]].first_guess(&demands[at].targets, top),
         };
-        // The answer is seldom near an end of the range, so steps from there are long.
+        // The result is rarely near the end of the range, so take large steps when starting from the minimum.
         let step = if next == min { (top - min) / 8 } else { next / 24 };
         NodeBracket { missed: min - 1, kept: None, next, step: step.max(1), top }
     };
@@ -79,11 +79,12 @@ pub(super) fn find_min_nodes(
     walk(simulations, sizing, &demands, false, &mut brackets)?;
     let must_all_keep = (simulations.effort.seeds as usize) < ONE_IN;
     for (at, bracket) in brackets.iter_mut().enumerate() {
-        // If one seed may miss the targets, that can be the first one.
+        // If some seeds may miss the targets, the first seed may be one of them, so its miss is not a valid lower
+        // bound.
         let missed = if must_all_keep { bracket.missed } else { sizing.range(at).0 - 1 };
         *bracket = NodeBracket { missed, kept: None, step: (bracket.next / 48).max(1), ..*bracket };
     }
-    // Pools can take jobs and quota from each other, so their nodes must also keep the targets together.
+    // Pools can take jobs and quota from each other, so the node counts must also meet the targets in combination.
     loop {
         walk(simulations, sizing, &demands, true, &mut brackets)?;
         let Some(nodes) = brackets.iter().map(|bracket| bracket.kept).collect() else { return Ok(None) };
@@ -187,7 +188,7 @@ pub(super) fn find_max_nodes(
     let ranges: Vec<(u32, u32)> =
         top.iter().enumerate().map(|(at, top)| (sizing.range(at).0.min(*top), *top)).collect();
     let steps = ranges.iter().map(|(min, top)| top - min).max().unwrap_or(0);
-    // The search is for the fewest steps down from the top. The top itself is step 1.
+    // Search for the fewest steps down from the maximum, which is step 1.
     let nodes = |step: u32| -> Vec<u32> {
         let less = |all: u32| (u64::from(all) * u64::from(step - 1)).div_ceil(steps.max(1).into()) as u32;
         ranges.iter().map(|(min, top)| top - less(top - min)).collect()

@@ -100,7 +100,7 @@ fn grown(
         found = sizing.to_found(nodes);
         missed = misses(simulations, &found.scenario, &demands)?;
         let all = missed.iter().sum::<usize>();
-        // More nodes must not break a limit on costs.
+        // Accept more nodes only if they still meet the cost targets.
         if all < fewest && missed.last() == Some(&0) {
             best = found.clone();
             fewest = all;

@@ -192,7 +192,8 @@ impl TargetSet {
     pub(super) fn for_pools(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
         let of = |pool: usize| {
             let concerns = |target: &&Target| match &target.jobs {
-                // A pool that the planner has made is not among those of today.
+                // If the named pool is not found, because the planner has replaced or created it, the target applies to
+                // every pool.
                 JobsOf::Pool(_) => subject.pool_number(&target.jobs).is_none_or(|named| named == pool),
                 JobsOf::All | JobsOf::Team(_) => true,
             };

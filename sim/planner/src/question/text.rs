@@ -95,7 +95,7 @@ impl Answer {
             named.chain(self.others.iter().map(|choice| (other, choice))).collect();
         let Some((_, top)) = choices.first() else { return Vec::new() };
         let mut times: Vec<&str> = top.figures.asked.iter().map(|requested| &*requested.name).collect();
-        // Without evictions, a delay is the wait.
+        // Without evictions, the delay equals the wait, so it needs no column.
         let is_evicted = choices.iter().any(|(_, choice)| choice.figures.evictions.p95 > 0.0);
         let mut defaults = if is_evicted { vec!["p90 wait", "p90 delay"] } else { vec!["p90 wait"] };
         defaults.retain(|name| !times.contains(name));
@@ -182,7 +182,7 @@ impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.never_start.iter().try_for_each(|never| writeln!(f, "{never}"))?;
         if !self.policies.is_empty() {
-            // The headline has said everything.
+            // The headline already contains the whole result.
             return Ok(());
         }
         if let Some(best) = &self.best {

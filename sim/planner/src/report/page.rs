@@ -225,7 +225,7 @@ fn render_groups(report: &PlanReport, kind: &str, title: &str, more_figures: &st
     let count_jobs = |part: &super::GroupPart| part.figures.get(&Figure::Jobs).map_or(0.0, |jobs| jobs.p50);
     let of_kind = first.groups.iter().filter(|part| part.kind == kind);
     let mut teams: Vec<(f64, &Group)> = of_kind.map(|part| (count_jobs(part), &part.group)).collect();
-    // The largest first; teams of equal size by name.
+    // Sort by size, largest first. Teams of equal size stay ordered by name.
     teams.compact_sort_by(|one, other| other.0.total_cmp(&one.0));
     let more = teams.len().saturating_sub(MAX_TEAMS);
     teams.truncate(MAX_TEAMS);

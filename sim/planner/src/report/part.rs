@@ -161,7 +161,7 @@ impl PlanPart {
             let middle = bands.get(&Group::All).and_then(|all| all.get(&figure));
             seed.get(&figure).map(|one| one.value) == middle.map(|band| band.p50)
         };
-        // Where all seeds cost the same, or the cost is unknown, the node hours decide.
+        // If several seeds have the median cost, or the cost is unknown, pick the seed with the median node hours.
         let seeds = simulated.figures.iter().filter_map(|seed| seed.get(&Group::All));
         let seeds = seeds.filter(|seed| is_middle(seed, Figure::CostPerWeek));
         let middle_seed =
@@ -204,7 +204,7 @@ impl PlanPart {
 
     fn weekly(&self, figures: &[Figure]) -> Option<Vec<f64>> {
         let of = |figure: &Figure| Some(self.middle_seed.get(figure)?.value);
-        // Each seed draws other jobs for another load, so its window may differ from that of the first.
+        // With a scaled load, each seed draws different jobs, so this seed's window may differ from the first seed's.
         let cost = of(&Figure::Cost).zip(of(&Figure::CostPerWeek)).filter(|(cost, _)| *cost > 0.0);
         let weeks = cost.map_or(self.window.as_ref()?.weeks, |(cost, weekly)| cost / weekly);
         figures.iter().map(|figure| Some(of(figure)? / weeks)).collect()

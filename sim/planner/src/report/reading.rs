@@ -101,7 +101,7 @@ impl JobsPart {
             ("node", file.node, simulated.node),
         ];
         for (what, file, simulated) in hours.into_iter().filter(|(_, file, _)| *file > 0.0) {
-            // Sums in another order differ in their last bits.
+            // Round first, because summing in a different order changes the last bits.
             let [file, simulated] = [file, simulated].map(|hours| number((hours * 100.0).round() / 100.0));
             lines.push(format!("{what} hours: {file} recorded, {simulated} simulated"));
         }

@@ -152,7 +152,7 @@ impl<'a> JudgedPlan<'a> {
         let hours = Figure::WAITS_BY_LIMIT.map(|wait| self.pool_figure(pool, wait));
         let (limit, max) =
             Limit::ALL.into_iter().zip(hours).max_by(|one, other| one.1.total_cmp(&other.1))?;
-        // Less than a second for each job is the scheduler's own delay.
+        // A mean wait of up to a second per job is only the scheduler's own latency.
         if max * 3600.0 <= self.pool_figure(pool, Figure::Jobs) {
             return None;
         }

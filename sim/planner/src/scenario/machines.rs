@@ -69,7 +69,7 @@ impl PlannedPool {
         let listed = self.machines.iter().take(self.max_nodes as usize).map(|machine| (&*machine.size, 1));
         let further = self.max_nodes.saturating_sub(self.machines.len() as u32);
         let mut counts: Vec<(&str, u32)> = Vec::new();
-        // A pool that its quota allows no node still has a size.
+        // A pool still has a size even if its quota allows no nodes.
         let further = (further > 0 || !self.has_machines()).then_some((&*self.size, further));
         for (size, count) in listed.chain(further) {
             match counts.iter_mut().find(|(known, _)| *known == size) {

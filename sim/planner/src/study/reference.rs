@@ -62,7 +62,8 @@ fn cpus_per_instance(job: &WorkloadJob, node: &PricedSize, cpus: u32) -> u32 {
     }
     let millionths = job.needs.dominant_part(&node.capacity);
     let part = (millionths.saturating_mul(cpus.into())).div_ceil(1_000_000);
-    // What is rounded down in millionths must not be rounded up here.
+    // `millionths` is rounded down, so add one before dividing. Otherwise a share of exactly N CPUs could come out as N
+    // - 1.
     let exact = (millionths + 1).saturating_mul(cpus.into()) / 1_000_000;
     u32::try_from(part.min(exact.max(1))).unwrap_or(u32::MAX).max(1)
 }

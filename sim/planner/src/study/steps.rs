@@ -21,7 +21,7 @@ pub fn steps(base: &Case) -> Vec<Case> {
     pools.truncate(MAX_POOLS);
     let changed = |at: usize, more: bool| {
         let pool = &scenario.pools[at];
-        // A pool of machines loses its last one, which need not be of the pool's size.
+        // Shrinking a pool of machines removes its last machine, whose size may differ from the pool's.
         let last = pool.machines.get(pool.max_nodes as usize - 1).filter(|_| !more);
         let name =
             describe_step(pool, scenario.size(last.map_or(&pool.size, |machine| &machine.size))?, more);

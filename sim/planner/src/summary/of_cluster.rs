@@ -77,7 +77,7 @@ pub fn summarize_cluster(
     write_unpaid_work(outcome.unpaid_work(workload), &mut all);
     let mut worst = 0.0_f64;
     for (name, load) in names.into_iter().zip(PoolLoad::for_pools(workload, scenario, outcome)) {
-        // The jobs that a stopped simulation leaves waiting say nothing.
+        // Jobs that are still waiting when a simulation is stopped early do not indicate overload.
         let overload = if outcome.is_complete { load.overload() } else { 0.0 };
         worst = overload.max(worst);
         let figures = [(Figure::Overload, exactly(overload)), (Figure::NodesOfWork, exactly(load.nodes()))];
@@ -200,7 +200,7 @@ fn write_unpaid_work(unpaid: UnpaidWork, all: &mut SimulationFigures) {
 
 fn write_costs(outcome: &ClusterOutcome, has_teams: bool, all: &mut SimulationFigures) {
     let put_cost = |figures: &mut BTreeMap<Figure, Measured<f64>>, cost: u64| {
-        // A simulation that was stopped has not paid for its later jobs.
+        // A simulation that was stopped early lacks the cost of its later jobs, so its cost is a lower bound.
         let dollars = |value| Measured { value, at_least: !outcome.is_complete };
         let cost = cost as f64 / DOLLAR_MICROS;
         figures.insert(Figure::Cost, dollars(cost));
@@ -222,7 +222,7 @@ fn write_costs(outcome: &ClusterOutcome, has_teams: bool, all: &mut SimulationFi
     put_nodes(all.entry(Group::All).or_default(), &outcome.pools);
     for team in &outcome.teams {
         let group = team.team.clone().map_or(Group::NoTeam, Group::Team);
-        // A team pays also if none of its jobs is judged.
+        // A team gets its cost even if none of its jobs is included in the statistics.
         if let Some(cost) = team.cost.filter(|cost| all.contains_key(&group) || (has_teams && *cost > 0)) {
             let figures = all.entry(group).or_default();
             put_cost(figures, cost);

@@ -51,7 +51,7 @@ impl PoolLoad {
             let vms = part_of_vm(job, &size.capacity) as f64 / 1000.0 * f64::from(job.instances);
             let runs = total_work(job, scenario).0 as f64;
             let work = vms * runs;
-            // More nodes would boot no faster, so a boot is no backlog.
+            // Boot time does not count as backlog, because more nodes would not boot any faster.
             let waited = simulated.waits.total().since(simulated.waits.of(Limit::Boot)).0;
             let starts = match simulated.outcome.started {
                 Some(started) => (submitted + waited).min(started.0 / 1000),

@@ -50,7 +50,7 @@ pub(crate) fn has_rate(window: CostWindow, needed: Option<&str>) -> bool {
 /// Formats the total cost of all jobs, together with the length of the window in which they arrived.
 pub(crate) fn format_total_cost(dollars: f64, window: CostWindow) -> String {
     let cost = value(Unit::Dollars, dollars);
-    // The window of a batch may be its run time.
+    // The window of a batch may be its run time instead of its arrival period, so do not print its length.
     let time = if window.is_batch() {
         "less than a day".to_owned()
     } else {

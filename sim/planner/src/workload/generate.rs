@@ -107,7 +107,7 @@ impl Generator {
             let Some(size) = pick(&self.sizes, &mut sizes) else { break };
             let team = pick(&self.teams, &mut teams);
             let user = pick(&self.users, &mut users);
-            // In hundredths.
+            // The factor is in hundredths.
             let factor = limits.scale(100..=u64::from(self.overestimate.max(1)) * 100);
             let requested = (self.overestimate > 0).then(|| Micros(time.saturating_mul(factor) / 100));
             jobs.push(WorkloadJob {
@@ -182,7 +182,7 @@ impl RunTimes {
                 (median.0 as f64 * libm::exp(spread * normal(random))) as u64
             }
         };
-        // Longer than a year is no job but a service.
+        // Cap the run time at a year, because anything longer is a service and not a job.
         time.clamp(1, 365 * 24 * HOUR)
     }
 }
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn jobs_follow_the_parameters() {
         let jobs = generator().draw(1).unwrap().jobs;
-        // 16,800 are expected, with a standard deviation of 130.
+        // The expected number of jobs is 16,800, with a standard deviation of 130.
         assert!((16_300..17_300).contains(&jobs.len()), "{}", jobs.len());
         assert!(jobs.is_sorted_by_key(|job| job.submitted));
         let shares = [

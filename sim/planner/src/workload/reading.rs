@@ -85,7 +85,7 @@ pub(crate) fn part_of_work<'a>(jobs: impl Iterator<Item = (&'a WorkloadJob, bool
             marked += hours;
         }
     }
-    // `max` ignores the NaN of a resource that no job has.
+    // A resource that no job uses yields NaN, which `max` ignores.
     [marked.gpu / all.gpu, marked.vcpu / all.vcpu, marked.node / all.node].into_iter().fold(0.0, f64::max)
 }
 

@@ -31,12 +31,12 @@ impl ScaledLoad {
 /// Sizes and run times stay as they are.
 pub fn scale(workload: &Workload, percent: u32, seed: u64) -> (Workload, ScaledLoad) {
     let mut random = Random::stream(seed, "scale");
-    // Neighbours in this order do the same amount of work, so every kind of job gets its share of copies.
+    // Sort by work, so that neighbouring jobs are similar and every kind of job gets its share of copies.
     let mut order: Vec<usize> = (0..workload.jobs.len()).collect();
     order.sort_by_key(|at| workload.jobs[*at].work());
     let mut due = random.below(100);
     let mut jobs = Vec::new();
-    // An hour of the clock, if the trace has dates.
+    // If the trace has dates, align the hours with the wall clock.
     let phase = workload.begins.map_or(0, |begins| begins.0 % HOUR);
     let last = workload.jobs.last().map_or(0, |job| job.submitted.0);
     for at in order {

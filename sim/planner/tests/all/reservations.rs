@@ -105,7 +105,7 @@ fn throughput_recovers_after_a_surge() {
     let mut simulation = cluster(8, 4, QueueOrder::Fair, PoolPolicy::default(), Exact::default());
     simulation.advance_to(Millis(MINUTE));
     let mut random = Random::stream(1, "surge");
-    // 32 runs fit at once and take a minute each; 24 arrive per minute, and 240 in the twentieth.
+    // 32 runs fit at once and take a minute each. 24 runs arrive per minute, except for a surge of 240 in minute 20.
     let mut number = 0;
     while simulation.now() < Millis(40 * MINUTE) {
         let surge = (20 * MINUTE..21 * MINUTE).contains(&simulation.now().0);

@@ -73,7 +73,7 @@ fn can_place(nodes: &[Free], need: &Need, members: u32) -> bool {
             sets.any(|set| {
                 let devices = (0..node.gpus.len()).filter(|device| set >> device & 1 == 1);
                 node.take(&part, devices).is_some_and(|left| {
-                    // Members are alike, so the next one need not try earlier nodes.
+                    // Members are interchangeable, so the next member need not try earlier nodes.
                     let rest: Vec<Free> = [left].into_iter().chain(nodes[at + 1..].iter().cloned()).collect();
                     can_place(&rest, need, members - 1)
                 })
@@ -185,7 +185,7 @@ fn simulate(seed: u64, backfill: Backfill) -> (usize, usize) {
             Ok(_) | Err(Refusal::NeverFits { .. } | Refusal::NoMachineFits { .. }) => {}
             Err(refusal) => panic!("seed {seed}: {refusal}"),
         }
-        // Durations are whole seconds, so the extra millisecond keeps each comparison apart from all ends.
+        // Durations are whole seconds, so the extra millisecond ensures that no check coincides with the end of a run.
         simulation.advance_to(simulation.now().after(Millis(1000 * random.below(400) + 1)));
         let state = simulation.state();
         let Some((id, first)) = state.runs().iter().find(|(_, run)| run.startable() > 0) else { continue };

@@ -106,7 +106,7 @@ fn the_spot_traces_have_their_34_series() {
     let available = read_spot(file).expect("availability");
     assert_eq!((available.rows.used, available.rows.total(), available.available.len()), (9_273, 9_273, 34));
     let one = &available.available["availability/1-node/aws-02-15-2023/us-east-1a_v100_1"];
-    // The index of the traces counts 253 spells of availability, which fill 0.1667 of the time.
+    // The index of the traces lists 253 periods of availability, which cover 0.1667 of the time.
     let up: Vec<u64> =
         one.steps().iter().filter(|step| step.value > 0).map(|step| step.until.0 - step.from.0).collect();
     assert_eq!(up.len(), 253);

@@ -30,7 +30,7 @@ impl BookingsAreRespected {
         let run = at.before.run(id)?;
         let choice = at.before.settings(id).and_then(|settings| settings.crosses_bookings);
         let is_sheltered = bookings.iter().any(|booking| booking.shelters(id, node, devices));
-        // A later booking does not keep a holder from its own.
+        // A holder's run within its own booking may cross later bookings.
         let may_cross =
             is_sheltered || choice.unwrap_or(self.checkpointed.contains(&id) && !run.is_protected());
         let time = Some(run.expected_time()).filter(|time| *time != Millis::NEVER).unwrap_or(ASSUMED_TIME);

@@ -83,7 +83,7 @@ impl HolderSearch<'_> {
             .map(|(fence, _)| fence)
             .collect();
         let fitting: Vec<RunId> = waiting.iter().copied().filter(|run| self.fits(*run, &others)).collect();
-        // Without backfill, a run of the holder that does not fit holds up the others.
+        // Without backfill, a holder's run that does not fit blocks the holder's other runs.
         let run = *fitting
             .first()
             .filter(|_| pool.settings.policy.backfill != Backfill::None || fitting == waiting)?;

@@ -89,7 +89,7 @@ impl ResizePromise {
     fn has_lost_resources(&self, at: &AppliedEntry<'_>, run: &Run, pool: &Pool) -> bool {
         let mut ready = at.before.nodes().filter(|(_, node)| node.pool == self.pool && node.is_ready());
         let is_lost = ready.any(|(id, node)| {
-            // To release a node as idle is no fault that would excuse the planner.
+            // Releasing an idle node is the planner's own decision, so it does not excuse a broken promise.
             let release = Command::Plan(PlanCommand::ReleaseNode { node: id, reason: ReleaseReason::Idle });
             let is_spare =
                 at.commands.contains(&release) && NaiveDemand::of(run).topology != Topology::Required;
@@ -134,7 +134,7 @@ impl ResizePromise {
             || needs.any(|need| constraints.depends_on_node(need))
             || accounts.any(|account| account.allowance.is_some_and(|allowance| allowance.budget.is_some()))
             || started.iter().copied().chain(state.claims().map(|(other, _)| other)).any(shares_quota)
-            // A limit may have been lowered while the run had more.
+            // A limit may have been lowered below what the run already held.
             || (state.run(self.run).is_some_and(|run| startable(run) > 0) && quota.forbids(state, self.run, pool))
     }
 
@@ -166,7 +166,7 @@ impl ResizePromise {
 
 impl Checker for ResizesHaveEffect {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
-        // Promises outlast the empty entry of a new leader, but not a drain of the cluster.
+        // Promises survive a new leader's empty entry, but not a drain of the cluster.
         if at.silent.is_none() && !at.commands.is_empty() {
             return self.promises.clear();
         }

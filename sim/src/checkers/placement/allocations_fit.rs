@@ -94,7 +94,7 @@ impl AllocationsFit {
             | NodeChange::Cordoned { .. } => {
                 self.draining.insert(node);
             }
-            // A machine that returns is drained anew, if it still is.
+            // If a returning machine is still drained, a new event marks it as draining again.
             NodeChange::Gone | NodeChange::Stays | NodeChange::Resumed | NodeChange::Ready => {
                 self.draining.remove(&node);
             }

@@ -84,7 +84,7 @@ fn find_delay(
 ) -> Option<String> {
     let pool = at.before.pool(id).filter(|pool| is_steady(at, id, pool))?;
     let backfill = BackfillStarts::find(list_waiting(at.before, id, pool), starts)?;
-    // A run may refuse the nodes on which it has failed.
+    // Skip a run that has failed before, because it may avoid the nodes on which it failed.
     if backfill.blocked.run.failed_on().is_some() {
         return None;
     }
@@ -92,7 +92,8 @@ fn find_delay(
     let now = at.after.now();
     let (earliest, is_kept) = backfill.judge(capacity.clone(), now, Run::expected_time)?;
     backfill.mark_judged(pool, coverage);
-    // Within a pass, the planner may count with the rounded times of the runs that it has just started.
+    // Within a pass, the planner may use the rounded durations of the runs that it has just started, so accept that
+    // result too.
     if is_kept || backfill.judge(capacity, now, |run| NaiveDemand::of(run).time)?.1 {
         return None;
     }

@@ -72,7 +72,7 @@ fn find_fitting_run(
     };
     coverage.mark(Mark::RestrictedWaitJudged);
     let (fitting, blocked): (Vec<&WaitingRun<'_>>, Vec<_>) = waiting.iter().partition(|run| fits(run));
-    // Owners go first. One that fits only where it would borrow may also reserve other nodes.
+    // Owners go first. An owner that fits only on nodes where it would borrow may also reserve other nodes.
     let has_owners = state.run_quota().has_owners(&pool.settings);
     let is_first = |run: &&WaitingRun<'_>| {
         blocked.iter().all(|other| !has_owners && run.is_ahead_of(other))
@@ -83,7 +83,8 @@ fn find_fitting_run(
 
 impl Checker for FittingRunsStart {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
-        // A pool of VMs is restricted only while an elastic run keeps free nodes for itself.
+        // Check only pools of machines. A pool of VMs is restricted only while an elastic run keeps free nodes for
+        // itself.
         let of_machines = at.before.pools().filter(|(id, _)| at.before.machines().has_pool(*id));
         let restricted = of_machines.filter(|(id, _)| is_restricted(at.before, *id, at.after.wall()));
         let fitting = restricted.filter_map(|(id, pool)| find_fitting_run(at, id, pool, coverage));

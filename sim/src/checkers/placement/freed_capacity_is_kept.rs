@@ -49,7 +49,7 @@ struct PreemptionPromise {
 impl PreemptionPromise {
     fn new(at: &AppliedEntry<'_>, run: &Run) -> PreemptionPromise {
         let demand = NaiveDemand::of(run);
-        // A gang may also count on nodes where nothing had to stop.
+        // A gang may also rely on nodes where no run had to be stopped.
         let ready = at.before.nodes().filter(|(_, node)| node.pool == run.pool && node.is_ready());
         let is_used = |id: &NodeId| demand.members > 1 && at.silent.is_none_or(|silent| !silent.contains(id));
         PreemptionPromise {
@@ -208,7 +208,7 @@ impl FreedCapacityIsKept {
                 What::Started { slot, .. } => {
                     self.promises.remove(&slot.run).inspect(|promise| promise.mark_kept(coverage));
                 }
-                // To release a freed node as idle is no fault that would excuse the planner.
+                // Releasing a freed node as idle is the planner's own decision, so it does not excuse a broken promise.
                 What::Node { node, change: NodeChange::Released { reason: ReleaseReason::Idle }, .. } => {
                     for promise in self.promises.values_mut() {
                         promise.nodes.remove(&node);
@@ -223,7 +223,7 @@ impl FreedCapacityIsKept {
 impl Checker for FreedCapacityIsKept {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let Some(silent) = at.silent else {
-            // Promises outlast the empty entry of a new leader, but not a drain of the cluster.
+            // Promises survive a new leader's empty entry, but not a drain of the cluster.
             if !at.commands.is_empty() {
                 self.promises.clear();
             }

@@ -35,14 +35,14 @@ fn fits_beside(node: &NodeOverTime<'_>, need: &Need, first: &NaiveDemand, now: M
         return false;
     }
     let members = free_then.count_fitting(&first.need).min(first.members.into());
-    let (Need::Part(own), Need::Part(reserved)) = (need, first.need) else { return members == 0 };
-    // At worst, each member is given GPUs of its own, and just those that this element could use.
-    let usable = free_now.gpus.iter().filter(|free| **free >= own.gpu_milli.min(1000)).count() as u64;
+    let (Need::Part(part), Need::Part(reserved)) = (need, first.need) else { return members == 0 };
+    // In the worst case, each member gets separate GPUs, and exactly those that this element could use.
+    let usable = free_now.gpus.iter().filter(|free| **free >= part.gpu_milli.min(1000)).count() as u64;
     let count_gpus = |milli: u32| u64::from(milli.div_ceil(1000));
-    u64::from(own.vcpu) + members * u64::from(reserved.vcpu) <= free_then.vcpu.into()
-        && own.memory_mib + members * reserved.memory_mib <= free_then.memory_mib
-        && (own.gpu_milli == 0
-            || count_gpus(own.gpu_milli) + members * count_gpus(reserved.gpu_milli) <= usable)
+    u64::from(part.vcpu) + members * u64::from(reserved.vcpu) <= free_then.vcpu.into()
+        && part.memory_mib + members * reserved.memory_mib <= free_then.memory_mib
+        && (part.gpu_milli == 0
+            || count_gpus(part.gpu_milli) + members * count_gpus(reserved.gpu_milli) <= usable)
 }
 
 /// Lists the waiting runs of pool `id` that could start without delaying the first run. Returns `None` if the first
@@ -59,7 +59,7 @@ fn list_harmless(
     let capacity = CapacityOverTime::of(at.before, id, at.silent?);
     let from = capacity.find_earliest_start(&first, now).filter(|from| *from > now)?;
     let mut harmless = Vec::new();
-    // A run may refuse the nodes on which it has failed.
+    // Skip runs that have failed before, because they may avoid the nodes on which they failed.
     for later in waiting.iter().filter(|later| later.run.failed_on().is_none()) {
         let demand = NaiveDemand::of(later.run);
         if !capacity.fits_at(&demand, now) {

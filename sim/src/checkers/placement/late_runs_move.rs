@@ -64,7 +64,8 @@ fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
 impl Checker for LateRunsMove {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
         let now = at.after.now();
-        // Without a leader that plans, or after a long gap between two entries, the scheduler did not look.
+        // Restart the timers if no leader was planning or the gap between entries was long, because the planner had no
+        // chance to act.
         if at.silent.is_none() || now.since(std::mem::replace(&mut self.last, now)) > Millis::seconds(5) {
             self.since.clear();
         }

@@ -49,7 +49,7 @@ fn is_disturbed(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
     at.changes.events.iter().any(|event| match &event.what {
         What::Node { pool: name, .. } | What::PoolApplied { pool: name, .. } => *name == pool.settings.name,
         What::RunSet { run, .. } | What::Preempted { by: run, .. } => is_of_pool(run),
-        // The forecast may count on a preemption that a new run makes impossible.
+        // The forecast may rely on a preemption that the newly started run makes impossible.
         What::Started { slot, .. } => {
             pool.settings.policy.preemption != Preemption::None && is_of_pool(&slot.run)
         }
@@ -70,7 +70,7 @@ impl Wait {
                 advice.suggestions.iter().filter(|suggestion| suggestion.text.contains("at the latest"));
             latest = waits.map(|suggestion| suggestion.starts_in_ms).fold(latest, u64::min);
         } else if self.has_unknown_ends {
-            // This is a percentile of drawn durations, and no bound.
+            // The estimate is then a percentile of sampled durations, not a guaranteed bound.
             return None;
         }
         coverage.mark(Mark::LatestStartJudged);
@@ -132,7 +132,7 @@ impl LatestStartsAreMet {
                 });
                 Wait { run, initial: at.before.fork(), has_unknown_ends, blocked_at }
             });
-            // The wait of an array ends with the start of one element, although the next one may be blocked.
+            // An array's wait ends when any element starts, even if its next element is blocked.
             let starts = |what: &What| matches!(what, What::Started { slot, .. } if slot.run == run);
             if !at.changes.events.iter().any(|event| starts(&event.what)) {
                 self.waits.insert(id, Wait { blocked_at, ..wait });

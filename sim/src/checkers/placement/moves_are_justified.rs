@@ -86,7 +86,7 @@ fn exceeds_limits(state: &State, id: RunId, run: &Run, pool: PoolId) -> bool {
 fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static str> {
     let (before, now, silent) = (at.before, at.after.now(), at.silent?);
     let run = before.run(id)?;
-    // A budget may have run out, or have been renewed, since the entry before.
+    // Also use the state after the entry, because a budget may have run out or been renewed since the previous entry.
     let is_open = requestable_nodes(at.after, run.pool, now) > 0;
     let new_nodes = requestable_nodes(before, to, now).max(requestable_nodes(at.after, to, now));
     let starts_at_home = before.home_pool(id) == Some(to) && fits(before, id, to, silent, 0);

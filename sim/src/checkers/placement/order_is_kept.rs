@@ -27,10 +27,11 @@ impl Checker for OrderIsKept {
         if started.is_empty() || at.after.refused() > at.before.refused() {
             return;
         }
-        // A run for which others were stopped goes first, and one that waits for its own victims is not overtaken.
+        // Exempt runs with a claim: they may start out of order, and are not being overtaken while they wait for their
+        // victims.
         let has_claim = |run: RunId| at.before.claim(run).is_some();
         for id in started.keys().filter(|id| !has_claim(**id)) {
-            // The leader planned by the state before the entry.
+            // The leader planned with the state from before the entry.
             let Some(run) = at.before.run(*id) else { continue };
             let Some(pool) = at.before.pool(run.pool) else { continue };
             let of = &pool.settings;

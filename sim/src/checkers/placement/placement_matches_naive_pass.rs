@@ -94,7 +94,7 @@ fn fits(
     if next_start.demand.members == 1 && best.is_some_and(|best| best != places[0].node) {
         return false;
     }
-    // A whole-node run takes all GPUs of its node, so it rightly passes over a smaller node that has one in foreign use.
+    // A whole-node run takes all GPUs of its node, so it is right to skip a smaller node that has a GPU in foreign use.
     let mut rivals = next_start.open.clone();
     if next_start.demand.need == Need::WholeNode {
         rivals
@@ -136,7 +136,7 @@ fn follow(
     let mut borrowed = Vec::new();
     while let Some(next_start) = pass.next_preferring(starts.front().map(|(run, ..)| *run)) {
         let Some((run, element, mut places)) = starts.pop_front() else {
-            // The number of steps in a pass is limited: it may have stopped early.
+            // A pass has a limited number of steps, so it may have stopped early.
             return (!may_stop || !borrowed.is_empty())
                 .then(|| format!("{next_start:?} could start, and does not: {}", pass.describe()));
         };
@@ -207,9 +207,9 @@ fn judge<'a>(
     }
     let (mut quota, mut broken) = (find_quota(), Vec::new());
     let mut limits: BTreeMap<WorkspaceId, NaiveRunningLimit> = BTreeMap::new();
-    // A start within a booking needs no quota, so the pass may not have counted it for later pools.
+    // A start within a booking needs no quota, so the pass may not have charged it before planning later pools.
     let (bookings, mut has_served_holder) = (list_upcoming(state, context.wall, commands), false);
-    // Each pass begins with another pool.
+    // Visit the pools in the planner's order, whose first pool rotates between passes.
     let first = state.turn(now);
     let mut pools: Vec<(PoolId, &Pool)> = state.pools().collect();
     pools.sort_by_key(|(id, _)| (*id < first, *id));
@@ -218,7 +218,7 @@ fn judge<'a>(
             .entry(pool.workspace)
             .or_insert_with(|| NaiveRunningLimit::of(state, pool.workspace, context));
         let starts = decided.remove(&id).unwrap_or_default();
-        // Without starts, the planner may not have looked at this pool. That it does so soon is demanded by L3.
+        // A pool without starts may not have been planned in this pass. The L3 check requires that it is planned soon.
         if !starts.is_empty() {
             let wrong = match NaivePass::of(state, id, context, *limit, &quota) {
                 None => Some("a run starts, although the pool is being deleted".into()),

@@ -117,14 +117,15 @@ impl Checker for PlanIsRepeatable {
             Command::Client { .. } | Command::Observed(_) => None,
         };
         let decided: Vec<PlanCommand> = at.commands.iter().filter_map(planned).collect();
-        // Without a plan there is nothing to compare, and for what is late a sample is enough.
+        // An entry without decisions has nothing to compare, and sampling such entries is enough to find overdue
+        // decisions.
         if decided.is_empty() && at.after.now() < self.last.after(INTERVAL) {
             return;
         }
-        // All pools are planned again, so that a pool that the leader forgot to mark is found.
+        // Replan all pools, to detect a pool that the leader forgot to mark as dirty.
         let mut index = Index::of(at.before);
         let dirty: BTreeSet<_> = at.before.pools().map(|(id, _)| id).collect();
-        // The leader planned at the time of this entry, not at that of the state before it.
+        // The leader planned with this entry's time, not the time of the previous state.
         let now = at.after.now();
         let (state, wall, limits) = (at.before, at.after.wall(), at.limits);
         let input = PlanInput { state, now, wall, silent, drain: DrainMode::No, limits };
@@ -132,8 +133,8 @@ impl Checker for PlanIsRepeatable {
         if !fresh.unfinished.is_empty() || fresh.commands.len() >= at.limits.placements_per_pass {
             return;
         }
-        // Free quota may come and go with other pools, and may be held for an earlier run: requests for nodes
-        // are then not due at once. An elastic run may begin to want that quota at any moment between two passes.
+        // Node requests are not due immediately if quota is contested: other pools may take or free it, it may be held
+        // for an earlier run, and an elastic run may start to want it between two passes.
         let is_request = |plan: &PlanCommand| {
             matches!(plan, PlanCommand::RequestNode { .. } | PlanCommand::RequestNodes { .. })
         };

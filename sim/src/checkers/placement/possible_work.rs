@@ -130,7 +130,8 @@ fn overflows(state: &State, id: PoolId, pool: &Pool, nodes: u64) -> Option<RunId
     let mut gpu = 0;
     let startable: u32 = waiting(state, id).map(|(_, run)| runs::startable(run)).sum();
     if startable > runs::running_allowance(state, pool.workspace) {
-        // It is unknown which of them may run: only whether there is a node for any of them.
+        // It is unknown which of the waiting runs the workspace's limit admits, so check only that the pool has any
+        // node.
         let alone = nodes == 0 && !waiting(state, id).any(|(_, run)| runs::is_gang(run));
         return waiting(state, id).next().map(|(run, _)| run).filter(|_| alone);
     }
@@ -166,7 +167,7 @@ fn completable_gang(
     coming: u64,
     now: Millis,
 ) -> Option<RunId> {
-    // A gang that could not get all its nodes waits before it asks again.
+    // A gang that failed to get all its nodes backs off before it requests them again.
     let (run, demand) = pass.first.filter(|(_, demand)| demand.members > 1)?;
     state.run(run).filter(|run| run.gang_at() <= now)?;
     let places = pass
@@ -262,7 +263,8 @@ impl PossibleWork {
                 self.since.remove(&id);
                 continue;
             };
-            // As long as runs start or nodes are requested, the planner is at work on this pool.
+            // Restart the timer whenever runs start or nodes are requested, because the planner is then making progress
+            // in this pool.
             let progress = progress(state, id);
             let (known, since) = self.since.get(&id).copied().unwrap_or((progress, now));
             let since = if known == progress { since } else { now };

@@ -119,7 +119,7 @@ fn judge(
     if !fits(victims.iter().flat_map(with_gang).collect(), &BTreeSet::new()) {
         return Err(format!("the run does not fit even without {victims:?}"));
     }
-    // If no other run waits and no node is surplus, other free nodes would do as well.
+    // If no other run waits and the pool has no surplus nodes, the run could also use free capacity on other nodes.
     let others =
         |(other, run): (RunId, &Run)| other != id && run.pool == waits.pool && runs::startable(run) > 0;
     let on: BTreeSet<NodeId> =
@@ -130,7 +130,7 @@ fn judge(
         && !state.runs().iter().any(others);
     let barred =
         state.nodes().map(|(node, _)| node).filter(|node| !elsewhere && !on.contains(node)).collect();
-    // Victims of the same gang stop together, so none of them is useless on its own.
+    // Members of a gang stop together, so no single member counts as an unnecessary victim.
     let useless = |victim: &&Fence| {
         let gone: BTreeSet<Fence> =
             victims.iter().filter(|other| other != victim).flat_map(with_gang).collect();

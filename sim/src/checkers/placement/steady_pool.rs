@@ -118,7 +118,7 @@ pub(crate) fn is_near_running_limit(at: &AppliedEntry<'_>, pool: &Pool) -> bool 
         }
         let open = state.runs().iter().filter(|(_, run)| run.ended.is_none());
         let largest = open.map(|(_, run)| NaiveDemand::of(run).members).max().unwrap_or(1);
-        // A part of the allowance may be held back for one gang while another one asks for it.
+        // Allow for two gangs: part of the allowance may be reserved for one gang while another gang requests it.
         allowance < list_starts(at).len() as u32 + 2 * largest
     })
 }

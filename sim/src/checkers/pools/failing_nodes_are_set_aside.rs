@@ -50,7 +50,7 @@ impl FailingNodesAreSetAside {
         }
         let only = *failed_on.first().filter(|_| failed_on.len() == 1 && !self.flaky.contains(&slot.run))?;
         let failures = self.plain.get(&only)?.iter().filter(|failed| failed.run == slot.run).count();
-        // The state remembers a limited number of failures.
+        // Skip long streaks, because the state remembers only a limited number of failures.
         (failures >= 3 && self.streaks.get(&only)?.len() <= 32).then_some(only)
     }
 
@@ -62,7 +62,7 @@ impl FailingNodesAreSetAside {
         };
         let works = |slot: &&Slot| is_elsewhere(at.before, slot.run) || is_elsewhere(at.after, slot.run);
         if at.after.quarantine_evidence(id).is_some() {
-            // The member of a gang on this node may not have ended yet.
+            // Also count running attempts, because a failed gang's member on this node may not have ended yet.
             let failed =
                 self.failed_on.values().filter(|nodes| nodes.contains(&id)).count() + node.attempts.len();
             if failed < 5 {

@@ -53,7 +53,8 @@ impl PoolsDoNotFlap {
 
 impl Checker for PoolsDoNotFlap {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
-        // Only the provider decides whether nodes share a domain, so such gangs may need several attempts.
+        // The provider decides which domain a node lands in, so a gang that needs a single domain may need several
+        // rounds of nodes.
         let is_choosy =
             |run: &Run| NaiveDemand::of(run).topology == Topology::Required && run.ended.is_none();
         let choosy = || at.after.runs().iter().any(|(_, run)| is_choosy(run));

@@ -60,7 +60,8 @@ fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, Po
                 decided.entry(*pool).or_default().requests += *count;
             }
             PlanCommand::ReleaseNode { node, reason } => {
-                // A bad node is replaced whatever the size of its pool; another checker judges its quarantine.
+                // A quarantined node is replaced regardless of its pool's size. Another checker verifies the
+                // quarantine.
                 let is_replaced =
                     *reason == ReleaseReason::Unusable && state.quarantine_evidence(*node).is_some();
                 if let Some(entry) = state.node(*node).filter(|_| !is_replaced) {
@@ -174,8 +175,8 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         let nodes: Vec<&Node> = state.nodes().map(|(_, node)| node).filter(|node| node.pool == id).collect();
         let serving = nodes.iter().filter(|node| serves(node)).count() as u32;
         let relevant = list_waiting(state, id, pool, Now { time: now, wall });
-        // Runs beyond the workspace's limit need no nodes. Other pools of the workspace may have used the
-        // limit before or after this one.
+        // Runs beyond the workspace's limit need no nodes. Other pools of the workspace may have used up the limit
+        // before or after this pool was planned.
         let limit = NaiveRunningLimit::of(state, pool.workspace, context);
         let is_exact = limit.is_exact;
         let limit = relevant
@@ -191,7 +192,8 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         let left = waiting.saturating_sub(starts - borrowed).min(limit.saturating_sub(starts));
         let all_taken = limit <= all_starts.get(&pool.workspace).copied().unwrap_or_default();
         let min = runs::nodes_to_keep(state, id, pool, &busy);
-        // A waiting gang may hold up other runs, and has no use for single nodes. Constraints may bar a run from any node.
+        // A waiting gang may block other runs and cannot use single nodes, and quota constraints may keep a run off any
+        // node.
         let holds = all_taken || !is_exact || !gangs.is_empty() || is_constrained(state, id);
         let mut pool_state =
             PoolAtRelease { pool, serving, min_nodes: min, left: if holds { 0 } else { left }, now };
@@ -210,8 +212,8 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         let failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
         let is_closed = pool.deleting || state.pool_drain(id).is_some();
         let alone = is_closed || state.retry_at(pool) > now || (failed && requests > 1);
-        // A gang without quota requests nodes all the same, as lent quota may be reclaimed for it; so do the
-        // runs behind it.
+        // A gang requests nodes even without free quota, because lent quota may be reclaimed for it. So do the runs
+        // behind it.
         let max = if gangs.is_empty() { max } else { u32::MAX };
         if requests > 0 && (alone || requests > max || u64::from(requests) > missing) {
             broken.push(format!(
@@ -235,7 +237,7 @@ impl Checker for PoolsKeepTheirBounds {
             };
             broken = judge(at.commands, at.before, &context, at.after.wall());
         }
-        // Whatever was decided, the result must be within bounds.
+        // Regardless of the individual decisions, each pool must end up within its bounds.
         for (id, pool) in at.after.pools() {
             if let Some(was) = at.before.pool(id) {
                 if was.settings.team != pool.settings.team && pool.nodes > 0 {

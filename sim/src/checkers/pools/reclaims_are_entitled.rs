@@ -82,7 +82,7 @@ impl QuotaMoves {
         if !self.is_only_move(state, to) {
             return None;
         }
-        // The victim must still borrow after its pool has lost all the other nodes.
+        // The victim must still be borrowing after its pool has lost all other reclaimed nodes.
         let is_lost = |id: NodeId| {
             id != node
                 && self.reclaimed.contains_key(&id)

@@ -27,7 +27,7 @@ impl RejectionsAreFree {
                 if !passed.contains(&attempt.node) {
                     self.rejecting.insert(attempt.node);
                 }
-                // The members of a gang also pay for the failures of the others.
+                // Skip gangs, whose members also use up retries when another member fails.
                 if at.before.run(slot.run)?.gang().is_none() {
                     self.rejected.insert(*slot, attempt.tries);
                 }

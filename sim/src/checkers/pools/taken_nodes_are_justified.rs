@@ -59,13 +59,13 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
     let OtherNodes { released, stay } = others;
     let pool = &state.pool(to).ok_or("the pool is gone")?.settings;
     let vcpu = i64::from(pool.size.capacity.vcpu);
-    // A node in a fair-share drain goes only once it is idle; a reclaimed one has to go at once.
+    // A node in a fair-share drain leaves only once it is idle, but a reclaimed node must leave immediately.
     let taken_back = |id: &NodeId| taken.nodes.contains(id) && !taken.fair_share.contains(id);
     let is_there =
         |id: &NodeId| state.node(*id).is_some_and(|node| serves(node) || node.gives_way() && taken_back(id));
     let stays = |id: &NodeId| stay.contains(id) || !released.contains(id) && is_there(id);
     let without = |taken: &BTreeSet<NodeId>| NaiveQuota::of(state, |id| stays(&id) && !taken.contains(&id));
-    // Quota of nodes that are released anyway may be held for others: then it is not known here how much a pool lacks.
+    // If other nodes are leaving, their quota may be held for other pools, so this pool's exact shortfall is unknown.
     let exact = released.is_empty() && state.nodes().all(|(_, node)| serves(node));
     let nodes = |ledger: &NaiveQuota| ledger.available(pool).max(0) / vcpu;
     let going = state.nodes().filter(|(id, _)| !stays(id) && !taken.nodes.contains(id));
@@ -79,7 +79,7 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
         let without = without(among);
         if exact { nodes(&with) < nodes(&without) } else { brings_more(pool, max_held, &with, &without) }
     };
-    // Reclaimed quota comes at once, so a drain does not replace it.
+    // Reclaimed quota is available immediately, so a drained node does not make a reclaimed node unnecessary.
     let reclaimed = &taken.nodes - &taken.fair_share;
     for node in &taken.nodes {
         if !is_needed(node, &taken.nodes) && !is_needed(node, &reclaimed) {
@@ -87,9 +87,9 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
         }
     }
     let counts = |id: NodeId| stays(&id) && !taken.nodes.contains(&id);
-    // The quota of leaving nodes, and the free rest with it, may be held for the giver: it then counts for its share.
+    // Free quota and the quota of leaving nodes may be held for the donor, and then count towards its share.
     let held = if on_its_way > 0 { without(&BTreeSet::new()).available(pool).max(on_its_way) } else { 0 };
-    // An idle node of a pool without waiting runs counts for no share.
+    // An idle node in a pool without waiting runs does not count towards any share.
     let is_idle = |id: &NodeId| {
         let node = state.node(*id);
         let waits = |pool| state.runs().iter().any(|(_, run)| run.pool == pool && runs::startable(run) > 0);
@@ -150,8 +150,8 @@ impl Checker for TakenNodesAreJustified {
                 _ => {}
             }
         }
-        // Nodes taken for one pool, or granted in the same pass, change what others lack: an entry is judged
-        // only if it takes nodes for a single pool and requests none.
+        // Nodes that are taken for another pool or granted in the same pass change a pool's shortfall. So check only
+        // entries that take nodes for a single pool and request none.
         if let Some((pool, taken)) = pools.first_key_value().filter(|_| pools.len() == 1 && !has_request) {
             let judged = judge(at.before, *pool, taken, &others);
             problems.extend(
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn a_node_taken_for_nothing_or_against_the_shares_is_found() {
         let mut state = State::new();
-        // Without a waiting run, the idle nodes would count for no share.
+        // Without a waiting run, the idle nodes would not count towards any share.
         apply(&mut state, vec![team_pool("a", 4), team_pool("b", 4), request(run("waits", 1))]);
         let [one, other, third] = [PoolId(1), PoolId(1), PoolId(2)].map(|pool| add_node(&mut state, pool));
         let limited = |state: &mut State, vcpu| drop(apply(state, vec![request(limit(vcpu))]));

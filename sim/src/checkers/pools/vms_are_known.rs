@@ -43,7 +43,7 @@ impl VmsAreKnown {
             if second {
                 coverage.mark(Mark::TwoVms);
             }
-            // Until one has joined, either may.
+            // A second VM is surplus only once the node has joined, because until then either VM may become the node.
             if (second && state.node(entry.node).is_some_and(|node| !node.is_coming())) || unknown {
                 surplus.insert(vm, self.surplus.get(&vm).copied().unwrap_or(now));
             }

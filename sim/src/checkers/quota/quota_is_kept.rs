@@ -104,7 +104,7 @@ fn check_grants(before: &State, after: &State, broken: &mut Vec<String>) {
         return;
     }
     let mut ledger = NaiveQuota::of(after, |id| !new.contains(&id));
-    // Machines join whatever an allowance of an earlier version says.
+    // Joined machines are exempt, even if an earlier machine version stored an allowance for them.
     for id in new.into_iter().filter(|id| !after.is_own_machine(*id)) {
         let Some(pool) = after.node(id).and_then(|node| after.pool(node.pool)) else { continue };
         let available = ledger.available(&pool.settings);
@@ -179,7 +179,7 @@ impl QuotaIsKept {
     fn spend(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, broken: &mut Vec<String>) {
         let before = at.before;
         let after = at.after;
-        // A budget that is lifted and set again in one entry is a new one, even with the same values.
+        // A budget that is removed and set again in the same entry counts as new, even with the same values.
         let set: BTreeSet<&QuotaKey> = at.commands.iter().filter_map(set_quota).collect();
         let now = after.now();
         let wall = after.wall();
@@ -211,7 +211,7 @@ impl QuotaIsKept {
                     }
                     BudgetSpending { used, ..*known }
                 }
-                // A new budget or a new period: at most the use in the last step belongs to it.
+                // For a new budget or a new period, at most the usage since the previous entry counts.
                 known => {
                     if known.is_some_and(|known| known.is_settled) {
                         coverage.mark(Mark::BudgetRenewed);
@@ -270,8 +270,8 @@ mod tests {
         add_node(&mut state, id);
         assert_eq!(run_checks(&before, &state), Vec::<String>::new());
         let before = state.fork();
-        // Three nodes use 12 vCPU. Then the limit is cut, and one node goes while another one comes: the use
-        // stays the same.
+        // Three nodes use 12 vCPUs. Then the limit is lowered and one node is replaced by another, so the usage stays
+        // the same.
         let mut cut = before.fork();
         apply(&mut cut, vec![request(limit(None))]);
         add_node(&mut cut, id);

@@ -14,13 +14,13 @@ fn total(state: &State) -> (u64, u64) {
 
 impl Checker for UseIsCounted {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
-        // Use before this version is not counted.
+        // Usage is not recorded before machine version `USERS`.
         if at.before.version() < USERS || !is_due(at.index, at.after) {
             return;
         }
         let elapsed = at.after.now().since(at.before.now()).0;
         let (mut time, mut vcpu) = total(at.before);
-        // Each attempt ran on until this entry, also if the entry ends it.
+        // Each attempt kept running until this entry, even if the entry ends it.
         for (_, attempt) in at.before.attempts() {
             time += elapsed;
             vcpu += elapsed * u64::from(attempt.resources.vcpu);

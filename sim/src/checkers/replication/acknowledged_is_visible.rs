@@ -20,7 +20,7 @@ pub(crate) fn check_reply(
     problems: &mut Vec<String>,
 ) {
     let known = reference.responses(key);
-    // A request that the log cannot carry yet is refused without an entry.
+    // A request that the current machine version cannot store is refused without a log entry.
     let too_new = *reply == Err(Refusal::NotUpgraded);
     if !too_new && !known.iter().any(|(_, agreed)| agreed == reply) {
         problems.push(format!(

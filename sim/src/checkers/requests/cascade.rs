@@ -14,7 +14,7 @@ use tidegate_scheduler::state::runs::Run;
 pub(super) fn behind(state: &State, ended: impl Iterator<Item = RunId>) -> BTreeSet<RunId> {
     let mut ended: BTreeSet<RunId> = ended.collect();
     let mut behind = BTreeSet::new();
-    // A run is submitted after those that it depends on.
+    // A run is submitted after its dependencies, so a single pass in ID order finds all transitive dependents.
     for (id, run) in state.runs().iter().filter(|(_, run)| run.pending > 0) {
         if conditions(run).any(|(first, _)| ended.contains(&first)) {
             ended.insert(id);

@@ -16,7 +16,7 @@ use tidegate_scheduler::state::runs::Run;
 /// Returns the effect of a command about a run, a drain, a secret or an asset, or an error if the effect is not exactly
 /// what was requested.
 pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &State, after: &State) -> Judged {
-    // These commands are accepted whenever there is no reason to refuse them.
+    // A refused command must change nothing. Without a reason to refuse it, the command must be accepted.
     if reasons::may_refuse(command, before) {
         return differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Nothing);
     }

@@ -67,7 +67,7 @@ impl Difference {
         fn workspaces(state: &State) -> impl Iterator<Item = (String, RunLimits)> + '_ {
             state.workspaces().map(|workspace| (workspace.name.to_string(), workspace.limits))
         }
-        // The expected end of a node's attempts is left out: it changes whenever an attempt is asked to stop.
+        // Ignore the expected end of a node's attempts, which changes whenever an attempt is asked to stop.
         fn nodes(state: &State) -> impl Iterator<Item = (NodeId, impl PartialEq + '_)> + '_ {
             let seen = |node: &'_ Node| (node.pool, node.since, node.requested, node.free, node.incarnation);
             state.nodes().map(move |(id, node)| (id, (seen(node), &node.phase, &node.attempts, &node.domain)))

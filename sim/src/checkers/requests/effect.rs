@@ -247,7 +247,7 @@ fn check_requeue(slot: Slot, before: &State, after: &State) -> Result<bool, Stri
         {
             Ok(true)
         }
-        // An elastic gang returns to its minimum.
+        // A retried elastic gang shrinks back to its minimum size.
         (Some(ElementState::Ended(_)), None)
             if before.run(slot.run).is_some_and(|run| slot.element >= run.submitted_count()) =>
         {
@@ -296,7 +296,7 @@ fn check_pool_apply(settings: &PoolSettings, differs: &Difference, before: &Stat
     let Some((id, pool)) = find_pool(after, &settings.workspace, &settings.name) else {
         return differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Nothing);
     };
-    // If the pool moves to another team, the use of its nodes moves too.
+    // If the pool moves to another team, the quota usage of its nodes moves too.
     let moved = before.pool(id).filter(|was| was.settings.team != settings.team);
     let used = moved.iter().flat_map(|was| naive::quota::keys(&was.settings));
     let used = used.chain(moved.iter().flat_map(|_| naive::quota::keys(settings))).collect();

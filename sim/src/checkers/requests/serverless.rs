@@ -46,7 +46,7 @@ pub(super) fn judge(
         return Ok([run.pool].into());
     };
     let pool = after.pool(run.pool).map(|pool| &pool.settings).ok_or("it has no pool")?;
-    // A budget may have run out since the entry before.
+    // Use the state after the entry, because a budget may have run out since the previous entry.
     let ledger = NaiveQuota::of(after, |_| true);
     let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
     let allowed = |size: &&VmSize| {

@@ -72,7 +72,7 @@ impl CompletedSubmission {
     pub(super) fn of(command: &ClientCommand, state: &State) -> Option<CompletedSubmission> {
         let mut job = complete_job(command, state)?;
         let objection = find_objection(&job.submit, &job.settings, state);
-        // A stated time limit is kept only where the limits of other pools may need it.
+        // The state records that a time limit was explicit only if the limits of other pools may need that information.
         let pool = find_pool_with_rules(&job.submit, state);
         let time_limit = std::mem::take(&mut job.settings.stated).time_limit;
         let has_options = state.pools().any(|(id, _)| !state.pool_options(id).is_empty());
@@ -208,7 +208,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
     let mut allowed = Difference::default();
     let is_as_requested = match (command, find_run_allowance(command, before)) {
         (_, Some((key, allowance))) => {
-            // An earlier version may have stored the allowance among those of VMs.
+            // An earlier machine version may have stored the allowance in the VM quota.
             allowed.allowances.extend(key.to_machines_key());
             allowed
                 .workspaces

@@ -133,11 +133,11 @@ fn a_key_with_two_effects_is_found() {
         let broken = history.apply_instead(Some(KEY), &command, std::slice::from_ref(&command));
         assert!(broken[0].contains("had an effect again"), "{broken:?}");
     }
-    // The same holds if the repeated key asks for something else.
+    // A reused key must also have no effect if it comes with a different command.
     assert_eq!(history.apply_correctly(vec![client_command(Some(KEY), &cancel)]), nothing());
     assert_eq!(history.apply_correctly(vec![client_command(Some(KEY), &pool(1))]), nothing());
     assert!(!history.apply_instead(Some(KEY), &pool(1), &[pool(1)]).is_empty());
-    // The name of a run is its key.
+    // A run's name serves as its idempotency key.
     let broken = history.apply_instead(None, &run("a", 3), &[run("b", 3)]);
     assert!(broken[0].contains("had an effect again"), "{broken:?}");
 }
@@ -194,7 +194,7 @@ fn an_attempt_of_a_cancelled_element_is_found() {
     let ready = Observation::NodeReady { node, incarnation: 1 };
     history.apply_correctly(vec![Command::Observed(ready)]);
     assert_eq!(history.request(&ClientCommand::Cancel(select(Some(1)))), nothing());
-    // The element is queued again and started, and no client requested that.
+    // The element is requeued and started although no client requested a retry.
     let slot = Slot { run: RunId(1), element: 1 };
     let start = Command::Plan(PlanCommand::Start { slot, node, devices: Default::default() });
     let before = history.state.fork();
@@ -246,8 +246,8 @@ fn a_read_that_misses_something_is_found() {
         problems
     };
     assert_eq!(read(&history, &history.state), nothing());
-    // An earlier state is correct for its own entry. That it is too old is found elsewhere, by the newest
-    // committed entry.
+    // An earlier state is valid for its own log index. A separate check detects stale reads by comparing with the
+    // newest committed entry.
     let earlier = history.state.fork();
     history.request(&limit(Some(3)));
     assert_eq!(read(&history, &earlier), nothing());

@@ -22,7 +22,7 @@ impl Checker for AttemptsAreNumbered {
             } else if let What::Resized { run, count } = &event.what
                 && let Some(run) = self.runs.get_mut(run)
             {
-                // A rank that was absent goes on with the number of its gang.
+                // A rank that rejoins the gang continues with the gang's attempt number.
                 let last = run.get(&0).copied().unwrap_or(0);
                 run.extend((1..*count).map(|rank| (rank, last)));
             } else if let What::Started { slot, attempt, .. } = &event.what

@@ -21,7 +21,7 @@ fn is_torn(state: &State, id: RunId) -> Option<String> {
     let goes_on = |fence| state.attempt(fence).is_some_and(|attempt| attempt.stopping.is_none());
     let left: Vec<u32> =
         run.elements.placed().filter(|(_, fence)| goes_on(*fence)).map(|(element, _)| element).collect();
-    // A member that is stopping may still complete, and the gang with it.
+    // A stopping member does not count as lost, because it may still complete, and then so may the gang.
     let lost = counts.placed + counts.completed < run.elements.count();
     (lost && !left.is_empty())
         .then(|| format!("members {left:?} of gang {id} run on without the others: {counts:?}"))

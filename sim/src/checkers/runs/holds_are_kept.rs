@@ -102,7 +102,7 @@ impl HoldsAreKept {
 
 impl Checker for HoldsAreKept {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
-        // An entry has the requests of clients before the plan.
+        // Within an entry, client requests come before the planner's commands.
         for (position, response) in &at.changes.replies {
             if let (Ok(_), Some(Command::Client { key, command })) = (response, at.commands.get(*position))
                 && key.is_none_or(|key| self.keys.insert(key))

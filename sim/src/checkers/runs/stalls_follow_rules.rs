@@ -43,7 +43,8 @@ impl StallsFollowRules {
         let attempt = at.before.attempt(fence)?;
         let run = at.before.run(attempt.slot.run)?;
         let stopped = stalled_attempts(at);
-        // A member that the entry neither stops nor leaves running has ended earlier in it.
+        // Exclude members that are neither stopped by this entry nor still running, because they ended earlier in the
+        // same entry.
         let is_member = |other: &Fence| {
             (*other == fence || run.gang().is_some())
                 && (stopped.contains(other) || at.after.attempt(*other).is_some())

@@ -131,7 +131,8 @@ impl TriesAreCounted {
         let Some(of_run) = self.runs.get_mut(&run) else { return };
         let was_over = std::mem::take(&mut of_run.is_over);
         if of_run.is_gang {
-            // Otherwise the gang restarts on its own, and its count goes on.
+            // Reset the count only if the gang had ended. Otherwise it is restarting by itself, and its count
+            // continues.
             if was_over {
                 of_run.restarts = false;
                 self.tries.remove(&Slot { run, element: 0 });
@@ -139,7 +140,7 @@ impl TriesAreCounted {
             return;
         }
         let is_selected = |slot: &Slot| slot.run == run && element.is_none_or(|only| only == slot.element);
-        // Only elements that had ended start a new count.
+        // A retry resets the count only for elements that had ended.
         let over = |slot: &Slot| {
             use tidegate_scheduler::state::elements::ElementState;
             matches!(at.before.element(*slot), Some(ElementState::Ended(_)))
@@ -167,7 +168,7 @@ impl TriesAreCounted {
                 node, change: NodeChange::Evicted { .. } | NodeChange::Reclaimed { .. }, ..
             } => {
                 for (fence, live) in self.live.iter_mut().filter(|(_, live)| live.node == *node) {
-                    // An attempt that was stopping before keeps its earlier cause.
+                    // An attempt that was already stopping keeps its original stop cause.
                     let is_stopping =
                         at.before.attempt(*fence).is_some_and(|attempt| attempt.stopping.is_some());
                     live.for_others |= !is_stopping;

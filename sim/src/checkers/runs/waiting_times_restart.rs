@@ -44,7 +44,8 @@ fn judge(events: &[Event], before: &State, after: &State) -> Vec<String> {
         let since = match before.run(id) {
             _ if renewed.contains(&id) => after.now(),
             Some(before) if before.begin().is_some() && run.begin().is_none() => after.now(),
-            // A run that depends on others begins to wait for nodes once they have ended.
+            // Skip a run whose pending dependencies changed, because its wait for nodes starts only once they have all
+            // ended.
             Some(before) if before.pending == run.pending => before.waits_since,
             _ => continue,
         };

@@ -30,7 +30,7 @@ impl CheckpointedWork {
     }
 
     fn keeps(&mut self, content: ContentId, now: Millis) {
-        // An agent first reports the checkpoint from which its command continues: no work was done for that one.
+        // An agent first reports the checkpoint that its command resumes from, which represents no new work.
         let is_new = self.newest.replace(content) != Some(content);
         if is_new {
             self.done = self.done.after(now.since(self.since));

@@ -36,7 +36,7 @@ impl Checker for GpusKeepTheirCpus {
                 let sum = held.entry(node).or_insert_with(|| sum_held(node));
                 *sum = sum.plus(&part);
                 coverage.mark(Mark::StartedBesideGpus);
-                // Runs from before the rule may exceed it in a resource of which this one takes nothing.
+                // Runs that predate the rule may already exceed it, so check only the resources that this run takes.
                 if (part.vcpu > 0 && sum.vcpu > spare.vcpu)
                     || (part.memory_mib > 0 && sum.memory_mib > spare.memory_mib)
                 {

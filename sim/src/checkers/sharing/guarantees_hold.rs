@@ -31,7 +31,8 @@ fn judge(
     coverage: &mut Coverage,
 ) -> Option<(&'static str, String)> {
     let (quota, groups) = (NaiveRunQuota::of(state, state.moment()), group_attempts(state));
-    // For each account that loses something: what it borrows, whether an owner takes it, and the amount of each victim.
+    // For each account with victims: the amount that it borrows, whether an owner is reclaiming it, and the size of
+    // each victim.
     let mut losses: BTreeMap<_, (u64, bool, Vec<u64>)> = BTreeMap::new();
     for group in &groups {
         let mut stopped = group.fences.iter().filter(|fence| victims.contains(fence));

@@ -81,7 +81,7 @@ impl GuestSearch<'_> {
                 && meter.scope.unit.is_gpus()
                 && groups.iter().all(has_whole_gpus)
             {
-                // Only some of them may be stopped. Whichever those are, they free this many GPUs.
+                // Only some of the guests may be stopped. Whichever are chosen, they free this many GPUs.
                 let freed = guests.map(|group| meter.measure_group(group)).sum::<u64>().min(borrowed) / 1000;
                 part.gpu_milli = part.gpu_milli.saturating_sub(1000 * freed as u32);
             }
@@ -126,7 +126,8 @@ fn find_waiting_owner(
     let can_start = pass.next().is_some();
     let (owner, demand) = pass.first.filter(|_| pass.is_first_an_owner && !can_start)?;
     let constraints = NaiveConstraints::new(state, id, pool, &quota);
-    // The places of such a gang must also suit each other, which the planner does not search for.
+    // Skip such gangs: their places must also be valid in combination, and the planner does not search all
+    // combinations.
     if demand.members > 1 && (constraints.depends_on_node(demand.need) || is_without_gpus(&demand.need)) {
         return None;
     }

@@ -20,7 +20,7 @@ pub(crate) struct PeopleTakeTurns;
 /// Finds a run that should have started on `nodes` instead of run `id`.
 fn find_passed_run(at: &AppliedEntry<'_>, id: RunId, nodes: &[NodeId]) -> Option<RunId> {
     let state = at.before;
-    // Gangs and claimants have rights of their own.
+    // Skip gangs and passes with claims, which follow their own ordering rules.
     let run = state.run(id).filter(|_| nodes.len() == 1 && state.claims().next().is_none())?;
     let pool = state.pool(run.pool).filter(|pool| pool.settings.order == QueueOrder::People)?;
     if is_restricted(state, run.pool, at.after.wall()) {
@@ -30,7 +30,8 @@ fn find_passed_run(at: &AppliedEntry<'_>, id: RunId, nodes: &[NodeId]) -> Option
         state.runs().iter().filter(|(_, other)| (other.pool, other.team()) == (run.pool, run.team()));
     let waiting: Vec<(RunId, &Run)> = of_team.filter(|(_, other)| startable(other) > 0).collect();
     let asks_no_more = |other: &Run| match (other.need, run.need) {
-        // Among owners, a smaller run may be outside the guarantee, because it holds nothing of what its team owns.
+        // In a pool with owners, a smaller run may fall outside the guarantee, because it uses none of the resource
+        // that its team owns.
         (Need::Part(own), Need::Part(started)) if !state.run_quota().has_owners(&pool.settings) => {
             started.fits(&own)
         }

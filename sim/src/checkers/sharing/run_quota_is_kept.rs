@@ -21,7 +21,7 @@ pub(crate) struct RunQuotaIsKept;
 fn find_excess(at: &AppliedEntry<'_>, starts: &[PlannedStart], coverage: &mut Coverage) -> Option<String> {
     let state = at.before;
     let mut quota = NaiveRunQuota::of(state, at.after.moment()).with_lending();
-    // A team keeps nothing back beside its claim, which is paid for by the runs that are stopping.
+    // A team withholds nothing from lending on top of its claim, because the stopping runs free the claimed quota.
     let mut with_claims = NaiveRunQuota::for_pass(state, at.after.moment());
     for (id, nodes, is_borrowed) in starts {
         let run = state.run(*id)?;
@@ -79,7 +79,7 @@ fn find_unchecked_start(at: &AppliedEntry<'_>, run: RunId) -> Option<String> {
     let mut fork = state.fork();
     let commands = [lowered].into_iter().chain(plan).collect();
     fork.apply(at.index, &Entry { now: at.after.now(), wall: at.after.wall(), commands });
-    // No limit can be set for a removed user.
+    // Check that the limit was actually set, which fails for a removed user.
     (fork.run_quota().allowance(&key).is_some() && count(&fork) > count(state)).then(|| {
         format!("{owner} would have {} running runs under a limit of {}", count(&fork), count(state))
     })
@@ -92,7 +92,8 @@ impl Checker for RunQuotaIsKept {
         if let Some(excess) = find_excess(at, &starts, coverage) {
             problems.push(format!("run quota is kept: entry {}: {excess}", at.index));
         }
-        // A sample is enough, since the check in `apply` does not depend on the entry. It spares starts within a booking.
+        // Sampling is enough, because the check in `apply` is the same for every entry. Skip entries with starts within
+        // a booking, which that check exempts.
         if at.index.is_multiple_of(8)
             && starts.iter().map(|(_, nodes, _)| nodes.len()).sum::<usize>() == list_starts(at).len()
             && let Some(start) = find_unchecked_start(at, *first)

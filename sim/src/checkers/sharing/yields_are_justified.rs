@@ -120,7 +120,7 @@ impl<'a> StoppedForRun<'a> {
         {
             return Some(("runs give way by the rules", "it may not be moved"));
         }
-        // A claim is refused if its node has failed since the plan.
+        // A claim is refused if its node has failed since the move was planned.
         let is_undisturbed = after.refused() == before.refused();
         let has_place = after
             .claim(id)
@@ -182,7 +182,7 @@ impl YieldsAreJustified {
             else {
                 continue;
             };
-            // An array counts with the mean of its elements.
+            // An array's service time is the mean over its elements.
             let time = Millis(
                 at.after.now().since(attempt.placed).0
                     / u64::from(run.elements.count() / NaiveDemand::of(run).members),

@@ -87,7 +87,7 @@ impl Draw<'_> {
                 .random
                 .chance(self.mix.capped)
                 .then(|| self.random.scale(1..=self.mix.elements_max) as u32),
-            // Some expected times are too short.
+            // Some expected times are deliberately too short.
             expected_time: self
                 .random
                 .chance(self.mix.timed)
@@ -113,7 +113,7 @@ impl Draw<'_> {
                 0 => "no-such-run".to_owned(),
                 1 => format!("run-{}", last + 1 + self.random.below(3)),
                 2..=5 if !after.is_empty() => after[0].run.clone(),
-                // The newest runs may be submitted later than this one.
+                // The most recently drawn runs may be submitted after this run.
                 _ => format!("run-{}", self.random.below(last + 1)),
             };
             after.push(After { run, on });

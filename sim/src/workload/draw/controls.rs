@@ -69,7 +69,8 @@ fn draw_commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec
             let number = random.below(4);
             let name = format!("secret-{number}");
             let value = random.next_u64().to_be_bytes().to_vec();
-            // An asset takes the place of the last secret, so that it shifts no draw.
+            // An asset command replaces the last secret instead of being drawn separately, so that no other random draw
+            // shifts.
             if number == 3 {
                 return asset(&workspace, &value, ends);
             }

@@ -79,7 +79,7 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     let mut draw = Draw { random, sizes, mix, span, planned: Vec::new(), runs: Vec::new(), commands: 0 };
     let nodes = draw.pick(&[3, 4, 4, 5]);
     draw.add_elastic_pool(nodes);
-    // A cluster refuses the first training if it has not been upgraded by then.
+    // Submit two trainings, because the cluster refuses the first if it has not been upgraded by then.
     for (number, at) in [Micros::seconds(15), Micros(span.0 / 2)].into_iter().enumerate() {
         draw.add_training(number, at, nodes);
     }
@@ -90,7 +90,7 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
 impl Draw<'_> {
     fn add_elastic_pool(&mut self, nodes: u32) {
         let pool = PoolSettings {
-            // In the region of the ordinary pools it competes for their quota.
+            // In region `sim`, this pool competes with the ordinary pools for quota.
             region: self.choose(&[POOL, POOL, "sim"]).into(),
             tier: self.choose(&[Tier::LowPriority, Tier::LowPriority, Tier::Dedicated]),
             idle_time_before_scale_down: Millis::seconds(self.random.scale(2..=60)),

@@ -35,7 +35,7 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
         let at = Micros::seconds(draw.random.between(5..=15));
         draw.push_command(at, command);
     }
-    // Runs arrive in bursts, mostly in one pool, so that it overflows while the other has room.
+    // Runs arrive in bursts, mostly in one pool, so that it overflows while the other pool has free capacity.
     for burst in 0..3 {
         let at = draw.draw_moment();
         for number in 0..8 {

@@ -90,7 +90,7 @@ impl LabFeatures {
             submit.name.push_str(SAVING);
             settings.is_service = random.below(12) == 0;
         }
-        // Only a run of one element moves, and only if the wait that this saves is longer than a restart.
+        // Only a single-element run is moved, and only if the move saves more waiting time than the restart costs.
         if self.defragments && submit.scheduling.gang.is_none() && submit.scheduling.deadline.is_none() {
             submit.count = 1;
             submit.scheduling.expected_time = Some(Millis::seconds(600));
@@ -125,7 +125,7 @@ pub(super) fn add(
         return planned;
     }
     let (mut machines, mut has_options) = (BTreeSet::new(), false);
-    // A request that is repeated must get the same earliest start.
+    // A retried request must get the same earliest start.
     let mut submitted = BTreeMap::new();
     for PlannedRequest { at, action, .. } in &mut planned {
         let ClientAction::Command { command, .. } = action else { continue };

@@ -51,7 +51,7 @@ impl Draw<'_> {
             team: Some(name),
         };
         if number == 0 {
-            // A region without an allowance is unlimited. This one has one node for each team.
+            // A region without an allowance is unlimited, so limit this region to one node per team.
             let key = QuotaKey { workspace: None, team: None, ..key.clone() };
             let allowance = Some(Allowance::limited(TEAMS * u64::from(VCPU)));
             self.push_command(Micros::seconds(2), ClientCommand::SetQuota { key, allowance });

@@ -24,12 +24,12 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     }
     let mix = &WorkloadMix { after: 0, elements_max: mix.elements_max.min(12), ..mix.clone() };
     let mut draw = Draw { random, sizes, mix, span, planned: Vec::new(), runs: Vec::new(), commands: 0 };
-    // A cluster with an older release refuses the first ones.
+    // Create the pool several times, because a cluster that has not been upgraded yet refuses the early requests.
     for at in [Micros::seconds(3), draw.draw_moment(), draw.draw_moment()] {
         draw.add_machine_pool(at);
     }
     for number in 0..draw.random.between(2..=6) {
-        // Some join while runs are there.
+        // Some machines join while runs are already active.
         let at = if number < 2 || draw.random.flip() { Micros::seconds(10) } else { draw.draw_moment() };
         draw.add_machine(at, number as u8);
     }
@@ -102,7 +102,8 @@ impl Draw<'_> {
         let mut submit =
             Submit { name: format!("lab-{number}"), pool: Some(POOL.into()), need, ..self.submit() };
         submit.scheduling.serverless = None;
-        // Leases have simulations of their own, whose clocks keep the limits that leases need.
+        // Opt out of leases. They are tested in separate simulations, whose clocks stay within the bounds that leases
+        // require.
         let mut settings = JobSettings::default();
         settings.survives_silence = true;
         // Runs come in bursts, so that they compete.

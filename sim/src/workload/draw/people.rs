@@ -210,7 +210,7 @@ impl Draw<'_> {
             &[0, 0, 500, 1000, 1000, 1000, 2000, 3000]
         };
         let gpu_milli = self.choose(gpus);
-        // Without CPUs or memory of its own, a run with GPUs gets the pool's default.
+        // A GPU run that requests no CPUs or memory gets the pool's per-GPU default.
         let vcpus: &[u32] = if gpu_milli == 0 { &[2, 2, 4] } else { &[0, 0, 1, 1, 1, 3] };
         let part = Resources {
             vcpu: self.choose(vcpus),
@@ -233,7 +233,8 @@ impl Draw<'_> {
 
     fn draw_lab_job_settings(&mut self) -> JobSettings {
         let mut settings = JobSettings::default();
-        // Leases have simulations of their own, whose clocks keep the limits that leases need.
+        // Opt out of leases. They are tested in separate simulations, whose clocks stay within the bounds that leases
+        // require.
         settings.survives_silence = true;
         settings.class = (self.random.below(8) == 0).then(|| CLASS.into());
         settings.is_session = self.random.below(6) == 0;

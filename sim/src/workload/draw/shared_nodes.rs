@@ -35,7 +35,8 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
         let mut at = Micros::seconds(20).after(Micros(span.0 / WAVES * wave));
         for position in 0..RUNS_PER_WAVE {
             let submit = draw.draw_shared_run(wave * RUNS_PER_WAVE + position, untimed_rate);
-            // Leases have simulations of their own, whose clocks keep the limits that leases need.
+            // Opt out of leases. They are tested in separate simulations, whose clocks stay within the bounds that
+            // leases require.
             let mut settings = JobSettings::default();
             settings.survives_silence = true;
             at = at.after(Micros(draw.random.below(4_000_000)));
@@ -71,7 +72,7 @@ impl Draw<'_> {
                 labels: Labels::new(),
             })
             .collect();
-        // A cluster refuses these requests until all its controllers have been upgraded.
+        // Send the requests twice, because a cluster refuses them until all its controllers have been upgraded.
         for at in [Micros::seconds(5), Micros(self.span.0 / 2)] {
             self.apply_machine_pool(at, settings.clone(), TOKEN);
             for machine in &machines {

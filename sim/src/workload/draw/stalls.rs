@@ -23,7 +23,7 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     let sizes = random.clone();
     let mix = &WorkloadMix { after: 0, elements_max: 3, gangs: 800_000, serverless: 0, ..mix.clone() };
     let mut draw = Draw { random, sizes, mix, span, planned: Vec::new(), runs: Vec::new(), commands: 0 };
-    // In the other pools, gangs rarely get their turn.
+    // Use a separate pool, because gangs rarely get to start in the other pools.
     let pool = PoolSettings {
         region: POOL.into(),
         policy: draw.draw_policy(u64::MAX),

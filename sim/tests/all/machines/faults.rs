@@ -44,13 +44,13 @@ impl MachineCluster {
             1 => self.cut(&machine, &all, false),
             2 => self.cut(&all, &machine, false),
             3 => self.cut(&machine, &controller, true),
-            // Machines still reach this controller, which may lead and not know that it is deposed.
+            // Machines can still reach this controller, which may be a leader that does not know that it was deposed.
             4 => self.cut(&controller, &others, true),
             5 => self.cut(&others, &controller, false),
             6 => self.kill(id),
             7 => self.stop(id),
             8 => self.put_to_sleep(node),
-            // No majority is left.
+            // Partition all hosts from each other, so that no majority is left.
             9 => self.cut(&all, &all, true),
             _ => self.hang(node),
         };

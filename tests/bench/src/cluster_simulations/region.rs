@@ -94,7 +94,7 @@ fn team_name(team: u32) -> String {
 /// Jobs that keep this percentage of the GPUs busy on average, and more by day than by night.
 pub(crate) fn workload(jobs: usize, nodes: u32, percent: u64) -> Workload {
     let mut random = Random::stream(1, "region");
-    // Milliseconds between two jobs that take an hour on average.
+    // The mean time between two submissions, in milliseconds times `scale`, given that a job takes an hour on average.
     let pause = |scale: u64| HOUR * MEAN_GPUS * 100 * scale / (8 * u64::from(nodes) * percent);
     let mut micros = 0;
     let jobs = (0..jobs).map(|number| {
@@ -118,7 +118,7 @@ pub(crate) fn workload(jobs: usize, nodes: u32, percent: u64) -> Workload {
                 memory_mib: u64::from(gpus) * (100 << 10),
                 gpu_milli: 1000 * gpus,
             },
-            // Users ask for whole hours, and mostly for too many.
+            // Users request time limits in whole hours, and usually overestimate.
             requested: Some(Micros::millis((runs * random.between(1..=4)).div_ceil(HOUR) * HOUR)),
             runs: Micros::millis(runs),
             team: Some(Arc::from(team_name(team))),

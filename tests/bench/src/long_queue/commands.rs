@@ -57,7 +57,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     figures.extend(command("show", &["run", "show", "last"])?);
     figures.extend(compare("portal", &servers, &|server| {
         let connection = server.connect();
-        // The portal refreshes only after a change, which also invalidates a part of the cached counts.
+        // The portal refreshes only after a change, so a run is submitted first. That also invalidates some of the
+        // cached counts.
         connection
             .post("/runs", &run(format!("new-{}", rand::random::<u64>()), "/bin/true", (64, 1024), 60))?;
         PORTAL.iter().try_for_each(|path| connection.get(path).map(drop))

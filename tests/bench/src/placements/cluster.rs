@@ -123,7 +123,7 @@ impl ChurningCluster {
             (0..self.nodes).for_each(|_| self.submit(need));
             self.settle();
             assert_eq!(self.running.len(), self.nodes as usize, "each node must have one of these runs");
-            // These runs never end.
+            // The runs that fill the nodes must never complete, so they are removed from the list of running runs.
             self.running.clear();
         }
         loop {

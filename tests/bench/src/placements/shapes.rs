@@ -27,21 +27,21 @@ pub(super) enum Shapes {
 impl Shapes {
     pub(super) fn need(self, number: u64) -> Need {
         let small = Resources { vcpu: 2, memory_mib: 8 << 10, gpu_milli: 0 };
-        // Spreads the needs, so that consecutive runs need different things.
-        let dice = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
+        // Hashes the run's number, so that consecutive runs request different resources.
+        let hash = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
         match self {
             Shapes::Uniform => Need::Part(small),
             Shapes::Mixed | Shapes::Unlike => Need::Part(Resources {
-                vcpu: 1 + (dice % 4) as u32,
+                vcpu: 1 + (hash % 4) as u32,
                 memory_mib: match self {
                     Shapes::Unlike => 2048 + number * 7919 % AMOUNTS,
-                    _ => (1 + dice / 4 % 10) << 11,
+                    _ => (1 + hash / 4 % 10) << 11,
                 },
-                gpu_milli: 500 * (dice / 40 % 5).saturating_sub(2) as u32,
+                gpu_milli: 500 * (hash / 40 % 5).saturating_sub(2) as u32,
             }),
             Shapes::Blocked if number.is_multiple_of(100) => Need::Part(small),
             Shapes::Blocked => {
-                Need::Part(Resources { vcpu: 1, memory_mib: 1024 + dice % 100, gpu_milli: 1_000 })
+                Need::Part(Resources { vcpu: 1, memory_mib: 1024 + hash % 100, gpu_milli: 1_000 })
             }
         }
     }

@@ -14,7 +14,7 @@ fn every_example_pool_can_execute_runs() -> Result<()> {
         let file = entry?.path();
         let pool = cluster.json(["pool", "apply", &file.display().to_string()])?;
         if fs::read_to_string(&file)?.contains("provider: static") {
-            // Its nodes are machines, and none has joined.
+            // A static pool has no nodes until machines join it, and no machine joins in this test.
             continue;
         }
         let name = pool["name"].as_str().context("the pool has no name")?;

@@ -138,8 +138,9 @@ fn requests_to_azure_fit_the_account() -> Result<()> {
 fn a_serverless_run_leaves_an_account_that_is_out_of_stock() -> Result<()> {
     let Some(cloud) = StandInCloud::start("stock", "azure")? else { return Ok(()) };
     let home = TestHome::new()?;
-    let other = cloud.account().replace("providers.sky", "providers.west").replace("['1', '2']", "['3']");
-    let cluster = up(&home, "server.toml", &(cloud.account() + &other))?;
+    let west_account =
+        cloud.account().replace("providers.sky", "providers.west").replace("['1', '2']", "['3']");
+    let cluster = up(&home, "server.toml", &(cloud.account() + &west_account))?;
     for account in ["sky", "west"] {
         cluster.json(["size", "list", "--provider", account])?;
     }

@@ -26,7 +26,7 @@ pub(crate) fn the_rank_that_fails_first_is_named_and_all_others_end(lab: &Lab) -
 
 /// The ranks notice at once that one of them is silent, and fail. The program is not to blame, so the run starts again.
 pub(crate) fn a_host_that_is_cut_off_is_replaced_and_its_peers_are_not_blamed(lab: &Lab) -> Result<()> {
-    // At the first attempt, the last rank tells where it is, and rank 0 fails once that machine is cut off.
+    // In the first attempt, the last rank records its host name, and rank 0 fails once that host is cut off.
     let command = "python3 average.py
         [ $TIDEGATE_ATTEMPT -gt 1 ] && exit
         [ $RANK = 1 ] && hostname > /shared/journal/last

@@ -40,7 +40,7 @@ pub(crate) fn two_runs_on_the_same_hosts_meet_at_different_ports(lab: &Lab) -> R
 /// The machines of the lab have no `sshd`, and do not know each other's names.
 pub(crate) fn mpi_needs_no_ssh(lab: &Lab) -> Result<()> {
     let mut job = two_pairs("mpi", "python3 sum.py");
-    // Instances that take whole nodes are on different hosts.
+    // Each instance takes a whole node, so the instances run on different hosts.
     job["resources"] = json!({"instance_count": 2});
     job["limits"] = json!({"timeout": 45});
     submit(lab, "mpi", "mpi", job)?;

@@ -38,7 +38,7 @@ fn a_run_in_an_image_is_like_any_other() -> Result<()> {
     cluster.tidegate(["run", "download", "first", "--path", &to])?.succeeded()?;
     assert_eq!(fs::read_to_string(format!("{to}/outputs/model"))?, "weights\n");
 
-    // The image is as it was, and is not unpacked again.
+    // The first run's changes did not reach the image, and the image is not unpacked again.
     let second = run(&cluster, "second", &job(IMAGE, "cat /marker", ""))?.succeeded()?;
     assert_eq!(second.stdout, "first\n");
 
@@ -91,7 +91,7 @@ fn files_of_a_run_in_an_image_belong_to_its_unix_user() -> Result<()> {
     let name = unix.name();
     ensure!(ran.stdout.ends_with(&format!("{name}\nchanged\n{name}\nremoved\n")), "{ran}");
 
-    // What the image's user has in its home belongs to the run.
+    // The files in the home directory of the image's user must belong to the run's user.
     let dockerfile = format!(
         "FROM {IMAGE}\nRUN echo app:x:1000:1000::/app:/bin/sh > /etc/passwd; mkdir /app; busybox chown 1000:1000 /app\n\
          USER app\nRUN umask 077; mkdir ~/.local; echo found > ~/.local/package\n"

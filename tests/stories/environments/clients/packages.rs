@@ -38,7 +38,7 @@ fn index(folder: &Path) -> Result<(String, Arc<AtomicUsize>)> {
             if !body.is_empty() {
                 count.fetch_add(1, Ordering::SeqCst);
             }
-            // A client that has gone needs no answer.
+            // Write errors are ignored, because the client may have disconnected.
             drop(
                 write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n", file.len())
                     .and_then(|()| stream.write_all(body)),
@@ -61,7 +61,7 @@ fn machines_share_the_packages_of_an_environment_that_is_built_ahead() -> Result
          [preparation]\nconda = true\nshared_folder = \".\"\n"
     );
     fs::write(&config, text)?;
-    // pip caches what comes without TLS only from a trusted host.
+    // pip caches plain HTTP downloads only from a trusted host.
     let list = "--no-index\n--trusted-host 127.0.0.1\ngreeting @ https://packages.example/greeting-1.0-py3-none-any.whl\n";
     let mut downloads = Vec::new();
     for _machine in 0..2 {

@@ -47,7 +47,7 @@ fn a_run_keeps_the_image_that_its_tag_meant_at_submission() -> Result<()> {
     setting.publish("second")?;
     cluster.tidegate(["resume"])?.succeeded()?;
 
-    // The same request again is the same run.
+    // Repeating the submission returns the same run, with the image that was pinned at first.
     let early = stream("early")?;
     ensure!(early.stdout.ends_with("]\nfirst\n") && early.stderr.contains("accepted before"), "{early}");
     let recorded = cluster.run("early")?["job"]["environment"]["image"].to_string();
@@ -60,7 +60,7 @@ fn a_run_keeps_the_image_that_its_tag_meant_at_submission() -> Result<()> {
         ensure!(!text.contains(password), "{text}");
     }
 
-    // The node has the image, but gives it only to a workspace with a login.
+    // The node has the image cached, but must provide it only to a workspace that has credentials for the registry.
     let pinned = cluster.job(&job(recorded.trim_matches('"'), "cat /marker", ""))?;
     cluster.tidegate(["secret", "delete", &setting.registry.secret()])?.succeeded()?;
     let refused = cluster.tidegate(["submit", &pinned, "--stream"])?.ended_with(1)?;
@@ -91,7 +91,8 @@ fn an_image_that_cannot_be_had_is_refused_or_fails_once_with_what_to_do() -> Res
     };
     is_refused("debian:12", "outside of the cluster")?;
     fails("not-built", "localhost/none:1", "podman build")?;
-    // The node could have a login of its own.
+    // Without registry credentials the job is still accepted, because the node might have its own. It fails on the
+    // node.
     fails("no-login", &image, &advice)?;
     setting.registry.log_in(&cluster, "ada:wrong")?;
     is_refused(&image, &advice)?;
@@ -181,7 +182,7 @@ fn the_disk_limit_deletes_fetched_images_from_podman_too() -> Result<()> {
     run(&cluster, "fetched", &job(&setting.publish("first")?, "true", ""))?.succeeded()?;
     let images = || setting.node.execute(&["images", "--format", "{{.Repository}}"]);
     wait::until("the fetched image to be deleted", || {
-        // Space is made when a run needs some.
+        // Images are evicted only when a run needs disk space, so each poll submits a run.
         cluster
             .tidegate(["submit", &cluster.job(&job("localhost/own:1", "true", ""))?, "--wait"])?
             .succeeded()?;

@@ -44,7 +44,8 @@ fn a_training_goes_on_from_its_checkpoint_in_another_kind_of_environment() -> Re
     let mut models = Vec::new();
     for (stage, (config, shown, place)) in kinds.iter().enumerate() {
         if stage > 0 {
-            // Nodes keep the settings with which they were made, so all must go.
+            // Nodes keep the settings with which they were created, so all nodes are removed before the settings
+            // change.
             cluster.tidegate(["drain"])?.succeeded()?;
             cluster.wait_for_nodes("default", 1)?;
             let drill =

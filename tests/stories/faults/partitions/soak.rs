@@ -19,8 +19,8 @@ fn partitions_of_a_follower_or_a_node_do_not_affect_clients() -> Result<()> {
             model.wait_for_more(MORE).with_context(|| format!("a follower {what}"))?;
             hosts(&replicas)?.heal()?;
             let after = replicas.wait_for_all()?;
-            // A follower that receives nothing first asks for votes without raising the term, so it disturbs no one
-            // when it returns.
+            // An isolated follower uses Raft's pre-vote, which does not raise the term, so it causes no election when
+            // it returns.
             assert_eq!(after, before, "a follower {what}");
         }
         // The leader and one node are cut off from each other, but the node reaches the other controllers.
@@ -29,7 +29,7 @@ fn partitions_of_a_follower_or_a_node_do_not_affect_clients() -> Result<()> {
         hosts(&replicas)?.cut(&[leader.at], &[worker])?;
         model.wait_for_more(3 * MORE)?;
         hosts(&replicas)?.heal()?;
-        // The node is cut off from all others.
+        // The node is cut off from all other hosts.
         hosts(&replicas)?.cut_off(worker)?;
         wait::until_value("the node to be silent", || nodes(&replicas, "silent"), |silent| *silent == 1)?;
         model.wait_for_more(MORE)?;

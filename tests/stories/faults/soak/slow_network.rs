@@ -21,7 +21,7 @@ fn a_slow_and_lossy_network_loses_no_run() -> Result<()> {
         hosts.set_loss(LOST_PER_MILLE)?;
         hosts.set_delay(DELAY)?;
         model.wait_for_more(60)?;
-        // The leader is killed on this network.
+        // The leader is killed while the network is still slow and lossy.
         let leader = replicas.leader()?;
         println!("{} elections were caused by loss and delay", leader.term - before.term);
         replicas.kill(leader.at)?;

@@ -24,7 +24,7 @@ fn a_leader_that_continues_after_a_pause_of_30_s_repeats_no_run() -> Result<()> 
         let stopped = replicas.pause(before.at)?;
         let next = replicas.wait_for_lead_after(before.term)?;
         assert_ne!(next.at, before.at);
-        // The fault itself must last for a fixed time.
+        // This sleep is intended: the length of the pause is the fault under test.
         thread::sleep(STOPPED);
         let acknowledged = model.acknowledged();
         stopped.resume()?;
@@ -49,7 +49,7 @@ fn a_controller_stops_although_a_paused_peer_has_answered_late() -> Result<()> {
     let paused = replicas.pause(late)?;
     let dials_again = || Ok(replicas.log(stopping).contains("to another controller ended").then_some(()));
     wait::until("a new handshake with the paused controller", dials_again)?;
-    // Only the first packets of the handshake arrive, so the whole pause counts as its round trip.
+    // Only the first packets of the handshake arrive, so the peer measures the whole pause as the round-trip time.
     thread::sleep(RESPONSE_DELAY / 16);
     let hosts = replicas.hosts().context("the controllers have no hosts")?;
     hosts.cut_one_way(&[stopping], &[late])?;

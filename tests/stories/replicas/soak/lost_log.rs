@@ -35,7 +35,7 @@ fn the_log_of_a_lost_attempt_lacks_at_most_its_last_seconds() -> Result<()> {
     let printed = || Ok(fs::read_to_string(&counted).unwrap_or_default());
     wait::until_value("the run to print", printed, |text| text.lines().count() > MAX_LOST + 1)?;
 
-    // Stopped processes are as silent as a machine without power, and the provider does not start them again.
+    // SIGSTOP simulates a power loss: the processes go silent, and the provider does not restart them.
     for role in [NodeProcessRole::Agent, NodeProcessRole::Keeper] {
         replicas.processes(role)?.iter().try_for_each(|process| process.signal(Signal::STOP))?;
     }
@@ -58,7 +58,7 @@ fn the_log_of_a_lost_attempt_lacks_at_most_its_last_seconds() -> Result<()> {
     assert_eq!(Some(tail.trim_end()), log.lines().last());
     assert_eq!(replicas.caller(1).get("/runs/count/logs?all_attempts=true&stream=stdout")?.body, log);
 
-    // This controller has never had a copy.
+    // A controller that joins later never had a copy of the log, and must still serve it.
     let new = replicas.add(0, None)?;
     replicas.start(new)?;
     replicas.wait_for_all()?;

@@ -30,7 +30,7 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
     store.put("set/large", &"x".repeat(LARGE as usize))?;
     store.put("set/deep/a b.txt", "first\n")?;
 
-    // The first run keeps its node, and changes its copy.
+    // The first run keeps its node occupied, and modifies its own copy of the input.
     let download = input("s3/paths/set", "mode: download");
     lab.submit(
         "first",

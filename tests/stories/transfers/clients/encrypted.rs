@@ -111,7 +111,7 @@ fn an_interrupted_upload_leaves_no_parts() -> Result<()> {
     let data = output("named/paths/made", "mode: upload") + "tidegate: {data_timeout: 5}";
     bucket.lab.submit("large", "truncate -s 201M <out>/model", &data)?;
     bucket.wait_for_uploads(1)?;
-    // The transfer is interrupted for its silence, and the policy then refuses to start it again.
+    // The stalled upload is interrupted by its timeout. The bucket then demands another key, so the retry is refused.
     fs::write(bucket.proxy.folder.path().join("key"), "another")?;
     bucket.lab.expect("large", "Failed", &["`model` did not arrive"])?;
     bucket.wait_for_uploads(0)

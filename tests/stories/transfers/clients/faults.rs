@@ -36,7 +36,7 @@ fn a_store_that_hangs_or_breaks_off_concerns_only_its_run() -> Result<()> {
     let Some((lab, _store, relay)) = lab("a_store_that_hangs_or_breaks_off_concerns_only_its_run")? else {
         return Ok(());
     };
-    // The download outlives the agent.
+    // The download must continue after the agent is killed.
     hang_in_the_middle(&lab, &relay, "waits", &input("s3/paths/a", "mode: download"))?;
     lab.wait_for_output("waits", "of 1.0 MiB, 0 of 1 files")?;
     lab.cluster.agents()?.iter().try_for_each(|agent| agent.kill())?;

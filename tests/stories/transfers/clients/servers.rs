@@ -82,7 +82,7 @@ fn respond(mut stream: &TcpStream, elsewhere: &str) -> Result<Option<usize>> {
 
 #[test]
 fn a_download_continues_and_a_redirect_is_checked() -> Result<()> {
-    // The second server is the test's own too, at an address that the list does not have.
+    // The redirect target is a second server of this test, at an address that is not on the allowlist.
     let web = TcpListener::bind("127.0.0.1:0")?;
     let unlisted = TcpListener::bind("127.0.0.2:0")?;
     let address = web.local_addr()?;

@@ -158,7 +158,7 @@ impl RandomProject {
                     0 => fs::write(directory.join(number.to_string()), text)?,
                     1 if directory.join("c").exists() => fs::remove_file(directory.join("c"))?,
                     2 => {
-                        // Neither size nor time shows this change.
+                        // Changes the file's content but keeps its size and modification time.
                         let time = fs::metadata(directory.join("b"))?.modified()?;
                         fs::write(directory.join("b"), text)?;
                         fs::File::open(directory.join("b"))?.set_modified(time)?;
@@ -204,7 +204,7 @@ fn the_result_with_reuse_always_equals_that_with_force_rerun() -> Result<()> {
         let forced = project.run(&format!("forced{number}"), true)?;
         assert_ne!(forced, before, "the change of {ingredient:?} has no effect");
         assert_eq!(reusing, forced, "after a change of {ingredient:?}");
-        // Never reusing anything would give the right results too.
+        // Unaffected steps must really be reused, because never reusing anything would also give correct results.
         for step in (0..STEPS).filter(|step| *step != project.mounting && forced[*step] == before[*step]) {
             assert!(project.is_reused(&name, step)?, "{ingredient:?} does not concern step {step}");
         }

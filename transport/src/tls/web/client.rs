@@ -140,7 +140,7 @@ impl WebClient {
             .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
-        // A resumed session is not verified again.
+        // Disable resumption, because the certificate of a resumed session is not verified again.
         config.resumption = Resumption::disabled();
         Ok(Self { config: Arc::new(config), authority: None })
     }
@@ -278,7 +278,8 @@ impl VerifyWebServer {
         let algorithms = self.provider.signature_verification_algorithms.all;
         let parsed = ParsedCertificate::try_from(cert)?;
         match verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, now, algorithms) {
-            // CAs of clusters with the same name differ only in their key.
+            // The CAs of two clusters with the same name differ only in their key, so a bad signature also means
+            // another CA.
             Err(Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
             )) => Err(refuse(RefusedServer::OtherAuthority {
@@ -286,7 +287,7 @@ impl VerifyWebServer {
                 presented: Fingerprint::of(chain.last().unwrap_or(cert)),
             })),
             Err(error) => Err(error),
-            // A node has a certificate of the same CA, and must not pass for a server.
+            // A node has a certificate from the same CA, but must not be able to impersonate a server.
             Ok(()) if !has_uri(cert, is_web_uri) => Err(refuse(RefusedServer::NotAServer)),
             Ok(()) => Ok(()),
         }

@@ -79,10 +79,10 @@ impl<In: Transport> Connector<In> for HttpsConnector {
 
 fn to_ureq(error: WebError) -> ureq::Error {
     match error {
-        // This includes the HTTP client's timeouts.
+        // I/O errors include the HTTP client's timeouts.
         WebError::Io(error) => error.into(),
-        // The connection has failed, perhaps because the server is stopping. All other errors mean that the server is not
-        // trusted.
+        // A `Tls` error means that the connection failed, perhaps because the server is stopping. All other errors mean
+        // that the server is not trusted.
         error @ WebError::Tls(_) => io::Error::new(io::ErrorKind::InvalidData, error).into(),
         other => ureq::Error::Other(Box::new(other)),
     }

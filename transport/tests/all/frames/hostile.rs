@@ -49,7 +49,7 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut StdRng) {
                 bytes.remove(at);
             }
             4 => bytes.insert(at, random.random()),
-            // Markers that claim large lengths.
+            // Write a MessagePack marker that claims a large length.
             _ => bytes[at] = [0xdd, 0xdf, 0xdb, 0xc6, 0x9f, 0x8f, 0xff, 0x91][random.random_range(0..8)],
         }
     }
@@ -115,7 +115,7 @@ fn too_deep_nesting_is_refused_when_encoding_and_decoding() {
     let deepest = encode(&nested(MAX_DEPTH), MAX).unwrap();
     assert_eq!(decode::<SampleMessage>(&deepest[4..]).unwrap(), nested(MAX_DEPTH));
     assert!(matches!(encode(&nested(MAX_DEPTH + 1), MAX), Err(FrameError::Shape(_))));
-    // `Again` nested 100,000 times, which would exhaust the stack without the check.
+    // Nest `Again` 100,000 times, which would overflow the stack without the depth check.
     let mut bytes = Vec::new();
     for _ in 0..100_000 {
         bytes.extend_from_slice(b"\x81\xa5Again");

@@ -16,7 +16,7 @@ thread_local! {
 }
 
 fn note(size: usize) {
-    // Fails only while the thread is ending, when nothing is measured.
+    // This fails only while the thread is exiting, when nothing is being measured.
     let _ending = LARGEST.try_with(|largest| largest.set(largest.get().max(size)));
 }
 

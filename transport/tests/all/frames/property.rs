@@ -75,12 +75,12 @@ proptest! {
         bytes in prop::collection::vec(any::<u8>(), 0..600),
         sizes in prop::collection::vec(1usize..50, 1..20),
     ) {
-        // With a short length, it is likely that bodies are decoded too.
+        // Prefix zeros to make the frame length small, so that frame bodies are likely to be decoded too.
         let mut framed = vec![0, 0, 0];
         framed.extend_from_slice(&bytes);
         for bytes in [&bytes, &framed] {
-            let whole = decode_in_chunks(bytes, &[usize::MAX]);
-            prop_assert_eq!(decode_in_chunks(bytes, &sizes), whole);
+            let unsplit = decode_in_chunks(bytes, &[usize::MAX]);
+            prop_assert_eq!(decode_in_chunks(bytes, &sizes), unsplit);
         }
     }
 

@@ -117,7 +117,7 @@ async fn unread_bulk_streams_do_not_block_messages_or_other_streams() {
     let config = Config { max_bulk_streams: 4, stream_window: 64 << 10, ..Config::default() };
     let pair = EndpointPair::with(config.clone(), config);
     let (near, far) = pair.link().await;
-    // All but one of the streams that the peer allows; each sends more than its window holds.
+    // Open all but one of the streams that the peer allows, and send more on each than its window holds.
     let mut blocked = Vec::new();
     for _ in 0..3 {
         let mut stream = near.open_bulk(&SampleRequest::Fetch).await.unwrap();
@@ -215,7 +215,7 @@ async fn finished_streams_do_not_count_against_the_peers_limit() {
     let config = Config { max_bulk_streams: 2, ..Config::default() };
     let pair = EndpointPair::with(config.clone(), config);
     let (near, far) = pair.link().await;
-    // Ten requests with a limit of two: each frees its slot once both sides have finished.
+    // Send ten requests with a limit of two streams. Each frees its slot once both sides have finished.
     for _ in 0..10 {
         let mut stream = soon("a free stream", near.open_bulk(&SampleRequest::Fetch)).await.unwrap();
         stream.send.finish().unwrap();

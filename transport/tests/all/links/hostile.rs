@@ -20,11 +20,11 @@ async fn random_datagrams_do_not_disturb_the_endpoint() {
         let mut datagram = vec![0; (random.next_u32() % 1400 + 1) as usize];
         random.fill_bytes(&mut datagram);
         match round % 4 {
-            // Looks like the first packet of a QUIC 1 connection.
+            // Imitate the initial packet of a QUIC v1 connection.
             0 => datagram.splice(..0, [0xc0, 0, 0, 0, 1, 8]).for_each(drop),
-            // Looks like a packet of an open connection.
+            // Imitate a packet of an established connection.
             1 => datagram[0] = 0x40,
-            // A first packet with a valid header, so that only decryption fails.
+            // Send an initial packet with a valid header, so that only decryption fails.
             2 => datagram = first_packet(&mut random),
             _ => {}
         }

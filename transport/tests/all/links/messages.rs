@@ -100,7 +100,7 @@ async fn a_slow_reader_delays_only_the_sender_of_its_own_class() {
             }
         }
     });
-    // Waits until the queue is full; the other class's messages then give it time to grow further, if it could.
+    // Wait until the queue is full. Sending on the other class then gives the queue time to grow further, if it could.
     let full = async {
         while !matches!(near.try_send(MessageClass::Control, &()), Err(LinkSendError::Full)) {
             tokio::task::yield_now().await;

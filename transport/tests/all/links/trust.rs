@@ -73,7 +73,7 @@ async fn another_ca_of_the_same_name_is_refused() {
     assert!(expect_dialer_refuses(&dialed).contains("BadSignature"), "{dialed}");
     assert!(matches!(accepted.source, HelloError::Closed(CloseReason::Rejected { .. })), "{accepted}");
 
-    // A client that trusts the server's CA, but whose identity comes from another one.
+    // This client trusts the server's CA, but has an identity from another CA.
     let stranger = other.issue(PeerRole::Worker, "w", HOUR).unwrap();
     let client = bind(&stranger, ca.cert(), Config::default());
     let (dialed, accepted) = dial_refused(&client, &server, PeerRole::Controller).await;
@@ -153,7 +153,7 @@ async fn a_new_identity_applies_to_new_links_only() {
     let received: String = soon("the old link", far.recv(MessageClass::Control)).await.unwrap();
     assert_eq!(received, "still here");
 
-    // No resumed session may accept an expired identity.
+    // Session resumption must not let an expired identity connect.
     pair.worker.set_identity(&expired(&pair.ca, PeerRole::Worker)).unwrap();
     let (dialed, _) = dial_refused(&pair.worker, &pair.controller, PeerRole::Controller).await;
     expect_dialer_is_refused(&dialed);
@@ -176,7 +176,7 @@ async fn a_renewed_ca_is_accepted_by_all_and_the_previous_one_only_until_the_end
     };
     let behind = worker(&old);
     let ahead = worker(&new);
-    // The server knows only the former CA, and the client has its successor's certificate.
+    // The server has only the previous CA, and the client trusts only its successor.
     let both = async { tokio::join!(ahead.connect(address, PeerRole::Controller), server.accept()) };
     let (dialed, _) = soon("the refusal", both).await;
     expect_dialer_refuses(&dialed.unwrap_err());
@@ -193,7 +193,7 @@ async fn a_renewed_ca_is_accepted_by_all_and_the_previous_one_only_until_the_end
     let closed = soon("the end of the former authority's link", near.closed()).await;
     assert!(closed.to_string().contains("not trusted any more"), "{closed}");
     assert_eq!(of_new.close_reason(), None);
-    // Also a certificate that the former CA issues only now.
+    // A certificate that the previous CA issues after the renewal is rejected too.
     let (dialed, accepted) = dial_refused(&worker(&old), &server, PeerRole::Controller).await;
     expect_dialer_is_refused(&dialed);
     assert!(accepted.to_string().contains("join again"), "{accepted}");
@@ -221,7 +221,7 @@ async fn the_peer_learns_the_reason_of_a_close() {
     let by_us = CloseReason::Here { code: CloseCode::Replaced, reason: "a newer link".into() };
     assert_eq!(far.close_reason(), Some(by_us));
     assert!(near.close_reason().is_some());
-    // The queue may take messages until its writer has noticed the close.
+    // The queue may accept messages until its writer has noticed that the link is closed.
     let send_until_refused = async {
         while near.send(MessageClass::Control, &1).await.is_ok() {
             tokio::task::yield_now().await;

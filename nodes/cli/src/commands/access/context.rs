@@ -107,7 +107,8 @@ fn export(global: &GlobalOptions, contexts: Option<Contexts>) -> Result<(), CliE
         let named = global.context.as_deref().map(|name| contexts.named(name)).transpose()?.flatten();
         saved = named.into_iter().chain(contexts.all()?).find(is_used);
     }
-    // A context has only the CA's fingerprint. The answer also names the other controllers.
+    // A context stores only the CA's fingerprint, so fetch the certificate. The response also tells the client about
+    // the other controllers.
     let is_pinned = saved.as_ref().is_some_and(|context| context.fingerprint.is_some());
     let authority = if is_pinned { client.status()?.authority } else { None };
     let is_chosen = global.server.is_none() || global.context.is_some();
@@ -128,7 +129,7 @@ fn find_context(contexts: &Contexts, name: &str) -> Result<Context, CliError> {
 }
 
 fn list(format: OutputFormat, contexts: &Contexts) -> Result<(), CliError> {
-    // A broken file must not hide the others.
+    // Ignore the error, so that one corrupt context file does not hide the other contexts.
     let current = contexts.current().ok().flatten();
     let view = |context: &Context| ContextView {
         servers: contexts.servers_of(context),

@@ -57,9 +57,10 @@ impl LoginArgs {
             return Err(CliError::Usage("the token is empty; nothing was saved".to_owned()));
         }
         let mut client = connect(servers.all(), Some(token.clone()), fingerprint)?;
-        // The server refuses a wrong token.
+        // This request validates the token before it is saved.
         let status = client.status()?;
-        // While the CA is renewed, the former fingerprint is accepted too, but not for long.
+        // Save the CA's current fingerprint. During a CA renewal the previous fingerprint is still accepted, but not
+        // for long.
         let present = status.authority.and_then(|authority| parse_fingerprint(&authority.fingerprint).ok());
         let fingerprint = fingerprint.map(|known| present.unwrap_or(known));
         let (name, data) = replaced.clone().map(|known| (known.name, known.data)).unwrap_or_default();
@@ -71,12 +72,14 @@ impl LoginArgs {
             fingerprint,
         };
         contexts.write(&context)?;
-        // With the same first URL it has the same file.
+        // Delete the old context only if its first URL differs. Otherwise it has the same file, which was just
+        // overwritten.
         if let Some(known) = replaced.filter(|known| known.servers.first() != context.servers.first()) {
             contexts.delete(&known)?;
         }
         if context.fingerprint.is_some() {
-            // The first answer in a context names the other controllers, and this one may be down at the next command.
+            // Send one request through the new context, so that it learns the other controllers. This controller may be
+            // down at the next command.
             client = Client::choose(ClusterChoice::default(), note)?;
             client.status()?;
         }
@@ -128,7 +131,7 @@ pub(crate) fn logout(global: &GlobalOptions) -> Result<(), CliError> {
     })?;
     match client.end_sign_in() {
         Ok(()) => {}
-        // The token is no longer valid, or the server is of a release without sign-ins.
+        // Either the token is no longer valid, or the server's release predates sign-ins.
         Err(ClientError::Refused(problem)) if [401, 404].contains(&problem.status) => {}
         Err(error) => {
             note(format_args!(
@@ -158,7 +161,7 @@ fn connect(
 fn fetch_issuer(anonymous: &Client) -> Result<Option<IssuerView>, ClientError> {
     match anonymous.sign_in_methods() {
         Ok(methods) => Ok(methods.issuer),
-        // Earlier releases lack the route, and answer 401 to a request without a token.
+        // Earlier releases lack this route, and respond with 401 to a request without a token.
         Err(ClientError::Refused(problem)) if problem.status == 401 => Ok(None),
         Err(error) => Err(error),
     }

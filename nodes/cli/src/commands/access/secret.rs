@@ -89,7 +89,7 @@ impl SecretDeleteArgs {
         if deleted.is_empty() {
             return result;
         }
-        // A server of an earlier release has no datastores.
+        // Ignore errors, because servers of earlier releases do not support datastores.
         for datastore in client.assets(AssetKind::DATASTORE).into_iter().flat_map(|page| page.items) {
             let spec = datastore.definition.and_then(|keys| DatastoreSpec::from_json(&keys).ok());
             for name in

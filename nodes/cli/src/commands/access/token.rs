@@ -87,12 +87,12 @@ impl TokenCreateArgs {
                 return Err(CliError::Usage(format!("--replaces: `tidegate controller list` has no c{old}")));
             }
             if self.url.is_empty() {
-                // The machine would wait for each one that is off.
+                // List only reachable controllers, or the joining machine would wait for each controller that is down.
                 let seen = all.into_iter().filter(|known| known.heard == Some(true));
                 self.url = seen.map(|known| known.http).filter(|url| url.starts_with("https://")).collect();
             }
         }
-        // Otherwise only the option in the printed command removes the old controller.
+        // If the token cannot carry the replacement, only the option in the printed command removes the old controller.
         let carries_replacement = self.replaces.is_some()
             && self.uses == 1
             && client.status()?.machine_version >= version::SUCCESSOR_TOKENS;

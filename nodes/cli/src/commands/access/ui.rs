@@ -41,7 +41,7 @@ impl UiArgs {
         }
         let SignInCode { code, expires_at } =
             client.sign_in_code(SessionCreate { read_only: self.read_only })?;
-        // Only the controller that has just answered knows the code.
+        // The link must point to the controller that just responded, because no other controller knows the code.
         let link =
             SignInLink { url: format!("{}#code={code}", page(client, self.run.as_deref())), expires_at };
         if !self.print && format == OutputFormat::Table {
@@ -101,7 +101,7 @@ pub(super) fn open(browser: &Path, url: &str) -> anyhow::Result<()> {
         "<!doctype html><title>Tidegate</title><meta http-equiv=\"refresh\" content=\"0;url={url}\"><a href=\"{url}\">Continue</a>\n"
     );
     write_private(&file, page.as_bytes())?;
-    // Not waited for: a browser that was not running yet ends only when it is closed.
+    // Do not wait for the process: a newly started browser exits only when the user closes it.
     let started = Command::new(browser)
         .arg(&file)
         .stdin(Stdio::null())

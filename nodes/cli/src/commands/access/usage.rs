@@ -55,7 +55,7 @@ impl UsageArgs {
         }
         let shows_bookings = format == OutputFormat::Table && self.user.is_none();
         let bookings = match shows_bookings.then(|| client.list_booking_usage(self.month.clone())) {
-            // A server of an earlier release has no such route.
+            // Servers of earlier releases lack this route.
             Some(Err(ClientError::Refused(problem))) if problem.status == 404 => Vec::new(),
             Some(page) => page?.items,
             None => Vec::new(),

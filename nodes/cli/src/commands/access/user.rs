@@ -195,7 +195,7 @@ impl UserCommand {
 impl UserCreateArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let UserCreateArgs { name, role, mut workspaces, requests_per_second, unix_user, expires } = self;
-        // In the body, since servers of earlier releases ignore the query here.
+        // Send the workspace in the body, because servers of earlier releases ignore the query parameter on this route.
         if workspaces.is_empty() {
             workspaces.extend(client.workspace());
         }
@@ -359,7 +359,7 @@ fn find_user(client: &Client, name: &str) -> Result<UserView, CliError> {
 fn roles(user: &UserView) -> String {
     let name = |role: RoleName| AccessRole::from(role).name();
     let cluster = user.cluster.map(|role| name(role).to_owned());
-    // A server of an earlier release knows only the teams of a sign-in.
+    // Servers of earlier releases report only the teams from a sign-in, so fall back to those.
     let teams =
         user.person.as_ref().filter(|_| user.teams.is_empty()).map_or(&user.teams, |person| &person.teams);
     let within = user.workspaces.iter().map(|(workspace, role)| {

@@ -49,7 +49,7 @@ pub(super) fn find<'a>(
         }
     }
     let mut seen = HashSet::new();
-    // A missing file is reported when it is read.
+    // Keep a path that cannot be canonicalized. A missing file is reported later, when it is read.
     found.retain(|file| seen.insert(file.path.canonicalize().unwrap_or_else(|_| file.path.clone())));
     let code: Vec<PathBuf> = found.iter().filter_map(|file| code_folder(&file.path)).collect();
     let scheduled: Vec<PathBuf> = found.iter().filter_map(|file| find_scheduled_job(&file.path)).collect();
@@ -85,7 +85,8 @@ fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> a
     for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         let path = entry.path();
         let ending = path.extension().unwrap_or_default();
-        // Most JSON files are data. An error at a key is that of a file which another system would take for its own.
+        // Most JSON files are data, so take only those in another system's format. An error at a specific key means
+        // that the format was recognized.
         let is_foreign = || {
             tidegate_spec::Converted::from_file(&path)
                 .map_or_else(|error| error.place().key.is_some(), |converted| converted.is_some())
@@ -133,12 +134,12 @@ pub(super) fn read(
         }
         (Some(kind), _) => {
             let mut asset = kind.read(path)?;
-            // A job can name such a file as its environment.
+            // A file without a name is skipped, because it may be an environment file that a job refers to.
             let Some(name) = asset.name.clone() else { return skip("it has no `name`", "add one") };
             asset.protect_credentials(&name);
             Content::Asset(name, asset)
         }
-        // The reader refuses other kinds, and says what to use instead.
+        // Unknown kinds go to the pool reader too, which rejects them and suggests an alternative.
         (None, Some(FileKind::Pool | FileKind::Other(_))) => {
             let mut pool = pool::from_file(path)?;
             pool::check(&mut pool)?;

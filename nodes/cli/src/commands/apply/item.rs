@@ -152,9 +152,11 @@ impl ApplyItem {
         client: &Client,
     ) -> Result<PutEffect, CliError> {
         let is_changed_pool = |item: &ItemReport| {
-            let is_own =
+            let is_booked_pool =
                 |pool: &String| item.name.as_ref().is_some_and(|name| name.eq_ignore_ascii_case(pool));
-            item.kind == POOL && item.result != ItemResult::Unchanged && keys.pool.as_ref().is_none_or(is_own)
+            item.kind == POOL
+                && item.result != ItemResult::Unchanged
+                && keys.pool.as_ref().is_none_or(is_booked_pool)
         };
         match booking::send(client, name, keys, true) {
             Ok(applied) => {
@@ -163,7 +165,7 @@ impl ApplyItem {
                 }
                 Ok(applied.effect)
             }
-            // The pool of an earlier file may have what the booking needs.
+            // The refusal may go away once a pool from an earlier file is applied.
             Err(CliError::Refused(problem))
                 if ["unknown-pool", "no-pool", "booking-conflict"].contains(&problem.word())
                     && earlier.iter().any(is_changed_pool) =>
@@ -212,7 +214,7 @@ impl ApplyItem {
                 Err(Problem::new(409, "name-conflict", "The name is taken", detail).into())
             }
             Ok(true) => Ok(ItemResult::Unchanged),
-            // The server lacks only what an earlier item will bring.
+            // The job was refused only for a missing dependency that an earlier item will create.
             Err(error) if let Some(needed) = error.refusal().and_then(provider) => {
                 if is_dry_run {
                     let file = self.path.display();

@@ -23,16 +23,16 @@ impl RefusedRequest<'_> {
     /// Returns `true` if a new or changed item with `kind` and `name` may remove the reason for the refusal.
     pub(super) fn waits_for(&self, kind: &str, name: &str) -> bool {
         if self.problem.word() == "bad-specification" {
-            // A missing component, or an earlier version of an asset, makes the steps of a pipeline wrong.
+            // A pipeline's steps fail validation if a component is missing or an asset is still at an earlier version.
             return self.job.is_some() && ![POOL, RUN].contains(&kind) && refers_to(self.suspect(), name);
         }
         if self.missing_kind() != Some(kind) {
             return false;
         }
         match self.problem.word() {
-            // A datastore also gives its credentials to addresses that do not name it.
+            // Any datastore may help, because its credentials also apply to addresses that do not name it.
             "no-data" | "place-not-allowed" => self.job.is_some(),
-            // A new pool may become the default, and a changed one may have more nodes.
+            // A new pool may become the default pool, and a changed pool may have more nodes.
             _ if kind == POOL => self.pool().is_none_or(|pool| pool.eq_ignore_ascii_case(name)),
             _ if kind == RUN => {
                 self.job.is_some_and(|job| job.tidegate.after.iter().any(|after| after.run == name))

@@ -80,7 +80,7 @@ fn refuse_duplicates(items: &[ApplyItem]) -> Result<(), CliError> {
     let mut seen = std::collections::HashMap::new();
     for item in items {
         let (kind, Some(name), version) = item.identity() else { continue };
-        // Names of pools ignore case.
+        // Pool names are case-insensitive.
         let key =
             if matches!(item.content, Content::Pool(..)) { name.to_lowercase() } else { name.to_owned() };
         if let Some(first) = seen.insert((kind, key, version), &item.path) {

@@ -16,7 +16,7 @@ pub(super) fn read(path: &Path) -> Result<Content, CliError> {
     keys.remove("type");
     let mut quota: QuotaPut =
         serde_json::from_value(Value::Object(keys)).map_err(|error| refuse(&error.to_string()))?;
-    // With neither, the server would remove the quota, and `apply` deletes nothing.
+    // Require exactly one of the two keys. With neither, the server would remove the quota, but `apply` never deletes.
     if quota.limit.is_some() == quota.allowance.is_some() {
         return Err(refuse("give either `limit`, in vCPU, or `allowance`"));
     }

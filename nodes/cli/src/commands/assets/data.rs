@@ -167,7 +167,7 @@ impl AssetAction for DataSubcommand {
             }
             DataSubcommand::Rm { path } => {
                 let address = in_datastore(&path);
-                // Removing a missing path succeeds on the server, so it is listed first to report a typo.
+                // The server reports success when a missing path is removed, so list the path first to catch a typo.
                 if DataAddress::own_path(&address).is_some() {
                     client.data_files(&address, false, 0)?;
                 }

@@ -104,7 +104,7 @@ fn warn_of_uses(datastore: &str, client: &Client) -> Result<(), CliError> {
     let mut cursor = None;
     loop {
         let page = client.runs(&open, PAGE, cursor)?;
-        // Pipelines and sweeps have no pool.
+        // Check only pipelines and sweeps, which are the runs without a pool.
         for run in page.items.iter().filter(|run| run.pool.is_empty()) {
             warn(
                 "run",

@@ -207,7 +207,7 @@ fn delete(names: &[String], yes: bool, format: OutputFormat, client: &Client) ->
     let mut to_confirm: Vec<&str> = Vec::new();
     for name in names.iter().filter(|_| !yes) {
         match client.endpoint(name) {
-            // The deletion reports it, in the order of the names.
+            // Do not prompt for a missing endpoint. The deletion below reports it, in the order of the names.
             Err(ClientError::Refused(problem)) if problem.status == 404 => {}
             Ok(_) | Err(ClientError::Refused(_)) => to_confirm.push(name),
             Err(error) => return Err(error.into()),

@@ -41,7 +41,7 @@ impl KindCommands for EnvironmentKind {
         let name = name.or_else(|| json!(environment.conda_file)["name"].as_str().map(str::to_owned));
         let folder = folder_of(path);
         let mut job = CommandJob::from_json(&json!({"command": "true", "environment": environment}))?;
-        // A job goes on without these files, but an environment would be useless.
+        // A job tolerates these files being missing, but an environment would be useless without them.
         if let Some(missing) = job.include_conda_file(folder)? {
             return Err(missing.into());
         }

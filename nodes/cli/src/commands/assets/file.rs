@@ -91,7 +91,7 @@ impl AssetFile {
 
     pub(crate) fn send_secrets(&self, name: &str, client: &Client) -> Result<(), CliError> {
         for (secret, value) in &self.secrets {
-            // A file that is refused must not replace a key that works.
+            // Validate the file with a dry run first, so that a rejected file does not overwrite a working secret.
             client.dry_run_asset(self.kind, name, &self.put)?;
             client.set_secret(secret, &SecretPut { value: value.clone() })?;
             note(format_args!("a credential of the file is stored as the secret {secret}"));

@@ -33,7 +33,7 @@ pub(crate) trait KindCommands: KindType {
         !self.kind().properties().keeps_one_version
     }
 
-    // Files, for whichever command reads or sends them.
+    // Methods for reading and sending files, shared by all commands.
 
     /// Reads a file, and gathers the local content that it names. This needs no server.
     fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
@@ -50,7 +50,7 @@ pub(crate) trait KindCommands: KindType {
         Ok(client.put_asset(self.kind(), name, wanted)?)
     }
 
-    // The standard subcommands.
+    // Methods that implement the standard subcommands.
 
     /// Sends the file of `apply`, and prints the result.
     fn apply(
@@ -87,7 +87,7 @@ pub(crate) trait KindCommands: KindType {
         })
     }
 
-    // Commands that take files of any kind.
+    // Methods for commands that accept files of any kind.
 
     /// Returns `true` if a pool may name an asset of this kind, so that `tidegate apply` must apply it before pools.
     fn is_used_by_pools(&self) -> bool {

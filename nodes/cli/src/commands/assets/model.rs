@@ -161,7 +161,7 @@ fn with_local_files(mut file: AssetFile, folder: &Path) -> Result<AssetFile, Cli
 }
 
 fn warn_of_deployments(deleted: &str, client: &Client) {
-    // The version is gone, even if no warning can be given.
+    // Ignore errors: the version is already deleted, and the warning is optional.
     let Ok(endpoints) = client.endpoints() else { return };
     for endpoint in endpoints.items {
         if endpoint.deployments.iter().any(|deployment| deployment.model.as_deref() == Some(deleted)) {
@@ -299,7 +299,7 @@ fn download(
         return Err(CliError::Usage(missing.unwrap_or_else(|| format!("{what} has no files"))));
     };
     let tree = FolderTree::decode(&list_blob(client, &what, digest)?).map_err(anyhow::Error::from)?;
-    // A version that was registered from a download has its mark.
+    // Skip the download marker, which a version contains if it was registered from a downloaded folder.
     let entries = tree.entries().iter().filter(|entry| !Path::new(&entry.path).starts_with(DOWNLOAD_MARKER));
     let tree = FolderTree::new(entries.cloned().collect()).map_err(anyhow::Error::from)?;
     let folder = path.unwrap_or_else(|| format!("{}-{}", model.name, view.version).into());

@@ -154,7 +154,8 @@ impl AssetAction for ScheduleSubcommand {
             ScheduleSubcommand::Run { name } => {
                 let triggered = client.trigger_schedule(&name)?;
                 triggered.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-                // Each command that submits prints `name`; programs for earlier releases read `run`.
+                // Print both keys: every submitting command prints `name`, and programs written for earlier releases
+                // read `run`.
                 let mut output = json!(triggered);
                 output["name"] = json!(triggered.run);
                 format.print(&output, |_| triggered.run)

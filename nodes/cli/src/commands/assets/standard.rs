@@ -111,7 +111,7 @@ enum StandardAction {
 pub(super) fn parse(kind: AssetKind, matches: &ArgMatches) -> ParsedAction {
     let action = match matches.subcommand() {
         Some(("apply", args)) => StandardAction::Apply(kind, AssetApplyArgs::from_arg_matches(args)?),
-        // Only some kinds add this argument.
+        // Only some asset kinds define the `name` argument.
         Some(("list", args)) => {
             StandardAction::List { kind, name: args.try_get_one("name").ok().flatten().cloned() }
         }
@@ -134,7 +134,7 @@ impl AssetAction for StandardAction {
             StandardAction::List { kind, name } => {
                 let mut page = client.assets(kind)?;
                 if let Some(name) = name {
-                    // Its error says that there is no such name.
+                    // Fetch the asset only to get the server's error for an unknown name.
                     client.asset(kind, &name, LATEST)?;
                     page.items.retain(|asset| asset.name == name);
                 }

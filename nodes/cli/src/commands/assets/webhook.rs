@@ -51,7 +51,7 @@ impl KindCommands for WebhookKind {
     ) -> Result<(), CliError> {
         let applied = standard::send_and_print(name, file, format, client)?;
         note(format_args!("`tidegate webhook test {}{}` tries it", applied.name, client.workspace_option()));
-        // Only the warnings are wanted here.
+        // Fetch the statuses only for the warnings that this prints.
         fetch_statuses(None, client)?;
         Ok(())
     }
@@ -129,7 +129,7 @@ fn text(all: &[WebhookStatus]) -> String {
 
 /// Deletes all versions of the webhook `name`. The latest version goes last, so that no earlier one is used meanwhile.
 fn delete_all_versions(name: &str, client: &Client) -> Result<(), CliError> {
-    // This fails if there is no such webhook.
+    // Fail early if the webhook does not exist.
     client.webhook_status(name)?;
     for webhook in client.assets(AssetKind::WEBHOOK)?.items.iter().filter(|webhook| webhook.name == name) {
         client.delete_asset(AssetKind::WEBHOOK, name, &webhook.version)?;

@@ -198,7 +198,7 @@ pub(crate) fn send(
     keys: &BookingPut,
     is_dry_run: bool,
 ) -> Result<BookingApplied, CliError> {
-    // UTC may stand in for an unknown zone when times are shown, but not when they are read.
+    // Require a known local time zone. Falling back to UTC is fine for displaying times, but not for parsing them.
     if keys.time_zone.is_none() {
         NamedZone::find_local().map_err(|error| CliError::Usage(error.to_string()))?;
     }

@@ -49,7 +49,7 @@ impl GpuListArgs {
         let page = Page { items: all_pages(&fetch)?, next_cursor: None };
         if page.items.is_empty() {
             super::pool::note_if_unknown(self.pool.as_deref(), client)?;
-            // A name that does not exist is an error, not an empty table.
+            // Look the node up, so that an unknown name gives an error instead of an empty table.
             self.node.as_ref().map(|name| client.node(name)).transpose()?;
         }
         if format != OutputFormat::Table {

@@ -145,7 +145,7 @@ pub(crate) fn warn_about_machine(file: &Value, pool: &PoolView, sets_maximum: bo
             pool.max_instances
         ));
     }
-    // With fallbacks, each run still takes a whole node.
+    // A pool with fallbacks needs no warning, because each of its runs still takes a whole node.
     if (names_vm_size || sets_maximum) && pool.max_instances > 0 && pool.fallbacks.is_empty() {
         note(format_args!(
             "warning: max_instances no longer counts runs, because up to four runs share each node of pool {DEFAULT_POOL}; for one \
@@ -179,7 +179,7 @@ pub(crate) fn check(pool: &mut PoolSpec) -> Result<(), CliError> {
         return Err(CliError::Spec(wrong));
     }
     tidegate_spec::find_ignored_in_pool(pool).iter().for_each(|key| note(format_args!("warning: {key}")));
-    // No server needs its password.
+    // Drop the SSH settings, so that their password is not sent to the server, which does not need it.
     pool.ssh_settings = None;
     Ok(())
 }
@@ -245,7 +245,7 @@ impl PoolDeleteArgs {
             Ok(name)
         });
         let output = match (&self.names[..], &result) {
-            // Programs rely on the first two keys, which earlier releases print.
+            // Keep `name` and `deleting`, because programs written for earlier releases rely on these keys.
             ([name], Ok(())) => json!({"name": name, "deleting": true, "deleted": deleted}),
             _ => json!({"deleted": deleted}),
         };
@@ -282,7 +282,7 @@ fn row(pool: &PoolView) -> [String; 9] {
         (false, Some(_)) => format!("{} (drained)", pool.name),
         (false, None) => pool.name.clone(),
     };
-    // A pool of machines has those that joined.
+    // A pool of joined machines has no node limits to show.
     let limit = |count: u32| if has_machines(pool) { "-".to_owned() } else { count.to_string() };
     [
         name,

@@ -199,7 +199,7 @@ impl QuotaSetArgs {
     fn beyond_limit(&self, granted: QuotaAllowance) -> Option<String> {
         let QuotaAllowance { nominal, lending_limit, weight, budget, .. } = granted;
         let options = [
-            // A region's limit is its nominal quota.
+            // Omit `--nominal` for a region, whose limit is its nominal quota.
             (nominal > 0 && (self.for_workspace.is_some() || self.for_team.is_some()))
                 .then(|| format!("--nominal {nominal}")),
             lending_limit.map(|limit| format!("--lending-limit {limit}")),
@@ -242,7 +242,8 @@ struct QuotaLists {
 pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let of_vms = client.quotas()?;
     let run_quotas = match client.run_quotas() {
-        // A server of an earlier release has none, and every user may list the quota of VMs in any workspace.
+        // Show the VM quotas anyway: earlier releases have no run quotas (404), and any user may list VM quotas in any
+        // workspace (403).
         Err(ClientError::Refused(problem)) if matches!(problem.status, 403 | 404) => Vec::new(),
         page => page?.items,
     };

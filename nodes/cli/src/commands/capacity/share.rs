@@ -91,7 +91,8 @@ fn format_row(pool: &PoolShareView, team: &str, user: &str, share: &ShareView) -
         Some(share.running.to_string()),
         Some(share.queued.to_string()),
         fair.filter(|fair| fair.weight != 1).map(|fair| fair.weight.to_string()),
-        // Only the shares of those who run or wait add up to the whole pool.
+        // Show the entitlement only for those with running or queued runs, since only their shares add up to the whole
+        // pool.
         fair.filter(|_| share.running + share.queued > 0).map(|fair| percent(fair.entitled)),
         fair.map(|fair| percent(fair.present)),
         fair.map(|fair| percent(fair.recent)),

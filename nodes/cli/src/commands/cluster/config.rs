@@ -34,7 +34,7 @@ pub(crate) enum ConfigSubcommand {
 impl ConfigSubcommand {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let change = |key: String, value| {
-            // A file has quotes around a name with dots.
+            // Strip the quotes that a configuration file puts around a name with dots.
             let key = key.replace('"', "");
             client.set_config(&ConfigPut { key: key.clone(), value }).map(|view| (view, Some(key)))
         };

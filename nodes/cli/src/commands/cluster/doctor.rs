@@ -25,7 +25,7 @@ pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError>
     let mut report = checks::check(&fetch_all_vitals(client, first));
     report.items.extend(ignored);
     let has_failed = report.items.iter().any(|finding| finding.result == Severity::Failed);
-    // The list needs a leader, whose absence the other checks report.
+    // Listing workspaces needs a leader. Skip it after a failed check, which already reports a missing leader.
     if !has_failed {
         match client.clone().without_retries().workspaces() {
             Ok(workspaces) => report.items.extend(workspaces.items.iter().filter_map(full_workspace)),
@@ -76,7 +76,7 @@ fn fetch_all_vitals(client: &Client, first: VitalsView) -> Vec<ControllerRespons
         let client = client.clone();
         let other = other.clone();
         let id = other.id;
-        // The receiver is gone if the answer comes too late.
+        // Ignore a send error: the receiver is dropped if the response arrives after the timeout.
         std::thread::spawn(move || drop(sender.send(fetch_vitals(&client, &other, started_at))));
         (id, receiver)
     });

@@ -36,7 +36,8 @@ impl DownArgs {
             note(format_args!("the server at {server} does not run"));
             return Ok(());
         };
-        // The signal comes last: during a drain, the server would take that of a second `down` as the order to stop the runs.
+        // Drain through the API and send the signal last. During a drain, the server would take the signal of a second
+        // `down` as an order to stop the runs.
         client.drain(&Drain { force: self.force, until: None })?;
         interrupt::detach_with(
             "the server keeps running, but starts no runs until `tidegate resume`".to_owned(),
@@ -58,7 +59,7 @@ impl DownArgs {
         }
         let mut warned = BTreeSet::new();
         while holder(&lock) == Some(process) {
-            // A server that has just ended does not answer.
+            // Ignore errors, since the server may have just exited.
             let providers =
                 client.clone().without_retries().providers().map(|page| page.items).unwrap_or_default();
             for ProviderView { name, vms, problem, .. } in

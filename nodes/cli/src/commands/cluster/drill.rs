@@ -95,7 +95,7 @@ impl DrillEvictArgs {
                 Ok(()) | Err(RecvTimeoutError::Disconnected) => break,
             }
         }
-        // Without the receiver, the next Ctrl-C ends the process.
+        // Drop the receiver so that the next Ctrl-C ends the process.
         drop(stopped);
         let report = DrillReport::of(client, &pool, seed, started_at.elapsed(), evicted)?;
         format.print(&report, DrillReport::page)

@@ -18,7 +18,7 @@ const VITALS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) fn fetch_status(client: &Client) -> Result<StatusView, CliError> {
     let (sender, receiver) = mpsc::channel();
     let thread_client = client.clone();
-    // Nobody receives the answer if a lost majority was reported first.
+    // Ignore a send error: the receiver is dropped if a lost majority was reported first.
     thread::spawn(move || drop(sender.send(thread_client.status())));
     let mut wait = ELECTION_TIME;
     let mut lost = None;
@@ -47,7 +47,8 @@ fn explain_lost_majority(client: &Client) -> Option<String> {
         return None;
     }
     let seen = responses.iter().max_by_key(|vitals| vitals.peers.len())?;
-    // The link to a controller that has lost its power stays for some seconds, so its silence here counts too.
+    // A controller that has lost power remains a connected peer for a few seconds, so also count it as missing if it
+    // did not respond here.
     let is_silent = |controller: &ControllerView| {
         client.servers().contains(&controller.http)
             && responses.iter().all(|vitals| vitals.controller != controller.id)

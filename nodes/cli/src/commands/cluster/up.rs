@@ -80,7 +80,7 @@ impl UpArgs {
 /// different `wanted` is an error afterwards.
 fn choose_controller_count(data: &Path, wanted: Option<usize>) -> Result<usize, CliError> {
     let existing = match cluster::controller_count(data)? {
-        // A server with one controller has the file `format` here.
+        // A `format` file at the top of the data folder marks a single-controller server.
         None => data.join("format").exists().then_some(1),
         several => several,
     };

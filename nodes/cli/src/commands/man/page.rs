@@ -16,13 +16,13 @@ pub(super) fn render_page(command: &Command) -> anyhow::Result<String> {
     let usage = command.clone().render_usage().to_string();
     let usage = usage.strip_prefix("Usage: ").unwrap_or(&usage).to_owned();
     let man = Man::new(command.clone().override_usage(usage))
-        // An empty date would be left out, and the source would take its place.
+        // Use a space as the date. An empty date would be omitted, which shifts the source into its field.
         .date(" ")
         .source(concat!("Tidegate ", env!("CARGO_PKG_VERSION")));
 
     let mut page = Vec::new();
     man.render_title(&mut page)?;
-    // Commands must neither be hyphenated nor get wider gaps.
+    // Turn off hyphenation and justification, which would break commands or widen their spaces.
     Roff::new().control("nh", []).control("ad", ["l"]).to_writer(&mut page)?;
     man.render_name_section(&mut page)?;
     man.render_synopsis_section(&mut page)?;
@@ -37,7 +37,8 @@ pub(super) fn render_page(command: &Command) -> anyhow::Result<String> {
         after_help::add(Roff::new().control("SH", ["EXAMPLES"]), &examples).to_writer(&mut page)?;
     }
 
-    // Some versions of `man` print these characters as typographic ones, which a shell does not understand.
+    // Escape these characters, because some versions of `man` render them as typographic variants that a shell does not
+    // understand.
     let exact = [('`', r"\(ga"), ('^', r"\(ha"), ('~', r"\(ti")];
     let page = String::from_utf8(page)?;
     Ok(exact.into_iter().fold(page, |page, (character, escape)| page.replace(character, escape)))

@@ -48,7 +48,7 @@ impl PlanProgressBar {
 
 impl StudyProgress for PlanProgressBar {
     fn report(&self, done: f64) -> ControlFlow<()> {
-        // Some reports need one more simulation.
+        // Restart a finished bar, because some reports need an additional simulation.
         if self.bar.is_finished() {
             self.bar.reset();
         }

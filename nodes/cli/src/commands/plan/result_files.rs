@@ -16,7 +16,7 @@ pub(super) fn check(folder: &Path, questions: usize) -> Result<(), CliError> {
     if questions != 1 {
         return refuse("it takes the answer to one question; ask one, such as \"what should we buy\"");
     }
-    // Files of an earlier answer would be applied with the new ones.
+    // Require an empty directory, or files from an earlier plan would be applied together with the new ones.
     if folder.exists() && !folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
         return refuse("this is no empty directory; name a new one");
     }
@@ -34,7 +34,8 @@ pub(super) fn write(folder: &Path, result: &Answer, global: &GlobalOptions) -> R
     std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     for file in &best.files {
         let mut content = Value::Null;
-        // A file replaces all settings of its pool, also those that no plan knows.
+        // Start from the existing pool's settings, because a pool file replaces all of them, including those that the
+        // plan does not cover.
         if let Some(like) = &file.like {
             content = serde_json::to_value(to_pool_spec(&global.client()?.pool(like)?)?)
                 .map_err(anyhow::Error::from)?;

@@ -126,7 +126,8 @@ impl RunCancelArgs {
                 }
                 Err(error @ CliError::Refused(_)) => {
                     counts.refused += 1;
-                    // A filter can match thousands of runs of other users, which are all refused alike.
+                    // Report only the first few refusals, because a filter can match thousands of other users' runs
+                    // that all fail the same way.
                     if !is_filtered || counts.refused <= NAMED {
                         return Err(error);
                     }
@@ -179,7 +180,7 @@ impl RunCancelArgs {
         let mut runs = Vec::new();
         for name in self.names.iter().filter(|_| self.names.len() > 1) {
             match client.run(name, None) {
-                // Cancelling that run reports why.
+                // Ignore the refusal here. It is reported when the run is cancelled.
                 Err(ClientError::Refused(_)) => {}
                 run => runs.push(run?.summary),
             }
@@ -189,7 +190,7 @@ impl RunCancelArgs {
 
     /// Lists all runs that match the filter and have not ended.
     fn list_selected(&self, client: &Client) -> Result<Vec<RunSummary>, CliError> {
-        // Without a state, the server would list the whole history.
+        // Default to the unfinished states, or the server would list the entire history.
         let states: Vec<String> = match self.state.as_slice() {
             [] => RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect(),
             states => crate::args::run_states(states),

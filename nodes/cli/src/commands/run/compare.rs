@@ -59,7 +59,7 @@ impl RunCompareArgs {
         let mut found = Vec::new();
         for name in &self.names {
             let of_name = fetch_runs(client, name)?;
-            // A job alone is compared with the runs that it has started.
+            // If only one job is named, compare it with the tracked runs that it has started.
             let is_alone = self.names.len() == 1 && of_name.iter().filter(|run| is_own(run)).count() == 1;
             found.extend(of_name.into_iter().filter(|run| is_alone || is_own(run) || run.id == *name));
         }
@@ -198,7 +198,7 @@ impl RunComparison {
         add("started", each(&|run| run.seconds.and(run.tracked.run.started.clone()).map(|at| at.0)));
         let time = |seconds: f64| if is_csv { seconds.to_string() } else { span(seconds) };
         add(if is_csv { "seconds" } else { "duration" }, each(&|run| run.seconds.map(time)));
-        // A size without a price has no number.
+        // CSV gets a plain number, unless the cost is zero because the VM size has no price.
         let cost = |cost: &CostView| {
             if is_csv && cost.total > 0.0 { cost.total.to_string() } else { format_run_cost(cost) }
         };
@@ -211,7 +211,8 @@ impl RunComparison {
         if of(true).iter().any(Option::is_some) {
             add("cost of the whole array", of(true));
         }
-        // Programs find every parameter under `params.`, and the other rows keep their places.
+        // In CSV, append the repeated parameters last, so that programs find every parameter under `params.` and the
+        // other rows keep their positions.
         for (key, values) in repeated.into_iter().filter(|_| is_csv) {
             add(key, values.clone());
         }
@@ -222,7 +223,7 @@ impl RunComparison {
 /// Shortens long values so that they begin shortly before the first character in which they differ, because a terminal
 /// truncates the end of a long cell.
 fn from_difference(values: &[Option<String>]) -> Vec<Option<String>> {
-    // Digests differ from their first digits on.
+    // A short prefix is enough to tell digests apart.
     let short = |text: &String| match text.split_once(":sha256-") {
         Some((kind @ ("tree" | "blob"), digits)) if digits.len() == 64 => {
             format!("{kind}:sha256-{digits:.12}…")

@@ -60,7 +60,8 @@ impl RunNamesArgs {
     }
 
     pub(crate) fn delete(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        // Each `delete` prints `deleted`; programs for earlier releases read `runs`.
+        // Print both keys: every `delete` command prints `deleted`, and programs written for earlier releases read
+        // `runs`.
         self.change_and_list(&["deleted", "runs"], format, client, |name| {
             let description = kind_and_parts(client, name);
             let run = client.run(name, None).ok();

@@ -66,9 +66,9 @@ fn download(client: &Client, run: &EnteredRun<'_>, path: &str, target: &Path) ->
     let written = writing.join().unwrap_or_else(|_| Err(io::Error::other("the copying thread has panicked")));
     match packed {
         Ok(0) => {}
-        // What is there is not complete, and the run has said why.
+        // The copy is incomplete, and the run has already printed the reason.
         Ok(_) => return Err(incomplete("the run could not send all of it")),
-        // If writing has failed here, that is the cause.
+        // The pipe was closed on this side, so the local write error below is the real cause.
         Err(CliError::OutputClosed) => {}
         Err(error) => return Err(error),
     }

@@ -179,10 +179,10 @@ impl RunDownloadArgs {
         let name = &run.summary.name;
         let indices = ArrayIndices::of_job(&run.job);
         let mut notified = false;
-        // Attempts share what they log.
+        // Logged artifacts are shared by all attempts, so omit them when a specific attempt is requested.
         let with_logged =
             matches!(wanted, OutputSelection::All | OutputSelection::Default) && self.attempt.is_none();
-        let own = if with_logged { fetch_own_runs(client, run)? } else { BTreeMap::new() };
+        let tracked_runs = if with_logged { fetch_own_runs(client, run)? } else { BTreeMap::new() };
         let mut of_each = wanted;
         if self.element.or(self.attempt).is_none() && is_array_step(client, run)? {
             let combined = OutputList { checkpoint: None, ..client.outputs_of_all_elements(name)? };
@@ -190,7 +190,7 @@ impl RunDownloadArgs {
             of_each = OutputSelection::Nothing;
         }
         for (element, place) in self.list_targets(client, run, folder)? {
-            if let Some(run) = own.get(&element).or(own.get(&None)) {
+            if let Some(run) = tracked_runs.get(&element).or(tracked_runs.get(&None)) {
                 found.extend(DownloadOutput::list_logged(client, run, &place)?);
             }
             let list = client.outputs_of_attempt(name, element, self.attempt)?;
@@ -253,7 +253,7 @@ impl RunDownloadArgs {
             let folder = folder.join("steps").join(step);
             let of_step = RunDownloadArgs { name: run, element: None, attempt: None, ..self.clone() };
             found.extend(of_step.find(client, &details, &folder)?);
-            // Scripts that were written for 0.2.0 read the files of the other instances from these directories.
+            // Scripts written for 0.2.0 expect the files of the other instances in `instance-N` directories.
             let instances = if details.gang.is_some() { details.summary.count } else { 1 };
             for instance in 1..instances {
                 let of_instance = RunDownloadArgs { element: Some(instance), ..of_step.clone() };
@@ -346,7 +346,7 @@ impl RunDownloadArgs {
 /// Fetches the job's own MLflow runs, keyed by element. Prints a note if the job's command has started further runs.
 fn fetch_own_runs(client: &Client, run: &RunDetails) -> Result<BTreeMap<Option<u32>, TrackedRun>, CliError> {
     let name = &run.summary.name;
-    // The server gives the run of a sweep the artifacts of its best trial.
+    // The server serves the best trial's artifacts under the sweep's own tracked run.
     if PipelineDocument::is_sweep(&run.job) {
         return Ok(find_tracked(client, name)?.into_iter().map(|own| (None, own)).collect());
     }
@@ -390,7 +390,7 @@ pub(crate) fn note_caveats_at(client: &Client, address: &str) -> Result<(), Clie
     let name = address.strip_prefix("azureml://jobs/").and_then(|rest| rest.split(['/', '[']).next());
     let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(()) };
     match client.run(name, None) {
-        // It may be the id of an MLflow run. If not, using the address reports that.
+        // The name may be an MLflow run ID. If it is not, the error is reported when the address is used.
         Err(error) if is_unknown_run(&error) => Ok(()),
         run => note_caveats(client, &run?),
     }

@@ -38,7 +38,7 @@ impl RunExecArgs {
         let run = self.part.of(client, &self.name)?;
         let raw = has_terminal.then(RawTerminal::begin).transpose().map_err(anyhow::Error::from)?;
         let ended = exec(client, &run, start, CommandStreams::own(), LocalSignals::ForCommand);
-        // An error must not be printed to a raw terminal.
+        // Restore the terminal from raw mode before an error is printed.
         drop(raw);
         exit_with(ended?)
     }
@@ -60,7 +60,7 @@ impl CommandStreams {
 pub(crate) fn exit_with(code: i32) -> Result<(), CliError> {
     match code {
         0 => Ok(()),
-        // Codes have eight bits.
+        // Exit codes have only eight bits.
         code => Err(CliError::Command(u8::try_from(code).unwrap_or(u8::MAX - 1))),
     }
 }

@@ -104,14 +104,14 @@ impl RunListArgs {
         if page.items.is_empty() {
             crate::commands::capacity::pool::note_if_unknown(self.pool.as_deref(), client)?;
             self.note_tracked_runs(client)?;
-            // People try the name of their Unix account.
+            // Users often pass their Unix account name, so tell them their Tidegate user name.
             if let Some(user) = &self.owner
-                && let Ok(own) = client.whoami()
-                && own.name != *user
+                && let Ok(caller) = client.whoami()
+                && caller.name != *user
             {
                 note(format_args!(
                     "no run of user {user} matches; you are logged in as {}, and `--mine` lists your runs",
-                    own.name
+                    caller.name
                 ));
             }
         }

@@ -214,7 +214,7 @@ impl ShownCurve<'_> {
     /// Returns `true` if `self` and `other` are the same curve from two reporters, such as `loss` from MLflow and
     /// `train/loss` from TensorBoard.
     fn is_twin(&self, other: &Self, client: &Client, run: &TrackedRun) -> Result<bool, CliError> {
-        // Event files have single precision.
+        // Compare as `f32`, because TensorBoard event files store single precision.
         let coarse = |value: f64| (value as f32).to_bits();
         let outline = |summary: MetricSummary| (summary.step, summary.count, coarse(summary.last.0));
         let is_named_alike =
@@ -273,7 +273,7 @@ fn render_charts(client: &Client, run: &TrackedRun, curves: Vec<ShownCurve<'_>>)
 
 /// Renders `values` as a sparkline with one character per value, scaled from the lowest finite value to the highest.
 fn chart(values: &[f64]) -> String {
-    // The difference of two halves cannot overflow.
+    // Halve the values, so that the difference between two of them cannot overflow.
     let halves = || values.iter().filter(|value| value.is_finite()).map(|value| value / 2.0);
     let low = halves().fold(f64::MAX, f64::min);
     let high = halves().fold(f64::MIN, f64::max);

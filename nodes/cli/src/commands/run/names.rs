@@ -41,7 +41,7 @@ pub(crate) fn resolve_tracked_name(
     };
     resolve_name(client, &mut job, purpose)?;
     let element = resolve_element(client, &job, Some(index))?.unwrap_or(index);
-    // Its error tells how many elements there are.
+    // Fetch the element only for the server's error, which says how many elements there are.
     client.run(&job, Some(element))?;
     if let Some(run) = client.tracked_runs_named(&[&format!("{job}[{element}]")])?.pop() {
         *name = run.id;
@@ -84,7 +84,8 @@ fn resolve(
     if !is_tracked {
         found = find_candidates(client, name)?;
     }
-    // The command itself would say that no run has the name.
+    // An ambiguous job name needs only a note, because the command then fails with an unknown run. For tracked runs,
+    // fail here.
     let unclear = |text: String| {
         if is_tracked {
             return Err(CliError::Usage(text));
@@ -146,7 +147,7 @@ fn find_candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError
     let containing = RunSelection { text: Some(short.to_owned()), ..RunSelection::default() };
     let mut found = Vec::new();
     let mut cursor = None;
-    // A job of Slurm is named by a number, and has its `--job-name` as its display name.
+    // Also match display names: a Slurm job's name is a number, and its `--job-name` is the display name.
     let mut displayed = None;
     loop {
         let page = client.runs(&containing, PAGE, cursor)?;

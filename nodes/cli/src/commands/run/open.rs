@@ -53,7 +53,8 @@ impl RunOpenArgs {
             Some(port) => {
                 bind(port).with_context(|| format!("cannot listen at port {port}; choose another"))?
             }
-            // A run on this machine needs its port for itself, also if it does not listen yet.
+            // Use an ephemeral port, because a run on this machine needs the service's port itself, even if it is not
+            // listening yet.
             None if service.kind.is_none() => bind(0).context("cannot listen")?,
             None => bind(service.port.unwrap_or(0)).or_else(|_| bind(0)).context("cannot listen")?,
         };
@@ -74,7 +75,7 @@ impl RunOpenArgs {
             (None, _) => None,
             (Some(wanted), _) => match declared.iter().find(|(name, _)| name == wanted) {
                 Some((_, service)) => Some(service.clone()),
-                // The job's own has its settings.
+                // Prefer the service of this kind that the job declares, because it carries the job's settings.
                 None => Service::from_name(wanted).map(|plain| {
                     let own = declared.iter().find(|(_, own)| own.kind.is_some() && own.kind == plain.kind);
                     own.map_or(plain, |(_, own)| own.clone())
@@ -143,7 +144,7 @@ struct PortForward {
 impl PortForward {
     fn serve(&self, listener: &TcpListener, reader: impl Read) -> Result<(), CliError> {
         let mut line = String::new();
-        // If the service does not start, the run says why.
+        // On EOF the service did not start, and the run prints the reason.
         if BufReader::new(reader.take(ADDRESS_BYTES))
             .read_line(&mut line)
             .context("the run gave no address")?
@@ -160,11 +161,11 @@ impl PortForward {
             let stream = stream.context("cannot accept a connection")?;
             thread::spawn(move || {
                 match forward.pass(port, &stream) {
-                    // A browser closes connections whenever it likes.
+                    // A browser may close a connection at any time, which is not an error.
                     Ok(()) | Err(CliError::OutputClosed) => {}
                     Err(error) => note(format_args!("a connection has failed: {error}")),
                 }
-                // This wakes the thread that reads it. An error means that it is closed already.
+                // Shut the socket down to wake the thread that reads from it. An error means that it is already closed.
                 stream.shutdown(Shutdown::Both).ok();
             });
         }

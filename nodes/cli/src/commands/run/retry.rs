@@ -38,7 +38,7 @@ impl RunRetryArgs {
                 1 => note(format_args!("run {name} is queued again")),
                 many => note(format_args!("{many} elements of run {name} are queued again")),
             }
-            // The retry has succeeded, so a server that fails now only costs the warning.
+            // The retry has succeeded, so ignore errors: they only suppress the warning.
             if let Ok(run) = client.clone().without_retries().run(name, None) {
                 warn_about_changed_code(client, name, &run.job);
             }

@@ -64,7 +64,7 @@ impl RunShowArgs {
         let goodput = goodput::fetch(client, &details);
         let failed = failures.iter().flatten().next().and_then(|group| group.elements.first().copied());
         let stalled = stacks::stalled_element(&details.summary).or_else(|| goodput.as_ref()?.stalled_element);
-        // Programs get element 0, as for runs without failures.
+        // Only the table jumps to the failed or stalled element. Machine-readable output always shows element 0.
         let mut details = match failed.or(stalled) {
             Some(element) if is_table && !is_chosen => client.run(&name, Some(element))?,
             _ => details,
@@ -79,7 +79,7 @@ impl RunShowArgs {
         let element = if details.gang.is_some() { 0 } else { details.element };
         let tracked = find_tracked(client, &format!("{name}[{element}]"))?;
         let measured = match &tracked {
-            // The page of a pipeline or a sweep has its inputs already.
+            // The details of a pipeline or sweep already show its inputs.
             Some(run) if details.summary.steps.is_some() && run.tags.is_empty() => String::new(),
             Some(run) if is_table => format_measurements(client, &details, run)?,
             _ => String::new(),
@@ -119,7 +119,7 @@ fn format_measurements(client: &Client, details: &RunDetails, run: &TrackedRun) 
     let logged = run.tags.iter().filter(|(key, _)| {
         !key.starts_with("mlflow.") && !key.starts_with("tidegate.") && !details.tags.contains_key(*key)
     });
-    // Only what the lines of the job do not say.
+    // Show only the values that the job's own lines do not already show.
     let lines = [
         ("MLflow run", Some(run.id.clone())),
         ("run name", Some(run.name.clone()).filter(|own| own.split('[').next() != Some(name))),
@@ -363,7 +363,7 @@ fn time_limit(details: &RunDetails) -> Option<f64> {
 /// limit, which is not shown as an expectation.
 fn expected_time(details: &RunDetails) -> Option<f64> {
     let is_given = details.job.pointer("/tidegate/expected_time").is_some();
-    // Another value than the limit was set after the submission.
+    // An expected time that differs from the time limit must have been set after submission.
     details.expected_seconds.filter(|time| is_given || time_limit(details) != Some(*time))
 }
 
@@ -372,7 +372,7 @@ fn expected_time(details: &RunDetails) -> Option<f64> {
 fn with_inputs(command: &str, name: &str, job: &Value) -> String {
     let value = |reference: &CommandReference| {
         let known = match reference {
-            // An optional part is left out if the job has no such input.
+            // Return `None` if the job has no such input, which drops the optional part of the command.
             CommandReference::Input(name) => literal(job.get("inputs")?.get(name)?),
             CommandReference::Output(_) => None,
             CommandReference::Name => Some(name.to_owned()),

@@ -99,11 +99,12 @@ pub(crate) fn fetch_runs(client: &Client, name: &str) -> Result<Vec<TrackedRun>,
         runs.extend(page.items);
         cursor = page.next_cursor;
         if cursor.is_none() {
-            // Lists leave out what MLflow's clients have deleted, but the job is still there.
+            // The list omits tracked runs that an MLflow client has deleted, but the job still exists, so fetch its run
+            // by name.
             if !runs.iter().any(is_own) {
                 runs.extend(client.tracked_runs_named(&[name])?);
             }
-            // The names of trials differ only in their numbers.
+            // Trial names differ only in their numbers, so sorting by length first gives numeric order.
             runs.compact_sort_by_key(|run| {
                 let job = run.job.clone().map(|job| (job.len(), job));
                 (job, run.element, !is_own(run), run.started.clone(), run.id.clone())

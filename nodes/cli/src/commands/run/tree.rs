@@ -11,7 +11,7 @@ use tidegate_api::{ChildView, RunState, RunSummary};
 pub(super) fn progress(run: &RunSummary) -> Option<String> {
     let counts = run.children?;
     let over = counts.completed + counts.failed + counts.canceled;
-    // Of the parents with steps, only a sweep has a command.
+    // A sweep is the only parent with steps that also has a command.
     let kind = if run.command.is_some() { "trials" } else { "steps" };
     let all = run
         .steps

@@ -17,7 +17,7 @@ impl RunWaitArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let name = &self.name;
         let workspace = client.workspace_option();
-        // Waiting reports an unknown run or a silent server.
+        // Ignore errors: the wait below reports an unknown run or an unreachable server.
         let run = client.clone().notifying(drop).run(name, None).ok();
         if run.as_ref().is_some_and(|run| run.summary.held && !run.summary.state.is_over()) {
             note(format_args!("run {name} is held until `tidegate run release {name}{workspace}`"));
@@ -31,7 +31,7 @@ impl RunWaitArgs {
             follow::wait(client, &self.name)?
         };
         format.print(&status, |_| String::new())?;
-        // A sweep has quoted its first failed trial already.
+        // A sweep has already printed the log of its first failed trial.
         follow::conclude(client, &status, !is_sweep)
     }
 }

@@ -86,7 +86,7 @@ impl SimFuzzArgs {
                 let results = results.clone();
                 scope.spawn(move || {
                     while let Some(simulated) = sweep.simulate_next() {
-                        // The receiver lives until all threads have ended.
+                        // The send cannot fail, because the receiver outlives all threads.
                         let _ = results.send(simulated);
                     }
                 });

@@ -63,7 +63,7 @@ impl JobFilter {
         if self.ids.is_empty() {
             for run in self.list_runs(&cluster.client)? {
                 let name = run.display_name.as_ref().unwrap_or(&run.name);
-                // The tasks of an array cost requests, so this is checked early too.
+                // Filter by name early too, because expanding an array into tasks costs extra requests.
                 if self.names.is_empty() || self.names.contains(name) {
                     jobs.extend(JobRun::from_list(cluster, run).into_jobs()?);
                 }
@@ -112,14 +112,16 @@ impl JobFilter {
                     let since = Some(format_wall(to_wall(history.submitted_since)));
                     selections.push(RunSelection { since, ..all.clone() });
                 }
-                // A workflow must also see the end of a job that it has submitted long ago.
+                // With job names, apply no limit on the submission time, so that a workflow sees the end of a job that
+                // it submitted long ago.
                 (Some(_), names) => {
                     selections.extend(
                         names.iter().map(|name| RunSelection { text: Some(name.clone()), ..all.clone() }),
                     );
                 }
             }
-            // These come last, because they also say why runs wait.
+            // Query unfinished runs last, so that their entries, which include the wait reasons, replace earlier
+            // duplicates.
             let states =
                 RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
             selections.push(RunSelection { states, details: true, ..all });
@@ -204,19 +206,23 @@ impl<'a> JobFinder<'a> {
                 Some((array, index)) => (array.to_owned(), Some(index)),
                 None => (id.to_owned(), None),
             };
-        // A run that is not named by a number gives its script other IDs.
+        // If a run's name is not a number, its script sees Slurm job IDs that differ from the name. Map those IDs back
+        // to the run.
         let is_value_of = |variable: &str| env::var(variable).is_ok_and(|value| value == name);
         let is_own_job = is_value_of(SLURM_JOB_ID) && !is_value_of(SLURM_ARRAY_JOB_ID);
-        if let Some(own) =
+        if let Some(calling_run) =
             find_calling_run(&self.cluster.client).filter(|_| is_own_job || is_value_of(SLURM_ARRAY_JOB_ID))
         {
             let is_own_array = |array: &&str| env::var(SLURM_ARRAY_JOB_ID).is_ok_and(|id| id == *array);
-            name =
-                split_task_name(&own).map(|(array, _)| array).filter(is_own_array).unwrap_or(&own).to_owned();
+            name = split_task_name(&calling_run)
+                .map(|(array, _)| array)
+                .filter(is_own_array)
+                .unwrap_or(&calling_run)
+                .to_owned();
             index = index.or(env::var(SLURM_ARRAY_TASK_ID)
                 .ok()
                 .filter(|_| is_own_job)
-                .and_then(|own| own.parse().ok()));
+                .and_then(|calling_run| calling_run.parse().ok()));
         }
         let has_index = |job: &SlurmJob| index.is_none() || job.task.as_ref().map(|task| task.index) == index;
         if let Some(jobs) = self.fetch_run(&name)? {
@@ -264,7 +270,7 @@ fn find_preceding_run(client: &Client, number: u64) -> Result<Option<String>, Cl
     let mut cursor = None;
     loop {
         let page = client.runs(&RunSelection::default(), 1000, cursor)?;
-        // Jobs that are submitted at the same moment can arrive in another order than that of their IDs.
+        // Take the maximum, because jobs that are submitted concurrently may arrive out of ID order.
         let numbers = page.items.iter().filter_map(|run| {
             split_task_name(&run.name).map_or(run.name.as_str(), |(array, _)| array).parse::<u64>().ok()
         });

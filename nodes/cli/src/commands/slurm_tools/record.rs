@@ -278,7 +278,7 @@ impl SlurmJob {
     pub(super) fn find_start(&self) -> Result<Option<u64>, ClientError> {
         Ok(to_seconds(match &self.progress.started_at {
             Some(start) => Some(start),
-            // A pipeline has no attempts of its own.
+            // A pipeline has no attempts, so use the start time of the run itself.
             None if self.summary().pool.is_empty() => self.summary().started_at.as_ref(),
             None => self.fetch_attempt()?.and_then(|attempt| attempt.started_at.as_ref()),
         }))
@@ -324,7 +324,7 @@ impl SlurmJob {
     }
 
     pub(super) fn format_machines(&self) -> Result<String, ClientError> {
-        // Several instances can share a machine.
+        // Remove duplicates, because several instances can share a machine.
         let mut names = self.list_machines()?;
         let mut seen = std::collections::BTreeSet::new();
         names.retain(|name| seen.insert(name.clone()));

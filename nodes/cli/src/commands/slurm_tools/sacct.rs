@@ -25,12 +25,13 @@ const LONGEST_JOB: u64 = 31 * DAY;
 
 const FIELDS: &[NamedField<SlurmJob>] = &[
     ("JobID", -16, |job| Ok(job.id())),
-    // Snakemake looks here for `JOB_INDEX`, and otherwise takes the state of one task for that of all.
+    // Snakemake expects `JOB_INDEX` in this field. Otherwise it takes one task's state for the state of the whole
+    // array.
     ("JobIDRaw", -16, |job| Ok(job.id())),
     ("JobName", 10, |job| Ok(job.name().to_owned())),
     ("Partition", 10, |job| Ok(job.summary().pool.clone())),
     ("User", 9, |job| Ok(job.summary().owner.clone())),
-    // Snakemake would take this for the user's account, and fail to verify it with `sacctmgr`.
+    // Leave the account empty, or Snakemake would adopt it as the user's account and fail to verify it with `sacctmgr`.
     ("Account", 10, |_| Ok(String::new())),
     ("QOS", 10, |job| job.find_qos().map(str::to_owned)),
     ("Cluster", 10, |_| Ok("tidegate".to_owned())),
@@ -149,12 +150,12 @@ impl SacctArgs {
             }),
         };
         let mut jobs = filter.find(cluster)?;
-        // `now` must not hide a job that was just submitted to a server whose clock is ahead.
+        // Ignore an end time of about `now`, which would hide a job just submitted to a server whose clock is ahead.
         if let Some(end) = self.endtime.filter(|end| end + 60 < now()) {
             jobs.retain(|job| job.submit_time() <= Some(end));
         }
         columns.print(&jobs, !self.noheader)?;
-        // Tools poll for states, so only the calls that meet a difference get a note.
+        // Tools poll `sacct`, so print a note only when this call's output differs from Slurm's.
         let has = |heading: &str| columns.columns.iter().any(|column| column.heading == heading);
         if names_step || !self.allocations && !jobs.is_empty() && (has("MaxRSS") || has("TotalCPU")) {
             note("sacct: steps such as JOB.batch have no lines; MaxRSS and TotalCPU are on the job's line");

@@ -88,10 +88,10 @@ impl ScancelArgs {
             }
         }
         jobs.retain(|job| !job.is_over());
-        // A script that cancels itself is stopped at once, so it comes last.
-        let own = find_calling_run(&cluster.client);
+        // Cancel the calling job last, because a script that cancels itself is stopped immediately.
+        let calling_run = find_calling_run(&cluster.client);
         jobs.sort_by_cached_key(|job| {
-            (Some(&job.summary().name) == own.as_ref(), job.summary().name.clone(), job.element())
+            (Some(&job.summary().name) == calling_run.as_ref(), job.summary().name.clone(), job.element())
         });
         jobs.dedup_by_key(|job| job.id());
         for of_run in jobs.chunk_by(|a, b| a.summary().name == b.summary().name) {
@@ -147,7 +147,7 @@ impl ScancelArgs {
             let streams =
                 CommandStreams { input: Box::new(io::empty()), reports_end: false, ..CommandStreams::own() };
             match exec(client, &run, start, streams, LocalSignals::Default) {
-                // The signal may end the job before the command has reported.
+                // Accept 137 too: the signal may end the job before the command can report its exit code.
                 Ok(0 | 137) => {}
                 Err(CliError::Refused(problem)) if problem.status == 409 && instance > 0 => {}
                 code => exit_with(code?)?,
@@ -164,7 +164,7 @@ fn cancel(jobs: &[SlurmJob]) -> Result<(), CliError> {
     let elements = if is_all { vec![None] } else { jobs.iter().map(SlurmJob::element).collect() };
     for element in elements {
         match jobs[0].client().cancel_run(&run.name, element) {
-            // It has ended in the meantime.
+            // The job ended in the meantime.
             Err(ClientError::Refused(problem)) if problem.word() == "already-ended" => {}
             cancelled => drop(cancelled?),
         }

@@ -69,7 +69,7 @@ impl ScontrolArgs {
             what.split_once('=').map_or((what.as_str(), None), |(what, name)| (what, Some(name)));
         let lists: Vec<String> =
             attached.map(str::to_owned).into_iter().chain(self.words[2..].iter().cloned()).collect();
-        // An empty variable in quotes names nothing.
+        // An empty argument, such as an unset shell variable in quotes, expands to no names.
         let names = expand_lists(&lists)?;
         let records = match what.to_lowercase().as_str() {
             "hostname" | "hostnames" => return print_host_names(names),
@@ -138,7 +138,7 @@ fn update(cluster: &Rc<SlurmCluster>, words: &[String]) -> Result<(), CliError> 
             "scontrol: `update {word}` has no counterpart in Tidegate, which has {known}"
         ))
     };
-    // Slurm also takes `job 7` for `JobId=7`.
+    // Slurm also accepts `job 7` for `JobId=7`.
     let line = words.join(" ").replacen("job ", "job=", 1);
     let pairs = line.split_whitespace().map(|word| word.split_once('=').ok_or_else(|| refuse(word)));
     let pairs = pairs.collect::<Result<Vec<_>, _>>()?;
@@ -259,7 +259,7 @@ fn describe_machines(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec
         caller.is_some() && runs.any(|run| run.split('[').next() == caller.as_deref())
     };
     let describe = |name: &String| {
-        // A script's list of nodes may have addresses, and has the host's name for the nodes of a local pool.
+        // A script's node list may contain IP addresses, and uses the hostname for the nodes of a local pool.
         let is_local = |machine: &&SlurmMachine| {
             machine.first().machine.is_none()
                 && machine.first().vm.is_none()

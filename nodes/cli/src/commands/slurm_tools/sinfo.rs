@@ -169,7 +169,8 @@ impl SinfoArgs {
             SinfoArgs { by_node: true, .. } => format!("%{node}N %.6D %.{pool}P %6t"),
             SinfoArgs { long: true, .. } => format!("%{pool}P %.5a %.10l %.6D %.11T %N"),
             _ => std::env::var(SINFO_FORMAT).unwrap_or_else(|_| {
-                // Without options, scripts rely on the released list of pools.
+                // Without options, list only the pool names, because scripts written for earlier releases rely on that
+                // output.
                 let is_plain =
                     [&self.partition, &self.nodes, &self.states].iter().all(|list| list.is_empty());
                 if is_plain && !self.all && !wants_slurm_defaults() {

@@ -168,7 +168,7 @@ fn sort_jobs(jobs: Vec<SlurmJob>, key: &str) -> Result<Vec<SlurmJob>, CliError> 
     let Some(column) = field.columns.first() else { return Ok(jobs) };
     let keyed = jobs.into_iter().map(|job| Ok(((column.value)(&job)?, job)));
     let mut keyed = keyed.collect::<Result<Vec<_>, ClientError>>()?;
-    // Of two numbers or durations, the longer text is the greater one.
+    // Compare numbers and durations by length first, since the longer string is the larger value.
     let rank =
         |text: &str| if text.starts_with(|c: char| c.is_ascii_digit()) { text.len() } else { usize::MAX };
     let compare = |a: &str, b: &str| -> Ordering { (rank(a), a).cmp(&(rank(b), b)) };

@@ -122,7 +122,8 @@ impl SrunCall<'_> {
             (TIDEGATE_WORKSPACE, workspace),
         ];
         sbatch.envs(choice.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));
-        // Without a terminal, `sbatch` prints its warnings and errors, but no hints about a log that stays empty.
+        // Capture stderr: without a terminal, `sbatch` prints warnings and errors but no hints about the log, which
+        // stays empty here.
         let output = sbatch.stdin(Stdio::null()).output().context("cannot start `tidegate sbatch`")?;
         String::from_utf8_lossy(&output.stderr).lines().for_each(note);
         exit_with(output.status.code().unwrap_or(1))?;
@@ -147,7 +148,8 @@ impl SrunCall<'_> {
             }
         }
         while !state.is_over() {
-            // The job runs as soon as one of its instances does, but the first may still be prepared.
+            // A job counts as running once any instance runs, so also check that the first instance has finished
+            // preparing.
             if state == RunState::Running
                 && client.run(name, None)?.attempts.last().is_some_and(|first| first.state == state)
             {
@@ -183,7 +185,7 @@ impl SrunCall<'_> {
             is_direct && io::stdin().is_terminal() && (self.tool == "srun" || io::stdout().is_terminal());
         let start = ExecStart { command, tidegate: true, terminal: has_terminal.then(terminal_here) };
         let mut streams = CommandStreams { reports_end: false, ..CommandStreams::own() };
-        // A process in the background would be stopped when it reads its terminal.
+        // Do not read stdin in a background process, which the terminal would stop with SIGTTIN.
         if rustix::termios::tcgetpgrp(io::stdin()).is_ok_and(|group| group != rustix::process::getpgrp())
             && !has_terminal
         {
@@ -205,7 +207,8 @@ impl SrunCall<'_> {
             ));
         }
         match code {
-            // The script has passed on the command's code if the run has ended before the command could report it.
+            // If the run ended before the command could report its exit code, use the run's code, which the script has
+            // passed on.
             Some(KILLED) if status.state == RunState::Completed => 0,
             Some(KILLED) => status.exit_code.unwrap_or(KILLED),
             code => code.unwrap_or(1),

@@ -54,7 +54,8 @@ pub(super) fn apply_default(
     if [&job.command, &own_path].iter().any(|text| text.contains(&format!("{path}/bin"))) {
         return Ok(None);
     }
-    // A server of an earlier release reports no path, and cannot run in an environment that is named by its directory either.
+    // Servers of earlier releases report no search path, and cannot run a job in an environment given by its directory
+    // either.
     let Some(search_path) = find_local_nodes(client, job).and_then(|nodes| nodes.search_path) else {
         return Ok(Some(UnusedEnvironment { path, suggestion: suggest_package_list().to_owned() }));
     };
@@ -68,7 +69,7 @@ pub(super) fn apply_default(
     } else if let Some(name) = needed {
         note(format_args!("the run uses the active environment {path}, because only that has `{name}`"));
     } else {
-        // A server that was started in the environment passes it on by itself.
+        // No hint is needed if the server was started in this environment, because its runs inherit it.
         let is_inherited = find("python3").is_some_and(|directory| directory == programs);
         return Ok((!is_inherited).then(|| UnusedEnvironment { path, suggestion: ACTIVE.to_owned() }));
     }
@@ -108,7 +109,7 @@ fn find_active() -> Option<PathBuf> {
 
 fn refer_to(directory: &Path) -> Result<EnvironmentRef, CliError> {
     let shown = directory.display();
-    // Links stay as they are unless `..` depends on them, because their targets may differ between machines.
+    // Resolve symlinks only if the path contains `..`, because their targets may differ between machines.
     let has_parent = directory.components().any(|part| part == Component::ParentDir);
     let absolute = if has_parent { directory.canonicalize() } else { std::path::absolute(directory) };
     let absolute: PathBuf =
@@ -121,7 +122,7 @@ fn refer_to(directory: &Path) -> Result<EnvironmentRef, CliError> {
 /// Returns the program name of each simple command in the shell line `command`, up to the first quote. Programs given
 /// as paths are skipped.
 fn list_programs(command: &str) -> impl Iterator<Item = &str> {
-    // A separator inside quotes starts no command.
+    // Stop at the first quote, because a separator inside quotes does not start a command.
     let unquoted = command.split(['\'', '"']).next().unwrap_or_default();
     let first_tokens = unquoted
         .split(['&', ';', '|', '\n'])
@@ -133,7 +134,8 @@ fn list_programs(command: &str) -> impl Iterator<Item = &str> {
 fn find_local_nodes(client: &Client, job: &CommandJob) -> Option<tidegate_api::LocalPreparationView> {
     let status = status_for(client, job)?;
     let local = status.preparation?.local?;
-    // The server of a Python program has no context. A loopback address alone could be the end of an SSH tunnel.
+    // A server started from Python has no context, so accept loopback too. Loopback could be an SSH tunnel, so also
+    // require the data folder to exist here.
     let is_loopback =
         |url: &String| ["://127.0.0.1:", "://localhost:", "://[::1]:"].iter().any(|host| url.contains(host));
     let has_context = client.data_folder().is_ok_and(|data| data.is_some());

@@ -37,7 +37,8 @@ pub(super) fn fall_back_to_venv(client: &Client, job: &CommandJob) -> Option<Env
     let (made, environment) = find_build(client, job)?;
     remedy(&made, &environment)?;
     let allowed = environment.with_venv_allowed().filter(|allowed| remedy(&made, allowed).is_none())?;
-    // The server hides the passwords of a registered environment, so a copy could not reach its index.
+    // The server masks the passwords of a registered environment, so an inline copy could not log in to its package
+    // index.
     if environment != job.environment && serde_json::json!(allowed).to_string().contains("****") {
         return None;
     }
@@ -56,14 +57,14 @@ pub(in crate::commands) fn require(
     without_packages: WithoutPackages,
     is_dry_run: bool,
 ) -> Result<Option<String>, CliError> {
-    let Some((made, environment)) = find_build(client, job) else { return Ok(None) };
-    // While neither setting is on, nodes start such a run as they do that of a job file.
-    let starts_on_host = environment.needs_only_uv() && !made.conda && !made.containers;
+    let Some((preparation, environment)) = find_build(client, job) else { return Ok(None) };
+    // With both conda and containers off, nodes start such a run on the host's Python, as they do for a job file.
+    let starts_on_host = environment.needs_only_uv() && !preparation.conda && !preparation.containers;
     if starts_on_host && without_packages == WithoutPackages::UseHostPython {
         return Ok(None);
     }
     let allow = |key: &str| match client.pool(job.pool().unwrap_or(DEFAULT_POOL)) {
-        // A pool's own setting comes before the cluster's.
+        // The pool's setting overrides the cluster's, so the advice must change the pool.
         Ok(pool) if pool.tidegate[key] == false => {
             format!(
                 "an operator allows that with `tidegate pool apply --name {} --set tidegate.{key}=true`",
@@ -72,7 +73,7 @@ pub(in crate::commands) fn require(
         }
         _ => allow_in_cluster(key),
     };
-    let Some(remedy) = remedy_with(&made, &environment, &allow) else { return Ok(None) };
+    let Some(remedy) = remedy_with(&preparation, &environment, &allow) else { return Ok(None) };
     let detail = format!("the nodes cannot build the environment ({}): {remedy}", environment.title());
     if is_dry_run {
         return Ok(Some(detail));
@@ -90,7 +91,7 @@ pub(in crate::commands) fn require(
 /// Returns `None` if the client uses a run's token, or if the request fails. A failure is not an error here, because it
 /// is either reported elsewhere or the server has already accepted the run.
 pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {
-    // The token of a run may not read the status, and asking would put a refusal into the audit log.
+    // A run token is not allowed to read the status, and the request would add a refusal to the audit log.
     if client
         .token()
         .is_some_and(|token| std::env::var(TIDEGATE_RUN_TOKEN).is_ok_and(|of_run| of_run == *token))
@@ -105,7 +106,8 @@ pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView
     if let Some(local) = &mut made.local
         && pool.as_ref().map_or(!local.serverless, |pool| pool.rental.is_some())
     {
-        // Rented VMs install packages as local nodes do. They get uv by themselves, and their image may have the other tools.
+        // Assume all tools on rented VMs. They install packages like local nodes and fetch uv themselves, and their
+        // image may have the rest.
         local.tools = vec![BuildTool::Uv, BuildTool::Conda, BuildTool::Containers];
     }
     if let Some(pool) = pool {
@@ -153,27 +155,35 @@ fn allow_in_cluster(key: &str) -> String {
 /// Returns the steps that are needed before the nodes can build `environment`, like `remedy`. `allow` returns the
 /// instructions for turning on the setting `conda` or `containers`.
 fn remedy_with(
-    made: &PreparationView,
+    preparation: &PreparationView,
     environment: &EnvironmentRef,
     allow: &dyn Fn(&str) -> String,
 ) -> Option<String> {
-    if environment.allows_venv() && (made.conda || made.local.as_ref().is_some_and(|local| local.packages)) {
+    if environment.allows_venv()
+        && (preparation.conda || preparation.local.as_ref().is_some_and(|local| local.packages))
+    {
         return None;
     }
-    // The tools of other machines are unknown.
-    let is_missing = |tool| made.local.as_ref().is_some_and(|local| !local.tools.contains(&tool));
+    // Only the tools of local nodes are known, so never report a tool as missing on other machines.
+    let is_missing = |tool| preparation.local.as_ref().is_some_and(|local| !local.tools.contains(&tool));
     let has_image = matches!(environment, EnvironmentRef::Inline(inline) if inline.image.is_some() || inline.build.is_some());
     let has_packages = match environment {
         EnvironmentRef::Inline(inline) if inline.conda_file.is_some() || inline.project.is_some() => true,
-        // Without containers, an image of Azure ML stands for its packages.
-        _ => azure_environment(environment).is_some() && (!has_image || (made.conda && !made.containers)),
+        // Without containers, an Azure ML image is replaced by its package list.
+        _ => {
+            azure_environment(environment).is_some()
+                && (!has_image || (preparation.conda && !preparation.containers))
+        }
     };
     let mut steps = Vec::new();
-    if has_image && (made.containers || !has_packages) {
-        steps.extend((!made.containers).then(|| allow("containers")));
+    if has_image && (preparation.containers || !has_packages) {
+        steps.extend((!preparation.containers).then(|| allow("containers")));
         steps.extend(is_missing(BuildTool::Containers).then(|| INSTALL_CONTAINERS.to_owned()));
     }
-    if !made.conda && environment.needs_only_uv() && made.local.as_ref().is_some_and(|local| local.packages) {
+    if !preparation.conda
+        && environment.needs_only_uv()
+        && preparation.local.as_ref().is_some_and(|local| local.packages)
+    {
         let by_conda = if is_missing(BuildTool::Conda) {
             String::new()
         } else {
@@ -182,7 +192,7 @@ fn remedy_with(
         return is_missing(BuildTool::Uv).then(|| format!("{INSTALL_UV}{by_conda}"));
     }
     if has_packages {
-        steps.extend((!made.conda).then(|| allow("conda")));
+        steps.extend((!preparation.conda).then(|| allow("conda")));
         if environment.needs_conda() {
             steps.extend(is_missing(BuildTool::Conda).then(|| INSTALL_CONDA.to_owned()));
         } else {

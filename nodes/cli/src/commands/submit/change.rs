@@ -32,7 +32,7 @@ pub(super) fn with_variables(mut job: CommandJob, variables: &[String]) -> Resul
         let (name, value) = parse_variable(typed)?;
         job.environment_variables.insert(name.to_owned(), Literal::Text(value));
     }
-    // Reading the job again checks the names and the references to secrets.
+    // Parse the job again to validate the variable names and secret references.
     let value = serde_json::to_value(&job).map_err(anyhow::Error::from)?;
     CommandJob::from_json(&value).map_err(|error| CliError::Usage(format!("--env: {error}")))
 }

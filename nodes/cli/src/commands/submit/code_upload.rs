@@ -106,7 +106,7 @@ fn list_left_out(code: &Path, ignored: &[IgnoredPath]) -> Vec<String> {
     let mut paths: Vec<&str> = merged.iter().map(String::as_str).collect();
     paths.sort_by_key(|path| Path::new(path).components().count());
     paths.truncate(MAX_RECORDED_PATHS);
-    // If the files cannot be examined, none of them is advertised.
+    // If the files cannot be checked for credentials, list none of them.
     let Ok(credentials) = find_credentials(code, &paths) else { return Vec::new() };
     paths.into_iter().filter(|path| !credentials.contains(*path)).map(str::to_owned).collect()
 }

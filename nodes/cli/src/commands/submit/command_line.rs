@@ -27,7 +27,7 @@ pub(super) fn command_line_with(args: &[String], to_shell_code: impl Fn(&str) ->
 /// Returns `true` if the first argument is not a program but a shell line, such as `make && ./test`.
 pub(in crate::commands) fn is_shell_line(args: &[String]) -> bool {
     args.first().is_some_and(|first| {
-        // A path with blanks may exist only on the nodes.
+        // An absolute path with spaces may exist only on the nodes, so treat it as a path if arguments follow.
         let is_path = Path::new(first).exists() || (first.starts_with('/') && args.len() > 1);
         !is_path && first.contains(|c: char| c.is_whitespace() || ";|&<>".contains(c))
     })
@@ -117,8 +117,8 @@ fn literal(text: &str) -> String {
     if text.chars().all(is_plain) {
         return text.to_owned();
     }
-    // In a job's command, `$[[ ]]` and `{inputs.x}` have a meaning; a pair of quotes within takes it away. `${{inputs.x}}`
-    // keeps it, for commands with `--set inputs.x=...`.
+    // Insert `''` into `$[[ ]]` and `{inputs.x}`, so that they are not expanded in the job's command. `${{inputs.x}}`
+    // is left intact, for use with `--set inputs.x=...`.
     let mut text = text.replace('\'', r"'\''").replace("$[[", "$''[[");
     for side in ["inputs.", "outputs.", "search_space."] {
         text = text.replace(&format!("{{{side}"), &format!("{{''{side}"));

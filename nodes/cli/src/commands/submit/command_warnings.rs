@@ -102,7 +102,7 @@ fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
         };
         Some(format!("the run has no variable {name}, so it is empty; {advice}"))
     };
-    // Searching the command for each of its words would take seconds for a long script.
+    // Run `is_set_or_optional` only for names with a warning: scanning a long script for every name would take seconds.
     names.into_iter().filter_map(|name| warning(name).filter(|_| !is_set_or_optional(name))).collect()
 }
 

@@ -43,7 +43,7 @@ pub(super) fn set_inputs(job: &mut Value, given: &[String]) -> Result<Vec<String
         let parts =
             input.split_once('=').filter(|(name, path)| !name.contains(['/', ':']) && !path.is_empty());
         let (name, path) = parts.ok_or_else(|| wrong("give NAME=PATH, such as `data=s3://lab/images`"))?;
-        // A typed path starts at the current folder, not at the job file.
+        // A path on the command line is relative to the current directory, not to the job file.
         let path = match DataPath::parse(path) {
             DataPath::Local(local) if DataAddress::parse(path).is_none() => {
                 std::path::absolute(local).map_err(|error| wrong(&error.to_string()))?.display().to_string()

@@ -23,17 +23,19 @@ pub(in crate::commands) fn parse_environment(written: &str) -> Result<Environmen
     let reference = match written.strip_prefix("azureml:") {
         Some(_) => json!(written),
         None if written.starts_with("venv:/") => json!(written),
-        // Without a slash it may also be the name of a registered environment, which takes precedence.
+        // Treat the value as a path only if it has a slash. Otherwise it may name a registered environment, which takes
+        // precedence.
         None if written.contains('/')
             && let Some(existing) = find_at(Path::new(written))? =>
         {
             json!(existing)
         }
-        // Paths in the file start at its own folder, and not at that of the job.
+        // Refer to the file by its absolute path, so that paths inside it are relative to its own folder and not the
+        // job's.
         None if is_file || path != written || Path::new(path).is_file() => {
             json!(format!("file:{}", std::path::absolute(path).map_err(anyhow::Error::from)?.display()))
         }
-        // No registered environment has a slash in its name.
+        // A value with a slash is an image, because names of registered environments have none.
         None if written.contains('/') && ImageName::parse(written).is_valid() => json!({"image": written}),
         None => json!(format!("azureml:{written}")),
     };
@@ -91,7 +93,7 @@ fn list_mapped_unless_known(client: &Client, job: &CommandJob) -> Result<Option<
         return Ok(None);
     }
     let Some((name, _)) = environment.in_workspace() else { return Ok(Some(mapped)) };
-    // The submission reports a wrong version of a registered environment.
+    // Check only that the name is registered. A wrong version is reported on submission.
     match client.asset(AssetKind::ENVIRONMENT, name, EnvironmentRef::LATEST) {
         Ok(_) => Ok(None),
         Err(ClientError::Refused(problem)) if matches!(problem.status, 400 | 404 | 422) => Ok(Some(mapped)),
@@ -103,10 +105,10 @@ fn list_mapped_unless_known(client: &Client, job: &CommandJob) -> Result<Option<
 pub(super) fn resolve_definition(client: &Client, environment: &EnvironmentRef) -> EnvironmentRef {
     let find = || {
         let (name, version) = environment.in_workspace()?;
-        // The run was accepted, so a server that does not answer now is no error.
+        // The run was already accepted, so an unreachable server is not an error here.
         let found = client.clone().without_retries().asset(AssetKind::ENVIRONMENT, name, version).ok()?;
         let mut definition = found.definition?;
-        // Warnings name it.
+        // Add the name and version, which warnings use to identify the environment.
         definition
             .as_object_mut()?
             .extend([("name".to_owned(), found.name.into()), ("version".to_owned(), found.version.into())]);

@@ -27,12 +27,12 @@ pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
     }
     let mut git = Command::new("git");
     git.arg("-C").arg(folder).args(["--no-optional-locks", "status", "--porcelain=v2", "--branch", "--"]);
-    // A long list of changes is cut, and git then fails. Its first lines say all that is needed.
+    // Ignore git's exit status: it fails when a long list of changes is truncated, but the first lines are enough.
     let Some(status) = run_with_timeout(git.arg(path), GIT_TIMEOUT).ok().and_then(|output| output.text)
     else {
         return;
     };
-    // Git writes `(initial)` before the first commit, and `(detached)` without a branch.
+    // Skip git's placeholders: `(initial)` before the first commit, and `(detached)` without a branch.
     let header =
         |name| status.lines().find_map(|line| line.strip_prefix(name)).filter(|text| !text.starts_with('('));
     let Some(commit) = header("# branch.oid ") else { return };

@@ -68,7 +68,7 @@ fn copy_commit(code: &Path, target: &Path) -> anyhow::Result<()> {
         Some(head.trim_end()).filter(|name| name.starts_with("refs/")).unwrap_or("refs/heads/detached");
     run_git(target, &["init", "--quiet", "--template="])?;
     run_git(target, &["symbolic-ref", "HEAD", branch])?;
-    // Unlike a pack, loose objects are reproducible, and can be removed one by one.
+    // Force loose objects, which unlike a pack file are reproducible and can be removed individually.
     let settings = [
         "fetch.unpackLimit=2000000000",
         "core.logAllRefUpdates=false",
@@ -81,7 +81,7 @@ fn copy_commit(code: &Path, target: &Path) -> anyhow::Result<()> {
     run_git(target, &fetch)?;
     run_git(target, &["read-tree", "HEAD"])?;
     std::fs::remove_file(target.join(".git/FETCH_HEAD"))?;
-    // Nodes may add this file to the code, which must not make the checkout look changed.
+    // Exclude `PKG-INFO`, which nodes may add to the code, so that it does not make the checkout dirty.
     std::fs::create_dir_all(target.join(".git/info"))?;
     std::fs::write(target.join(".git/info/exclude"), "/PKG-INFO\n")?;
     remove_credentials(code, target)
@@ -98,7 +98,7 @@ fn remove_credentials(code: &Path, target: &Path) -> anyhow::Result<()> {
         let object = details.rsplit(' ').next().and_then(|id| id.split_at_checked(2));
         let (directory, file) = object.context("git has listed a file without an object")?;
         let object = target.join(".git/objects").join(directory).join(file);
-        // Two files with the same content share one object.
+        // The object may already be removed, because files with the same content share one object.
         if object.exists() {
             std::fs::remove_file(object)?;
         }

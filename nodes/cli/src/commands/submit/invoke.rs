@@ -104,7 +104,7 @@ impl BatchInvokeOptions {
         let open = job.open_inputs();
         let data: Vec<_> = open.iter().filter(|(_, kind)| !LITERAL_TYPES.contains(kind)).collect();
         for written in &self.input {
-            // A path may have `=` too, as the folders of partitions do.
+            // Do not split a path at `=`, which occurs in the names of partition folders.
             let named = written
                 .split_once('=')
                 .filter(|(name, _)| !name.contains(['/', ':']) && !Path::new(written).exists());

@@ -80,11 +80,11 @@ impl JobFile {
     pub(crate) fn send_for_schedule(&self, client: &Client) -> Result<(), CliError> {
         outside_inputs::check(client, &self.job)?;
         run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());
-        // A fault of a pipeline is told with its line, which the server does not know.
+        // Compile the pipeline locally, so that an error shows its line number, which the server does not know.
         if let Some(document) = &self.pipeline {
             let plan = super::pipeline::compile(document, client)?.plan;
             warn_about_steps(client, &plan);
-            // An expression may have spaces inside its braces.
+            // Strip spaces first, because an expression may have them inside its braces.
             let text = document.json.to_string().replace(' ', "");
             let can_change =
                 ["${{name}}", "${{creation_context.", "models:/"].iter().any(|marker| text.contains(marker));

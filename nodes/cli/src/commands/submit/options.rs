@@ -103,7 +103,8 @@ impl JobKeyOptions {
     /// Removes `--nodes` and `--cpus`, from which a batch script's other resource amounts are derived, and returns them
     /// as `sbatch` options.
     pub(super) fn take_for_script(&mut self) -> Vec<SlurmOption> {
-        // A range stays, and is refused with the job. Slurm's would silently mean its minimum.
+        // Leave a node range in place, so that the job is rejected. As an `sbatch` option, it would silently mean its
+        // minimum.
         let nodes = self.nodes.take_if(|nodes| nodes.max.is_none()).map(|nodes| nodes.min);
         let counts = [("nodes", nodes), ("cpus-per-task", self.cpus.take())];
         counts
@@ -114,7 +115,8 @@ impl JobKeyOptions {
 
     pub(super) fn apply(&self, mut job: CommandJob) -> Result<CommandJob, CliError> {
         for (option, key, new) in self.collect_changes()? {
-            // Removing a maximum that has no effect would make this another job than the one that a taken name has.
+            // Keep a maximum that has no effect. Removing it would change the job, and a repeated submission under the
+            // same name would conflict.
             if key == MAX_NODES_KEY && new.is_null() && job.elasticity().is_none() {
                 continue;
             }
@@ -174,7 +176,7 @@ impl JobKeyOptions {
                 self.distinct_machines.then_some(true.into()),
             ),
             ("--retries", "tidegate.retries", self.retries.map(Value::from)),
-            // A number in the file would override a word.
+            // For a named level, also clear the file's numeric priority, which would override it.
             ("--priority", "tidegate.priority", level.map(|level| json!(level.ok()))),
             ("--priority", "queue_settings.priority", level.and_then(Result::err).map(Value::from)),
             ("--class", "tidegate.class", self.class.as_deref().map(Value::from)),

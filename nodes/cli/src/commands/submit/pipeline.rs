@@ -43,7 +43,7 @@ impl SubmitArgs {
             if is_sweep { self.change_sweep(&mut document) } else { self.change_pipeline(&mut document) }?;
         let code = find_trial_code(&document, folder).filter(|_| is_sweep);
         let included = IncludedPaths::resolve(&self.include, code.as_ref().map(|(code, _)| code.as_path()))?;
-        // A copy keeps the commit of its original.
+        // With `--like`, keep the original's git commit instead of recording the current one.
         let gather_files = if self.like.is_some() { gather_pipeline_as } else { gather };
         let files =
             gather_files(&mut document, folder, CodeOptions { as_git: false, included: &included.paths })?;
@@ -103,7 +103,8 @@ impl SubmitArgs {
     ) -> Result<Option<String>, CliError> {
         let without_packages = match self.environment {
             Some(_) => WithoutPackages::UseHostPython,
-            // Without a file, the options have made the sweep. AutoML brings packages of its own.
+            // Without a file, the sweep was built from command-line options. AutoML then needs its own packages to be
+            // installed.
             None if self.file.is_none() && self.like.is_none() => WithoutPackages::Refuse,
             None => return Ok(None),
         };
@@ -187,7 +188,8 @@ impl SubmitArgs {
             set_all(&mut document.json, std::slice::from_ref(&change))?;
             changed.extend(change.split_once('=').map(|(key, _)| key.to_owned()));
         }
-        // The inputs of a component are checked against those that it declares.
+        // A document without `jobs` refers to a component, whose inputs are checked against its declared inputs
+        // instead.
         let steps = document.json.get("jobs").map(Value::to_string);
         let is_used =
             |name: &str| steps.as_ref().is_none_or(|text| text.contains(&format!("parent.inputs.{name}}}")));
@@ -348,7 +350,7 @@ fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String,
         way = format!("{way}jobs.{name}.");
         key = rest;
     }
-    // The inputs of a component are checked against those that it declares.
+    // Check only inline commands here. A component's inputs are checked against its declared inputs instead.
     if let Some(name) = key.strip_prefix("inputs.").and_then(|rest| rest.split('.').next())
         && place.get("command").is_some()
         && place["inputs"].get(name).is_none()

@@ -151,7 +151,7 @@ fn unknown_environment(
     let similar = environment.similar(known);
     let missing = remedy(made, environment);
     if made.conda || made.containers || (missing.is_none() && has_content(environment)) {
-        // Such a run never uses the host's own programs: it fails.
+        // In this case the run fails instead of falling back to the host's programs.
         return Some(format!(
             "warning: the run's nodes cannot build the environment {name}, so it will fail; {}",
             missing?

@@ -74,7 +74,7 @@ impl SbatchArgs {
             (None, None) => (ScriptText::read_stdin()?, NAME),
         };
         let text = source.text.as_str();
-        // Mistakes are reported without a server.
+        // Convert the script before connecting, so that its errors are reported even without a server.
         let as_written = call.convert_text(text, name)?;
         let has = |name: &str| call.find_option(text, name).map(|value| value.is_some());
         let is_parsable = has("parsable")?;
@@ -119,7 +119,8 @@ impl SbatchArgs {
             script.keys["properties"][SCRIPT_PROPERTY] = file.as_str().into();
         }
         if let Some(address) = shell {
-            // Nodes of earlier releases would refuse a new key of the job, but ignore a variable.
+            // Pass the address in an environment variable, because nodes of earlier releases would reject a new job
+            // key.
             script.keys["environment_variables"][TIDEGATE_SHELL] = address.into();
         }
         submit.submit_with(Some(JobSource::Script(&script)), format, global, Some(client))
@@ -155,7 +156,7 @@ pub(super) fn fetch_classes(
             .map(|page| page.items.into_iter().find(|pool| pool.is_default && pool.workspace == workspace)),
     };
     let found = match found {
-        // The submission reports an unknown pool.
+        // Ignore an unknown pool, which is reported on submission.
         Err(ClientError::Refused(problem)) if problem.status < 500 => None,
         found => found?,
     };
@@ -189,10 +190,10 @@ pub(super) fn job_number(client: &Client, job: &CommandJob) -> Option<String> {
     if let Ok(reserved) = client.reserve_job_numbers(tasks) {
         return Some(reserved.first.to_string());
     }
-    // A server of an earlier release reserves no numbers.
+    // Servers of earlier releases cannot reserve job numbers, so pick a random unused number.
     let mut numbers =
         std::iter::repeat_with(|| rand::random_range(100_000_000..1_000_000_000_u32).to_string());
-    // The submission reports a server that does not answer.
+    // Any error counts as an unused name. An unreachable server is reported on submission.
     numbers.find(|name| client.run_status(name).is_err())
 }
 

@@ -42,7 +42,7 @@ impl<'a> JobSource<'a> {
             (Some(file), _) if file == Path::new("-") => Some(JobSource::StandardInput),
             (Some(file), _) => Some(JobSource::File(file)),
             (None, []) => None,
-            // `submit -- job.yml` has always submitted the file.
+            // For backward compatibility, `submit -- job.yml` submits the file instead of running it as a command.
             (None, [arg]) if is_job_file(Path::new(arg)) => Some(JobSource::File(Path::new(arg))),
             (None, args) => Some(JobSource::Args(args)),
         }
@@ -147,7 +147,7 @@ fn drop_own_token(job: &mut Value) {
 
 fn is_job_file(path: &Path) -> bool {
     let ends_like_one = path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml");
-    // A quoted command can end in the name of its configuration file.
+    // A quoted command such as `"train.py config.yml"` has the same extension, but is no job file.
     let is_command = !path.exists() && path.to_string_lossy().contains(char::is_whitespace);
     (ends_like_one && !is_command)
         || (path.is_file() && !tidegate_spec::is_batch_script(path) && read_file(path).is_ok())
@@ -163,7 +163,7 @@ fn read_stdin() -> Result<String, CliError> {
 
 pub(super) fn read_stdin_bytes() -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
-    // One byte more than the limit, which the caller then refuses.
+    // Read one byte beyond the limit, so that the caller can detect and reject oversized input.
     let read = std::io::stdin().lock().take(FILE_LIMIT + 1).read_to_end(&mut bytes);
     read.map_err(|error| refuse_stdin(&error.to_string()))?;
     Ok(bytes)

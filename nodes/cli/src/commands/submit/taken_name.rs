@@ -35,7 +35,7 @@ pub(super) fn send_or_compare<T>(
             return Ok(response);
         }
     }
-    // The run of a pipeline does not show its steps.
+    // Skip the comparison for pipelines, because the stored job of a pipeline does not include its steps.
     let is_pipeline = PipelineDocument::is_pipeline(&job) || PipelineDocument::is_pipeline(&known.job);
     let differences = if is_pipeline { Vec::new() } else { differences(client, &known, request, job) };
     if !differences.is_empty() {
@@ -71,7 +71,8 @@ fn differences(client: &Client, known: &RunDetails, request: &SubmitRequest, mut
     {
         keys.push("the number of elements".to_owned());
     }
-    // The server completes the environment, so its keys may differ although the same one is meant.
+    // Report environment keys only if nothing else differs. The server expands the environment, so its keys may differ
+    // even when it is the same.
     let is_environment = |key: &String| key.split('.').next() == Some("environment");
     if !keys.iter().all(is_environment) {
         keys.retain(|key| !is_environment(key));

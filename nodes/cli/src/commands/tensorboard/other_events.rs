@@ -25,7 +25,7 @@ pub(crate) fn send_events(mut out: impl Write) -> io::Result<()> {
     loop {
         for path in find_event_files([".", "../named", "../checkpoint"].map(PathBuf::from).into()) {
             let file = files.entry(path.clone()).or_insert(EventFile { path, offset: 0 });
-            // The run's notes tell of a damaged file.
+            // Ignore read errors: a corrupt event file is reported in the run's notes.
             while let Some(records) = file.read_on().ok().filter(|records| !records.is_empty()) {
                 for (offset, bytes) in
                     records.into_iter().filter_map(|(offset, record)| Some((offset, record.other?)))
@@ -92,7 +92,7 @@ impl OtherEvents {
                 input: Box::new(io::empty()),
                 stdout: Box::new(writer),
                 stderr: Box::new(io::sink()),
-                // It ends with each attempt, and is started again in the next.
+                // Do not report the end of the command, which stops with each attempt and is restarted in the next.
                 reports_end: false,
             };
             exec(&client, &EnteredRun { name: &name, element: None }, start, streams, LocalSignals::Default)
@@ -104,7 +104,7 @@ impl OtherEvents {
                 serde_json::from_str(&std::mem::take(&mut line)).context("the run sends no events")?;
             self.copy_record(&path, offset, &mut reader)?;
         }
-        // The code of a wrong command line: the node has an earlier release.
+        // Exit code 2 is a usage error, so the node runs an earlier release without this command.
         self.may_enter =
             sending.join().map_err(|_| anyhow!("the thread that reads the run has panicked"))?? != 2;
         Ok(())

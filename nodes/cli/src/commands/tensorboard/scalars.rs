@@ -39,7 +39,7 @@ impl WrittenPoints {
     /// When a step is repeated, TensorBoard drops its points from that step on. So all points are written again from
     /// the first one that differs, whether it arrived late or belongs to a later attempt.
     fn encode_records(&mut self, key: &str, all: Vec<MetricPoint>) -> Vec<u8> {
-        // A script that names no steps would get a chart of one point.
+        // If the script logs no steps, number the points. Otherwise the chart would collapse to a single point.
         let is_counted = all.iter().all(|point| point.step == 0);
         let numbered = all.iter().zip(0..).map(|(point, number)| {
             (if is_counted { number } else { point.step }, point.time_ms, point.value.0.to_bits())

@@ -49,7 +49,7 @@ fn respond(mut stream: &TcpStream, store: Option<&BlobStore>, seen: &Sender<Stri
             ("404 Not Found", serde_json::json!(problem))
         }
     };
-    // A test that does not count has dropped the receiver.
+    // Ignore a send error: tests that do not count requests drop the receiver.
     drop(seen.send(first.trim_end().to_owned()));
     let body = body.to_string();
     let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());

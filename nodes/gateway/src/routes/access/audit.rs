@@ -55,7 +55,8 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<AuditQuery>) -> 
         let mut next = start;
         let mut items = Vec::new();
         loop {
-            // No more rows than are still wanted, so that the next page begins after the last one.
+            // Fetch only as many rows as are still needed, so that the next page starts right after the last returned
+            // row.
             let wanted = u32::try_from(limit - items.len()).unwrap_or(u32::MAX);
             let page = history.list_events(EventFilter::Cluster, next, wanted)?;
             items.extend(page.items.into_iter().filter_map(entry).filter(|entry| query.includes(entry)));

@@ -25,7 +25,7 @@ pub(crate) async fn store<T>(
 ) -> ApiResult<T> {
     let ca = app.controller.authority();
     let today = wall().0 / DAY_MICROS;
-    // The first request may have come yesterday, or to a controller whose clock is ahead.
+    // If this is a retry, the original request may have arrived yesterday, or at a controller whose clock is ahead.
     for day in [today, today.saturating_sub(1), today + 1] {
         let seed = [&key.request().0[..], format!("{day} {} {subject}", caller.user()).as_bytes()].concat();
         let (command, made) = make(ca.token_secret(&seed).to_text()).await?;

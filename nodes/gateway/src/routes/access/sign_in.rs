@@ -84,7 +84,8 @@ pub(crate) async fn begin(
             }
         }
         None => {
-            // A leader of an earlier release would finish the sign-in without the verifier.
+            // Use PKCE only once the cluster supports it, because a leader of an earlier release would finish the
+            // sign-in without the verifier.
             let has_pkce = app.read(|core| core.state().version() >= version::DEVICE_PKCE).await?;
             let verifier = has_pkce.then(random_secret);
             let sent = verifier.clone();
@@ -182,7 +183,7 @@ async fn admit(
     let rights = settings.rights_of(claims.groups.as_deref().unwrap_or_default());
     app.catch_up().await?;
     if rights.roles.highest().is_none() {
-        // The person's other tokens lose their roles too.
+        // Update the user's roles anyway, so that the user's existing tokens lose them too.
         follow_groups(app, &person, rights).await?;
         return Err(without_role(&claims, settings.groups_claim()));
     }

@@ -74,12 +74,13 @@ fn list_views(app: &App, state: &State, now: Now, has_models: bool) -> Vec<Usage
         *models.entry(key).or_default().entry(model).or_default() += used;
     }
     let describe = |(key, used): (UsageKey, Used)| {
-        let mut own = models.remove(&key).unwrap_or_default();
-        // Earlier releases did not record the model.
-        if let (true, rest @ 1..) = (has_models, used.gpu.saturating_sub(own.values().sum())) {
-            *own.entry(UNKNOWN_MODEL.to_owned()).or_default() += rest;
+        let mut by_model = models.remove(&key).unwrap_or_default();
+        // Earlier releases did not record the GPU model, so count the remainder as unknown.
+        if let (true, rest @ 1..) = (has_models, used.gpu.saturating_sub(by_model.values().sum())) {
+            *by_model.entry(UNKNOWN_MODEL.to_owned()).or_default() += rest;
         }
-        let gpu_models = own.into_iter().map(|(model, used)| (model, used as f64 / 1000.0 / HOUR)).collect();
+        let gpu_models =
+            by_model.into_iter().map(|(model, used)| (model, used as f64 / 1000.0 / HOUR)).collect();
         UsageView { gpu_models, ..view(&key, state.workspace_name(key.workspace).to_owned(), &used) }
     };
     state.usage_at(now).into_iter().map(describe).collect()

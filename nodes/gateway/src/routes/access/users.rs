@@ -266,10 +266,10 @@ pub(crate) async fn make_token(
     let present = app.controller.users().get(&name).and_then(|user| user.expires);
     let lifetime = match (validate_lifetime(&app, ttl_s).await?, never_expires) {
         (Some(_), true) => return Err(bad_request("give either `ttl_s` or `never_expires`").at("ttl_s")),
-        // Without an expiry to remove, controllers of any release can apply the command.
+        // Omit the lifetime if there is no expiry to remove, so that controllers of any release can apply the command.
         (None, true) => present.map(|_| Millis::NEVER),
         (None, false) if present.is_some_and(|expires| expires <= wall()) => {
-            // Only a user who may renew the token learns that.
+            // Check permission first, so that only a user who may renew the token learns that it has expired.
             let renewal =
                 UserChange::SetToken { name: name.clone(), token: ContentId([0; 32]), lifetime: None };
             app.try_out(&caller, ClientCommand::ChangeUser(renewal)).await?;
@@ -384,7 +384,7 @@ pub(super) async fn validate_lifetime(app: &App, ttl_s: Option<u64>) -> ApiResul
         let detail = format!("ttl_s: give 1 to {MAX_TTL_S} seconds, which is ten years");
         return Err(bad_request(detail).at("ttl_s"));
     }
-    // A leader of an earlier release would skip the lifetime, and make a token that never expires.
+    // A leader of an earlier release would ignore the lifetime, and create a token that never expires.
     if app.read(|core| core.state().version()).await? < version::TOKEN_EXPIRY {
         return Err(Refusal::NotUpgraded.into());
     }

@@ -189,7 +189,7 @@ impl KindHandler for BatchDeploymentKind {
         Box::pin(async move {
             let Some((_, name)) = call.asset.name.split_once('.') else { return Ok(()) };
             let endpoint = BatchEndpoint::of(call.app, &call.asset.workspace, &call.asset.name).await?;
-            // An endpoint that has named its default waits for that one.
+            // If the endpoint already names a default deployment, keep it, even if that deployment does not exist yet.
             if !endpoint.require_definition()?["defaults"]["deployment_name"].is_null() {
                 return Ok(());
             }
@@ -253,7 +253,7 @@ fn complete_defaults(
     }
     let known = endpoint.deployments();
     match defaults["deployment_name"].as_str() {
-        // A new endpoint may name the deployment that comes next.
+        // An endpoint without deployments may name a default deployment that will be created next.
         Some(name) if purpose == SubmitPurpose::Run && !known.is_empty() && !known.contains(&name) => {
             Err(endpoint.missing_deployment(Some(name)).at("definition.defaults.deployment_name"))
         }
@@ -274,7 +274,8 @@ async fn complete_deployment(
         pin(app, caller, &endpoint, &mut wanted.definition["job"]).await
     };
     match Box::pin(pinned).await {
-        // `tidegate apply` tries all files before it applies any, so an earlier one may yet bring what is missing.
+        // `tidegate apply` dry-runs all files before it applies any, so an earlier file may still create the missing
+        // asset.
         Err(problem)
             if purpose == SubmitPurpose::DryRun
                 && (problem.status == 404 || problem.word().starts_with("unknown-")) =>
@@ -300,13 +301,14 @@ async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Val
         job["component"] = serde_json::from_slice(&found.definition).map_err(internal)?;
     }
     let document = PipelineDocument::from_json(job.clone());
-    // Admission refuses an invalid job.
+    // An invalid job needs no error here, because admission rejects it.
     if !PipelineDocument::is_parallel(job) || document.check_deployment().is_err() {
         return Ok(());
     }
     let request = request(&endpoint.key, document.with_any_data());
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
-    // A run of the same name would be taken for an earlier submission of this job.
+    // Use a random run name, because an existing run with the same name would be mistaken for an earlier submission of
+    // this job.
     let admitted = admit_request(app, caller, &submissions, request, &tidegate_api::friendly_name).await?;
     let steps = admitted.plan.map(|plan| plan.steps).unwrap_or_default();
     let shards = steps.iter().map(|step| &step.job).find(|job| job.outputs.contains_key(SHARDS));
@@ -333,7 +335,7 @@ async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> Api
     };
     let address = job["inputs"]["model"]["path"].as_str();
     let Some(digest) = address.and_then(ContentAddress::parse_tree) else { return Ok(()) };
-    // Admission refuses content that is missing, unless this is a dry run before the upload.
+    // Missing content needs no error here: admission rejects it, except in a dry run before the upload.
     if !may_read(digest).await? {
         return Ok(());
     }

@@ -89,7 +89,7 @@ pub(crate) async fn get_lineage(
     let filter = RunFilter {
         workspace: Some(workspace),
         tag: Some((tag.clone(), None)),
-        // A version that was deleted may have had this number.
+        // Exclude earlier runs, because a deleted version may have had the same number.
         submitted_from: Some(found.added),
         ..RunFilter::default()
     };

@@ -48,7 +48,7 @@ impl KindHandler for DatastoreKind {
                 .load_data_places(&asset.workspace)
                 .await?
                 .check_datastore(&wanted.definition)?;
-            // A client stores the credentials of a file after its dry run.
+            // Do not check secrets in a dry run, because the client stores the file's credentials only afterwards.
             if purpose == SubmitPurpose::Run {
                 app.admission.check_secrets(&asset.workspace, secrets.into_iter().collect()).await?;
             }

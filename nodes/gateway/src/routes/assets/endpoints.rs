@@ -77,7 +77,7 @@ pub(crate) async fn create_key(
     let id = HEXLOWER.encode(&rand::random::<[u8; 4]>());
     let key = format!("{KEY_PREFIX}{id}_{}", HEXLOWER.encode(&rand::random::<[u8; 20]>()));
     let change = label(&format!("{KEY}{id}"), Some(Digest::of(key.as_bytes()).to_string()));
-    // Without an idempotency key: a repeated request has another secret, which must be stored too.
+    // Use no idempotency key, because a retried request generates a different secret, which must be stored too.
     app.controller
         .execute_on_leader(None, command(endpoint.key.clone(), change).requested_by(caller.requester()))
         .await?;
@@ -100,7 +100,8 @@ pub(crate) async fn revoke_key(
 ) -> ApiResult {
     let (name, id) = path.into_inner();
     let (_, endpoint) = load_owned(&app, &caller, &scope.name(), &name).await?;
-    // A repeated request finds the key revoked, and gets its first answer from the core.
+    // A retried request finds the key already revoked, and must get the original response from the core instead of a
+    // 404.
     if !endpoint.key_ids().any(|known| known == id) && app.earlier_outcome(key).await?.is_none() {
         return Err(not_found(format!(
             "endpoint {name} has no key with this id; `tidegate endpoint show {name}` lists them"
@@ -125,7 +126,7 @@ pub(crate) async fn remove(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let key = key.about(&format!("delete endpoint {}/{name}", scope.name()));
-    // A repeated request must leave alone an endpoint that has got the same name since.
+    // A retried request must not delete a new endpoint that has been created with the same name.
     if app.earlier_outcome(key).await?.is_some() {
         return Ok(HttpResponse::NoContent().finish());
     }

@@ -146,7 +146,7 @@ pub(crate) async fn run_now(
     let wanted = request(&asset, &job, now(), Some(key.run_name(0)));
     let run = wanted.name.clone().unwrap_or_default();
     let known = run.clone();
-    // A request that is sent again has the same name, but another time.
+    // A retried request has the same run name but a different time, so submit only if the run does not exist yet.
     if app.read(move |core| core.state().find_run(&asset.workspace, &known).is_none()).await? {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
         let job = admit_request(&app, &caller, &submissions, wanted, &String::new).await?.job;
@@ -191,7 +191,8 @@ async fn set_paused(
     asset: AssetKey,
     paused: bool,
 ) -> ApiResult {
-    // Resuming a schedule that is not paused would drop a time that is due.
+    // Do nothing if the state is unchanged, because resuming a schedule that is not paused would skip a run that is
+    // due.
     if load_owned(app, caller, &asset).await?.is_some_and(|schedule| schedule.is_paused() != paused) {
         let labels = [(PAUSED.to_owned(), paused.then(String::new))].into();
         app.execute(caller, key, command(asset.clone(), AssetChange::Label { version: None, labels }))
@@ -232,8 +233,8 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
         let name = named.as_str().and_then(|text| text.strip_prefix("azureml:")).ok_or_else(|| {
             bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job")
         })?;
-        // An overridden command could print the owner's passwords. Admission refuses hidden ones, so the overrides must
-        // replace them.
+        // Hide the owner's passwords, because an overridden command could print them. Admission rejects hidden
+        // passwords, so the overrides must replace them.
         let stored = load_as_template(app, &asset.workspace, name).await?;
         let copy = stored.copy_for(caller.user(), PasswordPolicy::HideFromOthers).job;
         let overrides = std::mem::replace(job, copy);
@@ -248,7 +249,7 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     }
     let try_out = async {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
-        // No run has the name of a time so far away.
+        // Run names contain the scheduled time, so a time in the far future cannot collide with an existing run.
         let request = request(asset, job, now() + (1 << 31), None);
         let job = admit_request(app, caller, &submissions, request, &String::new).await?.job;
         app.try_out(caller, ClientCommand::SubmitJob(job)).await?;

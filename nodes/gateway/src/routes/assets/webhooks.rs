@@ -28,7 +28,7 @@ impl KindHandler for WebhookKind {
         let Some(mut keys) = definition.as_object().cloned() else {
             return Err(AdmissionError::new(AdmissionFault::NoDefinition("`url`"), "definition"));
         };
-        // Files have it for `tidegate apply`.
+        // Drop the `type` key, which files contain only for `tidegate apply`.
         keys.retain(|key, value| key != "type" || *value != "webhook");
         let webhook: WebhookDefinition = match serde_json::from_value(Value::Object(keys)) {
             Ok(webhook) => webhook,

@@ -134,7 +134,7 @@ async fn list_versions(call: ArmCall, collection: &dyn ArmCollection) -> ApiResu
         return call.respond_with_page(vec![body], None);
     }
     let versions = locate(&assets, &key, LATEST)?.0.versions();
-    // Archiving must not break the jobs that name `@latest`.
+    // If all versions are archived, list them anyway, so that archiving does not break jobs that use `@latest`.
     let takes_any = call.query("listViewType").is_none()
         && versions.iter().all(|version| version.labels.contains_key(ARCHIVED));
     let is_wanted = |version: &&AssetVersion| {
@@ -205,7 +205,7 @@ fn build_body(
     let name = call.part("name");
     keys["name"] = name.into();
     keys["version"] = version.into();
-    // The SDK takes anything but a URL for a local directory.
+    // The SDK treats any path that is not a URL as a local directory.
     if let Some(digest) = keys["build"]["path"].as_str().and_then(ContentAddress::parse_tree) {
         keys["build"]["path"] = folder_uri(digest, "context").into();
     }

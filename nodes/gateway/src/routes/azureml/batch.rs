@@ -138,7 +138,7 @@ async fn invoke(call: ArmCall) -> ApiResult {
     let mut job =
         PipelineDocument::from_json(fetch_latest(&call, DEPLOYMENTS, &chosen).await?.0["job"].take());
     let mut inputs = translate_ports(&call, "inputs", &wanted["inputData"]).await?;
-    // The only input of a model's deployment may have any name.
+    // If the deployment has a single input, accept the caller's single input under any name.
     if let ([(name, _)], 1) = (&job.open_inputs()[..], inputs.len()) {
         inputs = inputs.into_iter().map(|(_, input)| ((*name).to_owned(), input)).collect();
     }

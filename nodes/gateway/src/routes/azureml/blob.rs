@@ -111,7 +111,7 @@ async fn list(call: ArmCall) -> ApiResult {
         );
     }
     if let Some(download) = download_of(&call) {
-        // Of two files with one name, the first counts.
+        // Iterate in reverse, so that the first of two files with the same name wins.
         let stored = all.into_iter().rev().filter(|blob| matches!(blob.content, FacadeContent::Stored(_)));
         call.app.listings.insert(
             call.caller.user().to_owned(),
@@ -157,7 +157,8 @@ async fn find(call: &ArmCall) -> ApiResult<(FacadeBlob, HttpResponseBuilder)> {
 }
 
 async fn head(call: ArmCall) -> ApiResult {
-    // An upload begins with this request. If only its files were refused, the SDK could wait for them for ever.
+    // An upload starts with this request, so reject it here. If only the files were rejected, the SDK could wait for
+    // them forever.
     if blob_name(&call)?.starts_with(upload::FOLDER)
         && let Err(problem) = call.app.require(&call.caller, Contributor, &call.workspace)
     {
@@ -169,7 +170,8 @@ async fn head(call: ArmCall) -> ApiResult {
         ));
     }
     let (blob, mut response) = find(&call).await?;
-    // An upload appears whole in the cluster's store, so the SDK need not send it again.
+    // An upload appears in the cluster's store atomically, so report it as completed and the SDK will not send it
+    // again.
     if let (Some((hash, _)), FacadeContent::Stored(_)) =
         (blob.name.strip_prefix(upload::FOLDER).and_then(|rest| rest.split_once('/')), blob.content)
     {
@@ -189,7 +191,8 @@ async fn get(call: ArmCall) -> ApiResult {
             last.parse().map_or(size, |last: u64| last.saturating_add(1).min(size)),
         ))
     });
-    // Other content can only be read from its start. The client takes all of it in the answer to its first request.
+    // Content outside the blob store can only be read from its start, so send all of it in response to the client's
+    // first range request.
     let is_stored = matches!(content, FacadeContent::Stored(_));
     let (first, end) = range.map_or((0, size), |(first, end)| (first, if is_stored { end } else { size }));
     if range.is_some() {

@@ -39,11 +39,12 @@ async fn show(call: ArmCall) -> ApiResult {
 async fn put(call: ArmCall) -> ApiResult {
     let path = named(&call, "pools");
     let mut keys = references::read(&call, RestKind::Compute, &call.body).await?.keys;
-    // Azure's body has no place for the provider, the team or the policy.
+    // Keep the existing `tidegate` settings, because Azure's request body has no fields for the provider, the team or
+    // the policy.
     if let Some(known) = optional(call.get::<PoolView>(&path).await)? {
-        let mut own = known.file()["tidegate"].take();
-        extend(&mut own, keys["tidegate"].take());
-        keys["tidegate"] = own;
+        let mut merged = known.file()["tidegate"].take();
+        extend(&mut merged, keys["tidegate"].take());
+        keys["tidegate"] = merged;
     }
     call.send(Method::PUT, &path, &keys).await?;
     show(call).await

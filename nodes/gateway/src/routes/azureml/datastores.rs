@@ -69,7 +69,7 @@ async fn put(call: ArmCall) -> ApiResult {
         return Err(bad_request(format!("{name} is part of every workspace; choose another name")));
     }
     let secrets = DatastoreSpec::move_to_secrets(name, &mut keys);
-    // A datastore that was fetched comes back without its secrets.
+    // A client that fetched the datastore sends it back without its secrets, so keep the stored credentials.
     if secrets.is_empty()
         && call.body["properties"]["credentials"]["credentialsType"] != "None"
         && let Some(known) =

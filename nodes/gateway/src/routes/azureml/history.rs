@@ -45,7 +45,7 @@ async fn get_details(call: ArmCall) -> ApiResult {
     if run.state.is_over() && wall().0.abs_diff(submitted) < SHORTEST_JOB_MICROS {
         view["status"] = json!(RunState::Finalizing);
     }
-    // The SDK skips as many lines as it has printed under a name.
+    // Give each attempt's log its own name, because the SDK skips as many lines as it has already printed for a name.
     let name = match job.run.attempts.last().map_or(1, |last| last.attempt) {
         ..=1 => log::FILE.to_owned(),
         attempt => format!("{} of attempt {attempt}", log::FILE),
@@ -72,7 +72,8 @@ async fn list_children(call: ArmCall) -> ApiResult {
     let mut items = Vec::new();
     for (name, step) in all.split_off(all.len().saturating_sub(PAGE)).into_iter().rev() {
         let Some(mut job) = optional(AzureJob::find(&call, &name).await)? else { continue };
-        // Scripts find a step by its name. That of a trial is only its number.
+        // Show the step name, because scripts look up steps by it. A trial's step name is only a number, so it keeps
+        // its display name.
         job.run.summary.display_name =
             step.filter(|step| step.parse::<u32>().is_err()).or(job.run.summary.display_name);
         items.push(view(&job));

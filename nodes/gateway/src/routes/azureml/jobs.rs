@@ -92,13 +92,13 @@ impl AzureJob {
                 .properties
                 .extend(sweep.best.map(|best| ("best_child_run_id".to_owned(), Some(best.name))));
         }
-        // The SDK copies a job by sending this view back.
+        // Show a copy with hidden passwords, because the SDK copies a job by sending this view back.
         let stored = StoredJob::new(self.run.job.take(), &self.run.summary.owner);
         self.run.job = stored.copy_for(call.caller.user(), PasswordPolicy::Hide).job;
         let inputs = self.run.job.get_mut("inputs").and_then(Value::as_object_mut);
         for input in inputs.into_iter().flat_map(|all| all.values_mut()) {
             if let Some(path) = input["path"].as_str() {
-                // Stored content may have been removed since.
+                // Fall back to the plain path, because the stored content may have been removed since the submission.
                 let uri =
                     resolve_content_uri(call, path, (input["type"] != "uri_file").then_some("data")).await;
                 input["path"] = uri.unwrap_or_else(|_| path.to_owned()).into();
@@ -196,7 +196,7 @@ async fn complete_copy(call: &ArmCall, sent: &mut Value) -> ApiResult<Vec<String
     let shown = references::read(call, RestKind::Job, &view).await?.keys;
     let JobCopy { job: mut keys, warnings, .. } = copy_submitted_job(call, name).await?;
     apply_changes(&mut keys, &shown, sent);
-    // These may have changed since the submission.
+    // Always take these fields from the request, because they may have changed since the submission.
     for key in ["display_name", "description", "tags", "experiment_name"] {
         if let Some(value) = sent.get(key) {
             keys[key] = value.clone();
@@ -222,7 +222,7 @@ pub(super) async fn default_to_serverless(call: &ArmCall, job: &mut Value) -> Ap
 }
 
 async fn put(call: ArmCall) -> ApiResult {
-    // The SDK hides why the run history has refused a change, and sends the job here.
+    // If the run history API refuses to archive a job, the SDK hides the reason and sends the job here instead.
     if call.body["properties"]["isArchived"] == true {
         set_tags(&call, vec![(ARCHIVED.to_owned(), true.to_string())]).await?;
         return show(call).await;
@@ -253,7 +253,8 @@ async fn put(call: ArmCall) -> ApiResult {
 
 async fn cancel(call: ArmCall) -> ApiResult {
     let sent = call.send(Method::POST, &format!("{}/cancel", named(&call, "runs")), &Value::Null).await;
-    // A script for Azure ML does not expect that its job ends within a second.
+    // Accept canceling a job that has already ended, because scripts written for Azure ML do not expect a job to end
+    // within a second.
     if let Err(problem) = sent
         && (problem.status != 409
             || !call.get::<RunDetails>(&named(&call, "runs")).await?.summary.state.is_over())

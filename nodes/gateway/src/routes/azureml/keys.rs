@@ -40,7 +40,7 @@ async fn get_or_create_key(call: &ArmCall, endpoint: &StoredEndpoint, kind: &str
     {
         return Ok(key);
     }
-    // With the revision, callers at the same time make the same key, and none that was revoked.
+    // Derive the key from the revision, so that concurrent callers create the same key, and never one that was revoked.
     let (name, digest, key) =
         derive(&format!("{kind}-{:x}-{}", endpoint.asset.created().0, endpoint.asset.revision()));
     controller
@@ -58,7 +58,7 @@ async fn list(call: ArmCall) -> ApiResult {
         Ok((_, endpoint)) => ok(
             json!({"primaryKey": get_or_create_key(&call, &endpoint, "primary").await?, "secondaryKey": get_or_create_key(&call, &endpoint, "secondary").await?}),
         ),
-        // Other contributors may call the endpoint, but get nothing that outlasts their role.
+        // Contributors who do not own the endpoint may call it, but only get a ticket that does not outlive their role.
         Err(problem) if problem.status == 403 => ok(json!({"primaryKey": issue_ticket(&call)?.0})),
         Err(problem) => Err(problem),
     }

@@ -45,7 +45,7 @@ pub(super) async fn read_all(call: &ArmCall, run: &RunSummary, element: u32) -> 
             .into());
     }
     let stream = async |name| read(call, &run.name, &format!("stream={name}&element={element}")).await;
-    // In this sequence, nothing that was printed before the end of stderr is missing.
+    // Read stderr first, so that the later reads include everything that was printed before its end.
     let stderr = stream("stderr").await?;
     let stdout = stream("stdout").await?;
     let order = stream("order").await?;

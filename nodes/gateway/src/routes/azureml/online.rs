@@ -58,7 +58,7 @@ async fn put(call: ArmCall) -> ApiResult {
     let name = call.part("name");
     let mut keys = references::read(&call, RestKind::OnlineEndpoint, &call.body).await?.keys;
     if optional(status(&call, name).await)?.is_some_and(|known| !known.deployments.is_empty()) {
-        // The SDK leaves out shares of zero, so an empty map takes all traffic away.
+        // The SDK omits shares of zero, so an empty map means that no deployment gets traffic.
         let mut shares = |key| Some(remove(&mut keys, key)).filter(Value::is_object).unwrap_or(json!({}));
         let change = json!({"traffic": shares("traffic"), "mirror_traffic": shares("mirror_traffic")});
         call.send(Method::POST, &format!("{}/traffic", named(&call, "endpoints")), &change).await?;

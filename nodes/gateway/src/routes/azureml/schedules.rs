@@ -42,7 +42,7 @@ async fn list(call: ArmCall) -> ApiResult {
 async fn load_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let status: ScheduleStatus = call.get(&format!("/schedules/{}/status", escape(name))).await?;
     let (keys, added) = fetch_latest(call, "schedules", name).await?;
-    // The SDK copies a schedule by sending this view back.
+    // Show a copy with hidden passwords, because the SDK copies a schedule by sending this view back.
     let keys = StoredJob::new(keys, &status.owner).copy_for(call.caller.user(), PasswordPolicy::Hide).job;
     let mut body = build_resource(
         call,
@@ -69,7 +69,8 @@ async fn put(call: ArmCall) -> ApiResult {
     let sent = read(&call, &call.body).await?;
     let keys = if was_fetched { with_changes(&call, sent).await? } else { Some(sent) };
     if let Some(mut keys) = keys {
-        // A user who changes a schedule becomes its owner, and a mere switch must never be mistaken for that.
+        // A user who changes a schedule becomes its owner, so pausing or resuming it must never be mistaken for a
+        // change.
         if let Some(known) = known.filter(|known| known.owner != call.caller.user())
             && was_fetched
         {
@@ -80,7 +81,7 @@ async fn put(call: ArmCall) -> ApiResult {
                     known.owner
                 )));
             }
-            // The stored parts were fetched with hidden passwords, so any other password is the caller's own.
+            // The client fetched the schedule with its passwords hidden, so any visible password is the caller's own.
             keys = StoredJob::new(keys, &known.owner).copy_for(call.caller.user(), PasswordPolicy::Keep).job;
         }
         if let Some(job) = keys.get_mut("create_job").filter(|job| job["type"].is_string()) {

@@ -17,11 +17,12 @@ const DISCOVERY: &str = "/azureml/discovery";
 pub(super) fn routes() -> Vec<Route> {
     let all = |group| format!("/subscriptions/{{subscription}}{group}/providers/{PROVIDER}/workspaces");
     vec![
-        // The SDK sends no token here. The answer repeats the address of the request.
+        // The SDK sends no token to this route. The response only echoes the address of the request.
         arm::route(Method::GET, DISCOVERY, Open, discover),
         arm::route(Method::GET, &all(""), Anywhere(Reader), list),
         arm::route(Method::GET, &all("/resourceGroups/{group}"), Anywhere(Reader), list),
-        // If this fails, `begin_create` turns to Azure itself. So it needs no role, and only repeats the request.
+        // If this route fails, the SDK's `begin_create` falls back to Azure itself. So it requires no role, and only
+        // echoes the request.
         arm::route(Method::GET, &workspace_id("{subscription}", "{group}", "{workspace}"), User, show),
         route(Method::PATCH, "~", Contributor, create),
     ]

@@ -176,7 +176,7 @@ pub(super) async fn list_usages(call: ArmCall) -> ApiResult {
     };
     let mut quotas = call.get::<Page<QuotaView>>("/quotas").await?.items;
     let mut region = read_region(Some(call.part("location")));
-    // Clusters that are made here are in the default region, whatever the location of their workspace.
+    // Clusters created through this API are in the default region, whatever the location of their workspace.
     if quotas.iter().all(|quota| quota.region != region) {
         region = read_region(None);
     }

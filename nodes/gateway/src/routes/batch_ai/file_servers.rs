@@ -75,7 +75,8 @@ async fn make(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let body = json!({"definition": {"type": "folder", "path": path, "description": DESCRIPTION}});
     call.send(Method::POST, &format!("/datastores/{name}/dry-run"), &body).await?;
     run_blocking(move || {
-        // Runs may be other Unix users than the server, so the folder is as open as its parent.
+        // Runs may execute as different Unix users than the server, so give the directory the permissions of its
+        // parent.
         let opened = fs::create_dir(&path).and_then(|()| open_folder(&path));
         match opened.and_then(|folder| folder.set_permissions(fs::metadata(parent)?.permissions())) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(bad_request(format!(

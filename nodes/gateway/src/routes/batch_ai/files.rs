@@ -76,7 +76,7 @@ async fn find(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
     };
     let found = match mount {
         Some((source, _)) if source["store"]["type"] == "command" => Err(only_nodes()),
-        // Other stores get a file when it is closed.
+        // Stores other than directories receive a file only when it is closed, so they lack the logs of a running job.
         Some((source, _)) if is_logs && !is_over && source["store"]["type"] != "folder" => Err(only_nodes()),
         Some((source, path)) => {
             in_datastore(call, &format!("{}{path}", text(&source["address"]).trim_end_matches('/'))).await

@@ -38,10 +38,10 @@ async fn read(call: &ArmCall, run: &str) -> ApiResult<Option<BatchAiJob>> {
     let Some(run) = optional(call.get::<RunDetails>(&format!("/runs/{run}")).await)? else { return Ok(None) };
     let record =
         run.properties.get(KEY).and_then(|text| serde_json::from_str::<JobRecord>(text.as_ref()?).ok());
-    // A copy by `submit --like` has the record too.
-    let is_it =
+    // Check the name too, because a copy made with `submit --like` inherits the record.
+    let matches_name =
         |record: &JobRecord| run.summary.name == format!("{}--{}", call.part("experiment"), record.name);
-    let Some(mut record) = record.filter(is_it) else { return Ok(None) };
+    let Some(mut record) = record.filter(matches_name) else { return Ok(None) };
     let live = live_view::run(&call.app, call.workspace.clone(), run.summary.name.clone()).await?;
     record.segment += &format!("/{}", live.id.0);
     Ok(Some(BatchAiJob { run, record }))
@@ -75,7 +75,7 @@ async fn build_view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> A
     if run.state == RunState::Failed && run.count > 1 {
         let failed =
             call.get::<Page<ElementView>>(&format!("/runs/{}/elements?state=Failed", run.name)).await?.items;
-        // The other nodes were stopped by a signal.
+        // Prefer an exit code from 1 to 127, because the remaining instances were only stopped by a signal.
         if let Some(first) = failed
             .into_iter()
             .min_by_key(|element| element.exit_code.is_none_or(|code| !(1..128).contains(&code)))
@@ -141,7 +141,7 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     workspaces::find_experiment(&call).await?;
     let BatchAiTranslation { mut keys, needs, shown, first_log, .. } = job;
     let properties = shown.as_object().cloned().unwrap_or_default();
-    // A request that is sent again must not replace the secrets of the run.
+    // A retried request must not replace the secrets of the existing run.
     if optional(live_view::run(&call.app, call.workspace.clone(), run.clone()).await.map_err(Into::into))?
         .is_some()
     {
@@ -185,7 +185,7 @@ async fn stop(call: &ArmCall, runs: &[RunSummary]) -> ApiResult<()> {
     let open = || runs.iter().filter(|run| !run.state.is_over()).map(|run| &run.name);
     for name in open() {
         match call.send(Method::POST, &format!("/runs/{name}/cancel"), &Value::Null).await {
-            // It has ended meanwhile.
+            // The run has ended in the meantime.
             Err(problem) if problem.status == 409 => {}
             result => drop(result?),
         }

@@ -35,7 +35,7 @@ pub(super) async fn send_with(
         Ok(()) => request.await,
         Err(problem) => Err(problem),
     };
-    // After a conflict or an error of the server, a run may exist that needs them.
+    // Keep the created resources after a conflict or a server error, because a run that needs them may exist.
     if result.as_ref().is_err_and(|problem| problem.status < 500 && problem.status != 409) {
         for target in made.iter().rev() {
             if let Err(problem) = call.send(Method::DELETE, target, &Value::Null).await {

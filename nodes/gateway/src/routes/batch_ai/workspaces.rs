@@ -51,7 +51,7 @@ pub(super) async fn find(call: &ArmCall) -> ApiResult<Value> {
 pub(super) async fn list(call: ArmCall) -> ApiResult {
     let mut all = Vec::new();
     for name in list_names(&call).await? {
-        // Scripts that clean up delete all workspaces of their group.
+        // Filter by resource group, because cleanup scripts delete every workspace that is listed in their group.
         let record = records::all(&call, &name, WORKSPACE).await?.remove(&name).unwrap_or_default();
         if call.part("group").is_empty()
             || record["group"].as_str().unwrap_or(GROUP).eq_ignore_ascii_case(call.part("group"))
@@ -67,7 +67,8 @@ pub(super) async fn show(call: ArmCall) -> ApiResult {
 }
 
 pub(super) async fn put(call: ArmCall) -> ApiResult {
-    // Most scripts begin by creating their workspace, also if it exists.
+    // Most scripts start by creating their workspace even if it exists, so return an existing workspace to
+    // non-operators too.
     if let Err(refusal) = call.app.require(&call.caller, AccessRole::Operator, &call.workspace) {
         let mut known = optional(find(&call).await)?.ok_or(refusal)?;
         known["warnings"] =
@@ -79,7 +80,7 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
         find(&call).await?;
     } else {
         changes["location"] = call.body["location"].clone();
-        // This request would remove the limits of a workspace that exists.
+        // Create the workspace only if it is new, because this request would remove the limits of an existing one.
         if !list_names(&call).await?.contains(&call.workspace) {
             call.send(Method::PUT, &format!("/workspaces/{}", call.workspace), &json!({})).await?;
         }
@@ -146,7 +147,8 @@ async fn remove_experiment(call: &ArmCall, name: &str) -> ApiResult<()> {
             break;
         }
     }
-    // The core would refuse such a run only after others were deleted.
+    // Check ownership up front, because the core would refuse another user's run only after earlier runs had been
+    // deleted.
     if let Some(run) = runs.iter().find(|run| !principal::covers(call.caller.user(), &run.owner)) {
         let allowed = call.app.require(&call.caller, AccessRole::Operator, &call.workspace);
         allowed.map_err(|problem| problem.at(format!("run {} belongs to {}", run.name, run.owner)))?;

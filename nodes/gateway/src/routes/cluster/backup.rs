@@ -46,7 +46,7 @@ pub(crate) async fn create(app: web::Data<App>, caller: Caller, body: web::Paylo
     if !present.len().is_multiple_of(DIGEST_BYTES) {
         return Err(bad_request(format!("the body must consist of digests of {DIGEST_BYTES} bytes")));
     }
-    // During an upgrade, controllers of the last release could not read this entry of the audit log.
+    // Skip the audit entry during an upgrade, because controllers of the previous release could not read it.
     if app.read(|core| core.state().version() >= version::BACKUPS).await? {
         app.authorise(&caller, Act::CreateBackup).await?;
     }
@@ -62,7 +62,8 @@ pub(crate) async fn create(app: web::Data<App>, caller: Caller, body: web::Paylo
         let _turn = turn;
         if let Err(error) = source.send(&present, BufWriter::with_capacity(CHUNK_BYTES, writer)) {
             tracing::warn!(%error, "a backup was cut short");
-            // Waiting for the client here would hold the turn.
+            // Send the error from a separate task, because waiting for the client here would hold `turn` and block
+            // other backups.
             drop(runtime.spawn(async move { drop(chunks.send(Err(error)).await) }));
         }
     }));
@@ -97,7 +98,7 @@ impl Write for ChunkWriter {
             Ok(()) => Ok(bytes.len()),
             Err(SendTimeoutError::Closed(_)) => Err(io::Error::other("the client has disconnected")),
             Err(SendTimeoutError::Timeout(_)) => {
-                // A buffer around this writer writes once more when it is dropped.
+                // Do not wait again, because the `BufWriter` around this writer flushes once more when it is dropped.
                 self.timeout = Duration::ZERO;
                 Err(io::Error::other("the client has stopped reading"))
             }

@@ -45,7 +45,7 @@ pub(crate) async fn put(
 }
 
 pub(super) async fn load_view(app: &App) -> ApiResult<ConfigView> {
-    // Both are read on the core's thread, so that they reflect the same log entry.
+    // Read the settings and the state on the core's thread, so that both reflect the same log entry.
     let controller = app.controller.clone();
     let (settings, state) = app.read(move |core| (controller.settings(), core.state().fork())).await?;
     Ok(config_view(&settings, &state))

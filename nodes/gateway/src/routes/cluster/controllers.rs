@@ -115,7 +115,7 @@ pub(crate) async fn lead(app: web::Data<App>, caller: Caller, id: web::Path<Stri
 }
 
 fn parse_id(text: &str) -> Result<ControllerId, ApiError> {
-    // The server's own messages write numbers as `c3` or `m3`.
+    // Accept a prefix, because the server's own messages write controller numbers as `c3` or `m3`.
     let digits = text.strip_prefix(['m', 'c']).unwrap_or(text);
     let wrong = |_| problem::bad_request(format!("`{text}` is not the number of a controller"));
     digits.parse().map(ControllerId).map_err(wrong)

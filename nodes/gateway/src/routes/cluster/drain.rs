@@ -54,7 +54,7 @@ pub(crate) async fn resume(app: web::Data<App>, caller: Caller) -> ApiResult {
 async fn load_view(app: &App) -> Result<DrainView, ApiError> {
     app.catch_up().await?;
     app.read(|core| {
-        // Machines that joined are not released.
+        // Do not count idle machines that joined with a token, because a drain never releases them.
         let nodes = core.state().nodes().count() as u64 - vocabulary::idle_machines(core);
         DrainView { draining: core.leader_status().is_draining, nodes }
     })

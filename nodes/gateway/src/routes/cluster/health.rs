@@ -48,7 +48,7 @@ pub(crate) async fn readyz(app: web::Data<App>) -> ApiResult {
 ))]
 #[get("/openapi.json")]
 pub(crate) async fn openapi() -> HttpResponse {
-    // Most servers are never asked for it.
+    // Build the document lazily, because most servers are never asked for it.
     static DOCUMENT: LazyLock<OpenApi> = LazyLock::new(crate::routes::describe);
     HttpResponse::Ok().json(&*DOCUMENT)
 }

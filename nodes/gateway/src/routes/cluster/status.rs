@@ -87,7 +87,7 @@ fn sum_booked_vcpu(core: &Core, machine: &Pool) -> u64 {
     let of_pool = |name: &str| {
         let (id, pool) =
             state.find_pool(machine.workspace, name).filter(|(_, pool)| !pool.has_alias(name))?;
-        // A node may be larger than the machine, but one run cannot use more than there is.
+        // A node may be configured larger than the machine, but a run cannot use more vCPUs than the machine has.
         let vcpu = |run: &Run| u64::from(run.need.on(pool.capacity()).vcpu.min(machine.capacity().vcpu));
         let placed = state.attempts().filter_map(|(_, attempt)| state.run(attempt.slot.run));
         let placed: u64 = placed.filter(|run| run.pool == id).map(vcpu).sum();

@@ -71,9 +71,10 @@ pub(crate) async fn create(
     };
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let here = format!("http://{host}");
-    let (own, known) = app.read(move |core| servers(core, here)).await?;
+    let (own_url, known) = app.read(move |core| servers(core, here)).await?;
     let servers = if wanted.servers.is_empty() { known } else { validate_servers(wanted.servers)? };
-    // This can be slow or fail, so it comes first: nobody would learn the secret of a token that was stored before it.
+    // Hash the program before storing the token. This step can be slow or fail, and nobody would then learn the stored
+    // token's secret.
     let sha256 = program::digest(&app).await?.hex();
     let make = async |secret: String| {
         let secret = *Digest::of(secret.as_bytes()).as_bytes();
@@ -81,14 +82,14 @@ pub(crate) async fn create(
         let text = JoinTokenText { servers: servers.clone(), authority, secret };
         let text = text.encode().map_err(|error| wrong("servers", &error.to_string()))?;
         let id = ContentId::from(Digest::of(&secret));
-        // A request that is repeated must be the same command.
+        // Reuse the stored expiry, because a retried request must produce the same command.
         let earlier = app.read(move |core| Some(core.state().machines().token(&id)?.expires)).await?;
         let token = JoinToken { expires: earlier.unwrap_or(token.expires), ..token.clone() };
         Ok((ClientCommand::AddJoinToken { id, token: token.clone() }, (text, id, token)))
     };
     let (text, id, token) =
         new_secret::store(&app, &caller, key, &format!("join {}", wanted.ttl_s), make).await?;
-    let base = if servers.contains(&own) { &own } else { &servers[0] };
+    let base = if servers.contains(&own_url) { &own_url } else { &servers[0] };
     let program = ProgramView { url: format!("{base}/api/v1/program"), sha256 };
     let created = CreatedToken { token: text, view: view(&id, &token), servers, program };
     Ok(HttpResponse::Created().insert_header((header::CACHE_CONTROL, "no-store")).json(created))

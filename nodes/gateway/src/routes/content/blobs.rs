@@ -143,7 +143,7 @@ pub(crate) async fn get(
         Some(b"first") => {
             let thread = budgets::TRANSFERS.take(1).await?;
             let blobs = blobs.clone();
-            // The check goes on if the caller leaves, so it keeps its share.
+            // The repair continues if the caller disconnects, so its task holds the share of the transfer budget.
             let repairing = actix_web::rt::spawn(async move {
                 let _thread = thread;
                 blobs.repair(digest).await

@@ -38,7 +38,7 @@ pub(crate) async fn upload(
     let store = app.controller.blobs().local().clone();
     let stored = store_body(&app, &request, body, "an uploaded directory", limit, async |mut reader| {
         let memory = request_memory::for_unpacking(reader.peek().await?, request.headers()).await?;
-        // The thread keeps the memory, since it goes on if the client disconnects.
+        // Move the memory reservation into the thread, because the thread continues if the client disconnects.
         web::block(move || {
             let _memory = memory;
             on_own_thread(move || store.put_archive(reader, limit))?.map_err(ApiError::from)

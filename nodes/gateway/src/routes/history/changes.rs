@@ -97,7 +97,7 @@ async fn send_digests(
         let workspace = workspace.clone();
         let read = move |core: &Core| (taken.digest(core, workspace.as_deref()), silent_nodes(core));
         let (mut digest, now) = app.read(read).await.ok()?;
-        // Silence changes nodes and their runs without an event.
+        // When a node goes silent or comes back, its state and that of its runs change without an event.
         if silent.replace(now.clone()).is_some_and(|before| before != now) {
             digest.nodes = true;
             digest.many = true;

@@ -136,7 +136,7 @@ fn build_view(
             let hit = stopped.take_on(*node, event.wall);
             let by = match change {
                 NodeChange::Reclaimed { for_pool } => Some(for_pool.clone()),
-                // A VM that could not be made has taken nothing away.
+                // A node failure that hit no run, such as a VM that could not be created, is not an interruption.
                 NodeChange::Failed { .. } if hit.is_empty() => return None,
                 _ => None,
             };

@@ -45,7 +45,7 @@ pub(crate) async fn get_timeline(
         }
         let end = history.load_element(slot)?.map(|row| row.ended);
         if run.pool.is_empty() {
-            // It has steps in place of attempts.
+            // A run without a pool has steps instead of attempts.
             line.wait(run.started.or(end), None);
             if let Some(started) = run.started {
                 line.start_span(started, SpanKind::Running, None);
@@ -99,7 +99,7 @@ impl Timeline {
             }
             true
         })?;
-        // A run that is submitted held has no event for that.
+        // Infer the initial hold state, because a run that is submitted as held has no `Held` event.
         holds.push((now, holds.last().map_or(is_held, |(_, held)| !held)));
         holds.reverse();
         retries.reverse();

@@ -78,7 +78,7 @@ impl MlflowCall {
         } else {
             RequestFields::from_json(parse_object(&body)?)
         };
-        // Only `load` undoes all escapes, and it cannot read the names.
+        // Only `load` fully percent-decodes the path parameters, but it does not return their names.
         let in_path: Vec<String> = request.match_info().load().map_err(|error| unreadable(&error))?;
         for ((name, _), value) in request.match_info().iter().zip(in_path) {
             fields.insert(name.to_owned(), value);

@@ -66,7 +66,7 @@ impl From<TrackError> for ApiError {
 /// Rewrites a problem document in MLflow's error format. Any other response is returned unchanged.
 pub(crate) fn in_mlflow_form(response: HttpResponse) -> HttpResponse {
     problem::rewrite(response, |head, problem| {
-        // After 503 some clients repeat a call and others raise. After 429 all repeat it.
+        // Use 429, which all MLflow clients retry. After 503, some clients retry and others raise an exception.
         if problem.status == 503 && !problem::may_be_done(&problem) {
             head.status = StatusCode::TOO_MANY_REQUESTS;
         }

@@ -78,7 +78,7 @@ fn validate_location(location: &str) -> ApiResult<String> {
     if scheme.is_some() {
         return Ok(location.to_owned());
     }
-    // As in MLflow, so that a relative path is the same folder for all clients.
+    // Make the path absolute, as MLflow does, so that it means the same directory for all clients.
     Ok(std::path::absolute(location).map_err(internal)?.display().to_string())
 }
 
@@ -139,7 +139,7 @@ pub(super) async fn search_datasets(call: MlflowCall) -> ApiResult {
         let mut found = BTreeSet::new();
         for id in &ids {
             for run in history.list_tracked(workspace, ItemKind::Run, Some(id))? {
-                // One run at a time, since the values of all may not fit into memory.
+                // Load one run at a time, because the values of all runs may not fit in memory.
                 for (_, values) in history.with_values(vec![run])? {
                     found.extend(values.datasets().map(|dataset| (id, dataset)));
                 }

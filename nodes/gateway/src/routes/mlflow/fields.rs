@@ -20,7 +20,7 @@ pub(crate) struct RequestFields {
 impl RequestFields {
     pub(super) fn from_json(values: Map<String, Value>) -> RequestFields {
         let mut values = in_snake_case(values);
-        // MLflow 2 takes the ids of experiments as numbers too.
+        // MLflow 2 also accepts experiment IDs as numbers.
         for (_, ids) in values.iter_mut().filter(|(name, _)| name.starts_with("experiment_id")) {
             let ids = match ids {
                 Value::Array(ids) => ids.as_mut_slice(),

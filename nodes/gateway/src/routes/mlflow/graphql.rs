@@ -52,7 +52,7 @@ pub(super) async fn handle_query(call: MlflowCall) -> ApiResult {
 
 /// Calls the REST route behind the top-level field `name`, and returns its JSON response.
 async fn call_route(call: &MlflowCall, name: &str, mut input: Value) -> ApiResult<String> {
-    // GraphQL takes one item for a list of it.
+    // GraphQL accepts a single item where a list is expected.
     for list in ["experimentIds", "runIds", "orderBy"] {
         if let Some(one @ Value::String(_)) = input.get_mut(list) {
             *one = json!([one.take()]);
@@ -127,7 +127,7 @@ async fn select(
     let mut items = Vec::new();
     for item in serde_json::from_str::<Vec<&RawValue>>(json.unwrap_or("[]")).map_err(internal)? {
         items.push(shape_value(call, field, Some(item.get()), bytes).await?);
-        // A list can be long, and the work can end here if its caller has left.
+        // Yield, so that the work on a long list can be canceled if the caller has disconnected.
         tokio::task::yield_now().await;
     }
     Ok(format!("[{}]", items.join(",")))
@@ -147,7 +147,7 @@ async fn shape_value(
         "String" => json.unwrap_or("\"\"").to_owned(),
         "Boolean" => json.unwrap_or("false").to_owned(),
         "Long" => format!("\"{}\"", json.unwrap_or("0")),
-        // GraphQL has no NaN and no infinity, which are texts here.
+        // NaN and infinity are strings in this JSON. GraphQL cannot represent them, so they become `null`.
         "Float" => json.filter(|json| !json.starts_with('"')).unwrap_or("null").to_owned(),
         kind => {
             let object = serde_json::from_str(json.unwrap_or("{}")).map_err(internal)?;

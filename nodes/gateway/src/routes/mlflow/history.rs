@@ -112,13 +112,14 @@ async fn get_bulk_history(call: MlflowCall) -> ApiResult {
     let key = call.text("metric_key")?.ok_or_else(|| wrong("must specify a metric_key."))?;
     let mut left = call.parse_page(25_000, usize::MAX)?.size.min(25_000);
     let mut found = Vec::new();
-    // One run at a time, so that no more is held than the answer has.
+    // Load one run at a time, so that memory holds no more points than the response needs.
     for run in runs {
         let points = by_time(load_points(&call, run, key).await?).into_iter().take(left);
         left -= points.len();
         found.extend(points.map(|point| (Some(run), point)));
     }
-    // This route alone is not protobuf, which leaves an empty list out.
+    // This is MLflow's only route that does not use protobuf, so it returns an empty list instead of omitting the
+    // field.
     if found.is_empty() {
         return Ok(json_response(r#"{"metrics":[]}"#.to_owned()));
     }
@@ -154,7 +155,7 @@ pub(super) async fn get_sampled_history(call: MlflowCall) -> ApiResult {
         named.push((run.to_owned(), run_key(&call.app, &call.workspace, run).await?));
     }
     let key = key.to_owned();
-    // Each run is read twice, so that the points of only one are in memory at a time.
+    // Read each run twice, so that only one run's points are in memory at a time.
     let json = call.query(move |history, workspace| {
         let points_of = |run: &str| read_points(history, workspace, run, &key);
         let kept = sample_steps(named.iter().map(|(_, run)| points_of(run)), &range, max)?;

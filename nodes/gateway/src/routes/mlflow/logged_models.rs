@@ -207,7 +207,7 @@ async fn search(call: MlflowCall) -> ApiResult {
             (datasets.is_empty() || points(&model.1).any(|point| NamedDataset::covers(&datasets, &point)))
                 && filter.matches(&|key| value(model, key, &datasets))
         });
-        // Each key may have another dataset. The sort is stable, so the most significant key comes last.
+        // Each sort key may refer to a different dataset. The sort is stable, so sort by the most significant key last.
         for (order, on) in orders.iter().rev() {
             let on = if on.is_some() { on.as_slice() } else { &datasets };
             models = order.sort(models, |model, key| value(model, key, on));

@@ -74,7 +74,7 @@ impl SentPoints {
         if let Some(model) = metric.non_empty("model_id")? {
             let name = metric.non_empty("dataset_name")?;
             let digest = metric.non_empty("dataset_digest")?;
-            // The value is a text, so that it is read back exactly.
+            // Store the value as a string, so that it round-trips exactly.
             let point = json!({"key": key, "value": value.to_string(), "timestamp": time, "step": step, "run_id": run,
                 "model_id": model, "dataset_name": name, "dataset_digest": digest});
             let points = self.of_models.entry(model.to_owned()).or_default();
@@ -130,7 +130,7 @@ async fn log_metric(call: MlflowCall) -> ApiResult {
 async fn log_batch(call: MlflowCall) -> ApiResult {
     let run = call.run().await?;
     let mut points = SentPoints::default();
-    // Only agents send this field, when a chart of TensorBoard must have another name.
+    // Only agents send this field, to withdraw a TensorBoard metric that has to be renamed.
     if let Some(metric) = call.caller.attempt().and(call.non_empty("withdrawn_metric")?) {
         return call.confirm(Run, &run, TrackingChange::Withdraw(metric.to_owned())).await;
     }
@@ -174,7 +174,8 @@ async fn delete_tag(call: MlflowCall) -> ApiResult {
 async fn log_inputs(call: MlflowCall) -> ApiResult {
     let run = call.run().await?;
     let mut texts = Vec::new();
-    // MLflow 2 refuses a request without inputs, but its client 3 sends one for an empty list.
+    // MLflow 2 rejects a request without inputs, but the MLflow 3 client sends one for an empty list, so accept it from
+    // MLflow clients.
     let agent = call.request.headers().get(header::USER_AGENT);
     if call.value("datasets").or(call.value("models")).is_none()
         && agent.is_none_or(|agent| !agent.as_bytes().starts_with(b"mlflow-"))
@@ -236,7 +237,7 @@ async fn log_model(call: MlflowCall) -> ApiResult {
             absent.join("', '")
         )));
     }
-    // The tag only says where the model is. Its file has the rest.
+    // Keep only the fields that locate the model in the tag. The model's own file has the rest.
     model.retain(|field, _| NEEDED.contains(&field.as_str()) || field == "model_uuid");
     let flavors = model.get_mut("flavors").and_then(Value::as_object_mut).into_iter().flatten();
     flavors.filter_map(|(_, flavor)| flavor.as_object_mut()).for_each(|flavor| drop(flavor.remove("config")));

@@ -113,7 +113,7 @@ impl MlflowCall {
         let text = self.required("version")?;
         let number = text.trim().parse::<i64>().map(|number| number.to_string());
         number.map_err(|_| {
-            // Programs look for the words that the server of their client's release has.
+            // Programs match on the error text, so use the wording of the MLflow server that has the client's version.
             let client = self.request.headers().get(USER_AGENT);
             invalid(if client.is_some_and(|agent| agent.as_bytes().starts_with(b"mlflow-python-client/2.")) {
                 format!("Model version must be an integer, got '{text:.100}'")
@@ -183,7 +183,8 @@ impl MlflowCall {
         while reply.as_ref().is_err_and(|problem| problem::may_be_done(problem)) && Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(200)).await;
             match execute().await {
-                // "Nothing was changed" holds for this try alone.
+                // These statuses only mean that this retry changed nothing. The outcome of the earlier try is still
+                // unknown.
                 Err(problem) if matches!(problem.status, 429 | 503) => {}
                 known => reply = known,
             }
@@ -386,7 +387,8 @@ async fn create_version(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     };
     let change = AssetChange::Append { definition: definition.clone(), blobs, labels: labels.clone() };
     let (version, _) = to_added_version(call.change_model(key, name, change).await?)?;
-    // The version exists, even if this controller lags or stops now. After an error the client would add another.
+    // The version exists even if this controller lags or stops now, so never fail: the client would retry and add a
+    // duplicate.
     let made = call.read_version(name, &version).await.unwrap_or_else(|_| {
         let now = tidegate_controller::wall();
         AssetVersion { version, definition, labels, added: now, changed: now, blobs: Vec::new() }

@@ -84,7 +84,7 @@ async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
     let started = call.integer("start_time")?;
     let name = call.non_empty("run_name")?;
     let mut texts = check::any_texts(ValueKind::Tag, &call, "tags")?;
-    // An agent chooses the id, so that it can answer while no controller does.
+    // An agent chooses the ID itself, so that it can respond to the run while no controller is reachable.
     let key = match call.caller.attempt().and(call.non_empty("run_id")?) {
         Some(id) if is_id(id) => id.to_owned(),
         Some(_) => return Err(call.wrong("run_id", "It must have 32 hexadecimal digits.")),
@@ -114,7 +114,7 @@ async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
 pub(super) async fn get(call: MlflowCall) -> ApiResult {
     let key = call.run().await?;
     let mut run = call.load_item(Run, &key).await?;
-    // A client needs the id of the job's experiment, which may not exist yet.
+    // The client needs the ID of the job's experiment, which may not exist until the run is opened.
     if !run.0.is_stored() && job_of_run_id(&key).is_some() {
         call.change(Run, &key, TrackingChange::Open).await?;
         run = call.load_item(Run, &key).await?;

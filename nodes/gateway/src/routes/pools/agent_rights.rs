@@ -18,7 +18,7 @@ pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> 
     let pool = wanted.name.clone();
     let users = app.controller.users();
     let is_operator = |scope| users.role(user, scope) >= Some(AccessRole::Operator);
-    // The core refuses a user who may not change the pool at all, with an answer that tells nothing about it.
+    // Leave users who may not change the pool at all to the core, whose refusal reveals nothing about the pool.
     if is_operator(None) || !is_operator(Some(&wanted.workspace)) {
         return Ok(());
     }
@@ -26,7 +26,7 @@ pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> 
         let (_, known) = core.state().find_pool(core.state().workspace(&workspace)?, &pool)?;
         Some(known.settings.provider.clone())
     });
-    // A pool without settings has no bytes.
+    // A pool without provider settings stores empty bytes, which parse to `null` here.
     let read = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
     let stored = read(&stored.await?.unwrap_or_default());
     let wanted = read(&wanted.provider);

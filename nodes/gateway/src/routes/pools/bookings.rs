@@ -90,7 +90,7 @@ pub(crate) async fn put(
     keys: JsonBody<BookingPut>,
 ) -> ApiResult {
     let request = BookingRequest::new(&scope, name.into_inner(), &zone, keys.into_inner().0)?;
-    // The runs are listed before the change, since those that it stops at once are gone afterwards.
+    // List the affected runs before the change, because runs that the booking stops immediately are gone afterwards.
     let (applied, command) = preview(&app, &caller, request).await?;
     if let Some(command) = command {
         app.execute(&caller, key, command).await?;

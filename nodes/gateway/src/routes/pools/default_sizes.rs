@@ -31,7 +31,7 @@ pub(super) fn translate_to_machine(state: &State, mut settings: PoolSettings) ->
         && DEFAULT_POOL_SIZES.contains(&settings.size.name.as_str())
     {
         settings.size = pool.settings.size.clone();
-        // An invalid range stays as it is, so that it is refused.
+        // Leave an invalid range unchanged, so that it is still rejected.
         if settings.min_instances <= settings.max_instances {
             settings.min_instances = settings.min_instances.div_ceil(RUNS_PER_MACHINE);
             settings.max_instances = settings.max_instances.div_ceil(RUNS_PER_MACHINE);

@@ -33,11 +33,12 @@ pub(super) async fn build_command(
                 gpu_milli: node.gpus.saturating_mul(1000),
             },
         ),
-        // What a machine of one's own costs is unknown.
+        // The price of a user's own machine is unknown.
         (None, Some(_)) => VmSize { hourly_price_micros: 0, ..find_catalogue_size(app, spec)? },
         (None, None) => known.clone().unwrap_or_else(|| own_size(&spec.name, Resources::default())),
     };
-    // The size of a pool that was made for its first machine has another name.
+    // Keep the stored size if the capacity is the same, because a pool that was created for its first machine names its
+    // size differently.
     let size = known.filter(|known| known.capacity == size.capacity).unwrap_or(size);
     let MachinePool { setup, conda, containers, .. } = machines.clone();
     let provider = MachineSettings {

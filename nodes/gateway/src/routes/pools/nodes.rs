@@ -161,7 +161,7 @@ pub(crate) async fn resume(
     name: web::Path<String>,
 ) -> ApiResult {
     let nodes = find_nodes(&app, &caller, &name).await?;
-    // The first parts of the key belong to the commands for the nodes.
+    // The first parts of the idempotency key are reserved for the per-node commands.
     let (first_node, first_part) = (nodes[0], nodes.len());
     let ends = app
         .read(move |core| maintenance::plan_end(core.state(), &nodes, tidegate_controller::wall()))

@@ -23,7 +23,8 @@ pub(super) async fn change(
     if *spec.options() == known.map(|(id, _)| state.pool_options(id)).unwrap_or_default() {
         return Ok(None);
     }
-    // The core would refuse it too, but only after the other settings have been applied.
+    // Check the version up front, because the core would refuse this command only after the other settings had been
+    // applied.
     if state.version() < version::POOL_OPTIONS {
         return Err(Refusal::NotUpgraded.into());
     }

@@ -98,7 +98,7 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
         max_vms: account.terms.max_vms,
         spending: spending_view(state, &account.meter, account.terms.limits),
         problem: account.problem.as_ref().map(|(_, problem)| problem.clone()).or_else(|| {
-            // In standby no leader looks after the accounts.
+            // In standby, no leader manages the accounts or reports their problems.
             (state.is_standby() && !app.controller.accounts().contains_key(name)).then(|| {
                 format!("the controller's file has no [providers.{name}]; add it before the take-over")
             })

@@ -27,8 +27,8 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> ApiResult {
     let views = app
         .read(move |core| {
             let state = core.state();
-            // Usage of a family is always shown for the whole region. Workspaces and teams are shown if one of them or
-            // of their siblings has an allowance.
+            // Always show a family's usage in the whole region. Show a workspace or team only if it or one of its
+            // siblings has an allowance.
             let granted: Vec<QuotaKey> =
                 state.quota().keys().filter(|key| state.quota().allowance(key).is_some()).collect();
             let shown = |key: &QuotaKey| {
@@ -138,11 +138,13 @@ async fn find_family(app: &App, region: &str, family: &str) -> ApiResult<String>
     let state = app.read(|core| core.state().fork()).await?;
     let of_machines =
         state.pools().map(|(_, pool)| &pool.settings).filter(|pool| pool.region == MACHINES_REGION);
-    // A quota may outlive its pool, and must remain removable.
+    // Include the families of existing quotas, because a quota may outlive its pool and must remain removable.
     let granted = list_machines_keys(&state).filter_map(|key| key.family);
-    let mut own = of_machines.map(|pool| pool.size.family.clone()).chain(granted);
-    let own = own.find(|known| region == MACHINES_REGION && known.eq_ignore_ascii_case(family));
-    own.or_else(|| app.controller.catalogue().family(family).map(str::to_owned))
+    let mut machine_family = of_machines.map(|pool| pool.size.family.clone()).chain(granted);
+    let machine_family =
+        machine_family.find(|known| region == MACHINES_REGION && known.eq_ignore_ascii_case(family));
+    machine_family
+        .or_else(|| app.controller.catalogue().family(family).map(str::to_owned))
         .ok_or_else(|| unknown_family(app, family))
 }
 
@@ -172,13 +174,14 @@ fn is_limited(state: &State, key: &QuotaKey) -> bool {
 pub(super) fn check_location(state: &State, user: &str, wanted: &PoolSettings) -> ApiResult<()> {
     let PoolSettings { workspace, region, .. } = wanted;
     let is_operator = |scope| state.users().role(user, scope) >= Some(AccessRole::Operator);
-    // The core refuses a user who may not make the pool at all.
+    // Leave users who may not create the pool at all to the core, which refuses them.
     if is_operator(None) || !is_operator(Some(workspace.as_str())) {
         return Ok(());
     }
-    let own =
+    let workspace_keys =
         state.quota().keys().filter(|key| key.workspace.as_ref() == Some(workspace) && key.team.is_none());
-    let limited: Vec<String> = own.filter(|key| is_limited(state, key)).map(|key| key.region).collect();
+    let limited: Vec<String> =
+        workspace_keys.filter(|key| is_limited(state, key)).map(|key| key.region).collect();
     let is_in_use = state
         .pools()
         .any(|(_, pool)| pool.settings.workspace == *workspace && pool.settings.region == *region);

@@ -38,17 +38,19 @@ pub(super) async fn build_command(
             format!("workspace {workspace} is not in the `workspaces` of [providers.{name}]"),
         ));
     }
-    let mut own = build_provider_settings(&account, spec, rented)?;
+    let mut provider_settings = build_provider_settings(&account, spec, rented)?;
     let offers = providers::fetch_offers(app, name).await?;
-    check_tags(app, &account, &own).await?;
+    check_tags(app, &account, &provider_settings).await?;
     let offer = find_size(&offers, spec, name)?;
-    // EC2 gives such a VM no public address. The response says so, and a pool that insists on one is refused.
-    own.public_ip &= !(own.has_fast_network() && offer.fast_interfaces > 1 && rented.public_ip.is_none());
+    // EC2 gives no public address to a VM with several fast network interfaces. The response mentions this, and a pool
+    // that explicitly requires the address is rejected.
+    provider_settings.public_ip &=
+        !(provider_settings.has_fast_network() && offer.fast_interfaces > 1 && rented.public_ip.is_none());
     account
-        .check_fast_network(offer, spec.tier().into(), spec.max_instances(), &own)
+        .check_fast_network(offer, spec.tier().into(), spec.max_instances(), &provider_settings)
         .map_err(|failure| bad("tidegate.fast_network", failure.message))?;
-    check_network_change(app, workspace.clone(), spec.name.clone(), &own).await?;
-    let size = offer.to_priced_size(spec.tier().into(), account.extras(&own));
+    check_network_change(app, workspace.clone(), spec.name.clone(), &provider_settings).await?;
+    let size = offer.to_priced_size(spec.tier().into(), account.extras(&provider_settings));
     check_pod_devices(&account, rented, &size)?;
     let of = workspace.clone();
     let pool = spec.name.clone();
@@ -57,7 +59,7 @@ pub(super) async fn build_command(
         Some((core.state().rentals().pool(id)?.image().to_owned(), pool.settings.size.clone()))
     };
     let (previous, known_size) = app.read(known).await?.unzip();
-    // A size keeps what it offered at first.
+    // An existing pool keeps the capacity that its VM size had originally; only the price is updated.
     let known_size = known_size.filter(|known| known.name == size.name);
     let mut size = VmSize { hourly_price_micros: size.hourly_price_micros, ..known_size.unwrap_or(size) };
     if let Some(count) = rented.accelerator.as_ref().and_then(|accelerator| accelerator.count) {
@@ -75,12 +77,15 @@ pub(super) async fn build_command(
         (named, _) => {
             agent_rights::check_image(app, caller, &workspace, named.is_some())?;
             let size = size.clone();
-            let own = own.clone();
-            let find = move |account: &CloudAccount| account.image(&named.unwrap_or_default(), &size, &own);
+            let provider_settings = provider_settings.clone();
+            let find = move |account: &CloudAccount| {
+                account.image(&named.unwrap_or_default(), &size, &provider_settings)
+            };
             providers::call_provider(app, name, find).await.map_err(|error| error.at("tidegate.image"))?
         }
     };
-    let settings = PoolSettings { region: name.clone(), ..settings(spec, workspace, size, own.to_json()) };
+    let settings =
+        PoolSettings { region: name.clone(), ..settings(spec, workspace, size, provider_settings.to_json()) };
     agent_rights::check(app, caller, &settings).await?;
     let terms = build_terms(rented, image);
     Ok(ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms })))
@@ -140,12 +145,12 @@ pub(super) async fn list_warnings(app: &App, spec: &PoolSpec) -> ApiResult<Vec<S
     Ok(unused.into_iter().chain(private).collect())
 }
 
-async fn check_tags(app: &App, account: &CloudAccount, own: &RentedSettings) -> ApiResult<()> {
+async fn check_tags(app: &App, account: &CloudAccount, settings: &RentedSettings) -> ApiResult<()> {
     // A leader of an earlier release could not read the pool's settings.
-    if !own.tags.is_empty() && app.read(|core| core.state().version()).await? < version::VM_TAGS {
+    if !settings.tags.is_empty() && app.read(|core| core.state().version()).await? < version::VM_TAGS {
         return Err(bad("tags", "VMs can have tags only once all controllers are upgraded".into()));
     }
-    account.settings.check_tags(&own.tags).map_err(|failure| bad("tags", failure.message))
+    account.settings.check_tags(&settings.tags).map_err(|failure| bad("tags", failure.message))
 }
 
 /// Fails if the pool's accelerator does not match the devices that a Pod of `size` requests. A Pod has only those

@@ -29,7 +29,7 @@ use tidegate_scheduler::{Core, State};
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspacesQuery>) -> ApiResult {
     let (state, now) = app.read(fork_with_time).await?;
     let mut accounts = state.run_quota().list_accounts(now);
-    // `GET /quotas` lists those of the region `machines`.
+    // Exclude the accounts of the region `machines`, which `GET /quotas` lists.
     accounts.retain(|account| {
         (account.allowance.is_some() || account.limit.is_some() || account.spending.is_some())
             && !matches!(account.key.scope.pools, PoolSelector::Machines { .. })

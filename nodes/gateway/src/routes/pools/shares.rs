@@ -113,7 +113,7 @@ impl ShareTally {
             sum.recent += recent;
         };
         for listed in list_shares(fork, id) {
-            // The queue keeps runs without a team apart, but they are charged to the team of the pool.
+            // The queue tracks runs without a team separately, but they are charged to the pool's team.
             let name = pool.settings.team.clone().filter(|_| listed.team.is_empty()).unwrap_or(listed.team);
             let (team, people) = self.0.entry(name).or_default();
             add(team, listed.share);
@@ -146,16 +146,16 @@ impl ShareTally {
             }
         }
         for (user, share) in self.0.values_mut().flat_map(|(_, people)| people) {
-            // A user who holds nothing has no account, but is bound by that of each user all the same.
-            let mut own: BTreeMap<_, _> =
+            // A user who holds no resources has no account, but the `EachUser` quotas still apply.
+            let mut user_accounts: BTreeMap<_, _> =
                 templates.iter().map(|account| (&account.key.scope, *account)).collect();
-            own.extend(of_users.get(user.as_str()).cloned().unwrap_or_default());
+            user_accounts.extend(of_users.get(user.as_str()).cloned().unwrap_or_default());
             let describe = |account| RunQuotaView {
                 user: Some(user.clone()),
                 each_user: false,
                 ..run_quotas::view(account)
             };
-            share.quotas = own.into_values().map(describe).collect();
+            share.quotas = user_accounts.into_values().map(describe).collect();
         }
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn find_catalogue_size(app: &App, spec: &PoolSpec) -> Result<VmSize, 
         ApiError::new(422, "unknown-size", "There is no such VM size", error.to_string()).at("size")
     })?;
     let is_named = |name| spec.machines().is_none() && spec.name.eq_ignore_ascii_case(name);
-    // More nodes in `default` have always been the way to overbook the machine on purpose.
+    // The `default` pool may have several nodes of this size, which is the supported way to oversubscribe the machine.
     let may_be_machine = is_named(DEFAULT_POOL) || (is_named(THIS_MACHINE) && spec.max_instances() <= 1);
     if size.name == THIS_MACHINE && !may_be_machine {
         let detail = format!(

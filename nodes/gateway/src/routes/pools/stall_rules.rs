@@ -20,7 +20,8 @@ pub(super) async fn change(
     if rules == known.map(|(_, pool)| pool.stall_rules).unwrap_or_default() {
         return Ok(None);
     }
-    // The core would refuse it too, but only after the other settings have been applied.
+    // Check the version up front, because the core would refuse this command only after the other settings had been
+    // applied.
     if state.version() < version::STALLS {
         return Err(Refusal::NotUpgraded.into());
     }

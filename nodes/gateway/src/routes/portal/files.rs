@@ -82,7 +82,7 @@ async fn serve_file(app: &App, headers: &HeaderMap, name: &str, files: PortalFil
         Some("woff2") => "font/woff2",
         _ => "application/octet-stream",
     });
-    // A font is compressed already.
+    // WOFF2 fonts are already compressed.
     if !takes_gzip(headers) || name.ends_with(".woff2") {
         return Ok(response.body(content.into_owned()));
     }

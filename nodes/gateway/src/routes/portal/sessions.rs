@@ -123,7 +123,7 @@ pub(super) fn let_ticket_in(app: &App, request: &mut ServiceRequest) -> ApiResul
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let Some(rest) = request.path().strip_prefix(DOWNLOADS).filter(|_| is_read) else { return Ok(false) };
     let (grant, target) = app.guard.sessions.open_ticket(rest.split('/').next().unwrap_or_default())?;
-    // The download may take longer than the ticket is valid. The browser never sees this key.
+    // Use a longer-lived key, because the download may outlast the ticket. The browser never sees this key.
     let bearer = app.guard.sessions.bearer(&grant.lasting(SESSION_LIFETIME))?;
     let uri: Uri = target.parse().map_err(internal)?;
     request.headers_mut().insert(header::AUTHORIZATION, bearer);
@@ -143,7 +143,7 @@ pub(crate) fn check_route(app: &App, headers: &HeaderMap, route: &Route) -> ApiR
         let detail = "a session makes nothing that would outlast it; use the command line, or a token";
         return Err(ApiError::new(403, "not-allowed", "The session may not do this", detail));
     }
-    // Revoking one's own token needs no role, but it is a change.
+    // Revoking one's own token needs no role, but it is a write, so treat it like a route for contributors.
     let need = if route.method == Method::DELETE && route.need == RouteNeed::User {
         RouteNeed::Anywhere(AccessRole::Contributor)
     } else {

@@ -99,7 +99,7 @@ fn list_folders(
     let mut folders = vec![("artifacts".to_owned(), history.list_tracked_files(&run, "")?)];
     let mut models = Vec::new();
     for (_, values) in history.with_values(vec![run])? {
-        // The key of an output is its step and the model's id.
+        // The key of a model output consists of the step and the model ID, separated by a space.
         let outputs = values.texts(ValueKind::ModelOutput).iter();
         for id in outputs.filter_map(|(key, _)| Some(key.split_once(' ')?.1)).collect::<BTreeSet<_>>() {
             models.extend(

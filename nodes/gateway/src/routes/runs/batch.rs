@@ -60,7 +60,7 @@ pub(crate) async fn submit_batch(
     let runs = split(&bytes, app.config.limits.json, &request)?;
     let batch =
         &Arc::new(BatchContext { app, caller, key, scope: scope.into_inner(), lookups: Arc::default() });
-    // Parts take their memory one after another, so that none waits for memory that a later one holds.
+    // Reserve memory for the parts in order, so that no part waits for memory that a later part holds.
     let parts = stream::iter(divide(runs)).then(async |part| {
         let memory = budgets::PARSED.take_in_turn(part.bytes * PARSED_BYTES).await;
         (part, Arc::new(memory))
@@ -70,7 +70,7 @@ pub(crate) async fn submit_batch(
         stream::iter(checked.into_iter().map(move |checked| (checked, memory.clone())))
     });
     let (app, caller) = (&batch.app, &batch.caller);
-    // Some checks take longer than others, but the core gets the runs in the order of the request.
+    // Checks can finish out of order, but the core gets the runs in the order of the request.
     let results = checks.buffered(*CONCURRENT_PARTS).flatten().map(|(checked, memory)| async move {
         let queued = async { submit::queue_run(app, caller, key, checked?).await }.await;
         drop(memory);

@@ -77,7 +77,7 @@ pub(crate) async fn retry(
         choose_checkpoint(&app, &caller, key.part(1), &which, choice).await?;
     }
     let elements = touch(&app, &caller, key, ClientCommand::Retry(which.clone())).await?;
-    // The search reads all later runs. It works on a fork, so that it does not block the core.
+    // The search reads all later runs, so it runs on a fork to avoid blocking the core.
     let state = app.read(|core| core.state().fork()).await?;
     let canceled_behind = run_blocking(move || {
         let run = state.find_run(&which.workspace, &which.run);
@@ -100,7 +100,8 @@ async fn choose_checkpoint(
         "none" => ResumeFrom::Nothing,
         _ => return Err(bad_request("`checkpoint` is one of `latest`, `previous` and `none`")),
     };
-    // A retry that is refused must change nothing. The retry itself gives the reason, or the answer to a repeated request.
+    // Change nothing if the retry would be refused. The retry command then returns the reason, or the original response
+    // to a repeated request.
     if app.try_out(caller, ClientCommand::Retry(which.clone())).await.is_err() {
         return Ok(());
     }

@@ -85,7 +85,7 @@ pub(crate) fn price_in(
     let region = pool.map(|(_, pool)| pool.settings.region.clone()).or(account);
     let low_priority_price = match of_nodes.tier {
         Tier::Dedicated => None,
-        // A rented size has the price of its tier.
+        // The price of a rented VM size already reflects its tier.
         Tier::LowPriority if region.is_some_and(|region| state.rentals().account(&region).is_some()) => {
             Some((1, 1))
         }

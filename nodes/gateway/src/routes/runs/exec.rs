@@ -62,7 +62,7 @@ pub(crate) async fn exec(
         }
     };
     let (response, client, to_client) = websocket::accept(&request, body)?;
-    // The permit only watches the token. The session asks the core whether the user may enter the run.
+    // The permit only monitors the token. The session asks the core whether the user may execute commands in the run.
     let permit = Permit::new(app.clone(), CallerCredential::bearer(request.headers()), RouteNeed::User, None);
     let entry = AttemptEntry { caller, permit, workspace: run.workspace, run: run.name, node, fence };
     actix_web::rt::spawn(exec_session::serve(app, entry, client, to_client));

@@ -55,7 +55,8 @@ pub(crate) async fn explain(
             Some((id, run)) => {
                 let state = vocabulary::run_state(core, run);
                 let mut summary = summary(state, run);
-                // Its attempts are shown as they were in the backup.
+                // A cluster in standby shows the run's attempts as they were in the backup, so the summary mentions the
+                // standby.
                 if core.state().is_standby() && run.elements.counts().placed > 0 {
                     let audience = Audience::new(core.state(), &user, &workspace, core.state().owner(id));
                     summary = format!("{summary}; {}", audience.describe(&Blocker::Standby));
@@ -78,7 +79,7 @@ pub(crate) async fn explain(
     let has_share = waits_for_plain_share(&cluster, id);
     let mut advice = run_blocking(move || Ok::<Advice, ApiError>(advise(fork, id, &query))).await?;
     if has_share {
-        // A smaller share does not help a run that waits for its earliest start or for a booking.
+        // A smaller share does not help a run that waits for its earliest start time or for a booking.
         let is_by_calendar =
             |reason: &Blocker| matches!(reason, Blocker::Deferred { .. } | Blocker::Booked { .. });
         notes.extend((!advice.reasons.iter().any(is_by_calendar)).then(|| PLAIN_SHARE.to_owned()));
@@ -119,7 +120,8 @@ pub(crate) fn view(advice: &Advice, audience: &Audience<'_>) -> AdviceView {
     let reason = |blocked: &Blocker| Reason {
         text: audience.describe(blocked),
         hint: audience.adapt_hint(blocked).map(|hint| hint.text),
-        // Programs of earlier releases get the action whatever their role, and the portal disables its button.
+        // Send the action whatever the caller's role, as clients of earlier releases expect. The portal disables the
+        // button itself.
         action: blocked.hint().and_then(|hint| hint.action).map(|action| json!(action)),
         details: json!(blocked),
     };

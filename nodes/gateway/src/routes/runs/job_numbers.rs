@@ -43,7 +43,8 @@ pub(crate) async fn reserve(
     if !(1..=agreed::ELEMENTS).contains(&count) {
         return Err(bad_request(format!("`count` must be 1 to {}", agreed::ELEMENTS)).at("count"));
     }
-    // The clock keeps the numbers rising when the runs of earlier jobs have been removed.
+    // Derive a lower bound from the clock, so that numbers keep increasing after the runs of earlier jobs have been
+    // deleted.
     let by_clock =
         NUMBERS.start + ((wall().0 / 1_000_000).saturating_sub(1_700_000_000) % 1_000_000_000) as u32;
     let lowest = app.read(|core| find_number_after_newest(core.state())).await?.unwrap_or(0).max(by_clock);
@@ -54,7 +55,7 @@ pub(crate) async fn reserve(
     loop {
         let first = {
             let mut next = locked(&app.next_job_number);
-            // At the end of the range, the numbers begin again.
+            // Wrap around at the end of the range.
             let first = if NUMBERS.contains(&*next) { *next } else { by_clock };
             *next = first + count;
             first

@@ -46,7 +46,7 @@ pub(crate) async fn lend(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    // The search reads all children. It works on a fork, so that it does not block the core.
+    // The search reads all children, so it runs on a fork to avoid blocking the core.
     let state = app.read(|core| core.state().fork()).await?;
     let named = state.find_run(&scope.name(), &name).map(|(run, _)| run);
     let is_of_run =

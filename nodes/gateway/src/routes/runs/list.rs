@@ -85,7 +85,7 @@ async fn list_sorted(
     let skipped = usize::try_from(parameters::parse_cursor(cursor)?.unwrap_or(0)).unwrap_or(usize::MAX);
     let end = skipped.saturating_add(limit);
     let page = history_view::query(app, move |history| {
-        // One run more than requested shows whether there is a next page.
+        // Fetch one extra run to find out whether there is a next page.
         let ids = selected.sort_runs(history, &states, &sort, end.saturating_add(1))?;
         let next_cursor = (ids.len() > end).then(|| end.to_string());
         let ids: Vec<RunId> = ids.into_iter().skip(skipped).take(limit).collect();
@@ -107,12 +107,12 @@ async fn list_newest(
     let mut next = cursor.map_err(|error| problem::bad_request(error.to_string()))?;
     let search = RunSearch::new(app, caller, query, &wanted).await?;
     let mut found = Vec::new();
-    // One run more than requested shows whether there is a next page.
+    // Fetch one extra run to find out whether there is a next page.
     while found.len() <= limit {
         let missing = limit + 1 - found.len();
         let rows = search.next_rows(next, missing).await?;
         let runs = with_states(app, rows.items).await?;
-        // States can have changed since the search.
+        // Filter again, because run states may have changed since the search.
         found.extend(runs.into_iter().filter(|(_, run)| wanted.is_empty() || wanted.contains(&run.state)));
         next = rows.next;
         if next.is_none() {

@@ -143,7 +143,7 @@ pub(crate) async fn logs(
     let tails: Vec<RunLogTail> = streams.iter().map(tail).collect();
     drop(output);
     if query.follow {
-        // Both streams at once, in the order of printing.
+        // Tail both streams concurrently, so that output arrives in the order in which it was printed.
         for tail in tails {
             actix_web::rt::spawn(tail.run());
         }
@@ -211,7 +211,7 @@ fn as_text(output: LogOutput) -> Option<io::Result<Bytes>> {
     match output {
         LogOutput::Bytes { bytes, .. } => Some(Ok(bytes)),
         LogOutput::Attempt { .. } => None,
-        // The body breaks off without its regular end, so that the client knows that something is missing.
+        // Abort the body instead of ending it normally, so that the client knows that the log is incomplete.
         LogOutput::Failed(problem) => Some(Err(io::Error::other(problem.to_string()))),
         LogOutput::Moved => Some(Err(io::Error::other("leadership has moved"))),
     }

@@ -53,7 +53,7 @@ pub(crate) async fn cancel(
 ) -> ApiResult {
     let mut runs = resolve_selectors(&app, &caller, query.into_inner(), &chosen).await?;
     let state = app.read(|core| core.state().fork()).await?;
-    // Runs that wait come first, or they would start on the nodes that the others leave.
+    // Cancel queued runs first, or they would start on the nodes that the running ones free up.
     runs.sort_by_cached_key(|(_, which)| {
         let counts = state.find_run(&which.workspace, &which.run).map(|(_, run)| run.elements.counts());
         counts.filter(|counts| counts.placed > 0).map(|counts| counts.waiting == 0)

@@ -142,13 +142,13 @@ async fn step_notes(app: &App, pipeline: RunId, plan: &PipelinePlan) -> ApiResul
 fn find_producing_run(core: &Core, pipeline: RunId, position: u32) -> Option<LiveRun> {
     let state = core.state();
     let step = state.trees().step_at(pipeline, position)?;
-    let own = state.run(step)?;
+    let step_run = state.run(step)?;
     let (id, run) = match &state.trees().step(step)?.reused_from {
-        // The original may be deleted, and a later run may have its name.
+        // The reused run may have been deleted, and a later run may have taken its name.
         Some(original) => {
-            state.find_run(state.workspace_name(own.workspace), original).filter(|(id, _)| *id < step)?
+            state.find_run(state.workspace_name(step_run.workspace), original).filter(|(id, _)| *id < step)?
         }
-        None => (step, own),
+        None => (step, step_run),
     };
     Some(LiveRun::of(core, id, run))
 }

@@ -41,7 +41,8 @@ pub(crate) async fn load_as_template(app: &App, workspace: &str, name: &str) -> 
         if let Some(count) = count_elements(&run).filter(|_| job["tidegate"]["array"].is_null()) {
             job["tidegate"]["array"] = format!("0-{}", count - 1).into();
         }
-        // The caller may replace the code, which must not get the file times of the old code.
+        // Drop the file times, because the caller may replace the code, and new code must not get the times of the old
+        // code.
         if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
             settings.shift_remove("code_times");
         }
@@ -66,7 +67,7 @@ fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
         run.settings.attempts.code_times.map(|blob| ContentAddress::Blob(blob.into()).to_string());
     job.tidegate.keep_files = settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
     job.tidegate.class = settings.class;
-    // These include what the constraint of a batch script has become.
+    // These requirements include those that were translated from a batch script's constraint.
     job.tidegate.require.extend(settings.require);
     job.tidegate.machines = settings.machines;
     job.tidegate.exclude_machines = settings.exclude_machines;
@@ -79,7 +80,7 @@ fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     if settings.same_gpu_model {
         job.tidegate.same_gpu_model = Some(true);
     }
-    // The copy gets the default of its own pool, which may be another.
+    // Omit a time limit that was the pool's default, because the copy may go to a pool with a different default.
     if let Some(timeout) = settings.timeout.filter(|_| find_default_time(run, &job).is_none()) {
         job.limits.get_or_insert_default().timeout = Some(timeout);
     }
@@ -108,7 +109,7 @@ async fn restore_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<Va
     if let Some(Value::Object(settings)) = keys.get_mut("tidegate") {
         settings.retain(|key, _| key != "hold" && key != "begin");
     }
-    // The request may have named another experiment than the document.
+    // The request may have named a different experiment than the pipeline document.
     if let Some(experiment) = shown.get("experiment_name") {
         keys.insert("experiment_name".to_owned(), experiment.clone());
     }

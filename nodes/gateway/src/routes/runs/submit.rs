@@ -64,7 +64,7 @@ pub(crate) async fn queue_run(
     let known = matches!(outcome, Outcome::Submitted { known: true, .. });
     tracing::debug!(run = %name, %workspace, known, "submission accepted");
     if let Outcome::Submitted { run, known: true } = outcome {
-        // No refusal: released programs repeat a submission under another user's token.
+        // Only warn, because released clients may repeat a submission with another user's token.
         let owner = app.read(move |core| core.state().owner(run).to_owned()).await?;
         if !principal::covers(caller.user(), &owner) {
             warnings

@@ -74,7 +74,7 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery
     };
     let jobs: BTreeSet<RunId> = runs.iter().filter_map(|run| run.job.as_ref().map(|job| job.run)).collect();
     let jobs = app.read(|core| {
-        // The elements of an array share their job, so it is read once.
+        // The elements of an array share one job, so each job is read only once.
         let live = |id| Some((id, LiveRun::of(core, id, core.state().run(id)?)));
         jobs.into_iter().filter_map(live).collect::<BTreeMap<_, _>>()
     });

@@ -58,7 +58,7 @@ pub(crate) async fn get_tree(
     let end = skipped.saturating_add(limit);
     let page = run_blocking(move || {
         let mut first = Vec::new();
-        // One item more than requested shows whether there is a next page.
+        // Fetch one extra item to find out whether there is a next page.
         walk(&state, &plans, root, 1, end.saturating_add(1), &mut first);
         let next_cursor = (first.len() > end).then(|| end.to_string());
         ApiResult::Ok((first.into_iter().skip(skipped).take(limit).collect::<Vec<_>>(), next_cursor))
@@ -134,12 +134,12 @@ async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiRe
     });
     let known = live.into_iter().zip(rows.await?).zip(costs::load_for_runs(app, runs).await?);
     for ((_, view), ((live, row), cost)) in page.iter_mut().filter(|(run, _)| run.is_some()).zip(known) {
-        // Retrying a step that was refused removes its run.
+        // The run may be missing, because retrying a refused step removes its run.
         let Some((live, (row, attempt))) = live.zip(row) else { continue };
         let mut run = summary(&live, &row);
         view.run_started_at.clone_from(&run.started_at);
         view.run_ended_at.clone_from(&run.ended_at);
-        // The time of the last attempt, without the pause before a retry.
+        // Show the times of the last attempt only, which excludes the pause before a retry.
         if run.count == 1 && !run.pool.is_empty() {
             let last = row.report.as_ref().filter(|_| run.state.is_over());
             run.started_at = last.map(|last| last.started).or(live.started).and_then(Timestamp::of);

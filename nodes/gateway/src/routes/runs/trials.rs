@@ -133,7 +133,7 @@ async fn build_views(
                     row.ended.filter(|_| view.state != TrialState::Queued).and_then(Timestamp::of);
                 if view.state == TrialState::Failed {
                     view.result = row.reason.or(row.report.map(|report| match report.end {
-                        // In a sweep, `limits.timeout` is that of all trials.
+                        // Do not mention `limits.timeout`, which in a sweep is the limit for all trials together.
                         End::TimedOut => "ran longer than the time limit of a trial".to_owned(),
                         end => hide_passwords(&end.to_string()).into_owned(),
                     }));

@@ -80,7 +80,7 @@ pub(crate) async fn wait(
     let name = name.into_inner();
     let known = options.state.as_deref().map(RunState::from_str).transpose()?;
     let (run, first) = live_view::load_status(&app, workspace.clone(), name.clone()).await?;
-    // Created before the status is read again, so that no change is missed.
+    // Create the watcher before reading the status again, so that no change is missed.
     let mut watcher = RunWatcher::new(&app.controller, run);
     if sse::are_wanted(&request) {
         return Ok(events(app, watcher, workspace, name));
@@ -103,7 +103,7 @@ pub(crate) async fn wait(
         };
         tokio::select! {
             changed = timeout_at(until, change) => if changed == Ok(false) { break },
-            // The relay answers the request anew when it has asked the next leader.
+            // On this error, the relay retries the request with the next leader.
             () = &mut leadership_moved => return Err(Refusal::NotLeader.into()),
         }
     }

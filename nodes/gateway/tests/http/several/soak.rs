@@ -30,7 +30,8 @@ fn disconnected_log_readers_release_their_streams_and_excess_ones_are_refused() 
     // The run never prints anything.
     let mut following: Vec<_> = (0..1024).map(|_| follow().unwrap()).collect();
     assert!(matches!(follow().err(), Some(ForwardError::Crowded)));
-    // What the follower answers itself, and streams between controllers such as for blobs, have their own limits.
+    // Requests that the follower serves itself, and other streams between controllers such as blob transfers, have
+    // separate limits.
     assert_eq!(follower.get("/status").status, 200);
     let content = b"a blob";
     let leads = cluster.server(leader);

@@ -122,7 +122,7 @@ impl DialectState {
             return self.authorize(parse(query));
         }
         let mut form = parse(body);
-        // The device endpoints of Dex and of Entra ID read only the form.
+        // The device endpoints of Dex and Entra ID ignore basic authentication and read only the form.
         if let Some(basic) = basic.filter(|_| path == "/token" || self.dialect == Keycloak) {
             let pair =
                 String::from_utf8(BASE64.decode(&basic.as_bytes()["Basic ".len()..]).unwrap()).unwrap();
@@ -168,7 +168,7 @@ impl DialectState {
             Keycloak if field(&request, "code_challenge_method") != "S256" => {
                 return refuse(400, "invalid_request", "Missing parameter: code_challenge_method");
             }
-            // Dex hands out a code even if nobody can complete it.
+            // Dex issues a device code even if the sign-in can never be completed.
             Dex if field(&request, "client_secret") != SECRET => "stuck".to_owned(),
             _ => self.store("device", MockGrant { request, is_device: true }),
         };
@@ -185,7 +185,7 @@ impl DialectState {
         let grant = self.grants.get(code).cloned();
         let is_public = self.dialect == Entra && grant.as_ref().is_some_and(|grant| grant.is_device);
         match field(form, "client_secret") {
-            // Entra ID also tells a public client that its token is revoked.
+            // Entra ID reports a revoked token even to a public client, which sends no secret.
             "" if is_public || (self.dialect == Entra && grant.is_none()) => {}
             _ if is_public => return refuse(401, "invalid_client", "AADSTS700025"),
             SECRET => {}
@@ -211,7 +211,7 @@ impl DialectState {
             claims["groups"] = json!(self.groups);
         }
         let has_id_token = self.dialect != Entra || !is_refresh || field(form, "scope").contains("openid");
-        // Dex keeps one refresh token for each person and client.
+        // Dex keeps only one refresh token per user and client.
         self.grants
             .retain(|known, _| known != code && !(self.dialect == Dex && known.starts_with("refresh")));
         let id_token = has_id_token.then(|| signed(&self.key, "ES256", &claims));

@@ -67,7 +67,8 @@ fn sign_in_renew_and_revoke(dialect: IssuerDialect) {
     let server = TestGateway::with_sign_in(rig.settings.clone());
     let in_browser = granted(&rig.sign_in(&server, Some(PORTAL)), "token");
     let on_device = granted(&rig.sign_in(&server, None), "token");
-    // Dex has revoked the first sign-in by itself. Without that one, only a renewal of the second can bring the new groups.
+    // Revoke the browser sign-in, which Dex has already done by itself. Then only a renewal of the device sign-in can
+    // fetch the new groups.
     if dialect != Dex {
         rig.issuer.lock().revoke_browser_grants();
     }

@@ -26,7 +26,7 @@ fn random_requests_get_described_answers() {
         .arg("--no-color")
         .arg("--config-file")
         .arg(&settings)
-        // With several workers it can crash: the parser of Python 3.11 is not thread-safe.
+        // Use one worker, because the parser of Python 3.11 is not thread-safe and can crash with several.
         .args(["run", "--continue-on-failure", "--workers", "1", "--request-timeout", "60"])
         .args(["--max-time", &(60 * MINUTES).to_string(), "--checks", CHECKS])
         .args(["--header", &format!("Authorization: Bearer {TOKEN}")])

@@ -102,7 +102,7 @@ fn a_restricted_token_cannot_gain_the_role_of_its_user() {
         }
     }
     assert_eq!(ci.send("POST /users/ann:contributor/token", &Value::Null).0, 404);
-    // A child would execute with the rights of its parent's owner.
+    // A child run would execute with the permissions of its parent's owner.
     let mut child = job();
     child["parent_job_name"] = json!("a");
     assert!(ci.send("POST /runs", &json!({"job": child})).1.to_string().contains("belongs to ann"));

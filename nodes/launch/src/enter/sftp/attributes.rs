@@ -64,7 +64,7 @@ impl Attributes {
         if let Some((user, group)) = self.owner {
             chown(path, Some(user), Some(group))?;
         }
-        // A file that cannot be opened can still get permissions, with which it can.
+        // Set the permissions before opening the file, because it may only become accessible through them.
         if let Some(mode) = self.permissions {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }
@@ -100,7 +100,8 @@ fn date(seconds: u32) -> String {
     let is_recent = time(seconds).elapsed().is_ok_and(|ago| ago < HALF_YEAR);
     let form = if is_recent { c"%b %e %H:%M" } else { c"%b %e  %Y" };
     let mut text = [0_u8; 32];
-    // SAFETY: zeros are a valid `tm`, all pointers are to values that live through the calls, and the size is that of the text.
+    // SAFETY: all zeros is a valid `tm`, all pointers refer to values that outlive the calls, and the size is that of
+    // the buffer.
     let length = unsafe {
         let mut parts: libc::tm = std::mem::zeroed();
         libc::localtime_r(&seconds.into(), &raw mut parts);

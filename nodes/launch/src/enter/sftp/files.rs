@@ -17,7 +17,7 @@ use super::{
     attributes::{Attributes, describe, long_name},
 };
 
-// The types of requests.
+// SFTP request types.
 const OPEN: u8 = 3;
 const CLOSE: u8 = 4;
 const READ: u8 = 5;
@@ -38,7 +38,7 @@ const READLINK: u8 = 19;
 const SYMLINK: u8 = 20;
 const EXTENDED: u8 = 200;
 
-// The flags of `OPEN`.
+// Flags of the SFTP `OPEN` request.
 const FLAG_READ: u32 = 1;
 const FLAG_WRITE: u32 = 2;
 const FLAG_APPEND: u32 = 4;
@@ -46,7 +46,7 @@ const FLAG_CREATE: u32 = 8;
 const FLAG_TRUNCATE: u32 = 0x10;
 const FLAG_EXCLUSIVE: u32 = 0x20;
 
-// The types of replies.
+// SFTP reply types.
 const HANDLE: u8 = 102;
 const DATA: u8 = 103;
 const NAME: u8 = 104;
@@ -124,14 +124,14 @@ impl Files {
             RENAME => {
                 let from = read_path(reader)?;
                 let to = read_path(reader)?;
-                // Unlike the extension, this must not replace a file.
+                // Unlike the POSIX rename extension, a plain `RENAME` must not replace an existing file.
                 if fs::symlink_metadata(to).is_ok() {
                     return Err(io::ErrorKind::AlreadyExists.into());
                 }
                 to_reply(fs::rename(from, to))
             }
             READLINK => Ok(one_name(fs::read_link(read_path(reader)?)?.as_os_str())),
-            // OpenSSH sends the target first, although the draft names the link first.
+            // OpenSSH sends the target first, although the SFTP draft specifies the link path first.
             SYMLINK => to_reply(symlink(read_path(reader)?, read_path(reader)?)),
             EXTENDED => self.handle_extension(reader),
             _ => Err(io::ErrorKind::Unsupported.into()),
@@ -159,7 +159,7 @@ impl Files {
             .append(has(FLAG_APPEND))
             .truncate(has(FLAG_TRUNCATE) && has(FLAG_WRITE))
             .mode(mode);
-        // Exclusive creation is of no use without creation.
+        // The exclusive flag is meaningful only together with the create flag.
         options.create(has(FLAG_CREATE)).create_new(has(FLAG_CREATE) && has(FLAG_EXCLUSIVE));
         Ok(self.keep(Handle::File(options.open(path)?)))
     }
@@ -192,7 +192,7 @@ impl Files {
                     None => break,
                 },
             };
-            // A file that was deleted meanwhile is left out.
+            // Skip files that were deleted since the directory was listed.
             if let Ok(found) = fs::symlink_metadata(path.join(&name)) {
                 names = describe_name(names, &name, &found);
                 count += 1;
@@ -246,6 +246,6 @@ fn resolve_path(path: &Path) -> io::Result<Reply> {
 
 fn one_name(name: &OsStr) -> Reply {
     let name = name.as_bytes();
-    // No attributes: clients do not read them here.
+    // Send empty attributes, because clients ignore them in this reply.
     Reply::Message(NAME, Message::default().u32(1).bytes(name).bytes(name).u32(0))
 }

@@ -50,7 +50,7 @@ impl ChannelOutput {
     /// Sends `bytes` as output, waiting for the client's window as needed. Returns `false` if the channel is closed.
     pub(super) async fn print(&self, is_error: bool, bytes: &[u8]) -> bool {
         for chunk in bytes.chunks(self.chunk_size) {
-            // A piece is far shorter than `u32` can count.
+            // The cast cannot truncate, because a chunk is far smaller than `u32::MAX`.
             let Ok(permits) = self.window.acquire_many(chunk.len() as u32).await else { return false };
             permits.forget();
             if !self.send_event(ChannelEvent::Output { is_error, bytes: chunk.to_vec() }).await {

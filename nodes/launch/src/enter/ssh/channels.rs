@@ -17,7 +17,7 @@ use super::{
     packets::Outgoing,
 };
 
-// Message numbers, from RFC 4250.
+// SSH message numbers, from RFC 4250.
 const SERVICE_REQUEST: u8 = 5;
 const SERVICE_ACCEPT: u8 = 6;
 const USERAUTH_REQUEST: u8 = 50;
@@ -73,7 +73,7 @@ impl Channels {
         let mut reader = SshValues(message);
         match reader.byte()? {
             SERVICE_REQUEST => out.push(&Message::new(SERVICE_ACCEPT).bytes(reader.read_bytes()?).0),
-            // A controller has let this client in, so any login succeeds.
+            // A controller has already authenticated this client, so accept any login.
             USERAUTH_REQUEST => out.push(&Message::new(USERAUTH_SUCCESS).0),
             GLOBAL_REQUEST => {
                 reader.read_bytes()?;
@@ -234,7 +234,7 @@ impl Channel {
 
     fn give(&self, input: ChannelInput) {
         if let Some(to) = &self.input {
-            // Fails only if the task has ended, which the client hears.
+            // Sending fails only if the channel's task has ended, and the client is notified of that.
             let _ended = to.send(input);
         }
     }

@@ -67,7 +67,7 @@ fn start(setup: CommandSetup, request: SessionRequest) -> io::Result<(Child, Com
         command.env(env_vars::TERM, name);
     }
     let mut command = Command::from(command);
-    // SAFETY: only system calls.
+    // SAFETY: the closure makes only system calls.
     unsafe { command.pre_exec(move || begin_session(has_terminal)) };
     Ok((command.spawn()?, stdio))
 }
@@ -86,7 +86,7 @@ async fn attend(
     let listening = async {
         let mut chunks = Some(chunks);
         while let Some(next) = input.recv().await {
-            // Each fails only if the command has just ended.
+            // Ignore errors: each of these calls fails only if the command has just exited.
             match next {
                 ChannelInput::Data(chunk) => drop(chunks.as_ref().map(|chunks| chunks.send(chunk))),
                 ChannelInput::End => chunks = None,
@@ -94,12 +94,12 @@ async fn attend(
                 ChannelInput::Signal(name) => drop(signal(&name)),
                 ChannelInput::OutputClosed => {
                     output_closed.notify_one();
-                    // A terminal causes no SIGPIPE.
+                    // Writing to a terminal never raises SIGPIPE, so send SIGHUP instead.
                     drop(terminal.as_ref().map(|_| signal("HUP")));
                 }
             }
         }
-        // As when a terminal closes.
+        // The channel has closed, so send SIGHUP, as a closing terminal does.
         let _ended = signal("HUP");
         std::future::pending::<()>().await;
     };
@@ -116,7 +116,7 @@ async fn attend(
         let copying =
             copy_output(from, ended.clone(), async move |chunk| output.print(is_error, &chunk).await);
         async move {
-            // The pipe is closed then, so the command gets SIGPIPE, as under sshd.
+            // When the client closes the output, close the pipe, so that the command gets SIGPIPE, as under sshd.
             tokio::select! {
                 () = copying => {}
                 () = output_closed.notified(), if !is_error => {}

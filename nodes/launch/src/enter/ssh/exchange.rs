@@ -57,7 +57,7 @@ pub(super) fn offer() -> io::Result<Vec<u8>> {
     SystemRandom::new()
         .fill(&mut cookie)
         .map_err(|_| io::Error::other("the system gives no random numbers"))?;
-    // The checksums are not used: the cipher has its own.
+    // The advertised MAC algorithms are never used, because the ciphers authenticate packets themselves.
     let ciphers = CIPHERS.join(",");
     let lists =
         [EXCHANGE, HOST_KEY, &ciphers, &ciphers, "hmac-sha2-256", "hmac-sha2-256", "none", "none", "", ""];
@@ -129,7 +129,7 @@ pub(super) fn reply_to_init(
             .try_into()
             .map_err(|_| wrong("the keys have another length"))
     };
-    // Each direction has the first cipher of the client's list that this server knows.
+    // Each direction uses the first cipher in the client's list that this server supports.
     let (lists, _) = parse_name_lists(&greetings.offers[0])?;
     let cipher = |list: &str, key: u8, nonce: u8| {
         let name = list.split(',').find(|name| CIPHERS.contains(name)).unwrap_or(CHACHA);

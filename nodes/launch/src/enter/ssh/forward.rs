@@ -62,7 +62,7 @@ async fn pass(
     tokio::pin!(receiving, sending);
     tokio::select! {
         () = &mut receiving => drop(sending.await),
-        // An error means that the channel or the connection is gone, and both directions with it.
+        // A send error means that the channel or the connection has closed, so stop receiving too.
         sent = &mut sending => if sent.is_ok() { receiving.await },
     }
 }
@@ -80,7 +80,7 @@ async fn send(
                 output.send_event(ChannelEvent::Taken(chunk.len())).await;
             }
             ChannelInput::End => return to.shutdown().await,
-            // Only sessions have these.
+            // These inputs apply only to session channels.
             ChannelInput::Resize(_) | ChannelInput::Signal(_) | ChannelInput::OutputClosed => {}
         }
     }

@@ -39,7 +39,7 @@ impl Incoming {
     /// Reads the client's first line, without its line ending. Returns `None` if the line is not complete yet.
     pub(super) fn read_first_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let Some(end) = self.bytes.iter().position(|byte| *byte == b'\n') else {
-            // RFC 4253 allows 255 characters.
+            // RFC 4253 limits the identification line to 255 characters.
             return if self.bytes.len() > 255 { Err(wrong("this is no SSH client")) } else { Ok(None) };
         };
         let mut line: Vec<u8> = self.bytes.drain(..=end).collect();
@@ -102,7 +102,8 @@ impl Outgoing {
     }
 
     pub(super) fn push(&mut self, content: &[u8]) -> io::Result<()> {
-        // The length itself is not encrypted with the rest, and then does not count for the block.
+        // With a cipher, the length field is not encrypted with the rest of the packet, so it does not count toward
+        // block alignment.
         let counted = 1 + content.len() + if self.key.is_some() { 0 } else { LENGTH_BYTES };
         let block = self.key.as_ref().map_or(BLOCK, PacketCipher::block);
         let padding = MIN_PADDING + (block - (counted + MIN_PADDING) % block) % block;

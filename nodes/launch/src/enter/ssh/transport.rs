@@ -74,7 +74,7 @@ impl Transport {
                     self.is_exchanging = false;
                 }
                 DISCONNECT => return Err(io::ErrorKind::ConnectionReset.into()),
-                // To be ignored, and what the client has not understood.
+                // Skip the IGNORE, UNIMPLEMENTED and DEBUG messages.
                 2..=DEBUG => {}
                 _ if self.connection.is_none() => return Err(wrong("the client has not agreed on keys")),
                 _ => return Ok(Some(message)),

@@ -82,7 +82,8 @@ impl SlurmAllocation {
     }
 
     pub(super) fn read() -> io::Result<Self> {
-        // A command that enters the run lacks the variable, but starts in the working folder of the attempt.
+        // A command that enters a running job lacks `TIDEGATE_RANKS_FOLDER`, but starts in the attempt's working
+        // directory.
         let find_entered = || {
             Some(env::current_dir().ok()?.parent()?.to_owned())
                 .filter(|attempt| attempt.join(FOLDER).is_dir())
@@ -92,7 +93,7 @@ impl SlurmAllocation {
             .or_else(find_entered)
             .ok_or_else(|| io::Error::other("this works only within a batch script"))?;
         let mut job: Self = plan::read(&attempt.join(FOLDER).join(FILE))?;
-        // Only the first instance knows the host names, but a task on another one has got them from `srun`.
+        // Only the first instance knows the host names, but tasks on other instances receive them from `srun`.
         if let Ok(list) = env::var(env_vars::SLURM_JOB_NODELIST)
             && job.plan.instance > 0
             && list.split(',').count() == job.nodes.len()
@@ -127,14 +128,15 @@ impl SlurmAllocation {
         let programs = self.folder.join("bin");
         fs::create_dir_all(&programs)?;
         let first = programs.join("srun");
-        // Other shells than bash drop the functions that a script has exported.
+        // Prefer bash as the interpreter, because other shells drop the functions that the script has exported.
         fs::write(&first, format!("#!{}\n{}", shell_program(), include_str!("programs.sh")))?;
         fs::set_permissions(&first, fs::Permissions::from_mode(0o755))?;
         for other in PROGRAMS.split(' ').map(|name| programs.join(name)) {
-            // Not all file systems have hard links.
+            // Fall back to a copy on file systems without hard links.
             fs::hard_link(&first, &other).or_else(|_| fs::copy(&first, &other).map(drop))?;
         }
-        // Bash then finds them even after `module load` or `conda activate` has put an MPI first.
+        // Export the wrappers as bash functions, so that they win even after `module load` or `conda activate` puts
+        // another MPI first in `PATH`.
         for name in ["mpirun", "mpiexec"].iter().filter(|_| self.plan.instances() > 1) {
             let function = format!("() {{ \"${TIDEGATE_RANKS_FOLDER}/{FOLDER}/bin/{name}\" \"$@\"; }}");
             self.variables.insert(format!("BASH_FUNC_{name}%%"), function);
@@ -142,7 +144,8 @@ impl SlurmAllocation {
         if env::var_os(MODULE_FUNCTION).is_none()
             && let Some(profile) = MODULE_PROFILES.iter().find(|profile| Path::new(profile).exists())
         {
-            // Lmod's profile does nothing within a job of Slurm, where it expects the function of the submitting shell.
+            // Clear `SLURM_NODELIST`: inside a Slurm job, Lmod's profile does nothing and expects `module` to be
+            // inherited from the submitting shell.
             let function = format!(
                 "() {{ local -; set +eu; unset -f module; SLURM_NODELIST= . {profile}; module \"$@\"; }}"
             );

@@ -50,7 +50,8 @@ pub(super) struct ScriptStart {
 
 impl ScriptStart {
     pub(super) fn read(job: &SlurmAllocation) -> io::Result<Self> {
-        // Read the variables from the launcher's process: they may hold secrets, so they are in no file.
+        // Read the variables from the launcher's process. They may contain secrets, so they are never written to a
+        // file.
         let text = fs::read(format!("/proc/{}/environ", job.launcher))?;
         let text = String::from_utf8_lossy(&text);
         let all = text.split('\0').filter_map(|entry| entry.split_once('='));
@@ -84,7 +85,8 @@ impl ScriptStart {
             let value = match (from.variables.get(&name), self.variables.get(&name)) {
                 _ if from.paths.contains(&value) => self.adopt_text(from, &value),
                 (Some(theirs), own) if *theirs == value => own?.clone(),
-                // A list such as the PATH, to which the script has added.
+                // The script may have extended a path list such as `PATH`, so keep its additions around this instance's
+                // own value.
                 (Some(theirs), Some(own)) if theirs.starts_with('/') => {
                     value.split(theirs).map(|part| self.adopt_text(from, part)).collect::<Vec<_>>().join(own)
                 }

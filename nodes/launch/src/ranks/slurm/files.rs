@@ -22,7 +22,7 @@ pub(super) fn file_name(pattern: &str, variables: &Variables) -> String {
                 Some([get("_JOB_ID"), get("_STEP_ID")].into_iter().flatten().collect::<Vec<_>>().join("."))
             }
             Some('A') => get("_ARRAY_JOB_ID").or(get("_JOB_ID")),
-            // Slurm's number for "none".
+            // Slurm uses this number when there is no array task id.
             Some('a') => get("_ARRAY_TASK_ID").or(Some("4294967294".to_owned())),
             Some('s') => get("_STEP_ID").or(Some("batch".to_owned())),
             Some('x') => get("_JOB_NAME"),

@@ -22,7 +22,7 @@ pub(super) fn format(job: &SlurmAllocation, elapsed: Duration) -> String {
         _ if files.read_report().is_requeued => " DUE TO JOB REQUEUE",
         Some("preempted") => " DUE TO PREEMPTION",
         Some("stalled") => " DUE TO A STALL",
-        // The keeper stops a run at its limit without a notice.
+        // The keeper writes no notice when it stops a run at its time limit.
         None if !limit.is_zero() => " DUE TO TIME LIMIT",
         Some("gang") if !limit.is_zero() && elapsed + NEAR_LIMIT >= limit => " DUE TO TIME LIMIT",
         None => "",

@@ -35,7 +35,7 @@ pub(super) fn list_for_instances(plan: &RanksPlan, hosts: &[String]) -> Vec<Stri
     let host = host_name();
     let uses_name = plan.instances() == 1 || is_on_one_host(plan) && !addresses_of(&host).is_empty();
     let name = |(instance, address): (u32, &String)| match address.as_str() {
-        // All loopback addresses lead to this host, so local instances can have one each.
+        // All loopback addresses reach this host, so give each local instance its own.
         "127.0.0.1" if instance > 0 => {
             Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + instance).to_string()
         }

@@ -59,7 +59,7 @@ fn spawn(job: &SlurmAllocation) -> Result<StartedScript, SlurmError> {
     let mut output = settings.output.as_deref();
     let mut folder = PathBuf::new();
     if let Some(named) = &settings.chdir {
-        // Only a directory that can be entered has the entry `.`.
+        // Appending `/.` makes the check fail unless the path is a directory that can be entered.
         folder = fs::metadata(format!("{named}/."))
             .and_then(|_| fs::canonicalize(named))
             .map_err(|error| SlurmError::Path { path: format!("--chdir={named}"), error })?;
@@ -76,7 +76,7 @@ fn spawn(job: &SlurmAllocation) -> Result<StartedScript, SlurmError> {
     let error_file = open(error);
     let for_last_line = error_file.as_ref().or(output_file.as_ref()).map(File::try_clone).transpose()?;
     let ((stdout, to_stdout), (stderr, to_stderr)) = (io::pipe()?, io::pipe()?);
-    // One pipe keeps the order of the lines in the file.
+    // If stdout and stderr go to the same file, use one pipe for both to preserve the order of the lines.
     let to_stderr =
         Some(to_stderr).filter(|_| output.is_none() || error.is_some()).unwrap_or(to_stdout.try_clone()?);
     let args = build_command_line(job, &variables[PATH])?;
@@ -110,10 +110,11 @@ async fn run(
     let mut copies = std::pin::pin!(copies);
     let copied = match stop.wait_for(timeout(REST, &mut copies)).await {
         Ok(copied) => copied,
-        // A shell ends at once when the run is stopped, but its programs have the grace period.
+        // A shell exits at once when the run is stopped, but its children may use the grace period, so keep copying
+        // their output.
         Err(_) if stop.line.is_some() => stop.wait_for(copies).await,
         Err(_) => {
-            // Programs read the last line of the output file, so this goes only to the run's log.
+            // Print the warning only to the run's log, because tools parse the last line of the output file.
             eprintln!(
                 "tidegate: warning: the script has left processes in the background, which are killed now; to let \
                  them finish, end it with `wait`"
@@ -196,7 +197,8 @@ fn build_command_line(job: &SlurmAllocation, path: &str) -> io::Result<Vec<Strin
     let text = String::from_utf8_lossy(&script);
     let file = job.folder.join("slurm_script");
     let first = text.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or(shell);
-    // The profile of a login shell may replace the PATH. The first line has done its work, so it can restore the run's.
+    // A login shell's profile may replace `PATH`. The shebang has already been parsed, so use the first line to restore
+    // the run's `PATH`.
     let is_login = ["bash -l", "bash --login"].iter().any(|shell| first.contains(shell));
     let restore =
         if is_login { format!("PATH='{}':$PATH ", path.replace('\'', r"'\''")) } else { String::new() };

@@ -64,12 +64,13 @@ pub(super) async fn hold(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
     let mut code = 128 + libc::SIGHUP;
     loop {
         tokio::select! {
-            // The script outlasts the caller's process, which would be killed when the run ends.
+            // Keep running until the caller disconnects, because the caller's process would be killed when the run
+            // ends.
             read = caller.read_u8() => match read {
                 Ok(byte) => code = byte.into(),
                 Err(_) => return Ok(RankEnd::Code(code)),
             },
-            // A caller that is gone is noticed by the next read.
+            // Ignore write errors: the next read detects that the caller is gone.
             _ = terminate.recv() => drop(caller.write_u8(0).await),
         }
     }
@@ -94,7 +95,7 @@ pub(super) async fn attach(job: &SlurmAllocation, command: &[String]) -> Result<
     let mut child = start(serde_json::from_str(&line).map_err(io::Error::other)?, command)?;
     let status = tokio::select! {
         status = child.wait() => status?,
-        // The run is being stopped. An interactive shell ignores SIGTERM.
+        // The run is being stopped. An interactive shell ignores SIGTERM, so it gets SIGHUP.
         _ = script.read_u8() => {
             send_signal(child.id(), if io::stdin().is_terminal() { libc::SIGHUP } else { libc::SIGTERM })?;
             child.wait().await?
@@ -104,7 +105,7 @@ pub(super) async fn attach(job: &SlurmAllocation, command: &[String]) -> Result<
         RankEnd::Code(code) => code,
         RankEnd::Signal(number) => 128 + number,
     };
-    // This fails only if the script was killed, and then the job has its result already.
+    // The write fails only if the script was killed, in which case the job already has its result.
     drop(script.write_u8(u8::try_from(code).unwrap_or(u8::MAX)).await);
     Ok(RankEnd::Code(code))
 }
@@ -120,7 +121,7 @@ pub(super) async fn join(job: &SlurmAllocation, command: &[String]) -> Result<Ra
 /// Starts a command, or the user's shell, with the input and outputs of this process.
 fn start(mut context: ScriptContext, command: &[String]) -> Result<Child, SlurmError> {
     context.limits.adopt()?;
-    // Ctrl-C and Ctrl-\ reach the whole process group, but only the command decides what they do.
+    // Ctrl-C and Ctrl-\ reach the whole process group. Ignore them here, so that only the command reacts.
     for kind in [SignalKind::interrupt(), SignalKind::quit()] {
         drop(signal(kind)?);
     }

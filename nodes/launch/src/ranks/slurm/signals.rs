@@ -17,7 +17,7 @@ pub(super) fn send(job: &SlurmAllocation, number: &str, target: &str) -> Result<
     for child in list_children(job.launcher.cast_signed()) {
         // A launcher's children are the script and the supervisors of tasks.
         if target != "steps" && job.plan.instance == 0 && !is_part(child, "task") {
-            // Launchers of 0.3.0 have a supervisor for the script too.
+            // Launchers of release 0.3.0 also run the script under a supervisor.
             let mut processes =
                 if is_part(child, "script") { list_children(child).collect() } else { vec![child] };
             if target == "full" {
@@ -26,7 +26,8 @@ pub(super) fn send(job: &SlurmAllocation, number: &str, target: &str) -> Result<
             receivers.extend(processes);
         }
         if target != "batch" {
-            // `mpirun` and its daemons stand between the launcher and the tasks of an MPI step.
+            // Search all descendants, because `mpirun` and its daemons sit between the launcher and the tasks of an MPI
+            // step.
             let mut below = vec![child];
             add_descendants(&mut below, &all);
             receivers.extend(below.into_iter().filter(|pid| is_part(*pid, "task")).flat_map(list_children));
@@ -34,7 +35,7 @@ pub(super) fn send(job: &SlurmAllocation, number: &str, target: &str) -> Result<
     }
     receivers.sort_unstable();
     receivers.dedup();
-    // `srun` would pass the signal on, and its tasks would get it twice.
+    // Skip our own helpers: `srun` would forward the signal, and its tasks would get it twice.
     receivers.retain(|pid| !["srun", "task", "signal"].iter().any(|part| is_part(*pid, part)));
     receivers.into_iter().try_for_each(|pid| send_signal(Some(pid.cast_unsigned()), number))?;
     Ok(RankEnd::SUCCESS)

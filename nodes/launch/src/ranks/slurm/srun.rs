@@ -61,7 +61,7 @@ struct RunningTask {
 
 pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd, SlurmError> {
     let limits = ShellLimits::read();
-    // Each CPU and each task takes descriptors.
+    // Raise the open file limit, because each CPU and each task needs file descriptors.
     let max = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: max, maximum: max }).map_err(io::Error::from)?;
     let input = match &step.input {
@@ -91,7 +91,7 @@ pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd,
     }
     let code = supervise(&step, running, received, read_input(input, events)).await?;
     Ok(match mpirun {
-        // It knows which rank failed first, and has ended the others.
+        // Prefer the exit status of `mpirun`, which knows which rank failed first and has killed the others.
         Some(mut mpirun) => mpirun.wait().await?.into(),
         None => RankEnd::Code(code),
     })
@@ -123,7 +123,7 @@ fn describe(
             ("NNODES STEP_NUM_NODES", Some(shares.len().to_string())),
             ("TASKS_PER_NODE STEP_TASKS_PER_NODE", Some(counts.clone())),
             ("STEP_NODELIST", Some(names.join(","))),
-            // The other instances do not know the host names.
+            // Pass the host names along, because only the first instance knows them.
             ("JOB_NODELIST NODELIST", Some(job.nodes.join(","))),
             ("STEP_ID STEPID", Some(id.to_string())),
             ("LAUNCH_NODE_IPADDR SRUN_COMM_HOST", Some(job.plan.own_address().to_owned())),
@@ -198,7 +198,7 @@ async fn accept(
             accepted = listener.accept(), if proofs.len() < server::UNPROVEN_MAX => {
                 proofs.spawn(timeout(CONNECT, prove(accepted?.0, key.clone())));
             }
-            // A connection without the key is closed.
+            // Close connections that do not prove knowledge of the key.
             Some(proof) = proofs.join_next() => if let Ok(Ok((Some(rank), link))) = proof? && rank < count {
                 links.insert(rank, link);
             },
@@ -210,7 +210,8 @@ async fn accept(
 
 async fn receive_from_task(rank: usize, mut from: SealedReceiver, events: mpsc::Sender<StepEvent>) {
     loop {
-        // SIGKILL ends the supervisor with its task, and a supervisor without `srun` kills its task.
+        // Report a lost connection as SIGKILL: that signal kills the supervisor along with its task, and a supervisor
+        // that loses `srun` kills its task.
         let message =
             from.receive().await.ok().flatten().unwrap_or(FromTask::Ended(RankEnd::Signal(libc::SIGKILL)));
         let is_last = matches!(message, FromTask::Ended(_));
@@ -289,7 +290,7 @@ async fn supervise(
                 }
             }
             StepEvent::From(_, FromTask::Took(count)) => {
-                // The fastest task sets the pace.
+                // Read more input as soon as the fastest task has consumed a chunk.
                 if count > chunks {
                     chunks = count;
                     input.add_permits(1);
@@ -316,7 +317,7 @@ async fn supervise(
                     eprintln!("srun: error: {}: task {rank}: {how}", tasks[rank].node);
                 }
                 highest = highest.max(code);
-                // The others may be about to say why they fail too.
+                // Wait a second before killing the other tasks, which may be about to print their own errors.
                 let limit = after(if code != 0 && step.kill_on_bad_exit { 1 } else { step.wait });
                 kill_at = kill_at.into_iter().chain(limit).min();
             }

@@ -99,9 +99,10 @@ impl JobStep {
             let nodes = step.nodes.unwrap_or(step.candidates.len() as u32);
             step.tasks = step.tasks_per_node.map_or(settings.tasks(nodes), |each| each.saturating_mul(nodes));
         }
-        // Many scripts write `--mpi=pmix` before programs that use only NCCL, and so run on nodes without any MPI.
-        let asked = step.is_mpi.filter(|is_mpi| !is_mpi || has_mpirun());
-        step.is_mpi = asked.or_else(|| Some(uses_open_mpi(command)));
+        // Ignore `--mpi` if there is no `mpirun`: many scripts pass `--mpi=pmix` for programs that use only NCCL and
+        // need no MPI.
+        let requested = step.is_mpi.filter(|is_mpi| !is_mpi || has_mpirun());
+        step.is_mpi = requested.or_else(|| Some(uses_open_mpi(command)));
         if step.is_cyclic && step.is_mpi == Some(true) {
             eprintln!("srun: warning: --distribution has no effect on an MPI program in Tidegate");
             step.is_cyclic = false;
@@ -152,7 +153,7 @@ impl JobStep {
             }
             "exclude" => {
                 for name in &parse_hosts(option)? {
-                    // Of instances that share a host, each mention excludes one.
+                    // If several instances share a host, each occurrence of its name excludes one of them.
                     let first = resolve_instances(job, name)?
                         .into_iter()
                         .find(|instance| self.candidates.contains(instance));
@@ -240,7 +241,7 @@ fn uses_open_mpi(command: &[String]) -> bool {
     let program = env::split_paths(&path).map(|folder| folder.join(&command[0])).find(|file| file.is_file());
     let is_mpi = |file: PathBuf| {
         let mut head = Vec::new();
-        // The task reports a file that cannot be read.
+        // Treat an unreadable file as not using MPI. The task reports the error later.
         let is_read = file.is_file()
             && File::open(file).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).is_ok();
         let markers = if head.starts_with(b"\x7fELF") {

@@ -23,7 +23,7 @@ pub(super) const VARIABLES: [&str; 5] =
 
 /// Returns the name of this process's Unix user, or its number if it has none. `sbatch` and the job compare these.
 pub fn find_own_user_name() -> String {
-    // The user database may be on another host.
+    // Cache the name, because the lookup may query a remote user database.
     static NAME: LazyLock<String> = LazyLock::new(|| {
         let uid = getuid();
         User::from_uid(uid).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name)
@@ -72,7 +72,8 @@ pub(super) fn adopt_limits() -> io::Result<()> {
             continue;
         };
         let Rlimit { current, maximum } = getrlimit(resource);
-        // A login shell often allows fewer open files than a training needs, so by default that limit only rises.
+        // A login shell often allows fewer open files than training needs, so by default only raise that limit, and
+        // never lower it.
         let only_rises = resource == Resource::Nofile
             && env::var_os(TIDEGATE_SLURM_DEFAULTS).is_none_or(|value| value != "1");
         let floor = if only_rises { current.unwrap_or(u64::MAX) } else { 0 };

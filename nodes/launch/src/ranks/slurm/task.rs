@@ -74,7 +74,7 @@ pub(super) enum FromTask {
 }
 
 pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result<RankEnd, SlurmError> {
-    // Signals for the task's group come here too.
+    // Install handlers, because signals for the task's process group also reach this supervisor.
     SIGNALS.iter().try_for_each(|number| signal(SignalKind::from_raw(*number)).map(drop))?;
     let stream = TcpStream::connect(srun)
         .await
@@ -106,13 +106,14 @@ pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result
         _broken = &mut listening => None,
     };
     if let Some(end) = ended {
-        // `srun` closes first: unread input would reset the connection, and the last output would be lost.
+        // Wait for `srun` to close first: closing with unread input would reset the connection and lose the last
+        // output.
         let _closed = listening.await;
         if task.is_mpi {
             return Ok(end);
         }
     }
-    // Nothing of a task outlives it or `srun`.
+    // Kill the whole process group, so that no process outlives the task or `srun`.
     kill_current_process_group(Signal::KILL).map_err(io::Error::from)?;
     Ok(RankEnd::Code(1))
 }
@@ -135,7 +136,7 @@ fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
         variables.extend(task.place.clone());
         node_names::keep_one_host(&mut variables);
         let program = args.next().unwrap_or_default();
-        // Slurm also looks in the working folder, after the PATH.
+        // Like Slurm, fall back to the working directory if the program is not in `PATH`.
         let path = variables.get(tidegate_os::env_vars::PATH).map_or("", String::as_str);
         let is_found =
             program.contains('/') || path.split(':').any(|folder| Path::new(folder).join(&program).is_file());
@@ -163,7 +164,8 @@ fn set_gpus(variables: &mut Variables, of_job: &Variables, own: &[u32]) {
     let has_inner = inner.iter().any(|name| of_job.contains_key(*name));
     for name in [ROCR_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES, CUDA_VISIBLE_DEVICES] {
         let Some(all) = of_job.get(name) else { continue };
-        // The other two variables choose among the GPUs that ROCr shows, so its own is narrowed only if it is the only one.
+        // The HIP and CUDA variables index into the GPUs that ROCr exposes, so narrow `ROCR_VISIBLE_DEVICES` only if
+        // neither is set.
         let value = if own.is_empty() || (has_inner && name == ROCR_VISIBLE_DEVICES) {
             all.clone()
         } else {
@@ -207,10 +209,11 @@ async fn listen(
     let mut terminate = signal(SignalKind::terminate())?;
     while let Some(message) = from.receive().await? {
         match message {
-            // The task may have closed its input.
+            // Ignore the error: the task may have closed its stdin.
             ToTask::Input(chunk) => drop(input.send(chunk)),
             ToTask::LimitSignal(number) => time_limit::send_signal(process, number)?,
-            // The whole run is being stopped. A second signal could interrupt a task that saves its work.
+            // The whole run is being stopped, so do not forward SIGTERM: a second signal could interrupt a task that is
+            // saving its work.
             ToTask::Signal(libc::SIGTERM) if terminate.recv().now_or_never().is_some() => {}
             ToTask::Signal(number) => {
                 Signal::from_named_raw(number).map_or(Ok(()), kill_current_process_group)?
@@ -272,7 +275,7 @@ async fn copy(
     let mut too_late = std::pin::pin!(async {
         let _ended = ended.changed().await;
         sleep(REST).await;
-        // A shell ends at once with SIGTERM, but its programs have the grace period.
+        // A shell exits at once on SIGTERM, but its children may use the grace period, so keep copying their output.
         if terminate.recv().now_or_never().is_some() {
             sleep(grace).await;
         }

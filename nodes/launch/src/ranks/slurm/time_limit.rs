@@ -107,15 +107,15 @@ pub(super) fn send_signal(process: Option<u32>, number: i32) -> io::Result<()> {
 
 /// Implements `scontrol requeue` for the job or the array task that calls it.
 pub(super) fn requeue(job: &SlurmAllocation, args: &[String]) -> Result<RankEnd, SlurmError> {
-    // An array task that is a run of its own has the variables of its array from its job.
+    // Check the job's variables first: an array task that runs as a separate run gets its array variables from there.
     let get =
         |name: &str| job.slurm.variables.get(name).cloned().or(std::env::var(name).ok()).unwrap_or_default();
-    let own = get("SLURM_JOB_ID");
+    let job_id = get("SLURM_JOB_ID");
     let task = format!("{}_{}", get("SLURM_ARRAY_JOB_ID"), get("SLURM_ARRAY_TASK_ID"));
     let named = args.join(" ").to_lowercase();
     let named = named.trim_start_matches("jobid=").trim_start_matches("job=");
-    if named != own && named != task {
-        return Err(SlurmError::OtherJob(own));
+    if named != job_id && named != task {
+        return Err(SlurmError::OtherJob(job_id));
     }
     Ok(stand_in::send_request(&StandInRequest::Requeue)?)
 }

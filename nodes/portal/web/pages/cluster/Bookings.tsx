@@ -1,4 +1,4 @@
-// What is booked, for which holder, and when is the next maintenance?
+// The bookings page, which shows booked resources, their holders and upcoming maintenance.
 import {
   Action,
   Badge,
@@ -69,7 +69,7 @@ export function Bookings() {
 function BookingTimeline({ bookings }: { bookings: Booking[] }) {
   const days = DAYS[param("ahead") ?? ""]?.[0] ?? 7;
   const today = new Date(clock.value);
-  // Days are counted by the calendar, because a clock change makes one longer or shorter.
+  // Use calendar arithmetic, because a daylight saving change makes a day longer or shorter than 24 hours.
   const findMidnight = (day: number) => new Date(today.getFullYear(), today.getMonth(), today.getDate() + day).getTime();
   const [start, end] = [findMidnight(0), findMidnight(days)];
   const toPercent = (time: number) => Math.min(Math.max((time - start) / (end - start), 0), 1) * 100;

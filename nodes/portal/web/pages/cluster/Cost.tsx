@@ -1,4 +1,4 @@
-// What did we spend, and how much of it on nothing?
+// The cost page, which shows the total spend and how much of it was wasted.
 import {
   Card,
   Chart,
@@ -127,7 +127,7 @@ function Daily({ rows, first, last }: { rows: Report["items"]; first: number; la
 }
 
 function saveCsv(by: string, { items, period }: Report) {
-  // A spreadsheet would execute a name that begins like a formula.
+  // Escape names that start like a formula, which a spreadsheet would execute.
   const text = (name: string) => `"${name.replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
   const keys = ["total", ...PARTS.map(([key]) => key), "vm_seconds"] as const;
   const rows = items.map((row) => [text(row.workspace ?? ""), text(row.name), ...keys.map((key) => row.cost[key])]);

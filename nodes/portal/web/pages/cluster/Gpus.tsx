@@ -1,4 +1,4 @@
-// Who has which GPU, which ones are free, and why are the others out of service?
+// The GPU page, which shows who holds each GPU, which GPUs are free, and why the rest are out of service.
 import {
   Action,
   Badge,

@@ -1,4 +1,4 @@
-// How often are nodes lost, who stopped my run, and what did that cost?
+// The interruptions page, which shows how often nodes are lost, what stopped each run, and the resulting cost.
 import {
   Badge,
   Card,

@@ -1,4 +1,5 @@
-// All nodes as squares on one canvas: the border is the state, the fill the load. The table beside it says the same.
+// Draws all nodes as squares on one canvas: the border shows the state, and the fill shows the load. The adjacent table
+// has the same data.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { colour, count, escapeInvisible, param, type Schema, Swatch, setParams, type Tone, useWidth } from "../../parts";
 import { capitalize, NODE_TONES, sum } from "./shared";
@@ -44,7 +45,7 @@ function draw(canvas: HTMLCanvasElement, width: number, layout: ReturnType<typeo
   const context = canvas.getContext("2d");
   if (!context) return;
   context.scale(devicePixelRatio, devicePixelRatio);
-  // A canvas knows no variables of CSS.
+  // A canvas cannot use CSS variables, so resolve the colour through the computed style.
   const setFill = (paint: string) => {
     canvas.style.color = paint;
     context.fillStyle = getComputedStyle(canvas).color;
@@ -96,7 +97,7 @@ export function NodeMap({ groups, marked }: { groups: Group[]; marked?: Set<numb
   useLayoutEffect(() => {
     const start = performance.now();
     if (canvas.current && width) draw(canvas.current, width, layout, marked);
-    // For the benchmark, and for the browser's profiler.
+    // Record the draw time for the benchmark and the browser's profiler.
     performance.clearMeasures("map");
     performance.measure("map", { start });
   }, [layout, marked, useTheme()]);

@@ -1,4 +1,4 @@
-// Which nodes are broken, empty, or about to go, and why?
+// The node pages, which show the nodes that are broken, idle or about to be released, and why.
 import { useMemo } from "preact/hooks";
 import {
   bytes,

@@ -1,4 +1,4 @@
-// What should we buy? The planner simulates the cluster's own runs.
+// The capacity planner page, which recommends what to buy by simulating the cluster's own runs.
 import { useEffect, useState } from "preact/hooks";
 import {
   Badge,

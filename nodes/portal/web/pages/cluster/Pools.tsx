@@ -1,4 +1,4 @@
-// Why does a pool not grow, or not shrink?
+// The pool pages, which explain why a pool does not grow or shrink.
 import {
   Badge,
   bytes,

@@ -1,4 +1,4 @@
-// What may my team have, who has it now, and who waits for it?
+// The quota page, which shows each team's quota, who is using it and who is waiting for it.
 import {
   Card,
   count,
@@ -51,7 +51,8 @@ export function Quota() {
           <Show of={holders}>
             {({ items: pools }) => {
               const matters = (account: Account) => param("unused") || account.used > 0 || account.allowance;
-              // Without a limit of their own, all families together would only repeat each family.
+              // Hide the all-families account unless it has its own limit, since it would only repeat the per-family
+              // accounts.
               const isShown = (account: Account) => matters(account) && (account.family || account.allowance || param("unused"));
               const ledgers = [...new Set(items.filter(isShown).map(formatLedger))];
               return (

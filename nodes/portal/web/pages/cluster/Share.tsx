@@ -1,4 +1,4 @@
-// Who holds how many GPUs, what may each of them have, and what is free?
+// The share page, which shows how many GPUs each holder has, their entitlement, and the free capacity.
 import {
   Card,
   count,

@@ -1,4 +1,4 @@
-// What the pages of the cluster have in common.
+// Components and helpers shared by the cluster pages.
 import {
   Action,
   Badge,

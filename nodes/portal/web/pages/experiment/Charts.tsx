@@ -1,4 +1,4 @@
-// The charts of one run or of several, with their controls and the large view.
+// The charts of one or more runs, with their controls and the enlarged view.
 import { useEffect, useState } from "preact/hooks";
 import {
   Card,
@@ -104,7 +104,7 @@ function ChartCard({ runs, metrics }: { runs: ChartedRun[]; metrics: string[] })
 function Controls() {
   const [slider, setSlider] = useState(smoothing());
   useEffect(() => setSlider(smoothing()), [smoothing()]);
-  // Browsers limit how often the address may change, so it follows the slider after a pause.
+  // Debounce the URL update, because browsers limit how often the URL may change.
   useEffect(() => {
     if (slider === smoothing()) return;
     const timer = setTimeout(() => setParams({ smooth: slider || undefined }, { replace: true }), 80);

@@ -1,4 +1,5 @@
-// A chart of one or more metrics and runs. Smoothing, scale and zoom are in the address, and apply to all charts of a page.
+// A chart of one or more metrics and runs. Smoothing, scale and zoom are stored in the URL, and apply to all charts on
+// a page.
 import { useEffect } from "preact/hooks";
 import {
   Chart,

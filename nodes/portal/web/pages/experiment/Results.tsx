@@ -1,4 +1,5 @@
-// Jobs and tracked runs with their metrics and parameters, beside the curves of the selected ones. The address holds the view.
+// A table of jobs and tracked runs with their metrics and parameters, next to the curves of the selected runs. The view
+// is stored in the URL.
 import {
   Badge,
   Card,
@@ -90,7 +91,7 @@ export function Results({ experiment }: { experiment?: string }) {
   const order = param("sort")?.replace(/^-(.*)/s, "$1 DESC");
   const query = { ...scope, filter, order_by: order, cursor: param("cursor"), limit: MAX_CHARTED };
   const page = useKept(useGet<Paged<TrackedRun>>("/tracked-runs", query, { live: 5 }));
-  // The default columns are those of all runs, so that filtering by a parameter does not remove its column.
+  // Choose the default columns from all runs, so that filtering by a parameter does not remove its column.
   const allKeys = useGet<Keys>("/tracked-runs:keys", scope, { live: 10 });
   const filteredKeys = useGet<Keys>(filter ? "/tracked-runs:keys" : undefined, { ...scope, filter }, { live: 10 });
   const keys = filter ? filteredKeys.data : allKeys.data;
@@ -141,7 +142,8 @@ function Panes({ page, total, columns, isBusy, experiment }: PanesProps) {
   const selected = selection().slice(0, MAX_CHARTED);
   // Runs stay selected when paging or filtering hides their rows, so those are fetched separately.
   const offPage = selected.filter((reference) => !page.items.some((run) => runReference(run) === reference));
-  // A sweep heads its trials, although it is older and may be on a later page. A ranking has no groups.
+  // A sweep is shown above its trials, so fetch it even if it is on a later page. A list sorted by a column is not
+  // grouped.
   const isGrouped = !param("sort");
   const sweeps = new Set(page.items.flatMap(({ sweep }) => (isGrouped && sweep) || []));
   const absentSweeps = [...sweeps].filter((sweep) => !page.items.some((run) => runReference(run) === sweep));

@@ -1,4 +1,4 @@
-// The filter and the choice of columns above a table of runs.
+// The filter and the column picker above a table of runs.
 import { useEffect, useState } from "preact/hooks";
 import { count, Dialog, escapeInvisible, param, type Schema, setParams } from "../../parts";
 import { byImportance, joinList, KIND_TITLES, keyText, type RunKey, STATISTICS } from "./keys";

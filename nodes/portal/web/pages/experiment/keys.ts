@@ -1,4 +1,4 @@
-// The columns of a table of runs, and which metrics matter most.
+// The column keys of a table of runs, and the ranking of metrics by importance.
 import type { Schema } from "../../frame/api";
 
 export type Statistic = "last" | "min" | "max";

@@ -1,4 +1,4 @@
-// Jobs and runs that were logged from elsewhere, as one kind of row.
+// Presents jobs and externally logged runs as a single row type.
 import { useRef } from "preact/hooks";
 import { asError, get, type Loaded, link, type Paged, route, type Schema, SERIES_COLOURS, useLoad, workspace } from "../../parts";
 import { StateBadge } from "../run/cells";

@@ -1,4 +1,4 @@
-// A tree of files beside the preview of the one that `file` names in the address.
+// A file tree, next to a preview of the file that the URL parameter `file` names.
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import {
@@ -39,7 +39,8 @@ export const encodePath = (path: string) => path.split("/").map(encodeURICompone
 
 export function Files({ roots, children }: { roots: FileRoot[]; children?: ComponentChildren }) {
   const file = param("file") ?? "";
-  // The browser resolves `..`, so a link could otherwise make the preview request any route with the user's key.
+  // Reject `..`, which the browser would resolve. Otherwise a link could make the preview request any route with the
+  // user's session key.
   const leavesRoot = file.split("/").includes("..");
   const root = leavesRoot ? undefined : roots.find(({ key }) => file.startsWith(`${key}/`));
   return (

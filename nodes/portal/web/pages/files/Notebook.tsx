@@ -1,4 +1,4 @@
-// Shows the cells of a notebook with their text and pictures. Its HTML and scripts are never used.
+// Shows a notebook's cells with their text and images. HTML and scripts in the notebook are never rendered.
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { escapeInvisible, Sentence } from "../../parts";
 import { type NotebookBlock, parseNotebook } from "./notebooks";
@@ -43,7 +43,8 @@ function Picture({ base64 }: { base64: string }) {
   const [url, setUrl] = useState<string | null>();
   useEffect(() => {
     try {
-      // The type is ours, so the picture is never taken for a document. Browsers also read a JPEG under it.
+      // Hard-code the MIME type, so that the image is never treated as a document. Browsers also decode a JPEG labelled
+      // as PNG.
       const content = Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
       const created = URL.createObjectURL(new Blob([content], { type: "image/png" }));
       setUrl(created);

@@ -1,4 +1,4 @@
-// Shows a user's file as text, a table, a notebook or a picture, and never as a document of its own.
+// Previews a user's file as text, a table, a notebook or an image. The file is never loaded as a document.
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { lazyView } from "../../frame/later";
 import {
@@ -106,7 +106,7 @@ async function readPicture(file: Blob): Promise<Content> {
 
 function Drawing({ image, name }: { image: HTMLImageElement; name: string }) {
   const canvas = useRef<HTMLCanvasElement>(null);
-  // An SVG need not state its size.
+  // Default to a square, because an SVG may not declare its size.
   const ratio = image.naturalWidth / image.naturalHeight || 1;
   const width = Math.ceil(DRAWING_SIZE * Math.min(ratio, 1));
   const height = Math.ceil(width / ratio);

@@ -1,4 +1,4 @@
-// Reads the files that are shown as tables.
+// Parses the file formats that are previewed as tables.
 import { isJson, isMap, parseExact, toText } from "../../frame/json";
 
 /** The rows of a file, beginning with the header. `undefined` if the file is not a table. */

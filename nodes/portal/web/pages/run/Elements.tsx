@@ -46,7 +46,8 @@ export function ElementField({ run, label, element, choose }: FieldProps) {
   const indices = parseIndices(run);
   const value = element === undefined ? undefined : indices.value(element);
   const input = useRef<HTMLInputElement>(null);
-  // Not `value`: each refresh of the page would undo what is being typed.
+  // Set the value in an effect instead of through the `value` prop, which would overwrite the user's typing on every
+  // refresh.
   useLayoutEffect(() => {
     if (input.current) input.current.value = element === undefined ? "" : String(indices.index(element));
   }, [element]);

@@ -1,4 +1,4 @@
-// The share of a run's time that was kept work, and what took the rest.
+// The goodput card, which shows the share of a run's time spent on work that was kept, and where the rest went.
 import { Card, duration, hasEnded, Meter, route, type Schema, Sentence, Show, Swatch, Table, useGet } from "../../parts";
 
 const PARTS = [
@@ -21,7 +21,7 @@ export function Goodput({ run }: { run: Schema<"RunDetails"> }) {
   );
   const time = goodput.data?.time;
   if (!time && !goodput.error) return null;
-  // The timeline of a single attempt has the same bar.
+  // Hide the card for an uneventful single attempt, whose timeline already shows the same bar.
   const isOneAttempt = run.count === 1 && !run.children && run.attempts.length <= 1;
   if (isOneAttempt && !run.stall && !time?.stalled_seconds && !goodput.data?.advice) return null;
   const parts = PARTS.map(([key, title, paint]) => ({ title, paint, value: time?.[key] ?? 0 })).filter(({ value }) => value > 0);

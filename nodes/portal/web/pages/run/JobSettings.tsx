@@ -1,4 +1,4 @@
-// Every key of a job. The values of variables are hidden until they are asked for.
+// Lists every key of a job. The values of environment variables are hidden until the user reveals them.
 import { Card, escapeInvisible, Facts, param, Switch } from "../../parts";
 import { flatten, isVariable } from "./cells";
 

@@ -1,4 +1,4 @@
-// The end of a run's log. For a failed run, that of the element, step or trial that has failed.
+// Shows the last lines of a run's log. For a failed run, it shows the log of the element, step or trial that failed.
 import {
   Card,
   escapeInvisible,

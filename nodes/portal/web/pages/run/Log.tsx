@@ -1,4 +1,5 @@
-// A log. Only the lines in sight are drawn, once a frame. The text moves only while its end is in sight.
+// The log viewer. It renders only the visible lines, at most once per frame, and scrolls automatically only while the
+// end is visible.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import {
   bytes,
@@ -37,7 +38,7 @@ function useReader(run: Schema<"RunDetails">, tail: number) {
   const frame = useRef(0);
   const path = route`/runs/${run.name}/logs`;
   const query = { workspace: run.workspace, element: run.element, stream: param("stream"), attempt: param("attempt") };
-  // A retry lets an ended log go on.
+  // Changing `round` restarts the reader, because a finished log continues when the run is retried.
   const [round, setRound] = useState(0);
   const draw = () => {
     frame.current ||= requestAnimationFrame((now) => {

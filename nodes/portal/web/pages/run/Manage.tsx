@@ -1,4 +1,4 @@
-// Keeps, tags and deletes a run.
+// The actions that keep, tag and delete a run.
 import { useState } from "preact/hooks";
 import {
   Action,

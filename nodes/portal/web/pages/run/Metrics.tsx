@@ -1,4 +1,4 @@
-// The tab with what a run has logged, and with its use of CPU, memory and GPUs.
+// The tab that shows a run's logged metrics, and its CPU, memory and GPU usage.
 import {
   Card,
   Chart,

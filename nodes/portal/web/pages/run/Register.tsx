@@ -1,4 +1,4 @@
-// Registers files of a run as a version of a model, and lists the versions that a run has made.
+// Registers a run's files as a model version, and lists the versions that the run has produced.
 import { useState } from "preact/hooks";
 import {
   ActionButton,

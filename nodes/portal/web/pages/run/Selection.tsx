@@ -1,4 +1,4 @@
-// The bar below the list of jobs that compares, retries or cancels the selected ones.
+// The action bar below the job list, which compares, retries or cancels the selected jobs.
 import { useState } from "preact/hooks";
 import {
   Action,
@@ -49,10 +49,12 @@ function failIfRefused(refusals: Refusal[]) {
 
 export function Selection({ runs, filter, matching = 0, select }: SelectionProps) {
   const [extended, extend] = useState<{ filter: string; amount: number }>();
-  // The number that the user saw when extending the selection to all pages. The server refuses if it has changed.
+  // The run count that the user saw when extending the selection to all pages. The server rejects the request if that
+  // count has changed.
   const allPages = extended?.filter === withQuery("", filter) && matching > 0 ? extended.amount : undefined;
   const changeAllPages = async (verb: Verb) => {
-    // The refused runs may be on other pages. Selecting only those would close the dialog that names them.
+    // Leave the selection unchanged on a refusal. The refused runs may be on other pages, so selecting only those would
+    // close the dialog that lists them.
     failIfRefused(await sendChange(verb, { expected: allPages }, filter));
     select(new Set());
   };

@@ -1,4 +1,4 @@
-// The steps of a pipeline as a graph, from left to right, and as a table.
+// Shows a pipeline's steps as a left-to-right graph and as a table.
 import {
   Badge,
   Card,
@@ -20,7 +20,7 @@ import { formatRunDuration, StateBadge } from "./cells";
 
 type Step = Schema<"ChildView">;
 
-// The box of a step and the gaps between boxes, in pixels.
+// The size of a step's box and the gaps between boxes, in pixels.
 const WIDTH = 184;
 const HEIGHT = 66;
 const GAP_X = 52;
@@ -113,7 +113,7 @@ function layOut(steps: Step[]) {
     const column = Math.max(-1, ...needs.map((need) => need.column)) + 1;
     const routeHere = (from: Place): Place => {
       if (from.column === column - 1) return from;
-      // Edges from the same step share their way through a column.
+      // Edges from the same step share one path through each column.
       const shared = columns[from.column + 1]?.find((place) => !place.step && place.from[0] === from);
       return routeHere(shared ?? put(from.column + 1, [from]));
     };

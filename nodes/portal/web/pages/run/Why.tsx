@@ -1,4 +1,5 @@
-// Why a run waits, until when, and what would start it. All of it is what the scheduler says.
+// Shows why a run is waiting, when it should start, and what would start it sooner. All of this comes from the
+// scheduler.
 import {
   Action,
   Card,
@@ -19,7 +20,7 @@ import {
 import { combineRemedies, findRemedy, type Run } from "./remedies";
 
 export function Why({ run }: { run: Schema<"RunDetails"> }) {
-  // An explanation plays the cluster forward several times, so it is not asked for at every change.
+  // An explanation runs several simulations of the cluster, so it is not refetched on every change.
   const fetcher = (signal: AbortSignal) =>
     get<Schema<"Explanation">>(route`/runs/${run.name}/explain`, { workspace: run.workspace }, signal);
   const why = useLoad(`${run.state} ${run.held} ${run.priority}`, fetcher, { live: false, every: 30 });
@@ -96,7 +97,7 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
         run={() => remedy.run().then(done)}
       />
     );
-  // That nobody knows when is no headline: the reasons come first then.
+  // If the start time is unknown, lead with the reasons instead of the estimate.
   const isKnown = estimate?.p50_ms != null && (estimate.latest_ms != null || !estimate.depends_on?.length);
   const sentence = <Sentence text={capitalize(estimate?.text ?? "")} />;
   const when = estimate && (

@@ -1,4 +1,4 @@
-// How a run is shown in a row, on every page that lists runs.
+// The table cells for a run, shared by every page that lists runs.
 import {
   Badge,
   type Column,

@@ -1,4 +1,4 @@
-// The settings of a job as text, and the `KEY=VALUE` of `tidegate submit --set` that changes one.
+// Converts a job's settings to text, and an edit to the `KEY=VALUE` form of `tidegate submit --set`.
 import { isJson, isMap } from "../../frame/json";
 
 /** Each value by its dotted key. A map stays one value if `--set` could not name all of its keys. */

@@ -1,4 +1,4 @@
-// Puts the trials of a sweep, or the steps of a pipeline, below their parent in a list.
+// Groups a sweep's trials or a pipeline's steps below their parent in a list.
 
 /** Each parent takes the place of its family's first row, and its children follow in their order. Other rows stay. */
 export function groupRows<Row>(rows: Row[], keyOf: (row: Row) => string, parentOf: (row: Row) => string | undefined) {

@@ -1,4 +1,5 @@
-// People name the elements of an array by the indices that they gave, as the command line does. The API counts them from 0.
+// Maps between the array indices that the user submitted, which the CLI also shows, and the API's zero-based element
+// numbers.
 export type Indices = {
   /** All of them, as in `--array`. */
   text: string;

@@ -1,4 +1,5 @@
-// Reads the end of a log, and then follows it, also over a change of the leader: each request goes on after the last event.
+// Reads the tail of a log and then follows it. Each request resumes after the last event, so following survives a
+// leader change.
 import { isVisible } from "../../frame/live";
 import { type ApiError, asError, failTransfer, type Query, readEvents, request, type ServerEvent, sleep } from "../../parts";
 import { LogText, type Stream } from "./log-text";

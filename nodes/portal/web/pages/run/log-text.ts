@@ -84,7 +84,7 @@ export class LogText {
     let at = offset;
     for (const [chunk] of text.matchAll(new RegExp(`[^\\n]{0,${MAX_LINE_LENGTH}}\\n|[^\\n]{1,${MAX_LINE_LENGTH}}`, "gu"))) {
       const isEnded = chunk.endsWith("\n");
-      // A carriage return lets what follows replace the line, as a progress bar wants it.
+      // As in a terminal, text after a carriage return replaces the line, which progress bars rely on.
       const raw = (state.raw + (isEnded ? chunk.slice(0, -1) : chunk)).replace(/^.*\r(?=[^\r])/s, "");
       const line = state.open ?? { stream, offset: at, text: "" };
       if (!state.open) this.lines.push(line);

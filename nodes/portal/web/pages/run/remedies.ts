@@ -1,4 +1,5 @@
-// The requests behind "Apply". What needs a new submission has none: it stays a command to copy.
+// The requests that the "Apply" button sends. A remedy that needs a new submission has no request, and is shown as a
+// command to copy.
 import { command, get, inWorkspace, type Paged, roleFor, route, type Schema, send } from "../../parts";
 
 export type Run = { name: string; workspace: string; owner?: string };
@@ -25,7 +26,7 @@ export function combineRemedies(changes: Record<string, unknown>[], run: Run, ti
   const steps = changes.filter(({ change }) => change !== "wait").map((change) => buildStep(change, run));
   if (steps.length === 0 || steps.includes(undefined)) return undefined;
   const needs = changes.every(({ change }) => change === "instead" || change === "wait") ? roleFor(run) : "operator";
-  // A role in the workspace does not set quotas and limits.
+  // Changing quotas and limits requires a cluster role, not a workspace role.
   const isOfCluster = changes.some(({ change }) => change === "quota" || change === "max_running");
   const all = async () => {
     for (const step of steps) await step?.();

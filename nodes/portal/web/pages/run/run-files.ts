@@ -1,4 +1,4 @@
-// The directories of a run: the outputs of its job, and what it has logged with MLflow.
+// Lists a run's directories: the outputs of its job, and the files that it logged with MLflow.
 import { get, type Paged, param, route, type Schema } from "../../parts";
 import { encodePath, type FileRoot } from "../files/Files";
 import { flatten, trackedName } from "./cells";
@@ -63,7 +63,7 @@ async function fetchArtifacts(run: AnyRun, signal: AbortSignal): Promise<RunDire
   const { items } = await get<Paged<Schema<"OutputView">>>(base, query, signal);
   return items.map(({ name, tree }) => {
     const model = /^models\/(.*)/.exec(name)?.[1];
-    // Logged models that share a name have their ids after it.
+    // Logged models that share a name have their ID appended to it.
     const modelId = model?.match(/-(m-[0-9a-f]{32})$/)?.[1];
     return {
       key: `mlflow:${name}`,

@@ -1,4 +1,4 @@
-// Deploys a version of a model: to a new endpoint, or in place of the model that an endpoint serves.
+// Deploys a model version, either to a new endpoint or in place of the model that an endpoint serves.
 import { useState } from "preact/hooks";
 import {
   ActionButton,
@@ -225,7 +225,7 @@ async function replaceModel(model: Version, deployment: string) {
   const scope = { workspace: model.workspace };
   const { definition: before } = await get<Schema<"AssetView">>(route`/deployments/${deployment}/versions/latest`, scope);
   const definition: Record<string, unknown> = { ...before, model: referenceTo(model), pinned: undefined };
-  // A scoring script in the model's files is replaced with them.
+  // If the scoring script came from the old model's files, take it from the new model's files.
   const earlier = flatten(before);
   const code = earlier["code_configuration.code"];
   if (code && code === earlier["pinned.job.inputs.model.path"]) {

@@ -1,4 +1,4 @@
-// Sends one request to an endpoint as the signed-in user, and shows the answer as text.
+// Sends one request to an endpoint as the signed-in user, and shows the response as text.
 import { useEffect, useRef, useState } from "preact/hooks";
 import {
   type ApiError,
@@ -33,7 +33,8 @@ async function invoke(url: string, body: string, deployment: string, signal: Abo
     "Content-Type": isJson(body) ? "application/json" : "text/plain",
     ...(deployment && { [DEPLOYMENT_HEADER]: deployment }),
   };
-  // A redirect would let the model's server send this request, with the user's key, to any route of the API.
+  // Do not follow redirects, or the model's server could send this request, with the user's session key, to any API
+  // route.
   const response = await fetch(url, {
     method: body ? "POST" : "GET",
     body: body || undefined,

@@ -1,4 +1,4 @@
-// The axes of charts: their ranges, round ticks, and where a value lies.
+// Chart axes: their ranges, round tick values, and the mapping from values to positions.
 import { count, duration, figure } from "../format";
 
 export type Interval = [low: number, high: number];

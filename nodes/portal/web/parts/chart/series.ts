@@ -1,4 +1,4 @@
-// The data of charts, and the SVG paths through it.
+// Chart series, and the SVG paths that draw them.
 import type { Paint } from "../badges";
 
 export type Point = [x: number, y: number];

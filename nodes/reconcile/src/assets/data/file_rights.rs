@@ -16,7 +16,8 @@ pub(super) async fn resolve_default_user(
     app: &Services,
     caller: &Requester,
 ) -> ReconcileResult<Option<RunUser>> {
-    // Only root can act as another user. Any other server is the default user of its machine's runs itself.
+    // Only root can act as another user. If the server is not root, its own user is the default for runs on its
+    // machine.
     if !rustix::process::geteuid().is_root() {
         return Ok(None);
     }
@@ -29,7 +30,7 @@ pub(super) async fn resolve_default_user(
     if let Some(default) = run_blocking(move || ACCOUNTS.find(None).map_err(unusable)).await? {
         return Ok(Some(default.rights.clone()));
     }
-    // Where Unix users keep people apart, lacking one must not give the rights of root.
+    // If the cluster isolates users by Unix account, a user without an account must not get root's permissions.
     let users = app.controller.users();
     let has_unix_users = users.iter().any(|(name, _)| users.unix_user(name).is_some());
     if !has_unix_users || users.role(&caller.user, None) == Some(AccessRole::Owner) {

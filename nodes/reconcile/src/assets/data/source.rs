@@ -130,7 +130,7 @@ pub async fn find_remote_output(
     let parts: Vec<&str> =
         address.strip_prefix("azureml://jobs/").unwrap_or_default().splitn(5, '/').collect();
     let [name, "outputs", output, ..] = parts[..] else { return Ok(None) };
-    // The name may also be an id of MLflow's API.
+    // Not finding the run is no error, because the name may be an MLflow ID instead.
     let Ok(run) = live::run(app, workspace.to_owned(), name.to_owned()).await else { return Ok(None) };
     let (run, name, output) = match find_remote_step(app, run.id, output).await? {
         Some((step, output)) => (live::run(app, workspace.to_owned(), step.clone()).await?, step, output),
@@ -149,9 +149,9 @@ pub async fn find_remote_output(
             "run {name} has not completed, so its output `{output}` may be incomplete"
         )));
     }
-    let whole = format!("{}/{}", path.address.trim_end_matches('/'), parts.get(4).unwrap_or(&""));
-    let whole = whole.trim_end_matches('/').replace("${{name}}", &name);
-    Ok(Some((name, whole)))
+    let full_address = format!("{}/{}", path.address.trim_end_matches('/'), parts.get(4).unwrap_or(&""));
+    let full_address = full_address.trim_end_matches('/').replace("${{name}}", &name);
+    Ok(Some((name, full_address)))
 }
 
 /// Finds the step that writes `output` of the pipeline `id` to a datastore. Returns the name of the step's run, and the

@@ -14,7 +14,7 @@ pub(super) async fn start<T: Send + 'static>(
 ) -> ReconcileResult<oneshot::Receiver<T>> {
     let shares = take_shares(workspace, store).await?;
     let (done, result) = oneshot::channel();
-    // The runtime's blocking threads are shared by all, and it waits for them when it stops.
+    // Use a dedicated thread, because the runtime's blocking pool is shared, and the runtime waits for it at shutdown.
     let thread = std::thread::Builder::new().name("datastore".to_owned()).spawn(move || {
         let returned = call();
         drop(shares);
@@ -30,7 +30,8 @@ async fn take_shares(workspace: &str, store: &RemoteStore) -> ReconcileResult<Ve
     let of_workspace = ShareHolder::Workspace(workspace.to_owned());
     let caller = ShareHolder::current();
     let is_request = caller != ShareHolder::Server;
-    // The server works for all workspaces, so a single share for it would let one hold up the others.
+    // Charge the server's own calls to the workspace. With a single share for the server, one workspace could block all
+    // others.
     let holder = if is_request { caller } else { of_workspace.clone() };
     let wanted = match store {
         RemoteStore::Folder { root } => {
@@ -51,7 +52,8 @@ async fn take_shares(workspace: &str, store: &RemoteStore) -> ReconcileResult<Ve
         match budget.take_for(holder, 1, WAIT_TIMEOUT).await {
             Ok(share) => shares.push(share),
             Err(refusal) if is_request => return Err(refusal.into()),
-            // A client tries again. The server's own work goes on without the datastore, for example by running a step again.
+            // Unlike a client, which retries, the server's own work continues without the datastore, for example by
+            // rerunning a step.
             Err(_) => {
                 let why = "too many earlier calls to the datastore have not returned";
                 return Err(ReconcileFault::Datastore(why.to_owned()).into());

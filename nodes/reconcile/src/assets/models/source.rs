@@ -40,7 +40,8 @@ pub(crate) async fn fill(
     let AddressedRun { run, element, directory } = &addressed;
     let stored = RunOutputs::of(app, run.id, OutputScope { element: *element, attempt: None }).await?;
     let run_id = job_run_id(run.id, element.unwrap_or(0));
-    // Azure ML's `artifacts` are the folders `outputs` and `logs`, and what the run has logged with MLflow.
+    // Azure ML's `artifacts` consist of the directories `outputs` and `logs`, and the files that the run has logged
+    // with MLflow.
     let is_default = ["artifacts", DEFAULT_OUTPUT].contains(&output);
     let known = stored.names().into_iter().rfind(|name| name.map_or(is_default, |name| name == output));
     let part = match known {
@@ -154,7 +155,7 @@ pub async fn keep_results(
         match track(app, caller, workspace, (kind, key), TrackingChange::Keep).await {
             // No version was added yet, so the client may safely repeat its request.
             Err(problem) if problem.is_uncertain() => return Err(TrackError::Lagging.into()),
-            // The copy of a version may name a run that was deleted for good.
+            // Ignore a missing run, because a copied version may refer to a run that was permanently deleted.
             Err(problem) if !problem.is_missing() => return Err(problem),
             _ => {}
         }
@@ -176,7 +177,7 @@ async fn keep(
         model.kind = Some(DataKind::MlflowModel.name().to_owned());
     }
     model.path = Some(ContentAddress::Tree(digest).to_string());
-    // The folder is new, so admission would not know whose it is.
+    // Record the upload, because the tree is new and admission would not know its owner.
     let content = tree.contents().into_iter().chain([digest]).collect();
     Ok(app.admission.note_upload(&caller.user, Some(workspace), content).await?)
 }

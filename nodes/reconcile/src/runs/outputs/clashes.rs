@@ -41,7 +41,7 @@ pub async fn clash_notes(app: &Services, run: &LiveRun) -> ReconcileResult<Vec<S
             )),
             // Outputs can expire before their run.
             Err(problem) if problem.is_missing() => {}
-            // The state of the run must be shown all the same.
+            // Report the error as a note, because the run's state must still be shown.
             Err(problem) => notes.push(format!("output `{name}`: {problem}")),
         }
     }

@@ -191,7 +191,7 @@ impl SweepSnapshot {
     async fn quote_first_trial(&self, app: &Services) -> ReconcileResult<Option<String>> {
         let Some(run) = self.completed().next() else { return Ok(None) };
         let attempts = history::load_attempts(app, Slot { run, element: 0 }).await?;
-        // The only note of a reused trial is its result.
+        // Skip the attempt of a reused trial, which has no node and whose only note is its result.
         let mut notes = attempts.into_iter().rfind(|last| last.node != NodeId::NONE).map(|last| last.notes);
         let Some(notes) = notes.as_mut().filter(|notes| !notes.is_empty()) else { return Ok(None) };
         notes.truncate(REPEATED_NOTES);

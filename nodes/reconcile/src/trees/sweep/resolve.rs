@@ -33,7 +33,8 @@ pub(crate) async fn find_best_trial(app: &Services, id: RunId) -> ReconcileResul
     let Some((trial, name)) = best.and_then(|at| Some((now.runs[at as usize]?, now.name(at)))) else {
         return Ok(None);
     };
-    // Metrics can be logged or deleted after the sweep has ended. A trial that leads only since then has not made its outputs.
+    // Metrics can be logged or deleted after the sweep has ended. A trial that became the best only then did not
+    // produce the sweep's outputs.
     let results = match Box::pin(load_results(app, vec![id, trial])).await {
         Err(problem) if problem.is_missing() => return Ok(None),
         results => results?,

@@ -37,7 +37,8 @@ impl BatchAiTranslation {
         }
         let cluster = root.read_map(&CLUSTER)?;
         self.keys = json!({"type": "amlcompute", "name": name});
-        // `az batchai` took these as options too. A request may change a pool that has them.
+        // These keys are optional, because `az batchai` also took them as options. A REST request gets no warning,
+        // since it may update a pool that already has them.
         for (key, what) in [
             (
                 "vmSize",
@@ -153,7 +154,7 @@ impl BatchAiTranslation {
             let value = variable.required("value")?.text()?;
             script += &format!("export {name}={}\n", quoted(&value));
         }
-        // A shell of its own goes on after a command that fails, as that of Batch AI did.
+        // Use a separate shell, which continues after a failed command, as Batch AI's shell did.
         script += &format!("bash -c {}", quoted(&task.required("commandLine")?.name("a command")?));
         let advice = "only runs have them, so move these commands to `jobPreparation`";
         let uses_mounts = task.get("commandLine").filter(|_| script.contains("AZ_BATCHAI_MOUNT_ROOT"));

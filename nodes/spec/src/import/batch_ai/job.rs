@@ -33,7 +33,7 @@ const JOB: MapSchema = MapSchema {
         "environmentVariables",
         "secrets",
         "constraints",
-        // Of the versions before 2018-05-01.
+        // These keys come from API versions before 2018-05-01.
         "experimentName",
         "priority",
     ],
@@ -157,7 +157,8 @@ impl BatchAiTranslation {
             let value = variable.required("value")?.text()?;
             if value.contains("$AZ_BATCH") || value.contains("${AZ_BATCH") {
                 let name = parse_variable_name(&name)?;
-                // Any other `$` is text. The variable's own name extends a list such as `PATH`.
+                // Escape every `$`, except in `AZ_BATCH` variables and in the variable's own name, which extends a list
+                // such as `PATH`.
                 let mut quoted = quote_expanding(&value).replace(r"\$(", "$(").replace('$', r"\$");
                 for start in [
                     "AZ_BATCH".to_owned(),

@@ -65,9 +65,10 @@ impl BatchAiTranslation {
         }
         let has_ranks = ["pytorch", "caffe2"].contains(&tool) && backend.as_deref() != Some("mpi");
         if has_ranks || nodes == 1 {
-            // A single process needs this for its port.
-            let each = if has_ranks { processes.div_ceil(nodes) } else { 1 };
-            self.keys["distribution"] = json!({"type": "pytorch", "process_count_per_instance": each});
+            // A single process also gets the PyTorch distribution, because it needs the port that this provides.
+            let per_instance = if has_ranks { processes.div_ceil(nodes) } else { 1 };
+            self.keys["distribution"] =
+                json!({"type": "pytorch", "process_count_per_instance": per_instance});
         } else {
             self.keys["distribution"] = json!({"type": "mpi"});
             self.keys["tidegate"]["own_mpirun"] = true.into();

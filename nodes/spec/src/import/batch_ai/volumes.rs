@@ -110,7 +110,7 @@ impl BatchAiTranslation {
             .read("credentials", |field| field.read_map(keys!["accountKey", "accountKeySecretReference"]))?;
         let Some(given) = given else { return Ok(()) };
         let in_vault = given.read("accountKeySecretReference", |field| self.parse_vault_secret(field))?;
-        // `az batchai` filled in placeholders such as `<AZURE_BATCHAI_STORAGE_KEY>`.
+        // Ignore placeholders such as `<AZURE_BATCHAI_STORAGE_KEY>`, which `az batchai` used to fill in.
         let key = given.read("accountKey", Field::secret)?.filter(|key| !key.starts_with('<'));
         if let Some(key) = key.or(in_vault) {
             store["credentials"] = json!({"account_key": key});

@@ -71,7 +71,7 @@ fn step(name: &str, keys: &Value) -> Value {
     body.put("type", keys["type"].as_str().or(keys["component"]["type"].as_str()).unwrap_or("command"));
     body.put_some("computeId", keys["compute"].as_str().map(compute_name));
     for (side, kind) in [("inputs", "job_input_type"), ("outputs", "type")] {
-        // The client drops inputs that the component does not have.
+        // The Azure ML client drops inputs that the component does not declare.
         let is_unknown =
             |name: &str| keys["component"].is_object() && keys["component"]["inputs"][name].is_null();
         let port = |name: &str, port: &Value| match port.as_str().or(port["path"].as_str()) {

@@ -47,7 +47,7 @@ pub(crate) fn convert(source: &Arc<SourceText>) -> Option<Result<Converted, Spec
         return None;
     }
     let has = |field: &&str| body["properties"].get(*field).is_some();
-    // A batch endpoint takes only tokens of Azure's directory.
+    // Batch endpoints accept only `AADToken`, so any other auth mode means an online endpoint.
     let is_online =
         body["properties"]["authMode"].as_str().is_some_and(|mode| !mode.eq_ignore_ascii_case("AADToken"));
     let (_, kind, schema) = *KINDS
@@ -55,10 +55,11 @@ pub(crate) fn convert(source: &Arc<SourceText>) -> Option<Result<Converted, Spec
         .find(|(fields, kind, _)| fields.iter().any(has) || is_online && *kind == RestKind::OnlineEndpoint)?;
     let (read, notes) = translate(kind, &body, &mut |_| None);
     let mut notes: Vec<SpecError> = notes.into_iter().map(|note| note.with_source(source)).collect();
-    // Without these, nothing is left to print.
-    let whole = ["properties", "properties.taskDetails", "properties.action"];
-    if let Some(at) =
-        notes.iter().position(|note| whole.contains(&note.place().key.as_deref().unwrap_or_default()))
+    // A problem at one of these keys is fatal, because nothing would be left to convert.
+    let essential_keys = ["properties", "properties.taskDetails", "properties.action"];
+    if let Some(at) = notes
+        .iter()
+        .position(|note| essential_keys.contains(&note.place().key.as_deref().unwrap_or_default()))
     {
         return Some(Err(notes.swap_remove(at)));
     }
@@ -68,7 +69,7 @@ pub(crate) fn convert(source: &Arc<SourceText>) -> Option<Result<Converted, Spec
         keys["$schema"] =
             json!(format!("https://azuremlschemas.azureedge.net/latest/{of}{schema}.schema.json"));
     }
-    // A request has its name only in its URL.
+    // A saved request has no name in its body, only in its URL, so fall back to the file name.
     let stem =
         Path::new(&source.name).file_stem().and_then(|stem| stem.to_str()).filter(|_| kind != RestKind::Job);
     let id: Vec<&str> = body["id"].as_str().unwrap_or_default().split('/').collect();

@@ -58,7 +58,7 @@ fn rewrite_dates(text: &str, local_now: i64) -> String {
         };
         let numbers: Vec<u8> = parts.iter().map(|part| part.parse().ok()).collect::<Option<_>>()?;
         let (month, day, year) = match numbers[..] {
-            // Without a year, the next such date is meant.
+            // Without a year, use the next occurrence of the date.
             [month, day] => {
                 (month, day, today.year() + i32::from((month, day) < (u8::from(today.month()), today.day())))
             }

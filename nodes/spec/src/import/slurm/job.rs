@@ -89,7 +89,7 @@ impl<'a> ScriptJob<'a> {
             min_cpus: 0,
         };
         for (at, (option, place)) in options.iter().enumerate() {
-            // The last of a name counts.
+            // If an option is repeated, the last occurrence wins.
             if options[at + 1..].iter().all(|(later, _)| later.name != option.name) {
                 job.take(option, place).map_err(|error| job.script.error(place, error))?;
             }
@@ -191,7 +191,7 @@ impl<'a> ScriptJob<'a> {
                 self.report_untranslated(name, place);
             }
             "wait" | "parsable" | "quiet" | "test-only" if self.call.is_sbatch => {}
-            // Every run is like that.
+            // Ignore these options, because every run already behaves that way.
             "requeue" | "wait-all-nodes" | "use-min-nodes" | "ignore-pbs" => {}
             "begin" if value == "now" => {}
             "begin" => self.keys["tidegate"]["begin"] = json!(resolve_slurm_begin(value)?),

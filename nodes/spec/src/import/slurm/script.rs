@@ -70,7 +70,7 @@ fn is_script(source: &SourceText) -> bool {
 
 pub(crate) fn convert(source: &Arc<SourceText>) -> Option<Result<Converted, SpecError>> {
     is_script(source).then(|| {
-        // A script works in the folder from which it is submitted, but the paths of a job start at that of its file.
+        // A Slurm script runs in the directory from which it is submitted, but a job's paths are relative to its file.
         let here = current_folder()?;
         let is_here = Path::new(&here).join(&source.name).parent() == Some(Path::new(&here));
         SbatchCall::default().convert(source, if is_here { "." } else { &here })
@@ -165,7 +165,7 @@ fn split_args(line: &str) -> Option<Vec<String>> {
             ('\\', _) => arg.get_or_insert_default().extend(chars.next()),
             ('"' | '\'', None) => {
                 quote = Some(c);
-                // An empty pair of quotes is a word too.
+                // An empty pair of quotes is an argument too.
                 arg.get_or_insert_default();
             }
             (_, Some(open)) if c == open => quote = None,

@@ -20,7 +20,7 @@ impl SlurmOption {
             return Ok(0);
         }
         let minutes = self.value.parse::<u32>().ok().map(u64::from);
-        // Slurm rounds up to minutes too.
+        // Round up to whole minutes, as Slurm does.
         let minutes = minutes.or_else(|| Some(clock_time(&self.value)?.div_ceil(60)));
         Ok(minutes.ok_or_else(|| self.invalid("minutes, or a time such as 01:30:00 or 2-00:00"))? * 60)
     }

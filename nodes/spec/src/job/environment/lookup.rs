@@ -138,7 +138,7 @@ impl CondaFile {
 /// Splits a reference into its name and its `:version` or `@label`.
 fn split_reference(written: &str) -> (&str, Option<String>) {
     if written.contains('/') {
-        // `.../environments/NAME/versions/V` or `.../environments/NAME/labels/L`.
+        // The long form is `.../environments/NAME/versions/V` or `.../environments/NAME/labels/L`.
         let mut parts = written.split('/').skip_while(|part| *part != "environments").skip(1);
         let name = parts.next().unwrap_or(written);
         return match (parts.next(), parts.next()) {

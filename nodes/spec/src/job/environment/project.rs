@@ -21,17 +21,17 @@ const FURTHER_FILES: [&str; 2] = [".python-version", "uv.toml"];
 /// Reads the Python project in `folder` as an environment.
 pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
     let project = read_source(&folder.join("pyproject.toml"))?;
-    let whole = parse_table(&project)?;
-    let dependencies = whole.get("project").and_then(|project| project.get("dependencies")?.as_array());
-    if dependencies.is_none() && whole.get("tool").is_some_and(|tool| tool.get("poetry").is_some()) {
+    let table = parse_table(&project)?;
+    let dependencies = table.get("project").and_then(|project| project.get("dependencies")?.as_array());
+    if dependencies.is_none() && table.get("tool").is_some_and(|tool| tool.get("poetry").is_some()) {
         let what = "its packages are in Poetry's own table; run `poetry export -o requirements.txt`, and name that file";
         return Err(refuse(&project, what.to_owned()));
     }
     let mut files = BTreeMap::new();
     let lock = folder.join("uv.lock");
-    // A lock file says itself where each package is.
+    // Check the indexes only without a lock file, because a lock file records each package's URL.
     if !lock.exists() {
-        check_indexes(&project, whole.get("tool").and_then(|tool| tool.get("uv")?.as_table()))?;
+        check_indexes(&project, table.get("tool").and_then(|tool| tool.get("uv")?.as_table()))?;
     }
     for name in FURTHER_FILES.into_iter().filter(|name| folder.join(name).exists()) {
         let source = read_source(&folder.join(name))?;
@@ -45,7 +45,7 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
         InlineEnvironment { project, files, ..InlineEnvironment::default() }
     };
     if !lock.exists() {
-        return check_unlocked(&project, &whole).map(|()| with_lock(String::new()));
+        return check_unlocked(&project, &table).map(|()| with_lock(String::new()));
     }
     let lock = read_source(&lock)?;
     check_sources(&lock)?;
@@ -62,7 +62,7 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
 /// lock file without checking with an index whether it still fits.
 fn is_locked(dependency: &str, lock: &Table) -> bool {
     let plain = |name: &str| name.to_lowercase().replace(['_', '.'], "-");
-    // uv compares versions as numbers: 2023.07.0 is 2023.7.
+    // Normalize versions, because uv compares them numerically: 2023.07.0 equals 2023.7.
     let limit = |text: &str| {
         let (operator, version) = text.split_at(text.find(|c: char| c.is_ascii_digit()).unwrap_or(0));
         let numbers: Vec<&str> = version.split('.').map(|number| number.trim_start_matches('0')).collect();
@@ -83,7 +83,7 @@ fn is_locked(dependency: &str, lock: &Table) -> bool {
     let requirements = project.get("metadata").and_then(|metadata| metadata.get("requires-dist")?.as_array());
     requirements.into_iter().flatten().any(|requirement| {
         let text = |key: &str| requirement.get(key).and_then(Value::as_str).unwrap_or_default();
-        // A package from a source of its own has no limits there.
+        // The lock file has no version specifier for a package from git, a URL or a path.
         let has_source = ["git", "url", "path"].iter().any(|key| requirement.get(key).is_some());
         plain(text("name")) == plain(name)
             && (!is_plain || has_source || limits(text("specifier")) == limits(rest))

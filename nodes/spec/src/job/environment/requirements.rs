@@ -77,7 +77,7 @@ impl<'a> Requirements<'a> {
     ) -> Result<(), SpecError> {
         let line = without_comment(line);
         for (short, long) in [("-r", "--requirement"), ("-c", "--constraint")] {
-            // A job that was completed before names its own files.
+            // Skip files that are already inlined, which a previously resolved job refers to by name.
             if let Some(named) = option(line, short, long).filter(|named| !self.files.contains_key(*named)) {
                 return self.include(short, named, folder, refuse);
             }

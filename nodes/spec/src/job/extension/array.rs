@@ -29,7 +29,7 @@ impl ArrayElements {
         if array.count() == 0 {
             return Err(field.invalid("indices such as 1-100 or 1,5,10-50:10, or a list of values"));
         }
-        // An index must name one element.
+        // Reject overlapping ranges, because each index must identify exactly one element.
         if let Self::Indices(text) = &array {
             let mut ranges: Vec<IndexRange> = text.split(',').filter_map(range).collect();
             ranges.compact_sort_by_key(|range| range.first);

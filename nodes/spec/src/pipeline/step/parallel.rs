@@ -37,7 +37,7 @@ impl PlanCompiler<'_> {
         for (name, output) in read_entries(step, "outputs")? {
             draft.outputs.insert(name.to_owned(), output_kind(&output, pipeline)?);
         }
-        // The pool of a job is among its settings, where `--pool` overrides it.
+        // For a standalone job, `compute` comes from the pipeline settings instead, where `--pool` can override it.
         keys.retain(|key| !is_job || !["compute", "display_name", "description"].contains(key));
         draft.take(step, &keys, &pipeline.values)?;
         if is_job {
@@ -159,7 +159,7 @@ impl StepDraft {
         }
         self.job.insert("environment_variables".to_owned(), variables.into());
         self.job.insert("command".to_owned(), task.shard_command.as_str().into());
-        // The shards read the table themselves, so they need its folder.
+        // The shards read the MLTable themselves, so mount or download its folder.
         if let Some(InputValue::Data(data)) = self.inputs.get_mut(&task.input) {
             data.mode = data.mode.take().map(|mode| match mode.to_lowercase().as_str() {
                 "direct" | "eval_mount" => "ro_mount".to_owned(),

@@ -21,7 +21,8 @@ impl StepDraft {
 
 impl PlanCompiler<'_> {
     pub(super) fn convert_spark(&mut self, step: &Field<'_>, draft: &mut StepDraft) -> Result<(), SpecError> {
-        // Azure ML demands a size of such a step, since a pipeline's pool cannot run Spark there.
+        // Azure ML requires an instance type here, because its pools cannot run Spark. In a Tidegate pool, drop it with
+        // a warning.
         if draft.job.get("compute").and_then(Value::as_str).is_some_and(|pool| !pool.ends_with("serverless"))
             && let Some(Value::Object(resources)) = draft.job.get_mut("resources")
             && resources.shift_remove("instance_type").is_some()

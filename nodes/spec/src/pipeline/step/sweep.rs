@@ -56,7 +56,7 @@ impl PlanCompiler<'_> {
         if let Some(seconds) = trial_timeout {
             draft.job.insert("limits".to_owned(), json!({"timeout": seconds}));
         }
-        // Trials get these from their parent, so they follow when it is changed.
+        // Trials inherit these keys from their parent, so that a later change to the parent applies to them.
         if !is_step {
             JOB_KEYS.remove_from_map(&mut draft.job, |key| key.is_of_parent);
         }
@@ -212,7 +212,7 @@ fn refuse_fixed(fields: &Fields<'_>, first: &Value) -> Result<(), SpecError> {
 }
 
 fn refuse_others(map: &Field<'_>, known: Vec<&'static str>) -> Result<(), SpecError> {
-    // Generated clients send an empty map for each that was not set.
+    // Ignore empty maps, which generated clients send for every unset key.
     let is_set =
         |field: &Field<'_>| !matches!(&field.node.value, tree::Value::Map(entries) if entries.is_empty());
     match map.entries()?.into_iter().find(|(key, field)| !known.contains(key) && is_set(field)) {

@@ -92,7 +92,7 @@ pub(crate) fn float(text: &str) -> Option<f64> {
         None => (rest, None),
     };
     let digits = |part: &str| part.bytes().all(|b| b == b'_' || b.is_ascii_digit());
-    // A float that starts with the point has no sign, and a digit must follow the point.
+    // In YAML 1.1, a float that starts with the decimal point must have no sign, and a digit must follow the point.
     let has_digits = if whole.is_empty() {
         body == text && fraction.starts_with(|c: char| c.is_ascii_digit()) && digits(fraction)
     } else {

@@ -242,7 +242,7 @@ impl TreeBuilder<'_> {
             node.position,
         )?;
         if anchor != 0 {
-            // The copy that is kept for aliases takes memory too.
+            // Count the size again, because the copy that is kept for aliases takes memory too.
             self.add_size(size, node.position)?;
             self.anchors.insert(anchor, (node.clone(), size));
         }

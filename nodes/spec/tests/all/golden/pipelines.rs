@@ -25,8 +25,8 @@ fn flatten(key: &str, value: &Value, requests: &[Value], all: &mut BTreeMap<Stri
                 .iter()
                 .find(|request| request["method"] == "PUT" && request["path"].to_string().contains(&last));
             let mut spec = request.unwrap()["body"]["properties"]["componentSpec"].clone();
-            // For an inline step, the client repeats what the step says. It names the same source for a component's own
-            // file if the step has a `type`: only `$schema` tells the two apart.
+            // For an inline step, the Azure ML client repeats the step's keys in the component, so drop them. A
+            // component file has the same `_source` if its step has a `type`, and differs only in `$schema`.
             if spec["_source"] == "YAML.JOB" && spec["$schema"].is_null() {
                 spec.as_object_mut()
                     .unwrap()
@@ -69,7 +69,7 @@ fn pipelines_and_components_are_read_as_the_azure_ml_client_reads_them_or_refuse
             }
             continue;
         }
-        // No body of Azure ML is written for a Spark step.
+        // Skip Spark steps, for which Tidegate writes no Azure ML request body.
         if row.path.contains("spark") {
             continue;
         }

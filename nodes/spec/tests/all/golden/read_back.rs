@@ -84,7 +84,7 @@ fn normalize(keys: &mut Value, folder: &Path) {
         match (key.as_str(), value.as_str()) {
             ("code", Some(_)) => *value = json!("code"),
             ("mode", Some("mount")) => *value = json!("rw_mount"),
-            // The client renames a component, and sends no type with a binding.
+            // The Azure ML client renames components, and sends no type with a binding.
             ("component", None) => {
                 value["name"] = Value::Null;
                 value["version"] = Value::Null;
@@ -93,7 +93,7 @@ fn normalize(keys: &mut Value, folder: &Path) {
             _ if value["mode"].is_null() && value["path"].to_string().contains("${{parent.outputs.") => {
                 *value = value["path"].take();
             }
-            // The examples lack this one file.
+            // This conda file is missing from the examples.
             ("conda_file", _) if value.to_string().contains("pydata") => *value = json!("pydata"),
             ("conda_file", Some(file)) => *value = read_keys(&folder.join(file)).unwrap().into(),
             ("sampling_algorithm", Some(kind)) => *value = json!({"type": kind}),
@@ -201,7 +201,8 @@ fn every_request_is_read_back_into_what_its_file_says() {
                         format!("azureml:{}:{}", path[2], path[path.len() - 1]),
                         reading.keys.clone(),
                     );
-                    // The client failed on some files before their own request, and on deployments after it.
+                    // Compare only if the file's own request was recorded. For some files the Azure ML client failed
+                    // before that request, and for deployments after it.
                     last = (row.accepted || kind == RestKind::OnlineDeployment).then_some(reading.keys);
                 }
                 Err(error) => {

@@ -31,7 +31,7 @@ impl RunHistory {
             found.add_results(run.0, run.0, &HashSet::new())?;
             found.add_tree_files()?;
             for digest in found.digests.into_iter().filter(|digest| blobs.file_of(digest).is_some()) {
-                // Storing the results has protected them for an hour. Only a client that wanted them later still counts.
+                // Drop the upload's one-hour grace period, unless a client requested the blob after the run ended.
                 blobs.forget_wanted(&digest, age);
                 released.insert(digest);
             }

@@ -122,7 +122,7 @@ impl<'a> StorageMeter<'a> {
             HeldContent::Folder(digest) => self.found.add_tree(digest, true),
             HeldContent::Job(digest) => {
                 self.found.digests.insert(digest);
-                // A job without any digest is not worth parsing.
+                // Skip parsing a job that contains no digest.
                 if self.found.scanned.insert(digest)
                     && let Some(job) = self.found.read_intact(digest)?
                     && digests_in(&job).next().is_some()

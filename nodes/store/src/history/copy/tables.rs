@@ -194,7 +194,7 @@ impl CopiedTable {
     /// position, then the table's own.
     pub(super) fn select(&self) -> String {
         let order = self.order.join(", ");
-        // Positions have two key columns. The second one is 0 for a key of one column.
+        // A position has two key columns after the log index. If the table's key has one column, the second is 0.
         let position = if self.order.len() == 2 { format!("{order}, 0") } else { order.clone() };
         format!(
             "SELECT {position}, {} FROM {} WHERE ({position}) > (?1, ?2, ?3) ORDER BY {order}",
@@ -241,7 +241,7 @@ pub(super) fn read_changes(
         tables.push((rows, head));
     }
     let mut tags = db.prepare_cached("SELECT key, value FROM tags WHERE run = ?1 ORDER BY key")?;
-    // Take the next row of the table where it comes first.
+    // Merge the tables by always taking the row with the smallest position.
     while let Some((rows, head)) = tables
         .iter_mut()
         .filter(|(_, head)| head.is_some())

@@ -35,7 +35,7 @@ fn the_newest_checkpoint_is_kept_as_long_as_the_outputs() {
     assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 2);
     assert_eq!(blobs.find_missing(&first).unwrap().len(), 2);
 
-    // Another attempt needs the checkpoint.
+    // The checkpoint is kept because the next attempt needs it.
     fixture.end(fence, End::System { reason: "lost".into() });
     let fence = fixture.start(run, 0);
     assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 0);

@@ -134,7 +134,7 @@ fn known_rows_are_not_sent_and_repeated_chunks_change_nothing() {
     assert_eq!(late.rows(), rows(&fixture));
     assert_eq!(dump(late.folder.path(), &["applied", "gone"]), before);
 
-    // The same in the middle of a copy.
+    // Repeating a chunk in the middle of a copy changes nothing either.
     fixture.cancel("new", None);
     fixture.apply(vec![Command::Plan(PlanCommand::Forget { runs: vec![run] })]);
     fixture.cancel("three", None);
@@ -178,7 +178,8 @@ fn a_history_too_far_behind_copies_everything() {
     assert!(chunks[0].anew && chunks[1..].iter().all(|chunk| !chunk.anew));
     assert_eq!(late.rows(), rows(&fixture));
 
-    // The copy can be copied in turn. It also lacks old records of removed rows, so this copy starts from nothing.
+    // The copy can serve as a source too. It also lacks old records of removed rows, so this second copy starts from
+    // scratch.
     let other = HistoryReplica::new();
     let base = fixture.events.len() / 2;
     other.history().apply(&fixture.events[..base]).unwrap();

@@ -65,7 +65,7 @@ fn copies_from_every_position_while_the_sender_adds_events() {
     let expected = rows(&fixture);
     let blobs = &fixture.history().inner.blobs;
     for step in [0, 1] {
-        // While the sender grows, test only every third position to save time.
+        // To save time, test only every third position in the variant where the sender keeps adding events.
         for behind in (0..=events.len()).step_by(1 + 2 * step) {
             let sender = HistoryReplica::with(blobs);
             let receiver = HistoryReplica::with(blobs);
@@ -73,7 +73,7 @@ fn copies_from_every_position_while_the_sender_adds_events() {
             let mut given = if step == 0 { events.len() } else { behind };
             sender.history().apply(&events[..given]).unwrap();
             loop {
-                // One row per piece, so that the sender adds events after each row.
+                // Use one row per chunk, so that the sender adds events after each row.
                 let chunk = sender.history().export_up_to(&receiver.history().copy_cursor(), 1).unwrap();
                 receiver.history().import(&chunk).unwrap();
                 if chunk.is_last() && given == events.len() {

@@ -127,7 +127,7 @@ fn history_agrees_with_the_state() {
         fixture.history().apply(&batch).unwrap();
         if step % 100 == 99 {
             if random.random_bool(0.5) {
-                // A restart loses the waiting events. The log repeats them.
+                // A restart loses the pending events, which are then replayed from the log.
                 waiting.clear();
                 fixture.reopen();
                 let from = fixture.history().applied_index();

@@ -109,7 +109,7 @@ fn fill_gap(
             Ok(chunk) => CopyChunk::decode(&chunk.encode()).unwrap(),
             Err(error) => {
                 assert!(error.is_behind(), "{error}");
-                // The sender adds events, so that it can send later.
+                // The sender is behind, so give it more events until it can serve the copy.
                 sender.apply(events, events.len().min(sender.given + 30), random);
                 continue;
             }
@@ -127,7 +127,7 @@ fn fill_gap(
             receiver.reopen();
         }
         if chunk.is_last() {
-            // If the copy ended inside the gap, a later one must get further.
+            // The copy may have ended inside the gap, so advance the senders to let the next copy get further.
             let all = events.len();
             senders.iter_mut().for_each(|sender| sender.apply(events, all.min(sender.given + 30), random));
         }

@@ -163,7 +163,7 @@ fn nothing_is_removed_if_the_results_of_an_attempt_cannot_be_read() {
         let blobs = fixture.history().inner.blobs.clone();
         let run = fixture.submit(submission("run", 1, "{}"));
         let fence = fixture.start(run, 0);
-        // As a later release may write them.
+        // Simulate results in a format that a later release might write.
         let artifacts = if is_tree {
             let tree = blobs.put(b"another kind of directory".to_vec()).unwrap();
             Artifacts { default: Some(tree), ..Artifacts::default() }.encode()

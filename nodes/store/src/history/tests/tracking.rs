@@ -82,7 +82,7 @@ fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_noth
     fixture.retry("train", None);
     let second = fixture.start(run, 0);
     fixture.log(second, &id, "0.2", &[(2, 7.0)]).unwrap();
-    // The node of the first attempt delivers late.
+    // The first attempt's node delivers its points late.
     fixture.log(first, &id, "0.1", &[(4, 0.1)]).unwrap();
 
     let (item, values) = fixture.tracked(&id);
@@ -103,7 +103,8 @@ fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_noth
 fn only_steps_beyond_the_middle_of_the_last_attempt_count_as_continued() {
     let mut fixture = HistoryFixture::new();
     let (run, mut fence, id) = fixture.start_job("train");
-    // The third attempt logs nothing. The fifth loads the same old checkpoint as the fourth, and the sixth logs by the clock.
+    // The third attempt logs nothing. The fifth resumes from the same old checkpoint as the fourth, and the sixth logs
+    // at time intervals.
     for (steps, expected) in [
         (&[1, 100][..], false),
         (&[91, 200], true),

@@ -170,7 +170,7 @@ impl ValueTest {
         let ValueTest::Number(comparator, number) = *self else {
             return self.holds_for_text(&value.to_string());
         };
-        // NaN differs from every number, and is neither less nor greater.
+        // NaN is unequal to every number, and neither less nor greater than any.
         match comparator {
             FilterComparator::Less => value < number,
             FilterComparator::AtMost => value <= number,
@@ -213,7 +213,7 @@ fn is_like(text: &str, pattern: &[char]) -> bool {
                 next += 1;
             }
             (_, Some((from, after))) if !is_cancelled() => {
-                // The last `%` takes one more character.
+                // Backtrack: let the last `%` match one more character.
                 at = from + 1;
                 next = after;
                 last_wildcard = Some((at, after));

@@ -212,11 +212,11 @@ fn follow_job(
         started = started.filter(|_| element.is_none()).or(placed);
         is_placed = open > 0;
         if element.is_some() {
-            let mut own =
+            let mut element_query =
                 db.prepare_cached("SELECT ended, ending FROM elements WHERE run = ?1 AND element = ?2")?;
-            // An element without a row was cancelled in the queue.
+            // An element without a row was canceled while it was queued.
             let canceled = end.map(|(ended, _)| (ended, "Canceled".to_owned()));
-            end = own.query_row(slot, |row| row.try_into()).optional()?.or(canceled);
+            end = element_query.query_row(slot, |row| row.try_into()).optional()?.or(canceled);
         }
     }
     let open = if is_placed { "RUNNING" } else { "SCHEDULED" };

@@ -203,7 +203,7 @@ pub(super) fn add(
         Some((metric, _)) => metric,
         None => {
             values::put(db, place, ValueStamp { index, attempt: 0 }, Some(&[]))?;
-            // A metric that was withdrawn has a row already.
+            // Look the row up, because a withdrawn metric already has one.
             values::get(db, place, |row| row.get(2))?.ok_or(rusqlite::Error::QueryReturnedNoRows)?
         }
     };
@@ -215,7 +215,7 @@ pub(super) fn add(
     let from = if counted_all { 0 } else { from };
     let newest = match attempt.cmp(&latest) {
         _ if attempt == 0 => (latest, from),
-        // The first attempt has nothing to replace.
+        // The first attempt has no earlier points to replace.
         Ordering::Greater => (attempt, if attempt == 1 { i64::MIN } else { first_step }),
         Ordering::Equal => (attempt, from.min(first_step)),
         Ordering::Less => (latest, from),

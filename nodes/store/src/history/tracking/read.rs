@@ -47,7 +47,7 @@ impl RunHistory {
             .query_map((workspace, kind as u8, experiment), |row| item::read_stored(db, kind, row))?
             .collect::<Result<Vec<_>, _>>()
         })?;
-        // `Default` gets its row before any other experiment.
+        // The `Default` experiment gets its row before any other experiment, so it is missing only from an empty list.
         if kind == ItemKind::Experiment && items.is_empty() {
             items.push(TrackedItem::default_experiment());
         }

@@ -28,7 +28,7 @@ pub(in crate::history) fn forget_job(db: &Connection, index: u64, run: RunId) ->
 /// since a registered version has its own copy.
 fn detach(db: &Connection, index: u64, id: i64, kind: u8) -> rusqlite::Result<()> {
     if kind == ItemKind::Run as u8 {
-        // Until now these were read from the job.
+        // Copy the status and times into the row, because they can no longer be derived from the job.
         let run = item::run_in_row(db, id)?;
         db.prepare_cached("UPDATE tracked SET status = ?2, started = ?3, ended = ?4 WHERE id = ?1")?
             .execute((id, &run.status, run.started, run.ended))?;

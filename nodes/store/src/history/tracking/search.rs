@@ -152,7 +152,8 @@ impl RunHistory {
         let mut keys = order.keys();
         let end = offset.saturating_add(size);
         keys.extend(filter.keys().into_iter().filter(|key| !order.keys().contains(key)));
-        // The jobs of a batch have one time. Lists of jobs put the last one first, while MLflow sorts them by id.
+        // Jobs submitted in one batch share a start time. Job lists break the tie by newest job first, whereas MLflow
+        // sorts by ID.
         let job = |run: &SearchedRun| run.job().filter(|_| scope.with_silent_jobs);
         let compare = |a: &SearchedRun, b: &SearchedRun| {
             order
@@ -166,7 +167,7 @@ impl RunHistory {
         let mut count = 0;
         self.read_at_once(|db| {
             let mut visit = |mut run: SearchedRun| {
-                if filter.matches(&|key| run.values[keys.iter().position(|own| *own == key)?].clone()) {
+                if filter.matches(&|key| run.values[keys.iter().position(|known| *known == key)?].clone()) {
                     count += 1;
                     run.values.truncate(sorted_by);
                     found.push(run);
@@ -218,7 +219,7 @@ fn visit_stored(
     let columns: String = keys.iter().zip(1..).map(column).collect();
     let needs_item = scope.text.is_some()
         || keys.iter().any(|key| matches!(key.kind, KeyKind::Attribute | KeyKind::Dataset));
-    // The index of ids would lead through the tables in a random order.
+    // Force the index, because the index on IDs would access the tables in random order.
     let index = if scope.jobs.is_some() { "tracked_by_job" } else { "tracked_by_experiment" };
     let experiments =
         scope.experiments.as_ref().map_or(vec![None], |ids| ids.iter().cloned().map(Some).collect());
@@ -241,7 +242,7 @@ fn visit_stored(
         while let Some(row) = rows.next()? {
             cancellation::check()?;
             let id = row.get(0)?;
-            // The start of a job's run is the job's.
+            // Load the whole item for a run that belongs to a job, because its start time comes from the job.
             let item =
                 (needs_item || row.get::<_, bool>(3)?).then(|| item::run_in_row(db, id)).transpose()?;
             if item.as_ref().is_some_and(|item| !scope.admits_names_of(item)) {
@@ -289,7 +290,7 @@ fn visit_silent_jobs(
     let mut rows = query.query(params_from_iter(values))?;
     while let Some(row) = rows.next()? {
         cancellation::check()?;
-        // The names are checked first, because a job's state takes another query.
+        // Check the names first, because reading a job's state takes another query.
         let name: String = row.get(0)?;
         let display_name: Option<String> = row.get(7)?;
         if !scope.admits_name(&name) && !display_name.is_some_and(|name| scope.admits_name(&name)) {

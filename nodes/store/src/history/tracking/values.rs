@@ -77,7 +77,8 @@ impl ItemValues {
 
     pub(super) fn read(db: &Connection, item: &TrackedItem) -> rusqlite::Result<ItemValues> {
         let mut values = ItemValues::default();
-        // Two ranges of the index, so that a run with many files is read as fast as any.
+        // Query two index ranges that skip the file entries, so that a run with many files is read as fast as any
+        // other.
         let mut query = db.prepare_cached(
             "SELECT kind, key, data FROM tracked_values WHERE item = ?1 AND kind BETWEEN ?2 AND ?3 AND data IS NOT NULL
              ORDER BY kind, key",
@@ -175,7 +176,7 @@ pub(super) fn list_files(
     if let Some(file) = get(db, (item, ValueKind::File, path), |row| unpack(row, 0))? {
         return Ok(vec![file]);
     }
-    // `0` follows `/`.
+    // `0` is the character after `/`, so this range covers exactly the paths below `path`.
     let (from, to) = if path.is_empty() {
         (String::new(), char::MAX.to_string())
     } else {

@@ -69,7 +69,7 @@ pub(in crate::history) fn write_batch(
         let fence = request.author.attempt;
         let attempt = fence.map(|fence| find_attempt(db, &request.workspace, fence)).transpose()?.flatten();
         let writer = RequestWriter { db, index, now, request: &request, attempt };
-        // Beyond the positions of the entry's own events.
+        // Number audit entries above the positions of the log entry's own events, so that they cannot collide.
         let audit_position = ((position + 1) << 32) + verdicts.len() as u64;
         verdicts.push(match writer.write(event, audit_position) {
             Ok(key) => Ok(key),
@@ -105,7 +105,7 @@ pub(in crate::history) fn copy_job(
         match (RequestWriter { db, index, now, request: &request, attempt: None }).open(kind, &request.key) {
             Ok(item) => item.id,
             Err(NotWritten::Database(error)) => return Err(error),
-            // History has lost the job.
+            // The job is missing from history, so there is nothing to copy to.
             Err(NotWritten::Refused(_)) => return Ok(()),
         };
     db.prepare_cached(
@@ -199,7 +199,8 @@ impl RequestWriter<'_> {
             TrackingChange::Keep => self.put(&item, ValueKind::Attribute, KEPT, Some(b"true"))?,
             TrackingChange::Purge => self.purge_run(&item)?,
             TrackingChange::Withdraw(key) => {
-                // A controller of an earlier release would refuse a copy that has such a record.
+                // Record the removal only once the cluster is upgraded, because an earlier release would reject a
+                // history copy with such a record.
                 let records_removal = self.request.has_lasting_results();
                 points::withdraw(self.db, item.id, key, self.stamp(&item), records_removal)?;
             }
@@ -216,7 +217,7 @@ impl RequestWriter<'_> {
         let is_shared = match (item.kind, change) {
             (_, Open | Keep)
             | (ItemKind::Experiment, Log { .. } | DeleteTag(_) | PutFile(_) | DeleteFiles(_)) => true,
-            // Later jobs evaluate and register a model.
+            // Any job may log metrics and registered versions to a model, because later jobs evaluate and register it.
             (ItemKind::Model, Log { texts, .. }) => {
                 texts.iter().all(|(kind, key, _)| *kind == ValueKind::ModelMetric || key == VERSIONS_TAG)
             }
@@ -224,7 +225,7 @@ impl RequestWriter<'_> {
         };
         let is_own = match (&self.attempt, &item.job) {
             (Some(_), Some(job)) => self.own_attempt(item).is_some() || self.continues(item, job)?,
-            // An experiment has the runs of other jobs.
+            // A job never owns an experiment, because the experiment also contains the runs of other jobs.
             (Some(_), None) => {
                 principal::covers(&author.user, &item.owner) && item.kind != ItemKind::Experiment
             }
@@ -338,7 +339,7 @@ impl RequestWriter<'_> {
     fn create_experiment(&self, new: &NewItem) -> Written<String> {
         match item::find_experiment(self.db, &self.request.workspace, &new.name)? {
             None => Ok(self.add_experiment(new)?.key),
-            // Jobs that start together all find the name free, and all mean the same experiment.
+            // Return the existing experiment to a job, because jobs that start together all try to create the same one.
             Some(found) if self.attempt.is_some() && !found.is_deleted => Ok(found.key),
             Some(_) => Err(TrackingRefusal::NameTaken(new.name.clone()).into()),
         }
@@ -368,11 +369,12 @@ impl RequestWriter<'_> {
     fn create(&self, new: &NewItem) -> Written<String> {
         let TrackingRequest { workspace, kind, key, author, .. } = self.request;
         let job = self.attempt.as_ref().map(|(job, _)| job);
-        let own = job
+        let job_run = job
             .map(|job| self.open(ItemKind::Run, &job_run_id(job.run, job.element.unwrap_or(0))))
             .transpose()?;
-        // A client that was told of no experiment asks for `Default`.
-        let of_job = own.filter(|_| new.experiment == DEFAULT_EXPERIMENT).map(|own| own.experiment);
+        // A client without a configured experiment requests `Default`, so use the job's experiment instead.
+        let of_job =
+            job_run.filter(|_| new.experiment == DEFAULT_EXPERIMENT).map(|job_run| job_run.experiment);
         let experiment = self.open(ItemKind::Experiment, of_job.as_ref().unwrap_or(&new.experiment))?;
         if experiment.is_deleted {
             return Err(TrackingRefusal::Deleted(ItemKind::Experiment, experiment.key).into());
@@ -384,7 +386,7 @@ impl RequestWriter<'_> {
             self.move_to(&item, &experiment.key)?;
             return Ok(item.key);
         }
-        // Otherwise a run could take the id of a later job.
+        // Reject IDs in the format of job runs, or this run could take the ID of a future job.
         if job_of_run_id(key).is_some() {
             return Err(TrackingRefusal::Unknown(*kind, key.clone()).into());
         }
@@ -468,7 +470,8 @@ impl RequestWriter<'_> {
                 }
             }
         }
-        // The second bit of a model is its experiment's. So a model that was deleted itself is not restored, as in MLflow.
+        // For a model, the second bit of `deleted` tracks its experiment. Restoring the experiment thus does not
+        // restore a model that was deleted separately, as in MLflow.
         self.db
             .prepare_cached(
                 "UPDATE tracked SET deleted = iif(kind = 2, (deleted & 1) + 2 * ?3, ?3), changed = ?4
@@ -546,7 +549,7 @@ impl RequestWriter<'_> {
 
     fn note_model(&self, item: &TrackedItem, json: &str) -> Written {
         let before = self.load_text(item, ValueKind::Tag, MODELS_TAG)?;
-        // A user may have put anything into the tag.
+        // Tolerate invalid JSON, because a user may have set the tag to anything.
         let mut models: Vec<Value> =
             before.and_then(|(list, _)| serde_json::from_str(&list).ok()).unwrap_or_default();
         let model = serde_json::from_str(json).ok().filter(|model| !models.contains(model));

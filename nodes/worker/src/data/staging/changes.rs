@@ -78,7 +78,8 @@ impl DataStaging<'_> {
 
     /// Checks that the store has stayed the same during a download, and watches the downloaded files from now on.
     pub(super) fn watch_download(&self, item: &TransferItem, cached: CachedDownload) -> Staged<()> {
-        // A download from the web is one file that starts over if it changes, and some servers give each answer a new time.
+        // Skip web downloads: they are single files that restart if they change, and some servers send a new timestamp
+        // in each response.
         if cached.is_new && !matches!(item.source.store, RemoteStore::Web { .. }) {
             self.note_changes(item, &self.find_changed_files(item)?, "while it was downloaded");
         }
@@ -89,13 +90,14 @@ impl DataStaging<'_> {
     pub(super) fn check_inputs(&mut self) {
         let activity = self.activity;
         let is_stopped = activity.is_stopped();
-        // A node that is being evicted needs its last seconds for the checkpoint.
+        // Skip the check on a node that is being evicted, which needs its last seconds for the checkpoint.
         if !is_stopped && activity.plan.notice.exists() {
             return;
         }
         activity.limit_timeout(CHECK_TIMEOUT);
         self.access.timeout = activity.timeout();
-        // Of a stopped run, only an early-stopped trial can be reused, and that needs a fingerprint.
+        // For a stopped run, check only inputs with a fingerprint: only an early-stopped trial can be reused, and reuse
+        // requires one.
         let is_due = |input: &&ObservedInput| {
             input.check == InputCheck::Unchecked && (!is_stopped || input.fingerprint.is_some())
         };
@@ -122,7 +124,7 @@ impl DataStaging<'_> {
         self.activity.end_step();
         let (before, depth) = match files::read(&self.activity.folder.baseline(item))? {
             InputBaseline::Download(stamps) => return Ok(stamps.find_written_files(&self.place(item))),
-            // A long listing would delay the stop.
+            // Use a quick listing, because a full one would delay the stop.
             InputBaseline::Store { listing, depth: ListDepth::All } if self.activity.is_stopped() => {
                 (listing, QUICK_LISTING)
             }

@@ -128,7 +128,8 @@ impl DataStaging<'_> {
             false => self.open(item)?.on_this_machine()?.map_or(point.clone(), |(_, real)| real),
         };
         let synced = self.access.act().and_then(|_acting| {
-            // `fstatvfs` shows that the server answers. The sync then gets more time, since the kernel reports no progress.
+            // `fstatvfs` proves that the server responds. The sync then gets a longer timeout, because the kernel
+            // reports no progress.
             let folder = File::open(&folder)?;
             rustix::fs::fstatvfs(&folder)?;
             activity.begin(what, 10);
@@ -156,7 +157,7 @@ impl DataStaging<'_> {
             list_unsent_files(&cache)
                 .map_err(|fault| RemoteError { address: item.source.address.clone(), fault })
         };
-        // A folder of the cache can vanish while it is read.
+        // Retry on errors, because a cache directory can disappear while it is being listed.
         while !unsent().is_ok_and(|files| files.is_empty()) {
             if mount.rclone.bytes() != sent_bytes {
                 progressed_at = Instant::now();

@@ -47,7 +47,8 @@ impl DataStaging<'_> {
         let mut folders = BTreeSet::new();
         for file in listing.files() {
             for folder in Path::new(&file.path).ancestors().skip(1).filter(|folder| folders.insert(*folder)) {
-                // The run's user must enter it, whatever the agent's umask is.
+                // Set the mode explicitly, so that the run's user can enter the directory regardless of the agent's
+                // umask.
                 fs::create_dir_all(place.join(folder))?;
                 fs::set_permissions(place.join(folder), fs::Permissions::from_mode(0o755))?;
             }

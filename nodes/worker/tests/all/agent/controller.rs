@@ -99,7 +99,7 @@ impl TestController {
     pub(crate) async fn accept(&mut self) -> (u64, Vec<(Fence, Phase)>) {
         loop {
             self.wait_connected().await;
-            // This may be the link of an agent that was just killed, which then sends nothing.
+            // Retry if there is no response: the link may belong to an agent that was just killed.
             if let Some(attached) = self.try_lead().await {
                 return attached;
             }
@@ -283,7 +283,7 @@ impl TestController {
         if let Some(at) = self.received.iter().position(&fits) {
             return self.received.remove(at).unwrap();
         }
-        // The deadline is for the whole wait, since heartbeats keep coming.
+        // Use one deadline for the whole wait, because heartbeats would keep resetting a per-message timeout.
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let next = tokio::time::timeout_at(deadline, self.next()).await;

@@ -57,7 +57,7 @@ async fn a_run_that_is_stopped_can_still_write_outputs() {
 #[actix_rt::test]
 async fn an_attempt_can_be_stopped_while_it_is_prepared() {
     let mut node = AgentNode::new().await;
-    // The controller does not have its body either, so the node asks again and again.
+    // The controller does not have the job's body, so the node keeps requesting it and stays in preparation.
     let body = job("true", "");
     let id = tidegate_store::Digest::of(body.as_bytes());
     node.controller.send_message(ToWorker::Start(Box::new(crate::agent::node::assignment(1, &body)))).await;

@@ -33,7 +33,7 @@ async fn a_run_survives_its_agent_and_the_next_agent_takes_over() {
     node.start_agent();
     let (incarnation, attempts) = node.controller.accept().await;
     assert_eq!(incarnation, node.incarnation);
-    // An end that was not acknowledged is sent again.
+    // The unacknowledged result of attempt 2 is sent again.
     assert_eq!(attempts, [(Fence(1), Phase::Running), (Fence(2), Phase::Finalizing)]);
     let second = node.controller.wait_ended(2).await;
     assert_eq!(
@@ -79,7 +79,7 @@ async fn agents_killed_at_any_moment_lose_no_run_and_repeat_none() {
     let body = job(&format!("echo $TIDEGATE_FENCE >> {}", count.display()), "");
     let mut open: Vec<u64> = (1..=60).collect();
     for round in 0..8 {
-        // Like a leader: runs that the node does not know are assigned again.
+        // Assign all unfinished runs again, as a leader does for runs that the node does not know.
         for fence in &open {
             node.run_job(*fence, &body).await;
         }
@@ -98,7 +98,7 @@ async fn agents_killed_at_any_moment_lose_no_run_and_repeat_none() {
         node.kill_agent();
         node.start_agent();
         let (_, known) = node.controller.accept().await;
-        // Acknowledged, but the agent died before it read the acknowledgement.
+        // Stop the attempts whose acknowledgement the agent did not read before it died.
         for (fence, _) in known.iter().filter(|(fence, _)| !open.contains(&fence.0)) {
             node.controller
                 .send_message(ToWorker::Stop { fence: *fence, cause: StopCause::Superseded })

@@ -49,7 +49,7 @@ async fn an_end_is_sent_to_the_current_leader_only() {
     assert_eq!((ended.end(), second.stdout(&ended).as_str()), (&End::Succeeded, "here\ndone\n"));
     second.acknowledge(1).await;
     until("its directory is gone", || !node.attempt(1).exists()).await;
-    // The first controller gets messages again only now: all that was held back from it would come first.
+    // Make each controller leader again: any report that was queued for it would arrive before the reply.
     assert_eq!(third.lead(3).await, []);
     assert_eq!(second.lead(4).await, []);
     assert_eq!(node.controller.lead(5).await, []);
@@ -84,7 +84,7 @@ async fn orders_of_a_previous_leader_are_ignored() {
         stale.assign(assignment(3, &body), Some(&body)).await;
         stale.send_message(ToWorker::Leave).await;
     }
-    // These requests use the same streams, so the node has read all the orders before it answers.
+    // These requests use the same streams as the stale orders, so the node has read all of those before it responds.
     assert_eq!(third.lead(3).await, known);
     assert_eq!(node.controller.lead(4).await, known);
     node.controller.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
@@ -103,7 +103,7 @@ async fn a_lower_term_is_ignored_and_the_same_term_is_answered_again() {
     assert_eq!(*second.wait_ended(1).await.end(), End::Succeeded);
     second.heartbeats(2).await;
     assert_eq!(third.lead(6).await, [(Fence(1), Phase::Finalizing)]);
-    // An answer to the lower term would have come before this one.
+    // A response to the lower term would have arrived before the response to term 6.
     let is_health = |message: &&FromNode| matches!(message, FromNode::Say(FromWorker::Health { .. }));
     let messages: Vec<&FromNode> = third.received().iter().filter(|message| !is_health(message)).collect();
     assert!(matches!(messages[..], [FromNode::Say(FromWorker::Reachable { .. })]), "{messages:?}");
@@ -199,7 +199,7 @@ async fn code_is_fetched_from_the_next_leader_if_the_previous_does_not_respond()
     node.controller.bulk.mute.store(true, Ordering::Relaxed);
     node.run_job(1, &job("cat data", &format!(r#""code":"{code}""#))).await;
     until("the node asks for the code", || node.controller.bulk.requests.load(Ordering::Relaxed) > 0).await;
-    // The former leader is still connected, but does not answer.
+    // The previous leader is still connected, but does not respond.
     assert_eq!(second.lead(2).await, [(Fence(1), Phase::Preparing)]);
     let ended = second.wait_ended(1).await;
     assert_eq!(second.stdout(&ended), "fetched\n");
@@ -220,7 +220,7 @@ async fn outputs_are_sent_to_the_next_leader_if_the_previous_does_not_respond() 
 #[actix_rt::test]
 async fn a_leader_that_reads_nothing_does_not_delay_the_next() {
     let (node, mut second, _third) = three_controllers().await;
-    // More data than the link and its queue hold. The first leader does not read it.
+    // Produce more data than the link and its queue can buffer. The first leader never reads it.
     let body = job("head -c 200000 /dev/urandom", "");
     for fence in 1..=60 {
         node.run_job(fence, &body).await;

@@ -90,7 +90,7 @@ async fn a_node_without_inodes_rejects_a_run() {
     let files =
         (0..).take_while(|number| fs::write(disk.path().join(number.to_string()), "").is_ok()).count();
     assert!(files > 3);
-    // These are too few for the directory of a run.
+    // Free three inodes, which are too few for a run's directory.
     (0..3).for_each(|number| fs::remove_file(disk.path().join(number.to_string())).unwrap());
     node.run(1, "true").await;
     let (_, problem) = wait_failure(&mut node, 1).await;

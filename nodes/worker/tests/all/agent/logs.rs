@@ -28,7 +28,7 @@ async fn a_log_can_be_followed_to_its_end_without_gaps() {
     assert_eq!((errors.as_slice(), end), (&b"oops\n"[..], BulkReply::LogEnd { len: 5, complete: true }));
     node.controller.acknowledge(1).await;
     until("its directory is gone", || !node.attempt(1).exists()).await;
-    // Now only the controller has the log.
+    // After the acknowledgement, only the controller has the log.
     assert_eq!(node.controller.log(1, LogStream::Stdout, 0, true).await.rest().await.1, BulkReply::Missing);
 }
 
@@ -36,7 +36,7 @@ async fn a_log_can_be_followed_to_its_end_without_gaps() {
 async fn a_log_can_be_followed_before_it_exists() {
     let mut node = AgentNode::new().await;
     let body = crate::agent::node::job("echo here", "");
-    // Its body is not sent along, so the attempt is still being prepared.
+    // Omit the job's body from the assignment, so that the attempt is still being prepared when the log is requested.
     let assignment = crate::agent::node::assignment(1, &body);
     node.controller.blobs.put(body.clone()).unwrap();
     node.run_assignment(assignment, None).await;

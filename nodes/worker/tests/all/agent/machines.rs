@@ -9,7 +9,7 @@ use crate::agent::node::{AgentNode, until};
 #[actix_rt::test]
 async fn a_machine_that_was_removed_stops_its_runs_and_leaves() {
     let mut node = AgentNode::with(|config| config.joined = true).await;
-    // This controller does not lead.
+    // The second controller is a follower.
     let mut second = node.controller.peer("c2");
     node.write_addresses(&[node.controller.address(), second.address()]);
     second.wait_connected().await;
@@ -37,7 +37,7 @@ async fn a_machine_reports_its_health_before_its_attempts() {
         _ => None,
     };
     assert!(node.controller.received().iter().find_map(health).is_some());
-    // No disk has that much space.
+    // Require more free space than any disk has.
     let full = AgentNode::with(|config| {
         config.joined = true;
         config.keep_free_mib = 1 << 40;
@@ -54,7 +54,7 @@ async fn a_machine_reports_its_health_before_its_attempts() {
 async fn no_run_starts_before_the_setup_command_has_succeeded() {
     let mut node = AgentNode::prepare(|config| config.joined = true);
     let go = node.path("go");
-    // It also ends if the test fails, and its folder is deleted.
+    // The loop also exits when the test's folder is deleted, so that it does not outlive a failed test.
     let folder = node.folder.path().display();
     let go_on = go.display();
     let command =

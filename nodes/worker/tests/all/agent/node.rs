@@ -231,7 +231,7 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?} waiting until: {what}");
-        // Meanwhile this process must serve its own end of the link.
+        // Sleep asynchronously, because this process must keep serving its end of the link.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

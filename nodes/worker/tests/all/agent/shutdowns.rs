@@ -43,7 +43,7 @@ async fn a_run_whose_keeper_was_told_to_end_is_given_back() {
     node.kill_agent();
     node.signal_keeper(Signal::TERM);
     until("the keeper has exited", || !node.has_keeper()).await;
-    // A request from before the boot stops nothing.
+    // A shutdown request left over from before the boot must not stop any run.
     fs::write(node.config.folder.join("shutdown"), "").unwrap();
     node.start_agent();
     node.controller.accept().await;

@@ -43,7 +43,7 @@ impl RandomProgram {
     fn generate(random: &mut StdRng, declares: bool) -> Self {
         let script = "cd $TIDEGATE_CHECKPOINT_DIR; mkdir step-1 step-2\n".to_owned();
         let mut program = Self { script, states: vec![DirectoryFiles::new()], declared: Vec::new() };
-        // A program that pauses only briefly never rests, and has to be frozen.
+        // With very short pauses the directory is never idle, so the program must be frozen for a snapshot.
         let (steps, pause) = if random.random_bool(0.3) { (300, "0.005") } else { (60, "0.1") };
         let steps = random.random_range(steps / 2..steps);
         for step in 0..steps {

@@ -26,7 +26,7 @@ async fn an_agent_that_reconnects_finds_running_and_ended_attempts() {
     assert!(alive(first));
     node.agent.send(&ToKeeper::Forget { fences: vec![1, 2] }).await.unwrap();
     let listed: Vec<AttemptStatus> = node.list().await;
-    // A running attempt is not forgotten.
+    // The keeper refuses to forget an attempt that is still running.
     assert_eq!(listed.iter().map(|status| status.fence).collect::<Vec<_>>(), [1]);
 }
 
@@ -120,7 +120,7 @@ async fn an_agent_that_reads_nothing_does_not_block_the_next() {
         node.run(fence, "exit 0").await;
     }
     node.disconnect_agent().await;
-    // This agent sends many requests and reads no answer, until the socket is full.
+    // This agent sends many requests and reads no responses, until the socket buffer is full.
     let mut deaf = UnixStream::connect(node.path("keeper.sock")).await.unwrap();
     deaf.writable().await.unwrap();
     let mut requests = node::frames(&[ToKeeper::Hello { version: 1 }]);
@@ -138,7 +138,7 @@ async fn orders_of_a_replaced_agent_start_nothing_after_the_new_one_has_asked() 
     let mut node = KeeperNode::new(Cgroups::With).await;
     let fences = |listed: Vec<AttemptStatus>| listed.iter().map(|attempt| attempt.fence).collect::<Vec<_>>();
     for round in 1..=20 {
-        // An agent that dies while its orders are on their way.
+        // Simulate an agent that dies while its orders are in flight.
         let mut requests = node::frames(&[ToKeeper::Hello { version: 1 }]);
         requests.extend(node::frames(&vec![ToKeeper::List; 1_000]));
         requests.extend(node::frames(&[ToKeeper::Start(node.shell(round, "exit 0"))]));

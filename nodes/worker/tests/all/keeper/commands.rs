@@ -63,12 +63,13 @@ async fn a_command_gets_exactly_the_requested_folder_and_environment() {
         let text = node.text("2.out");
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], folder.canonicalize().unwrap().to_str().unwrap());
-        // The total, descriptors 0, 1 and 2, and the one that `ls` uses for the folder.
+        // The five lines are the `total` header, file descriptors 0, 1 and 2, and the descriptor that `ls` opens for
+        // the directory.
         assert_eq!(lines[1], "5");
         for set in ["SigBlk:", "SigIgn:"] {
             let line = lines.iter().find(|line| line.starts_with(set)).unwrap();
             let set = u64::from_str_radix(line.split_whitespace().nth(1).unwrap(), 16).unwrap();
-            // 32 and 33 belong to the C library, which sets them up when it needs them.
+            // Ignore signals 32 and 33, which the C library reserves and sets up when it needs them.
             assert_eq!(set & !(3 << 31), 0, "{line}");
         }
     }

@@ -52,7 +52,7 @@ async fn a_keeper_killed_at_any_moment_loses_no_exit_and_repeats_no_run() {
                 node.start(request).await;
                 fence += 1;
             }
-            // From round to round, more runs have ended before the keeper dies.
+            // Vary how many runs have ended before the keeper is killed.
             let ended_count = (death % 6) * 4;
             for done in first..first + u64::from(ended_count) {
                 node.exit(done).await;

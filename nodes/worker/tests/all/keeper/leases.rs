@@ -54,7 +54,7 @@ async fn a_leased_command_dies_with_its_keeper() {
     let run = node.wait_started(1).await;
     let keeper = node.agent.pid;
     kill(keeper, libc::SIGKILL);
-    // No other keeper is started before.
+    // The run must die before any new keeper is started.
     until("the run is dead", || !alive(run));
     node.reconnect().await;
     assert!(matches!(node.exit_from_list(1).await.outcome, CommandOutcome::Lost { .. }));
@@ -124,7 +124,7 @@ async fn named_runs_freeze_and_only_those_that_are_named_again_go_on() {
     until("both are frozen", || is_frozen(kept) && is_frozen(replaced));
     assert!(node.path("checkpoint-request").exists());
 
-    // While the first is frozen, another run lasts longer than its new time limit.
+    // Use run 3 as a timer, to keep run 1 frozen for longer than its new timeout.
     node.agent.send(&ToKeeper::Timeout { fence: 1, timeout_ms: Some(4000) }).await.unwrap();
     std::fs::write(node.path("wd/go"), "").unwrap();
     let clock = StartRequest { timeout_ms: Some(4000), ..node.shell(3, "exec sleep 1000") };

@@ -20,7 +20,7 @@ async fn a_run_that_exceeds_its_memory_limit_is_killed_and_reported() {
     node.start(request.clone()).await;
     let exit = node.exit(1).await;
     assert_eq!((exit.outcome, exit.oom_killed), (CommandOutcome::Signal(libc::SIGKILL), true));
-    // The same slot, with the limit lowered, raised and removed.
+    // Reuse the same slot with the limit lowered, raised and removed.
     for (fence, limit) in [(2, Some(32 << 20)), (3, Some(400 << 20)), (4, None), (5, Some(64 << 20))] {
         let mut request = request.clone();
         request.fence = fence;
@@ -57,7 +57,7 @@ async fn a_run_has_no_more_processes_than_allowed() {
     request.limits.pids = Some(8);
     node.start(request).await;
     node.exit(1).await;
-    // The shell, and seven more processes.
+    // The limit allows the shell and seven more processes.
     assert_eq!(node.text("1.out"), "1\n2\n3\n4\n5\n6\n7\n");
     assert!(node.text("1.err").contains("fork"), "{}", node.text("1.err"));
 }
@@ -73,7 +73,7 @@ async fn a_run_gets_no_more_cpu_time_than_allowed() {
     node.start(request).await;
     let exit = node.exit(1).await;
     let wall = exit.ended_unix_us - exit.started_unix_us;
-    // A fifth of the time, with some tolerance for the first and the last period.
+    // The limit is a fifth of the wall time. Allow some tolerance for the first and last scheduling periods.
     assert!(exit.cpu_us * 10 < wall * 4, "{} us of CPU in {wall} us", exit.cpu_us);
 }
 

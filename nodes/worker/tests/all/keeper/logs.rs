@@ -55,7 +55,7 @@ async fn output_to_dev_stdout_is_appended_to_the_log() {
         node.run(1, line).await;
         assert_eq!(node.text("1.out"), "one\ntwo\nthree\nfour\n");
         assert_eq!(node.text("1.err"), "three\noops\n");
-        // More data than a pipe holds, printed just before the end.
+        // Print more data than a pipe can buffer, just before the command exits.
         node.run(2, "seq 100000").await;
         assert!(node.text("2.out").ends_with("99999\n100000\n"));
     }

@@ -154,7 +154,7 @@ impl KeeperNode {
 
     /// Disconnects the agent.
     pub(crate) async fn disconnect_agent(&mut self) {
-        // Another connection replaces the agent's, and is closed at once.
+        // Open another connection, which replaces the agent's, and close it at once.
         let (orders, news) = KeeperHandle::connect(self.folder.path()).await.unwrap().unwrap().split();
         drop((orders, news));
         // The agent's own connection ends because it was replaced.
@@ -282,7 +282,7 @@ pub(crate) fn alive(pid: u32) -> bool {
 }
 
 pub(crate) fn kill(pid: u32, signal: i32) {
-    // SAFETY: a plain system call.
+    // SAFETY: this system call takes no pointers.
     assert_eq!(unsafe { libc::kill(pid as i32, signal) }, 0, "cannot signal {pid}");
 }
 

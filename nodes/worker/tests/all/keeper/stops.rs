@@ -192,14 +192,14 @@ async fn a_command_that_is_signaled_together_with_its_keeper_was_stopped() {
     node.start(request).await;
     let command = node.wait_started(1).await;
     let keeper = node.agent.pid;
-    // Like a service manager: one process after another, and the keeper not first.
+    // Signal the processes one after another, with the keeper not first, as a service manager may.
     node::kill(command, libc::SIGTERM);
     node::kill(keeper, libc::SIGTERM);
     let exit = node.exit(1).await;
     assert_eq!((exit.outcome, exit.cause), (CommandOutcome::Signal(libc::SIGTERM), Cause::Stopped));
     node::until("the keeper has exited", || !alive(keeper));
     node.reconnect().await;
-    // A command that ends itself by the same signal was not stopped.
+    // A command that kills itself with the same signal does not count as stopped.
     let exit = node.run(2, "kill -TERM $$").await;
     assert_eq!((exit.outcome, exit.cause), (CommandOutcome::Signal(libc::SIGTERM), Cause::Natural));
 }
@@ -211,7 +211,7 @@ async fn a_command_that_returns_after_its_keeper_was_signaled_was_stopped() {
     node.start(request).await;
     let command = number_in(&node.path("ready"));
     let keeper = node.agent.pid;
-    // The command ends before the keeper can act on its signal.
+    // Suspend the keeper, so that the command exits before the keeper can handle its own signal.
     node::kill(keeper, libc::SIGSTOP);
     node::kill(keeper, libc::SIGTERM);
     node::kill(command, libc::SIGTERM);

@@ -44,7 +44,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         if is_scattered
             || (group.demand.topology == Topology::Required && nodes.is_some_and(PoolNodes::is_changing))
         {
-            // Nodes near to each other are not released while other nodes come or leave: new ones may be near them.
+            // Keep the nodes that are close together while the pool is changing, because new nodes may land near them.
             let nearest = nodes.map(|nodes| gang::nearest(self.input.state, nodes, &need, &without));
             self.unplaced.kept.extend(nearest.into_iter().flatten());
         }
@@ -63,7 +63,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         }
         let backfill = self.pool.settings.policy.backfill;
         if self.has_reservation(run, true) && (members > 1 || group.remaining == 1) {
-            // The claim is all that the run needs, so the next run gets the reservation.
+            // The run's claim already covers its whole demand, so the next run gets the reservation.
             return backfill != Backfill::None;
         }
         self.timeline.takes_reservations(backfill)
@@ -132,8 +132,8 @@ impl<'q> PoolPlacement<'_, 'q> {
             return false;
         };
         if self.constraints().is_some_and(|constraints| !constraints.admits(run, demand.need, &start.nodes)) {
-            // The gang may not have all these places together, so holding them would only keep other runs out. It does
-            // need the places that it may have, while further nodes boot.
+            // Quota does not allow the gang all these places together, so reserving them would only block other runs.
+            // Still keep its usable nodes while more nodes boot.
             let nodes = self.nodes.pool(self.id).filter(|nodes| nodes.is_changing());
             let hosts = nodes.into_iter().flat_map(|nodes| gang::hosts(nodes, &demand.need, without));
             self.unplaced.kept.extend(hosts.map(|(node, _)| node));
@@ -142,13 +142,14 @@ impl<'q> PoolPlacement<'_, 'q> {
         self.timeline.reserve(view, run, demand, &start);
         self.openings.clear();
         let nodes: Vec<NodeId> = start.nodes.iter().map(|(node, _)| *node).collect();
-        // If the free nodes are too far apart, others may come in their place before busy ones are free.
+        // If the free nodes are too far apart, keep them only for an imminent start. Replacements may otherwise arrive
+        // before the busy nodes are free.
         let soon = self.input.now.after(self.pool.settings.idle_time_before_scale_down);
         if !is_scattered || start.at <= soon {
             self.unplaced.kept.extend(&nodes);
         }
         plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
-        // Conservative backfill goes on until a reservation fails.
+        // Conservative backfill keeps reserving for later runs until a reservation fails.
         self.timeline.takes_reservations(self.pool.settings.policy.backfill)
     }
 

@@ -58,10 +58,11 @@ impl PoolPlacement<'_, '_> {
     /// Adds borrowed members to the starts of elastic runs among the plan's commands from position `first` on.
     pub(super) fn widen_starts(&mut self, first: usize, plan: &mut Plan) {
         let state = self.input.state;
-        // If the walk has run out of steps, it is unknown what the queue leaves.
+        // If the queue walk ran out of steps, it is unknown how much capacity the queued runs leave over.
         let (mut starts, has_seen_queue) = (Vec::new(), !plan.unfinished.contains(&self.id));
         for command in &mut plan.commands[first..] {
-            // The walk takes a gang with a minimum of one for a single run.
+            // The queue walk starts an elastic run with a minimum of one as a single run, so convert that start to a
+            // gang start.
             if let PlanCommand::Start { slot, node, devices } = *command
                 && state.run(slot.run).is_some_and(|run| run.elastic().is_some())
             {
@@ -78,7 +79,8 @@ impl PoolPlacement<'_, '_> {
             self.timeline = PoolTimeline::new(std::mem::take(&mut self.timeline.bookings));
             self.openings.clear();
         }
-        // Runs that start together get equal parts. What one of them cannot use goes to the others in the second round.
+        // Runs that start together first get equal parts of the spare capacity. The second round gives whatever a run
+        // could not use to the other runs.
         let count = starts.len();
         for is_shared in [true, false].into_iter().take(count) {
             for (at, (run, places)) in starts.iter_mut().enumerate() {
@@ -120,7 +122,8 @@ impl PoolPlacement<'_, '_> {
         let who = who.keep_to_model_of(state, first);
         let mut hosts = self.timeline.narrow_hosts(self.view(), &who, &demand, &hosts);
         if who.is_uniform(state) && first.devices.is_empty() {
-            // The first member has a whole machine without GPUs, so there is no model to which the others could keep.
+            // The first member has a whole machine without GPUs, so there is no GPU model to match. Use only machines
+            // without GPUs.
             hosts.retain(|(node, _)| state.node(*node).is_some_and(|node| node.gpus.free().is_empty()));
         }
         let domain = |node: NodeId| state.node(node).map(|node| &node.domain);
@@ -128,7 +131,7 @@ impl PoolPlacement<'_, '_> {
             (demand.topology != Topology::Required || domain(*node) == domain(first.node))
                 && run.failed_on().is_none_or(|failed_on| !failed_on.contains(node))
         });
-        // Within a booking, its holder needs no quota.
+        // Quota does not apply to a holder's run within its booking.
         let constraints = self.constraints().filter(|_| who.within.is_none());
         if let Some(constraints) = constraints {
             hosts = constraints.trim_hosts(id, run.need, hosts);
@@ -151,11 +154,13 @@ impl PoolPlacement<'_, '_> {
         let mut is_restarting = false;
         for (id, run) in running.iter().filter_map(|id| Some((*id, state.run(*id)?))) {
             let chance = find_growth_chance(state, id, self.input.now);
-            // The gain of a restart changes with time, and so does what the pool may request.
+            // Replan periodically, because both the benefit of a restart and the number of nodes that the pool may
+            // request change over time.
             plan.waits |= matches!(chance, Ok(_) | Err(GrowthObstacle::NotWorthRestart));
             match chance {
                 Ok(chance) => {
-                    // A pool that backs off after a refusal seems unable to rent, so nothing else asks for its next try.
+                    // During its back-off after a refusal, the pool appears unable to rent, so no other stage schedules
+                    // a pass for the retry.
                     let retry_at = state.retry_at(self.pool);
                     if retry_at > self.input.now {
                         plan.look_again_at(retry_at);
@@ -164,7 +169,8 @@ impl PoolPlacement<'_, '_> {
                 }
                 Err(GrowthObstacle::TooManyResizes { until }) => plan.look_again_at(until),
                 Err(GrowthObstacle::NotRunning) if state.is_restarting(run) => {
-                    // The members stop one by one, and the run needs their nodes again as soon as the last one has.
+                    // Keep the freed nodes: the members stop one by one, and the run needs their nodes again as soon as
+                    // the last member has stopped.
                     is_restarting = true;
                     let hosts = self.list_free_hosts(run);
                     self.keep_hosts(&hosts, run.elastic().map_or(0, |elastic| elastic.settings.max));
@@ -172,7 +178,7 @@ impl PoolPlacement<'_, '_> {
                 Err(_) => {}
             }
         }
-        // What is free now may be gone when that run has started again.
+        // Grow no run while another run is restarting, because that run may take the capacity that is free now.
         self.unplaced.growing = self.unplaced.growing.filter(|_| !is_restarting);
     }
 
@@ -187,7 +193,7 @@ impl PoolPlacement<'_, '_> {
         let in_reach = free.saturating_add(supply.saturating_mul(per_node));
         let target = elastic.round_down(in_reach.min(by_quota).min(self.limit.of(state, id)))?;
         let count_nodes = |size: u32| size.saturating_sub(free).div_ceil(per_node.max(1));
-        // Scaling counts a node for a waiting single run even if that run leaves a free place unused.
+        // Scaling already requests one node for a waiting single run, even if that run leaves a free place unused.
         let for_min = if elastic.min == 1 { 1 } else { count_nodes(elastic.min) };
         self.unplaced.elastic_nodes += u64::from(count_nodes(target).saturating_sub(for_min));
         *supply -= count_nodes(target);
@@ -212,7 +218,8 @@ impl PoolPlacement<'_, '_> {
         let (size, first) =
             (members.len() as u32, Place { node: members[0].node, devices: members[0].devices });
         let vacancies = self.find_vacancies(who, run, size, first)?;
-        // A new node may be in any domain, and belongs to no booking.
+        // A new node could land in any domain and belongs to no booking, so it does not help a run that is tied to
+        // either.
         let may_rent = run.demand().topology != Topology::Required && who.within.is_none();
         let per_node = if may_rent { self.count_fits_on_new_node(run) } else { 0 };
         let free = vacancies.count_free();
@@ -246,7 +253,7 @@ impl PoolPlacement<'_, '_> {
     fn find_restart_eligibility(&self, id: RunId, run: &Run, members: &[&Attempt]) -> Option<Eligibility> {
         let (state, now, demand) = (self.input.state, self.input.now, run.demand());
         let (mut who, bookings) = (Eligibility::new(id, &demand), &self.timeline.bookings);
-        // The run of a holder starts within the booking if it can, so it can grow only there.
+        // A holder's run restarts within its booking if possible, so it can grow only there.
         who.within = bookings.iter().position(|booking| {
             booking.is_active(now) && state.is_booking_holder(id, &booking.stored.booking)
         });

@@ -75,10 +75,11 @@ impl PoolPlacement<'_, '_> {
             records: state.gpu_records(node),
             borrowed: self.timeline.find_borrowed_gpus(view, node, who),
         };
-        let (_, each) = resources.gpus()?.parts();
-        // A run that shares a GPU stays where packing has put it, unless that GPU has a drawback.
+        let (_, milli_per_gpu) = resources.gpus()?.parts();
+        // A run that shares a GPU keeps the GPU that packing chose, unless that GPU has a drawback.
         let is_settled = resources.gpu_milli < 1000 && rater.rate(fitting) == Drawbacks::default();
-        let devices = if is_settled { fitting } else { rater.choose(window.list_gpus_with(each), fitting) };
+        let devices =
+            if is_settled { fitting } else { rater.choose(window.list_gpus_with(milli_per_gpu), fitting) };
         Some((rater.rate(devices), devices))
     }
 

@@ -15,7 +15,7 @@ impl PoolPlacement<'_, '_> {
         let state = self.input.state;
         let mut has_started = false;
         for claim in list_claims(state, self.id) {
-            // A run that moves still holds its quota.
+            // Check quota only for a waiting run. A run that is being moved still holds its quota.
             let is_waiting = claim.run.startable() > 0;
             let is_admitted =
                 self.unplaced.constraints.as_mut().filter(|_| is_waiting).is_none_or(|constraints| {

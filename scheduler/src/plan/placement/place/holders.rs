@@ -45,7 +45,8 @@ impl<'q> PoolPlacement<'_, 'q> {
                 continue;
             }
             let stored = planned.stored.clone();
-            // The walk gets a record of its own, which has no constraints and leaves nothing for the later stages.
+            // Give the holders' walk a separate `Unplaced`, so that it has no quota constraints and passes nothing on
+            // to the later stages.
             let (singles, excluded) = (self.unplaced.singles, self.unplaced.excluded.clone());
             let outer =
                 std::mem::replace(&mut self.unplaced, Unplaced { singles, excluded, ..Unplaced::default() });
@@ -85,7 +86,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         let is_usable = |node: &NodeId| !self.unplaced.excluded.contains(node) && state.fulfils(*node, run);
         let nodes: Vec<NodeId> = booking.parts.keys().copied().filter(is_usable).collect();
         if group.demand.members == 1 && !search.who.is_uniform(state) {
-            // All waiting elements are served at once. One at a time, each would wait for a grace period of its own.
+            // Recall capacity for all waiting elements at once. Otherwise each element would wait for a separate grace
+            // period.
             let waiting = u32::try_from(group.count).unwrap_or(u32::MAX).min(self.limit.of(state, run));
             search.demand = Demand { members: search.count_places(&nodes, waiting).max(1), ..group.demand };
         }

@@ -57,7 +57,8 @@ fn is_at_least(demand: &Demand, other: &Demand) -> bool {
 impl PoolPlacement<'_, '_> {
     /// Returns `true` if the workspace's limit on running elements allows none of `demands` now.
     pub(super) fn is_beyond_limit(&self, demands: &DemandBounds) -> bool {
-        // In fair order no run has a higher band than the first, and so none may use more of what is kept for a gang.
+        // In fair order, the first run has the highest band, so no later run may use more of the limit that is reserved
+        // for a gang.
         let is_like_first = demands.min.members == 1 && self.pool.settings.order != QueueOrder::Strict;
         let state = self.input.state;
         let limit = if is_like_first { self.limit.of(state, demands.first.run()) } else { self.limit.all() };
@@ -150,7 +151,8 @@ impl PoolPlacement<'_, '_> {
             if search.find_known().is_some() {
                 return true;
             }
-            // The length of a run matters only for gaps between reservations.
+            // A run's duration matters only for fitting between reservations. Without any, the result holds for every
+            // duration.
             let time = if self.timeline.reservations().is_empty() { Millis(0) } else { demand.time };
             shared.into_iter().for_each(|shared| self.known.without_start.add(Demand { time, ..shared }));
         }

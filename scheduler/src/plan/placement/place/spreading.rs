@@ -51,7 +51,7 @@ impl PoolPlacement<'_, '_> {
     fn expects_node_for(&self, run: RunId) -> bool {
         let state = self.input.state;
         let Some(nodes) = self.nodes.pool(self.id) else { return false };
-        // An evicted node counts against the pool's maximum until it is gone, and is replaced then.
+        // An evicted node counts against the pool's maximum until it is gone, and is then replaced.
         let changing = nodes.coming().len() + nodes.draining().count() + nodes.leaving();
         (self.growth > 0 || changing > 0)
             && !state.machines().has_pool(self.id)

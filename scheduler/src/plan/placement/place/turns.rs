@@ -59,11 +59,11 @@ impl<'q> PoolPlacement<'_, 'q> {
             self.unplaced.reservations_of_owners = self.timeline.reservations().len();
             if flow.is_continue() {
                 walk.resume_deferred();
-                // Nothing follows the second round, so it does not matter how it ends.
+                // The second round is the last, so its result can be ignored.
                 let _ = self.walk_round(&mut walk, plan);
             }
         }
-        // The steps may have run out within the last run.
+        // The step budget may have run out while the last run was being placed.
         if self.is_spent(plan) && self.unplaced.singles > 0 {
             plan.unfinished.insert(self.id);
         }
@@ -95,7 +95,7 @@ impl<'q> PoolPlacement<'_, 'q> {
                 && !walk.is_sorted()
                 && !self.timeline.takes_reservations(backfill)
             {
-                // The first run has its reservation, so the others are backfilled, the shortest first.
+                // The first run has its reservation, so backfill the remaining runs, shortest first.
                 walk.sort_by(|part| part.find_min_time().0);
             }
         }
@@ -136,7 +136,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             let Some([first, later]) = demands.in_order() else { break };
             walk.push(lane, later.bounds.first, WaitingPart::Demands(later));
             if walk.is_sorted() {
-                // The branch with the first run need not have the shortest.
+                // The branch with the first run may not contain the shortest run, so put both branches back.
                 walk.push(lane, first.bounds.first, WaitingPart::Demands(first));
                 return None;
             }
@@ -179,8 +179,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         }
         let limit = self.limit.of(self.input.state, run);
         if demand.members > limit {
-            // The workspace may not run it now, but may run a smaller or more urgent one. What is reserved for a
-            // gang also changes with other pools, so plan again before long.
+            // The workspace's limit blocks this run, but may allow a smaller or more urgent run. The part that is
+            // reserved for a gang also depends on other pools, so replan periodically.
             plan.waits |= limit < self.limit.all();
             return ControlFlow::Continue(());
         }
@@ -191,7 +191,8 @@ impl<'q> PoolPlacement<'_, 'q> {
             walk.defer(lane, rank, WaitingPart::Group(group));
             return ControlFlow::Continue(());
         }
-        // Without shares and quota, nothing needs to be checked again after each element.
+        // Without shares or quota, the elements can be placed in one batch, because nothing needs rechecking between
+        // them.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
         let is_gathering = self.is_gathering(run, plan);
         let result = if is_gathering {
@@ -203,7 +204,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         self.count_placed(run, &mut group, count, walk);
         let is_blocked = matches!(result, PlaceResult::Blocked(_));
         if is_blocked && self.list_borrowed_nodes(run, &demand).next().is_some() {
-            // It keeps the rights of an owner, and may still borrow elsewhere in its turn among the borrowers.
+            // The blocked run keeps its rights as an owner, and may still borrow other nodes in the borrowers' round.
             self.record_blocked(rank, &group, plan);
             walk.defer(lane, rank, WaitingPart::Group(group));
             return ControlFlow::Continue(());
@@ -211,17 +212,17 @@ impl<'q> PoolPlacement<'_, 'q> {
         if is_blocked && !self.record_blocked(rank, &group, plan) {
             if self.pool.settings.policy.backfill == Backfill::None {
                 if demand.members > 1 {
-                    // Request no nodes for the runs behind the gang: they would stand idle.
+                    // Request no nodes for the runs behind the gang, because those nodes would be idle.
                     self.unplaced.singles = 0;
                 }
                 return ControlFlow::Break(());
             }
-            // A run that only waits for booting nodes may leave room for the equal runs behind it.
+            // If the run is only waiting for booting nodes, the runs behind it with the same demand may still fit.
             if !(is_gathering && self.may_fit(run, &demand)) {
                 return ControlFlow::Continue(());
             }
         }
-        // A run whose elements are all placed waits for nothing: it has no further turn, and no reservation.
+        // Once all its elements are placed, a run needs neither another turn nor a reservation.
         let again = !is_blocked && demand.members == 1 && group.remaining > 0;
         if let Some(next) = if again { Some(rank) } else { group.next_run() } {
             walk.push(lane, next, WaitingPart::Group(group));

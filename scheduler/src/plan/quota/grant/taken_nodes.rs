@@ -55,7 +55,8 @@ impl NodesTakenInPass {
         for (kind, nodes) in kinds.iter_mut() {
             let Some(pool) = state.pool(kind.pool) else { continue };
             while let Some(node) = nodes.last().copied() {
-                // Reclaimed quota comes at once, so a drain cannot replace it.
+                // Reclaimed quota is available immediately, so a reclaimed node cannot be spared in exchange for a
+                // slower drain.
                 let quota = if kind.is_drained { &mut projected.later } else { &mut projected.soon };
                 count(quota, pool, Quota::charge, now);
                 let fits = quota.room(&request.account, request.batch_vcpu(), now) > 0;
@@ -66,7 +67,7 @@ impl NodesTakenInPass {
                 if !kind.is_drained {
                     count(&mut projected.soon, pool, Quota::charge, now);
                 }
-                // A reclaimed node that was in fair-share drain goes on draining.
+                // A spared node that was already in a fair-share drain keeps draining.
                 if !projected.draining.contains(&node) {
                     projected.count_kept(pool);
                 }

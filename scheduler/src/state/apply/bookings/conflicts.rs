@@ -22,7 +22,7 @@ impl State {
         let others = self.list_pool_bookings(new.pool).filter(|other| other.booking.name != new.booking.name);
         let others: Vec<&StoredBooking> =
             others.map(|other| &**other).filter(|_| !mutants::is(Mutant::AcceptOverlap)).collect();
-        // What is booked grows only when a window begins, so no other moment needs a check.
+        // The booked amount grows only at the start of a window, so checking those moments is enough.
         let windows =
             others.iter().chain([&new]).flat_map(|stored| stored.booking.list_windows_from(self.wall));
         let moments: BTreeSet<WallMicros> = windows.map(|window| window.from.max(self.wall)).collect();
@@ -108,7 +108,7 @@ impl State {
         }
         let kept = u64::from(pool.settings.min_instances.max(pool.is_this_machine().into()));
         let kept = kept.saturating_sub(without.len() as u64) * u64::from(pool.capacity().gpu_milli / 1000);
-        // Only an agent can tell the model of a VM's GPUs.
+        // Only an agent can report a VM's GPU model, so a booking for a model counts only existing GPUs.
         if model.is_some() { kept.min(existing) } else { kept }
     }
 }

@@ -44,7 +44,7 @@ impl State {
         let (elastic, members) = (run.elastic()?, self.list_steady_members(run)?);
         let is_valid = match by {
             Some(by) => self.run(by)?.startable() > 0 && run.elements.count() > elastic.min,
-            // A client may have held the run since the plan, and it would then not start again.
+            // A client may have held the run since this was planned, in which case it would not restart.
             None => elastic.find_growth_pause(now).is_none() && !run.elements.is_held(),
         };
         if !is_valid {
@@ -66,7 +66,7 @@ impl State {
             );
         }
         self.runs.get_mut(id)?.elastic_mut()?.record_resize(now);
-        // There is no claim if one of these nodes is being drained. The run then waits in the queue.
+        // If one of these nodes is being drained, no claim is created and the run waits in the queue.
         if !mutants::is(Mutant::ResizeWithoutClaim) {
             self.add_claim(id, &Vec::from_iter(kept), context);
         }
@@ -98,12 +98,13 @@ impl State {
     ) -> Option<()> {
         let elapsed: Millis = self.now.since(attempt.saved);
         let run = self.runs.get_mut(attempt.slot.run).filter(|run| run.elastic().is_some())?;
-        // The run may grow now.
+        // The new checkpoint may allow the run to grow, so replan its pool.
         context.touch(IndexUpdate::Pool(run.pool));
         let (size, extras) = (run.elements.count(), run.terms.as_mut()?);
-        // Every checkpoint of this attempt includes the files of the ranks that the run no longer has. History drops theirs too.
+        // Drop the checkpoints of ranks that the run no longer has, as history does. Every checkpoint of this attempt
+        // includes their files.
         extras.checkpoints.retain(|rank, _| *rank < size);
-        // In many gangs only some members save, so the first of those stands for the run.
+        // In many gangs only some members save checkpoints, so the lowest of those ranks represents the run.
         if extras.checkpoints.keys().next() != Some(&attempt.slot.element) {
             return None;
         }

@@ -122,7 +122,7 @@ fn fill(
             allocated += milli;
             fill.placed += 1;
         }
-        // The load grows in steps: the nearer value counts.
+        // The load grows in discrete steps, so record the allocation at the step that is closest to the sample point.
         while let Some(look) = looks.next_if(|look| percent(arrived) >= f64::from(*look)) {
             let nearer = f64::from(look) - percent(before.0) < percent(arrived) - f64::from(look);
             fill.allocated.insert(look, percent(if nearer { before.1 } else { allocated }));

@@ -29,7 +29,7 @@ impl CsvRecords {
         let file = path.display().to_string();
         let text = |error: std::io::Error| anyhow!("{file}: {error}");
         let mut bytes = BufReader::new(File::open(path).map_err(text)?);
-        // Detected by its first bytes: a list may have been unpacked without being renamed.
+        // Detect gzip by its magic bytes, because a file may have been decompressed without being renamed.
         let compressed = bytes.fill_buf().map_err(text)?.starts_with(&[0x1f, 0x8b]);
         let plain: Box<dyn Read> =
             if compressed { Box::new(MultiGzDecoder::new(bytes)) } else { Box::new(bytes) };

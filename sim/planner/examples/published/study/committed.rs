@@ -54,7 +54,7 @@ impl<'a> CommittedReplay<'a> {
                 None => self.handle_event(),
             }
         }
-        // The rest of the jobs end.
+        // Run the remaining jobs to completion.
         while let Some(at) = self.machine.next_event() {
             self.machine.advance(at);
             self.machine.end_next();

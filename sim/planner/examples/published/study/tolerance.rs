@@ -43,7 +43,7 @@ impl Tolerance {
             Tolerance::PublishedDecimals => {
                 let decimals =
                     published.to_string().split_once('.').map_or(0, |(_, decimals)| decimals.len());
-                // Half a unit of the last decimal, and a little for numbers that have no exact binary form.
+                // Allow half a unit of the last decimal place, plus a small margin for floating-point error.
                 0.500_001 / 10f64.powi(decimals.max(2) as i32)
             }
         }

@@ -8,7 +8,7 @@ use crate::question::Answer;
 /// Renders the top of the page: the main sentence and the curve of each answer.
 pub(super) fn headlines(report: &PlanReport) -> String {
     let headline = |answer: &Answer| {
-        // What a change does is no advice, so it is not green.
+        // The effect of a requested change is not a recommendation, so it is not shown in green.
         let class = match &answer.best {
             None => " warning",
             Some(_) if answer.question.is_about_a_change() || !answer.never_start.is_empty() => "",

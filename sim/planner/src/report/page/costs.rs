@@ -50,7 +50,7 @@ pub(super) fn in_use(plan: &PlanPart) -> String {
     let of = |figure: Figure, what: &str| {
         Some(format!("<b>{}</b> <small>{what}</small>", value(Unit::Part, plan.figure(figure)?.p50)))
     };
-    // A reference policy never releases a node, so its figure is not one of what is paid for.
+    // A reference policy never releases a node, so its utilisation refers to the full pool and not to paid time.
     if plan.reference.is_some() {
         return of(Figure::Use, "of the full pool").unwrap_or_default();
     }

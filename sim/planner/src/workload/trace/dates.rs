@@ -131,7 +131,7 @@ pub(crate) fn month(name: &str) -> Option<usize> {
 /// Converts a date with a month name, such as `Thu Dec  7 19:14:55 2017` or `7-Dec-2017 7:14 PM`, into its year (if it
 /// has one) and a text such as `12-7 19:14:55`.
 pub(crate) fn normalize_spelled(text: &str) -> Option<(Option<i32>, String)> {
-    // LSF marks how it knows a time by a letter.
+    // LSF appends a letter (L, E or X) to a time to show how it was determined.
     const SKIPPED: [&str; 10] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun", "L", "E", "X"];
     let mut year = None;
     let mut named = None;

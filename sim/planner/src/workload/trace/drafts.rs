@@ -248,7 +248,8 @@ impl Drafts {
             is_double[pair[1]] =
                 drafts[pair[1]].unended.is_some() || drafts[pair[1]].is_like(&drafts[pair[0]]);
         }
-        // Without IDs, equal rows may be equal jobs. Only a table that begins again and repeats every row is doubled.
+        // Without IDs, identical rows may be distinct jobs. Treat them as duplicates only if the whole table repeats
+        // from its first row.
         let begins_again =
             |at: &usize| drafts[*at].is_like(&drafts[0]) && drafts[*at].submitted != drafts[at - 1].submitted;
         let repeats = |length: &usize| {
@@ -305,7 +306,7 @@ impl Drafts {
     fn estimate_what_waits(&mut self) {
         let is_unknown = |draft: &Draft| draft.unended.is_some() && draft.job.runs == Micros(0);
         if self.any(is_unknown) {
-            // The key `None` has all pools.
+            // The key `None` collects the run times of all pools.
             let mut times: BTreeMap<Option<Arc<str>>, Vec<Micros>> = BTreeMap::new();
             for job in self.drafts.iter().map(|draft| &draft.job).filter(|job| job.runs.0 > 0) {
                 for pool in job.pool.iter().cloned().map(Some).chain([None]) {

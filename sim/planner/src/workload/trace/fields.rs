@@ -92,7 +92,7 @@ impl ColumnNames {
                         JobField::from_name(field).ok_or_else(|| UnknownJobField { name: excerpt(field) })?;
                     names.chosen.push((field, column.trim().to_owned()));
                 }
-                // `sacct -o` takes a width after each name.
+                // `sacct -o` accepts a `%WIDTH` suffix after each column name.
                 None => names.header.push(entry.split('%').next().unwrap_or(entry).trim().to_owned()),
             }
         }

@@ -59,7 +59,8 @@ fn names(rows: &[Vec<&str>], width: usize) -> Option<Vec<String>> {
     let [dates, mut clocks, mut lists, states] =
         [ValueShape::Date, ValueShape::Clock, ValueShape::Resources, ValueShape::State]
             .map(|shape| all(Some(shape)));
-    // Jobs run for less than their limit, and get at least what they ask for.
+    // Tell similar columns apart by their sums: jobs run for less than their time limit, and are allocated at least
+    // what they request.
     let seconds = |at: usize| rows.iter().map(move |row| clock(row[at]).unwrap_or(1e12));
     clocks.compact_sort_by_key(|at| seconds(*at).sum::<f64>() as u64);
     let cpus = |text: &str| text.split("cpu=").nth(1)?.split(',').next()?.parse::<u32>().ok();
@@ -91,11 +92,11 @@ fn names(rows: &[Vec<&str>], width: usize) -> Option<Vec<String>> {
     let resources: &[&str] = match lists.len() {
         1 => &["AllocTRES"],
         2 => &["ReqTRES", "AllocTRES"],
-        // A bare number could be nodes or processors.
+        // Without a TRES column, a bare number could mean either nodes or CPUs.
         _ => return None,
     };
     let mut names: Vec<String> = (1..=width).map(|number| format!("#{number}")).collect();
-    // Texts are only known in the places that the manual's command gives them.
+    // Text columns can be identified only by their positions in the `sacct` command that the manual gives.
     let texts = if dates.first() == Some(&4) && width >= 13 { vec![1, 2, 3] } else { Vec::new() };
     let found: [(Vec<usize>, &[&str]); 6] = [
         (vec![0], &["JobID"]),

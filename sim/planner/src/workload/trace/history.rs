@@ -227,7 +227,7 @@ fn add_range(job: WorkloadJob, record: &HistoryRecord) -> Result<WorkloadJob, Ro
     let range = ElasticRange { step, ..ElasticRange::new(min, max) };
     let instances = find_last_size(&record.attempts).unwrap_or(job.instances);
     range.check("instance_range", instances).map_err(|_| BAD_RANGE)?;
-    // The run has stated its expected time for its minimum.
+    // The run's expected time refers to its minimum size, so scale it to the actual size.
     let requested = job.requested.map(|time| Micros(scale_time(time.0, min, instances)));
     Ok(WorkloadJob { instances, range: Some(range), requested, ..job })
 }
@@ -246,7 +246,7 @@ fn classify_unended(
     match open.or(started.filter(|_| record.attempts.is_empty())) {
         Some(since) => Ok(Some(Unended::RunsSince(since))),
         None if record.held && started.is_none() => Err(HELD),
-        // Other elements run, or the results are being stored.
+        // The run has no open attempt, but other elements are running or its results are being stored.
         None if started.is_some() && record.state.as_deref() != Some("Queued") => Ok(Some(Unended::Runs)),
         None => Ok(Some(Unended::Waits)),
     }

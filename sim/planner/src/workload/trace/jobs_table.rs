@@ -37,7 +37,7 @@ pub(crate) fn read<R: BufRead>(
     let mut reader = JobReader::new(system, options, table.separator());
     let mut columns: Vec<(usize, usize)> = Vec::new();
     for (at, name) in table.header().all().iter().enumerate() {
-        // Of two columns with one name, the first counts.
+        // If two columns have the same name, use the first.
         let new =
             reader.register_column(name).filter(|column| columns.iter().all(|(_, known)| known != column));
         columns.extend(new.map(|column| (at, column)));

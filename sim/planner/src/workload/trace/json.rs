@@ -162,7 +162,7 @@ impl<'de> Visitor<'de> for JsonRecords<'_, '_, '_> {
         let mut record: Map<String, Value> = id.map(|id| ("id".to_owned(), id.into())).into_iter().collect();
         let mut is_page = are_keyed;
         while let Some(key) = map.next_key::<String>()? {
-            // A pipeline of Azure ML has `jobs` too.
+            // An Azure ML pipeline also has a `jobs` key, which is not a list of records.
             let is_list = matches!(&*key, "items" | "jobs" | "Jobs" | "RECORDS")
                 && !record.contains_key("creation_context");
             if are_keyed || is_list {
@@ -174,7 +174,8 @@ impl<'de> Visitor<'de> for JsonRecords<'_, '_, '_> {
                 })?;
                 record.clear();
             } else if key == "steps" {
-                // Slurm lists the steps of a job in it, which can be thousands.
+                // Slurm nests a job's steps, possibly thousands, in its record. Skip them without counting them towards
+                // the size limit.
                 let remaining = found.remaining.replace(u64::MAX);
                 map.next_value::<IgnoredAny>()?;
                 found.remaining.set(remaining);

@@ -73,7 +73,8 @@ impl<'a> JsonJobs<'a> {
         {
             return JsonJobs::History(Box::new(HistoryJobs::new(options)));
         }
-        // Most marks of Slurm are those of its tables, which own records have too.
+        // Slurm's markers are mostly column names that custom records may also use, so detect Slurm JSON by its nested
+        // fields.
         let is_marked = |system: &&JobSystem| {
             if system.format == SLURM.format {
                 ["tres", "time"].iter().any(is_nested)
@@ -87,7 +88,7 @@ impl<'a> JsonJobs<'a> {
 
 fn take(reader: &mut JobReader<'_>, line: u64, mut record: Map<String, Value>) -> Result<(), TraceError> {
     match reader.format() {
-        // A line of `az ml compute list`, which says what the nodes of its jobs are.
+        // This record comes from `az ml compute list`, and describes the nodes of a compute target's jobs.
         TraceFormat::AzureMl
             if record.contains_key("provisioning_state") && !record.contains_key("status") =>
         {
@@ -129,7 +130,7 @@ fn put(reader: &mut JobReader<'_>, line: u64, path: &str, value: &Value) -> Resu
         Value::Null => reader.put(line, path, ""),
         Value::String(text) => reader.put(line, path, text),
         Value::Bool(_) | Value::Number(_) => reader.put(line, path, &value.to_string()),
-        // Slurm wraps numbers that may be missing.
+        // Slurm wraps optional numbers in an object with `set` and `infinite` flags.
         Value::Object(parts) if parts.contains_key("number") => {
             let is_set = value["set"] != false && value["infinite"] != true;
             put(reader, line, path, if is_set { &value["number"] } else { &Value::Null })

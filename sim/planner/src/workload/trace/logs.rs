@@ -35,7 +35,7 @@ pub(crate) fn form(lines: &[Vec<u8>]) -> Option<LogForm> {
         LogForm(&PBS, qstat_line),
         LogForm(&SGE, qacct_line),
     ];
-    // A log of PBS can begin with many records of jobs that are only queued.
+    // A PBS log can start with many records of jobs that were only queued.
     let is_record = |form: &LogForm, line: &str| match form.1(line) {
         LogLine::Job(_) => true,
         LogLine::LeftOut(reason) => reason == RowRule::NO_JOB && line.contains('='),
@@ -50,7 +50,7 @@ pub(crate) fn read<R: BufRead>(
     options: &TraceOptions,
 ) -> Result<Workload, TraceError> {
     let mut reader = JobReader::new(system, options, b',');
-    // The first line of the job whose values are being read.
+    // `open` is the number of the first line of the job that is being read.
     let mut line = Vec::new();
     let mut open = None;
     while lines.take(&mut line)? {
@@ -90,13 +90,13 @@ fn pbs_record(line: &str) -> LogLine {
     let parts: Vec<&str> = line.splitn(4, ';').collect();
     let [date, kind, id, values] = parts[..] else { return LogLine::LeftOut(INCOMPLETE) };
     let is_date = date.len() >= 19 && date.matches('/').count() == 2;
-    // A table with semicolons can begin alike, but has no `NAME=VALUE`.
+    // A semicolon-separated table can start the same way, but has no `NAME=VALUE` pairs.
     let has_values = values.split(';').next().is_some_and(|first| first.contains('='));
     match kind {
         _ if !is_date || kind.len() != 1 || (!has_values && values.contains(';')) => {
             LogLine::LeftOut(INCOMPLETE)
         }
-        // Each element of an array has its own record.
+        // Skip the record of an array as a whole, because each element has its own record.
         "E" | "R" if has_values && !id.contains("[]") => {
             let values = split_tokens(values).into_iter().filter_map(|token| token.split_once('='));
             let values = values.map(|(name, value)| named(name, value.trim_matches('"')));
@@ -122,7 +122,7 @@ fn lsf_record(line: &str) -> LogLine {
         let mut values: NamedValues = first.map(|(name, value)| named(name, value)).collect();
         values.extend([named("execHost", &hosts.join(":")), named("projectName", rest.get(24)?)]);
         values.extend(rest.get(29).map(|index| named("idx", index)));
-        // Its place differs between versions.
+        // The position of the resource request differs between LSF versions.
         let effective = rest.iter().skip(30).find(|token| token.contains("rusage["));
         values.extend(effective.map(|request| named("effectiveResReq", request)));
         Some(values)

@@ -136,7 +136,8 @@ impl<'a> JobReader<'a> {
 
     /// Adds the value `text` of column `name` to the current row, which is at `line`.
     pub(crate) fn put(&mut self, line: u64, name: &str, text: &str) -> Result<(), TraceError> {
-        // Slurm lists GPUs in all and by type, or only by type. All types get one name, so that they are added.
+        // Slurm lists GPUs both in total and by type, or only by type. Map all types to one column name, so that their
+        // counts are summed.
         let Some((list, model)) = name.split_once("gres/gpu:") else {
             return self.put_named(line, name, text);
         };
@@ -261,7 +262,7 @@ impl<'a> JobReader<'a> {
         let zone = "The trace names no time zone; its dates were read as UTC.";
         match self.system.format {
             _ if !self.values.no_zone => {}
-            // Its dates are in UTC by their names.
+            // Azure ML's date fields are in UTC, as their names state.
             TraceFormat::AzureMl => {}
             TraceFormat::Sacct => {
                 notes.push(format!("{zone} `SLURM_TIME_FORMAT=%FT%T%z sacct ...` prints the zone."));

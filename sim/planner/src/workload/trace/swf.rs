@@ -47,7 +47,7 @@ pub(crate) fn begins(lines: &[Vec<u8>]) -> bool {
     let first = lines.iter().map(|line| line.trim_ascii()).find(|line| !line.is_empty());
     first.is_some_and(|line| {
         let numbers = fields(line).filter(|field| number(field).is_some()).count();
-        // A table may begin with an unnamed column.
+        // A leading semicolon may also be a table's unnamed first column instead of a comment.
         let comment = line.starts_with(b";") && (line.starts_with(b"; ") || !line[1..].contains(&b';'));
         comment || (numbers == COLUMNS && fields(line).count() == COLUMNS)
     })
@@ -170,7 +170,7 @@ fn build_draft(
     rules: SwfRules,
     drafts: &mut Drafts,
 ) -> Result<Draft, RowRefusal> {
-    // By the numbers of the columns, as the format counts them.
+    // Columns are numbered from 1, as in the SWF specification.
     let column = |number: usize| row[number - 1];
     let micros = |seconds: f64| Micros((seconds * 1e6).round() as u64);
     let submitted = column(2);

@@ -304,7 +304,7 @@ fn prepare_slurm(row: &mut JobRow) -> Result<(), RowRule> {
     if id.contains('.') {
         return Err(RowRule::STEP);
     }
-    // A spreadsheet has made a part of a day of it.
+    // A spreadsheet has converted the duration to a fraction of a day.
     if row.text(Duration).contains(['.', ',']) && !row.text(Duration).contains(':') {
         return Err(NO_DURATION);
     }

@@ -97,7 +97,7 @@ impl<R: BufRead> Table<R> {
             let mut row = Row::new();
             let separated =
                 (0..first.len()).find_map(|at| Some((at, detect_layout(first, at, known, &mut row)?)));
-            // A title has words too, so they are tried last.
+            // Try space-separated headers last, because a title line also consists of words.
             separated.or_else(|| {
                 (0..first.len()).find_map(|at| Some((at, detect_spaced_layout(first, at, known, &mut row)?)))
             })
@@ -130,7 +130,7 @@ impl<R: BufRead> Table<R> {
     /// Returns `true` if `row` is a sum of the other rows, or repeats the header, as happens where files were joined.
     pub(crate) fn is_no_data(&self, row: &Row) -> bool {
         let is = |at: usize, keyword: &str| row.field(at).eq_ignore_ascii_case(keyword.as_bytes());
-        // The first name of a file may follow the mark of its encoding.
+        // Skip the first column when matching a repeated header, because it may start with a byte order mark.
         let names = &self.header.names;
         is(0, "total") || is(0, "sum") || (names.len() > 1 && (1..names.len()).all(|at| is(at, &names[at])))
     }

@@ -60,7 +60,7 @@ impl Values {
         if is_missing(&text) {
             return Ok(None);
         }
-        // Some spreadsheets put them between thousands.
+        // Some spreadsheets use these non-breaking spaces as thousands separators.
         const NARROW: [char; 2] = ['\u{a0}', '\u{202f}'];
         if text.contains(NARROW) {
             text = Cow::Owned(text.replace(NARROW, ""));

@@ -115,7 +115,7 @@ fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
     let two = scenario(4, PlannedPool { min_nodes: 2, ..pool(2, MINUTE) });
     let gang = WorkloadJob { instances: 2, ..whole(1) };
     assert_eq!(main_limits(&two, &[whole(0), gang])[1], Some(Limit::Gang));
-    // Team b has used the pool for hours: team a goes first, though it comes later.
+    // Team b has used the pool for hours, so team a goes first although it submits later.
     let of = |team: &str, job: WorkloadJob| WorkloadJob { team: Some(Arc::from(team)), ..job };
     let jobs =
         [of("b", whole(0)), of("b", whole(1)), of("a", whole(2)), of("a", whole(3)), of("b", whole(4))];
@@ -127,7 +127,7 @@ fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
 #[test]
 fn an_evicted_gang_comes_back_whole_and_loses_what_it_has_not_saved() {
     let jobs = workload([job(0, 3, 4 * HOUR)]);
-    // The record has three VMs, only two for ten minutes after 100 minutes, and then three again.
+    // The availability trace has three VMs, drops to two for ten minutes at minute 100, and then returns to three.
     let step = |from: u64, available| TraceStep { from: Millis(from * MINUTE), available };
     let trace = Evictions::Trace {
         steps: vec![step(0, 3), step(100, 2), step(110, 3)],
@@ -142,7 +142,7 @@ fn an_evicted_gang_comes_back_whole_and_loses_what_it_has_not_saved() {
     let job = &outcome.jobs[0];
     assert_eq!((job.stops, job.fate), (1, Fate::Completed));
     assert_eq!(job.lost, Millis(40 * MINUTE));
-    // After 110 minutes the provider has a VM again; the next try comes within a minute, and it boots for another.
+    // The provider has a VM again at minute 110. The pool retries within a minute, and the VM boots for another minute.
     let ended = spans(&jobs, &outcome)[0].1;
     assert!((290 * MINUTE..293 * MINUTE).contains(&ended), "{} minutes", ended / MINUTE);
     assert_eq!(job.waits.main(), Some(Limit::Gang), "two VMs were free all the time");
@@ -161,7 +161,7 @@ fn a_stock_out_keeps_jobs_waiting_and_costs_nothing() {
     let waited = outcome.jobs.iter().filter(|job| job.waits.main() == Some(Limit::Stock)).count();
     assert!((50..150).contains(&waited), "{waited} of 200 jobs waited for the provider");
     assert!(outcome.pools[0].refused > 100);
-    // Each VM boots for a minute, and each job takes another.
+    // Each VM boots for a minute, and each job runs for a minute.
     assert_eq!(outcome.pools[0].vm_time.total() / MINUTE, outcome.pools[0].vms + 200);
 }
 

@@ -48,7 +48,8 @@ fn on_demand(max_nodes: u32) -> PlannedPool {
 #[test]
 fn a_job_a_day_pays_for_its_boot_its_idle_time_and_its_release() {
     let pool = |_| scenario(1, PlannedPool { release: Millis(3 * MINUTE), ..on_demand(4) });
-    // Two weeks: 14 times 2 hours of work, and 0.1, 0.2 and 0.05 hours around it.
+    // Over two weeks, each of 14 jobs costs 2 hours of work, 0.1 hours of boot, 0.2 idle hours and 0.05 hours of
+    // release.
     assert_costs(&daily(14, 2 * HOUR), pool, 16.45, [28.0, 0.0, 0.0, 0.0, 1.4, 2.8, 0.7]);
 }
 
@@ -56,7 +57,7 @@ fn a_job_a_day_pays_for_its_boot_its_idle_time_and_its_release() {
 fn nodes_that_always_exist_cost_their_168_hours() {
     let pool = |_| scenario(1, PlannedPool { min_nodes: 2, ..on_demand(2) });
     assert_costs(&daily(7, 2 * HOUR), pool, 336.0, [14.0, 0.0, 0.0, 0.0, 0.0, 322.0, 0.0]);
-    // The last job runs into the next week, as one of the last week would have run into this.
+    // The last job runs into the next week, just as a job of the previous week would have run into this week.
     assert_costs(&daily(7, 30 * HOUR), pool, 336.0, [210.0, 0.0, 0.0, 0.0, 0.0, 126.0, 0.0]);
 }
 
@@ -81,7 +82,7 @@ fn one_gpu_of_eight_leaves_seven_eighths_unused() {
 #[test]
 fn an_eviction_costs_the_work_since_the_last_checkpoint() {
     let evicted = |begins: u64| {
-        // The provider takes the VM when the job has run for 90 minutes, and has another at once.
+        // The provider evicts the VM when the job has run for 90 minutes, and has a replacement immediately.
         let step = |from: u64, available| TraceStep { from: Millis(from), available };
         let at = begins + 96 * MINUTE;
         let steps = vec![step(0, 1), step(at, 0), step(at + 1, 1)];
@@ -93,7 +94,8 @@ fn an_eviction_costs_the_work_since_the_last_checkpoint() {
         scenario.sizes[0].low_priority = Some(500_000);
         scenario
     };
-    // At 50 cents: 14 hours of work, 24 minutes twice, 7 checkpoints, 8 boots, and 7 idle times.
+    // At 50 cents per hour, the bill covers 14 hours of work, 24 minutes of repeated work, 7 checkpoints, 8 boots and 7
+    // idle periods.
     assert_costs(&daily(7, 2 * HOUR), evicted, 8.65, [7.0, 0.0, 0.2, 0.35, 0.4, 0.7, 0.0]);
 }
 
@@ -101,7 +103,7 @@ fn an_eviction_costs_the_work_since_the_last_checkpoint() {
 fn stray_and_long_jobs_add_their_cost_and_no_time() {
     let mut jobs: Vec<WorkloadJob> = (21..28).map(|day| job(day * DAY, 1, 2 * HOUR)).collect();
     jobs.extend([job(0, 1, HOUR), job(27 * DAY, 1, 14 * DAY)]);
-    // 14, 1 and 336 hours of work on 9 VMs, in the one week of the bulk.
+    // The jobs do 14, 1 and 336 hours of work on 9 VMs, all charged to the one week in which most jobs arrive.
     assert_costs(&jobs, |_| scenario(1, on_demand(4)), 353.7, [351.0, 0.0, 0.0, 0.0, 0.9, 1.8, 0.0]);
 }
 

@@ -111,6 +111,6 @@ fn a_busy_pool_loses_little_before_booked_maintenance_and_much_before_a_drain() 
     let drain = ScenarioBooking { drain_at: Some(Millis(24 * HOUR)), ..maintenance(96, 4) };
     let losses = [crossed, booked, Scenario { bookings: vec![drain], ..today }]
         .map(|scenario| measure_loss(&scenario));
-    // Without crossing, the last hours stay idle once the queue has no job left that is short enough.
+    // Without `cross_bookings`, the last hours before maintenance stay idle once no queued job is short enough.
     assert!(losses[0] <= 0.01 && losses[1] <= 0.1 && losses[2] > 0.8, "{losses:?}");
 }

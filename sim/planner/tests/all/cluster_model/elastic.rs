@@ -71,8 +71,8 @@ fn a_time_limit_bounds_the_work_at_any_size() {
 fn shrinking_loses_unsaved_work_and_each_restart_costs_its_time() {
     let jobs = workload([job(0, 4, 2 * HOUR), job(40 * MINUTE, 2, 10 * MINUTE)]);
     let outcome = simulated(&jobs, &with_range(create_fixed_pool(), 4, ElasticRange::new(1, 4)), 1);
-    // Four instances save 120 of the 480 minutes, and lose ten minutes each. Two save 60 more, and four need 75 minutes for the
-    // rest. Each stop takes a second, and each restart a minute.
+    // Four instances checkpoint 120 of the 480 minutes of work, and lose ten minutes each. Two instances checkpoint 60
+    // more, and four need 75 minutes for the rest. Each stop takes a second, and each restart a minute.
     let attempts = [(4, 40 * MINUTE + 1000), (2, 31 * MINUTE + 1000), (4, 76 * MINUTE)];
     let end = attempts.iter().map(|(_, time)| time).sum();
     assert_eq!(spans(&jobs, &outcome), [(0, end), (1000, 10 * MINUTE + 1000)]);
@@ -84,9 +84,9 @@ fn shrinking_loses_unsaved_work_and_each_restart_costs_its_time() {
 
 #[test]
 fn after_an_eviction_an_elastic_job_uses_the_nodes_that_a_fixed_one_leaves_idle() {
-    // Both jobs have saved 4 x 90 minutes. The elastic one then works on three nodes from minute 101 on.
+    // Both jobs have checkpointed 4 x 90 minutes. The elastic job then continues on three nodes from minute 101.
     let [work, idle] = round_to_minutes(&measure_on_spot(None, &[(100, 3)]));
-    // The pool releases the three nodes of the fixed job now and then, and rents them again.
+    // The pool periodically releases the three idle nodes of the fixed-size job, and rents them again.
     assert!(work == 360.0 && (100.0..=300.0).contains(&idle), "{work} minutes of work, and {idle} idle ones");
     let elastic = measure_on_spot(Some(ElasticRange::new(2, 4)), &[(100, 3)]);
     assert_eq!(round_to_minutes(&elastic), [360.0 + 3.0 * 99.0, 0.0]);
@@ -96,7 +96,7 @@ fn after_an_eviction_an_elastic_job_uses_the_nodes_that_a_fixed_one_leaves_idle(
 #[test]
 fn nodes_are_rented_shortly_before_the_checkpoint_at_which_a_job_grows() {
     let figures = measure_on_spot(Some(ElasticRange::new(2, 4)), &[(100, 2), (115, 4)]);
-    // The new nodes are ready in minutes 128 and 129. The job saves in minute 131, and goes on a minute later.
+    // The new nodes are ready in minutes 128 and 129. The job checkpoints in minute 131, and resumes a minute later.
     assert_eq!(round_to_minutes(&figures), [360.0 + 2.0 * 30.0 + 4.0 * 68.0, 3.0 + 2.0]);
 }
 

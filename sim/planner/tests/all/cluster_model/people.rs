@@ -35,7 +35,7 @@ fn list_fates(jobs: impl IntoIterator<Item = WorkloadJob>, scenario: &Scenario) 
 
 #[test]
 fn gpu_hours_follow_the_weights_of_people_although_the_gpus_do_not_divide() {
-    // Each person has a weight, runs of a typical length in minutes, and more of them than fit into the time.
+    // Each person has a weight and a typical run length in minutes, and submits more runs than can finish.
     let people = [("ann", 1, 20), ("ben", 1, 90), ("cem", 2, 50)];
     for (gpus, of_ann) in [(7, 1), (5, 2), (3, 1)] {
         let weigh = |(user, weight, _): (&str, u32, u64)| {

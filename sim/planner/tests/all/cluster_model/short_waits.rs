@@ -56,7 +56,8 @@ fn a_long_job_yields_at_its_checkpoint_and_its_second_wait_counts() {
     let jobs = workload([gpu_job(0, 1, 10 * HOUR), gpu_job(130 * MINUTE, 1, 10 * MINUTE)]);
     let scenario = with_short_waits(gpu_cluster(1, 1));
     let figures = measure(&jobs, &scenario);
-    // The short job waits for the checkpoint at 150 minutes and a second to stop. The long one then waits for ten minutes.
+    // The short job waits for the long job's checkpoint at 150 minutes, plus a second for the stop. The long job then
+    // waits for ten minutes.
     assert_eq!([figures[&Figure::Yields], figures[&Figure::Moves]], [1.0, 0.0]);
     assert_eq!([figures[&Figure::WaitMean], figures[&Figure::QueueMean]], [1201.0 / 2.0, 1801.0 / 2.0]);
     assert_eq!(figures[&Figure::LostWork], 1.0 / 610.0, "it loads its checkpoint once");

@@ -117,7 +117,7 @@ fn a_missing_price_is_named() {
 
 #[test]
 fn missing_time_limits_are_told_with_what_they_would_save() {
-    // Short jobs could use the node that is held for the job that needs both.
+    // With time limits, the short jobs could backfill the node that is reserved for the two-node job.
     let jobs = [job(0, 1, 10 * HOUR), job(HOUR, 2, HOUR)]
         .into_iter()
         .chain((2..8).map(|hour| job(hour * HOUR, 1, MINUTE)));

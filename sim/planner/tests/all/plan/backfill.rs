@@ -56,7 +56,7 @@ fn schedulers_see_what_users_asked_for_and_only_the_clairvoyant_one_sees_more() 
     jobs[5].requested = Some(Micros::seconds(14));
     assert_eq!(starts(&jobs, Policy::Conservative)[5], 32);
     assert_eq!(starts(&jobs, Policy::Easy)[5], 2);
-    // A asks for much more than it needs. So EASY takes F for harmless, which delays B.
+    // Job A requests much more time than it needs, so EASY backfills job F, which delays job B.
     let mut jobs = self::jobs();
     jobs[0].requested = Some(Micros::seconds(50));
     jobs[5].requested = Some(Micros::seconds(7));

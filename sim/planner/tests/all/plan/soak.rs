@@ -45,7 +45,7 @@ fn ten_servers_wait_as_erlang_c_says() {
         let mut late = Vec::new();
         let mut means = Vec::new();
         let mut nineties = Vec::new();
-        // Waits at a high load vary much between seeds.
+        // Waits at high load vary widely between seeds, so use many seeds.
         for seed in 0..40 {
             let jobs = queue(seed, 10, load, exponential);
             let warm_up = jobs[jobs.len() / 10].submitted;
@@ -192,7 +192,7 @@ fn waits_by_band(schedule: impl Fn(u64, &[WorkloadJob]) -> Vec<JobOutcome>) -> [
 fn urgent_jobs_wait_less_and_others_more() {
     let [urgent, other] = waits_by_band(|seed, jobs| {
         let (requests, runs) = requests(jobs);
-        // The band stands in for the estimate, by which the order is made.
+        // The policy orders jobs by their estimate, so encode the band as the estimate.
         let band = |(job, request): (usize, &Request)| Request {
             estimate: Micros(u64::from(!is_urgent(seed, job))),
             ..*request

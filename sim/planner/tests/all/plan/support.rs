@@ -47,6 +47,6 @@ pub(crate) fn assert_mean(what: &str, values: &[f64], exact: f64) {
     let error = (variance / count).sqrt();
     println!("{what}: {mean:.6} +- {error:.6}, exactly {exact}");
     assert!((mean - exact).abs() <= 4.0 * error, "{what}: {mean} +- {error} instead of {exact}");
-    // A bound that anything would meet proves nothing.
+    // With a large standard error, the check above would pass for almost any result.
     assert!(error < 0.05 * exact, "{what}: too few seeds for an error of {error}");
 }

@@ -139,7 +139,7 @@ fn the_search_finds_the_cheapest_sizes_that_trying_everything_finds() {
         let best = buy("what should we buy", &largest(), &trace(&workload), &offers()).best.expect("a plan");
         let found = cost(&run(&workload, &best.scenario, 1));
         let min = cheapest_of_all(&workload);
-        // One node more can save a boot by chance.
+        // Allow a small margin, because an extra node can happen to save a boot.
         assert!(found <= min + min / 200, "{name}: {} costs {found}, and the cheapest {min}", best.what);
     }
 }

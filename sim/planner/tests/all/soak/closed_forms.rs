@@ -67,7 +67,8 @@ fn evicted_jobs_take_as_long_as_renewal_theory_says() {
 
 #[test]
 fn the_best_checkpoint_interval_is_the_computed_one() {
-    // Where (W0(-e^-(1 + 0.1 * 0.05)) + 1) / 0.1 is: 58 minutes. The same VMs are evicted at the same ages in all simulations.
+    // The optimum is (W0(-e^-(1 + 0.1 * 0.05)) + 1) / 0.1 hours, or 58 minutes. The same VMs are evicted at the same
+    // ages in all simulations.
     let mean = |minutes: u64| {
         let (took, _) = simulate_alone(DAY_LONG_JOBS, every(minutes * MINUTE), Millis(0));
         took.iter().sum::<f64>() / took.len() as f64
@@ -87,7 +88,7 @@ fn a_checkpoint_on_notice_loses_no_work() {
 
 #[test]
 fn a_gang_restarts_whole() {
-    // VMs that wait for the eighth may be evicted too: then the boot begins again.
+    // The seven VMs that wait for the replacement may be evicted too, which restarts the boot wait.
     let rate = 7.0 * 0.05;
     let boot = 0.25_f64;
     let down = (rate * boot).exp_m1() / rate;
@@ -112,14 +113,15 @@ fn arrivals(seed: u64, rate: u64, count: usize) -> Workload {
 }
 
 fn mean_wait(waits: &[u64]) -> f64 {
-    // The first jobs found an empty cluster.
+    // Skip the first tenth of the jobs as warm-up, because they arrived at an empty cluster.
     let waits = &waits[waits.len() / 10..];
     waits.iter().sum::<u64>() as f64 / waits.len() as f64 / UNIT as f64
 }
 
 #[test]
 fn a_pool_that_scales_to_zero_waits_and_costs_as_computed() {
-    // By idle time: the mean wait, the part of the time for which the VM is paid, cold starts per job.
+    // Each row has an idle timeout, the mean wait, the fraction of time for which the VM is paid, and the cold starts
+    // per job.
     let computed =
         [(0.0, 2.5, 0.75, 0.25), (1.0, 2.132_622, 0.811_230, 0.188_770), (5.0, 1.227_575, 0.962_071, 0.0379)];
     for (idle, wait, paid, cold) in computed {

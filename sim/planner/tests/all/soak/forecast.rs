@@ -53,11 +53,12 @@ fn simulate(seed: u64, tally: &mut ForecastTally) {
     let mut random = Random::stream(seed, "arrivals");
     let mut queries = Vec::new();
     for number in 0..600 {
-        // 16 runs fit at once, and each takes 16 minutes on average. For a while, more arrive than that.
+        // 16 runs fit at once, and each takes 16 minutes on average. During some periods, runs arrive faster than they
+        // can finish.
         let pause = if number % 200 < 100 { MINUTE / 2 } else { 3 * MINUTE / 2 };
         simulation.advance_to(simulation.now().after(Millis(random.exponential(pause))));
         let run = submit(&mut simulation, number.to_string(), 1, 50, Scheduling::default());
-        // Asked now and then once some runs have ended, each time about another part of the queue.
+        // Once some runs have ended, request an estimate periodically, each time at a different queue length.
         if number >= 100 && number % 25 == 0 {
             let found = estimate(simulation.present(), run, EstimateEffort { futures: 20, steps: 20_000 });
             let p50 = found.p50_ms.expect("the run is forecast to start");

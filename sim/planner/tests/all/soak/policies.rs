@@ -87,7 +87,7 @@ fn bands(seed: u64, preemption: Preemption, jobs: usize) -> [f64; 2] {
     }
     while simulation.step().is_some() {}
     let mut waits = [(0u64, 0u64); 2];
-    // The first runs found an empty cluster.
+    // Skip the first tenth of the runs as warm-up, because they arrived at an empty cluster.
     for (run, is_urgent, earliest) in &submitted[jobs / 10..] {
         let (count, sum) = &mut waits[usize::from(!is_urgent)];
         *count += 1;
@@ -105,8 +105,8 @@ fn two_bands_wait_as_long_as_queueing_theory_says() {
     let [urgent, others] = means(Preemption::None);
     assert_mean_is_near("urgent runs, without preemption", &urgent, 0.058454);
     assert_mean_is_near("other runs, without preemption", &others, 0.292272);
-    // By chance more work may arrive, and both bands then wait longer. The ratio of their waiting times
-    // varies far less.
+    // Random variation in load makes both bands wait longer or shorter together, so the ratio of their waits varies far
+    // less.
     let parts: Vec<f64> = urgent.iter().zip(&others).map(|(urgent, others)| urgent / others).collect();
     assert_mean_is_near("urgent runs in relation to others", &parts, 0.2);
     let [stopping, stopped] = means(Preemption::Bands);
@@ -158,7 +158,7 @@ fn gangs_without_backfill_end_as_often_as_queueing_theory_says() {
         );
         assert_mean_is_near("share of busy nodes", &utilisation, at_work);
     }
-    // The same runs with backfill, where short runs may start before a waiting gang.
+    // Repeat with backfill, which lets short runs start before a waiting gang.
     let strict = means(500_000, Backfill::None).0;
     let passing = means(500_000, Backfill::Easy).0;
     let more: Vec<f64> = passing.iter().zip(&strict).map(|(more, less)| more - less).collect();

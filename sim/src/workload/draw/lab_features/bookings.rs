@@ -15,7 +15,7 @@ impl Draw<'_> {
     pub(super) fn add_bookings(&mut self, pool: &str, machines: &[&str], has_models: bool) {
         for _ in 0..self.random.between(3..=6) {
             let (at, machine) = (self.draw_moment(), self.choose(machines));
-            // A name that is drawn twice replaces a booking.
+            // Drawing the same name twice replaces the earlier booking.
             let name = format!("{pool}-{}", self.random.below(8));
             let (holder, resources) = self.draw_booked_resources(machine, has_models);
             let mut booking = Booking::new(DEFAULT_WORKSPACE, &name, pool, holder, resources);

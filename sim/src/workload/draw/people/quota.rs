@@ -50,7 +50,7 @@ impl Draw<'_> {
                         (allowance.nominal / 2, allowance.borrowing_limit.map(|limit| limit / 2));
                     (key, Some(Allowance { nominal, borrowing_limit, ..allowance }))
                 }
-                // Only a team can own anything.
+                // This allowance is invalid on purpose: only a team can own quota.
                 (_, 4) => (
                     RunQuotaKey::new(DEFAULT_WORKSPACE, QuotaUnit::Gpus, QuotaHolder::EachUser),
                     Some(Allowance::limited(1)),
@@ -97,7 +97,7 @@ impl Draw<'_> {
             };
             set.push((key, allowance));
         }
-        // This limit is a little below or above what the servers have.
+        // This limit is slightly below or above the servers' capacity.
         set.extend(
             (self.random.below(4) == 0)
                 .then(|| (everyone, Allowance::capped(step * self.random.between(5..=9)))),
@@ -134,7 +134,7 @@ impl Draw<'_> {
         if key.scope.unit == QuotaUnit::Sessions {
             allowance.borrowing_limit = Some(self.random.below(2));
         }
-        // Only a budget of vCPUs is small enough to be used up within a simulation.
+        // Prefer vCPU budgets, the only kind small enough to be used up within a simulation.
         if key.scope.unit != QuotaUnit::QueuedRuns
             && self.random.below(if key.scope.unit == QuotaUnit::Vcpus { 2 } else { 8 }) == 0
         {

@@ -42,18 +42,18 @@ fn the_driver_is_in_the_cache_of_the_images_loader() -> Result<()> {
     std::os::unix::fs::symlink("libcuda.so.550.1", host.join("libcuda.so.1"))?;
     podman.make_image(IMAGE, "first")?;
     folder.write("etc/cdi/other.yaml", "kind: other.example/device")?;
-    let own = folder.path().display();
+    let fixture_dir = folder.path().display();
     let libraries = format!("/usr/lib/{ARCH}-linux-gnu");
     let mounts = format!(
-        "touch /dev/nvidiactl; mount -t overlay none -o lowerdir={own}/driver:{libraries} {libraries}
-         mount -t overlay none -o lowerdir={own}/etc:/etc /etc; mount --bind {own}/etc/cdi /etc/cdi"
+        "touch /dev/nvidiactl; mount -t overlay none -o lowerdir={fixture_dir}/driver:{libraries} {libraries}
+         mount -t overlay none -o lowerdir={fixture_dir}/etc:/etc /etc; mount --bind {fixture_dir}/etc/cdi /etc/cdi"
     );
     let modprobe = [("nvidia-modprobe", "echo \"$@\" > /dev/nvidia-uvm")];
     let cluster =
         with_programs(podman.server(CONFIG)?.with_own_devices(&mounts), &folder, &modprobe)?.up()?;
     let command = "cat /dev/nvidia-uvm; /run/tidegate-run/ldconfig -p | grep -oE '/.*(cuda.so.1|EGL.*)'; ls /opt/nvidia || true";
 
-    // The image's `libcuda` is newer than the driver, so it comes first.
+    // The image's `libcuda` is newer than the host's driver, so the loader must list it first.
     let found = run(&cluster, "found", &job(IMAGE, command, ""))?.succeeded()?;
     let expected =
         "-u -c=0\n/usr/local/cuda/compat/libcuda.so.1\n/usr/lib/libcuda.so.1\n/usr/lib/libEGL_nvidia.so.0\n";

@@ -94,7 +94,7 @@ fn packages_for_an_image_are_installed_inside_it() -> Result<()> {
     let test = "packages_for_an_image_are_installed_inside_it";
     let Some(site) = PackageSite::start(test)? else { return Ok(()) };
     let Some(podman) = Podman::new(test)? else { return Ok(()) };
-    // The first has no C library, so micromamba does not start in it.
+    // The `bare` image has no C library, so micromamba cannot start in it.
     podman.make_image("localhost/bare:1", "bare")?;
     podman.make_python_image("localhost/python:3", &site.uv.with_file_name("python"))?;
     let options = podman

@@ -86,7 +86,7 @@ impl PackageSite {
     pub(super) fn by_hand(&self, folder: &Path, line: &str) -> Result<CommandResult> {
         let mut shell = Command::new("sh");
         shell.args(["-c", line]).current_dir(folder).envs(self.variables()).env("HOME", self.path());
-        // A server finds this index in pip's file.
+        // `XDG_CONFIG_HOME` lets uv find the index in `uv.toml`. A server reads the same index from `pip.conf`.
         CommandResult::run(shell.env("XDG_CONFIG_HOME", self.path().join("machine")))
     }
 

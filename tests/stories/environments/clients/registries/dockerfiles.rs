@@ -87,7 +87,7 @@ fn a_pull_is_tried_again_and_with_the_login_of_the_node() -> Result<()> {
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
     let cluster = server(&setting, &format!("container_program = {program:?}\n"))?;
 
-    // The password expires while the run waits.
+    // The registry password expires while the run is queued.
     cluster.tidegate(["drain"])?.succeeded()?;
     let file = cluster.job(&job(&image, "cat /marker", ""))?;
     cluster.tidegate(["submit", &file, "--name", "late"])?.succeeded()?;

@@ -45,7 +45,7 @@ pub(super) fn with_code(client: &Client, issuer: &IssuerView) -> Result<String, 
     ));
     let poll = SignInFinish { flow: sign_in.flow, query: String::new() };
     let mut pause = sign_in.interval_s.unwrap_or(POLL_SECONDS).max(1);
-    // The server refuses the poll once the code has expired.
+    // The loop needs no timeout, because the server rejects the poll once the code has expired.
     loop {
         sleep(Duration::from_secs(pause));
         let progress = client.finish_sign_in(&poll)?;

@@ -31,7 +31,8 @@ impl RedirectListener {
         };
         let first = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(advice)?;
         let port = first.local_addr()?.port();
-        // `localhost` has two addresses, and another user who listens at the second would receive the authorization code.
+        // Bind IPv6 too: `localhost` resolves to both addresses, and another user listening on `::1` would receive the
+        // authorization code.
         let listeners = match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
             Ok(second) => vec![first, second],
             Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(error).with_context(advice),
@@ -60,7 +61,7 @@ impl RedirectListener {
 fn accept(listener: &TcpListener, wanted: &str, found: &mpsc::Sender<BrowserVisit>) {
     thread::scope(|scope| {
         for stream in listener.incoming().map_while(Result::ok) {
-            // Browsers open spare connections, on which they send nothing.
+            // Use a thread per connection, because browsers open spare connections and send nothing on them.
             scope.spawn(move || match BrowserVisit::read(stream) {
                 Some(visit) if visit.query.split('&').any(|pair| pair == wanted) => drop(found.send(visit)),
                 Some(visit) => visit.respond("`tidegate login` waits for another sign-in. Open its link."),
@@ -85,7 +86,7 @@ impl BrowserVisit {
              Cache-Control: no-store\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{text}",
             text.len()
         );
-        // The tab may be closed already. The terminal shows the result too.
+        // Ignore write errors: the browser tab may be closed already, and the terminal shows the result too.
         drop(self.stream.write_all(response.as_bytes()));
     }
 }

@@ -65,7 +65,7 @@ fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliErro
     let listing = client.data_files(from, true, usize::MAX)?;
     let path = Path::new(to);
     let first = listing.items.first().filter(|_| listing.is_file);
-    // A single file gets the name that `to` has.
+    // When a single file is copied and `to` is not a directory, `to` is the new file name.
     let (folder, name) = match (first, path.parent().zip(path.file_name())) {
         (Some(_), Some((parent, name))) if !to.ends_with('/') && !path.is_dir() => {
             (Path::new(".").join(parent), Some(name.to_string_lossy().into_owned()))

@@ -50,7 +50,7 @@ fn flat_settings(definition: &Value) -> BTreeMap<String, String> {
 fn format_value(key: &str, value: Option<&String>) -> String {
     match value {
         None => "(not set)".to_owned(),
-        // A variable may hold a token, and this text may go to the log of a CI job.
+        // Hide the values of environment variables: they may be tokens, and this text may end up in a CI log.
         Some(_) if key.starts_with("environment_variables.") => "(hidden)".to_owned(),
         Some(text) if text.parse::<ContentAddress>().is_ok() => format!("{text:.17}"),
         Some(text) if text.chars().count() > SHOWN_CHARS => format!("{text:.SHOWN_CHARS$}..."),

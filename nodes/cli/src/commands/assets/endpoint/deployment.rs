@@ -116,7 +116,7 @@ pub(super) fn gather(spec: DeploymentSpec, folder: &Path) -> Result<AssetFile, C
         let why = "a deployment needs `name` and `endpoint_name`; `tidegate deployment apply` also takes `--name` and `--endpoint`";
         return Err(CliError::Usage(why.to_owned()));
     };
-    // A job goes on without this file, but a model would not load.
+    // A missing conda file is tolerated for a job, but is an error here because the model would not load.
     if let Some(missing) = job.include_conda_file(folder)? {
         return Err(missing.into());
     }

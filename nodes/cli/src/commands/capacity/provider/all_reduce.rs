@@ -60,7 +60,7 @@ pub(super) fn measure(
 
 fn judge(result: &AllReduceResult, expects_fast_network: bool, run: &str) -> ProviderFinding {
     let AllReduceResult { ranks, bytes, seconds, network } = result;
-    // This is the bus bandwidth of nccl-tests, which can be compared with the speed of the links.
+    // Compute the bus bandwidth as nccl-tests defines it, which is comparable with the link speed.
     let share = 2.0 * (f64::from(*ranks) - 1.0) / f64::from(*ranks);
     let bandwidth = *bytes as f64 / seconds * share / 1e9;
     let over = if network.is_empty() { String::new() } else { format!(" over {network}") };

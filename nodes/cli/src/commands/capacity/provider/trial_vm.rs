@@ -50,7 +50,7 @@ pub(super) fn check(
             "`--all-reduce` tests the network of a pool, and provider {provider} has no pool {wanted} in this workspace"
         )));
     }
-    // The copy of the pool would begin its month anew.
+    // Check the original pool's monthly budget, because the temporary copy of the pool would start with nothing spent.
     if let Some(spent) =
         original.as_ref().and_then(|pool| describe_spent_budget(&pool.rental.as_ref()?.spending))
     {
@@ -71,7 +71,7 @@ pub(super) fn check(
     };
     let (count, vms) = if with_all_reduce { (2, "two") } else { (1, "one") };
     file["max_instances"] = count.into();
-    // The first of two VMs must wait for the second.
+    // For an all-reduce, the first VM must stay up while it waits for the second.
     file["idle_time_before_scale_down"] = if with_all_reduce { RUN_SECONDS } else { 0 }.into();
     let by_default =
         client.status()?.preparation.and_then(|made| made.local).is_some_and(|local| local.packages);
@@ -182,11 +182,11 @@ fn await_run(client: &Client, pool: &str, run: &str) -> Result<Option<String>, C
                 "it joined, but its run did not complete: {result}; see `tidegate run logs {run}`"
             )));
         }
-        // The pool would go on renting VMs that fail in the same way.
+        // Stop at the first failure, or the pool would keep renting VMs that fail in the same way.
         if view.last_failure.is_some() {
             return Ok(view.last_failure);
         }
-        // Without a node on its way the run would wait for ever.
+        // If no node exists or is starting, the run would wait forever, so report why it waits.
         if state == RunState::Queued && view.nodes.coming + view.nodes.idle + view.nodes.running == 0 {
             let reasons = client.wait_reasons(run)?.advice.reasons;
             let reasons: Vec<String> = reasons.into_iter().map(|reason| reason.text).collect();

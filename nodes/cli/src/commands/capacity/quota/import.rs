@@ -161,7 +161,7 @@ fn limits(usages: &[CloudUsage], families: &BTreeSet<String>, region: &str) -> (
                 limit: Some(limit),
                 allowance: None,
             }),
-            // `az` writes -1 for no limit.
+            // `az` reports -1 for an unlimited quota.
             None => left_out.push(name.to_owned()),
         }
     }

@@ -27,7 +27,8 @@ impl QuotaSetArgs {
         if !is_unit || is_for_vms {
             return Ok(false);
         }
-        // A server can have a VM family named `gpus`, and the command lines that were valid for it keep their meaning.
+        // A server may have a VM family named `gpus`. Command lines that were valid for that family must keep their
+        // meaning.
         let is_new_form = self.for_team.is_some() && self.for_workspace.is_none();
         Ok(is_new_form || client.sizes(Some(self.family.clone()))?.items.is_empty())
     }
@@ -45,7 +46,7 @@ impl QuotaSetArgs {
             limit: self.limit.and_then(|limit| limit.0),
             allowance: None,
         };
-        // The server stores a quota under the name of its pool, and not under an alias.
+        // Resolve an alias, because the server stores a quota under the pool's real name.
         if let Some(pool) = self.pool.as_ref().and_then(|pool| client.pool(pool).ok()) {
             wanted.pool = Some(pool.name);
         }

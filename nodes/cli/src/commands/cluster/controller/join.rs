@@ -58,7 +58,7 @@ impl ControllerJoinArgs {
     }
 
     fn join(&self, data: &Path) -> Result<JoinedController, CliError> {
-        // The directory is checked first, because joining uses up the token.
+        // Check the directory first, because joining consumes the token.
         if let Some(known) = membership(data).map_err(anyhow::Error::from)? {
             return Err(taken_error(data, &known, "use another directory"));
         }
@@ -68,7 +68,7 @@ impl ControllerJoinArgs {
         let listen = self.listen.map_or_else(|| listen_address(&bundle), Ok)?;
         let config = write_folder(data, &bundle, &clients_token, listen, self.http.unwrap_or(DEFAULT_HTTP))?;
         if let Some(old) = self.replaces {
-            // The controller has joined, so the command does not fail any more.
+            // The controller has already joined, so problems from here on are only warnings.
             match build_cluster_client(&token, &clients_token).and_then(|cluster| is_leaving(&cluster, old)) {
                 Ok(true) => note(format_args!("c{old} is removed once c{} votes", bundle.id)),
                 Ok(false) => note(format_args!(
@@ -79,7 +79,7 @@ impl ControllerJoinArgs {
                 }
             }
         }
-        // A member that has not started yet is no peer.
+        // Check the ID too, because `peers` omits members that have not started yet.
         if bundle.peers.len() == 1 && bundle.id == 2 && self.replaces.is_none() {
             note("warning: two controllers that vote tolerate no loss; add a third");
         }
@@ -103,7 +103,7 @@ impl ControllerJoinArgs {
         let token = join_token::read(&self.join_token)?;
         let service =
             ControllerService::prepare("Without a unit: give `--data FOLDER` in place of --install")?;
-        // The files of a controller that is replaced may be damaged.
+        // Ignore a read error during a replacement, since the old controller's files may be damaged.
         let known = match service.member() {
             Err(_) if self.replaces.is_some() => None,
             member => member?,
@@ -150,7 +150,7 @@ impl ControllerJoinArgs {
         } else {
             service.check_free(listen, http)?;
         }
-        // The former files stay in place unless the cluster works without them.
+        // Join first, so that the old files are moved aside only once the cluster has proved to work without them.
         let (bundle, clients_token) = request_join(token)?;
         let set_aside = if has_previous { service.set_aside() } else { Ok(()) };
         let written = set_aside.and_then(|()| service.write(&bundle, &clients_token, listen, http));
@@ -201,7 +201,8 @@ fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
         let is_joining =
             all.iter().any(|controller| controller.id == new && controller.role == ControllerRole::Joining);
         if previous.heard != Some(true) || !is_joining {
-            // The token may have begun the removal, which could end before this request.
+            // Skip the request if the join token has already started the removal, which could finish before the request
+            // arrives.
             if previous.role != ControllerRole::Leaving {
                 client.remove_controller(old)?;
             }
@@ -227,7 +228,7 @@ fn address_towards(servers: &[String]) -> Option<SocketAddr> {
         let host = url.split_once("://")?.1.trim_end_matches('/');
         host.to_socket_addrs().or_else(|_| format!("{host}:443").to_socket_addrs()).ok()
     };
-    // On a controller's machine, Debian resolves the machine's own name to loopback.
+    // Skip loopback addresses: on a controller's machine, Debian resolves the machine's own hostname to loopback.
     let peers = servers.iter().filter_map(resolve).flatten().filter(|peer| !peer.ip().is_loopback());
     let own = peers.filter_map(own_address).find_map(|own| own.parse().ok())?;
     Some(SocketAddr::new(own, PORT))

@@ -51,7 +51,8 @@ struct InvitedController {
 impl ControllerAddArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let path = self.out;
-        // The new controller takes the token beside its bundle for the server's, so a user's token would outlive that user.
+        // Only the server's token may be saved beside the bundle. The new controller adopts that token as the server's,
+        // so a user's token would outlive its user.
         let has_server_token = client.whoami()?.name == SERVER_USER;
         // Create the file first: if that fails, no controller is added to the cluster.
         let file = BundleFile::make(&path).map_err(anyhow::Error::from)?;
@@ -206,7 +207,7 @@ fn row(controller: &ControllerView) -> [String; 7] {
         (false, Some(true)) => "follows",
         (false, None) => "unknown",
     };
-    // Scripts count the columns, so a role is one word once the replacement is done.
+    // Scripts count columns, so the role must be a single word again once the replacement is done.
     let role = match controller.replaces.filter(|_| controller.role == ControllerRole::Joining) {
         Some(old) => format!("{} for c{old}", controller.role),
         None => controller.role.to_string(),

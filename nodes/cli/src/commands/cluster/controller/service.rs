@@ -129,7 +129,7 @@ impl ControllerService {
     pub(super) fn set_aside(&self) -> anyhow::Result<()> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         self.as_user(|data| {
-            // Inside, since the folder may be a disk of its own.
+            // Move the files into a subdirectory, because the data folder may be a mount point.
             let files = list_entries(data)?;
             let aside = data.join(format!("{REPLACED}{now}"));
             fs::create_dir(&aside).with_context(|| format!("cannot create {}", aside.display()))?;
@@ -228,7 +228,7 @@ pub(super) fn write_folder(
     let config = data.join(CONFIG);
     let file = ControllerFile::new(data.to_owned(), listen, http, ServerConfig::default());
     write_private(&config, file.to_toml()?.as_bytes())?;
-    // Last, because it makes the folder valid.
+    // Install the bundle last, because its presence marks the folder as valid.
     tidegate_server::install_bundle(data, bundle, Some(token))?;
     Ok(config)
 }

@@ -103,7 +103,7 @@ pub(super) fn check(all: &[ControllerResponse]) -> DoctorReport {
     };
     let mut clocks: Vec<i64> = responses.iter().map(|vitals| vitals.clock).collect();
     clocks.sort_unstable();
-    // Of two that differ, nothing tells which is right.
+    // Use the median clock only with three or more controllers. With two, there is no way to tell which is right.
     let clock = if clocks.len() < 3 { cluster.clock } else { clocks[clocks.len() / 2] };
     let has_leader = responses.iter().any(|vitals| vitals.leader.is_some());
     let mut examination = Examination { clock, has_leader, responses, cluster, findings: Vec::new() };
@@ -266,7 +266,8 @@ impl Examination<'_> {
             }
             if let Some(off) = offset(vitals.clock - self.clock) {
                 let text = format!("the clock of {name} is {off} the other controllers");
-                // Machines refuse runs from a leader with another time.
+                // Clock skew is more serious on the leader, because machines refuse runs from a leader whose time
+                // differs from theirs.
                 match self
                     .responses
                     .iter()

@@ -28,7 +28,8 @@ pub(super) fn report_ignored(quota: &QuotaView) -> Option<DoctorFinding> {
         text: format!(
             "the quota of {holder} on static pools was stored by an earlier release, and has no effect"
         ),
-        // An option changes only its own setting, so repeating the weight stores the whole allowance again.
+        // Each option changes only its own setting, so setting the same weight again stores the whole allowance
+        // unchanged.
         remedy: format!(
             "`{command} --weight {}` makes it count as it is; `{command} none` removes it",
             allowance.weight

@@ -53,13 +53,13 @@ impl NodeLifetimes {
     /// Returns the lifetime of `node`, counted from when the node is first seen, or `None` if the lifetime is
     /// unbounded. Lifetimes are exponentially distributed, so a node's age does not change its risk of eviction.
     pub(super) fn lifetime(&self, node: &str) -> Option<Duration> {
-        // FNV-1a, which gives the same hash on every machine.
+        // Hash the name with FNV-1a, which gives the same result on every machine.
         let name = node.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
         });
         let random: f64 = StdRng::seed_from_u64(self.seed ^ name).random();
         let rate_per_second = self.rate.percent / 100.0 / self.rate.unit.1;
-        // A lifetime beyond the range of `Duration` never ends.
+        // A lifetime that overflows `Duration` is treated as infinite.
         Duration::try_from_secs_f64(-(1.0 - random).ln() / rate_per_second).ok()
     }
 
@@ -92,7 +92,7 @@ mod tests {
         let lifetimes = NodeLifetimes::new(7, "20%/h".parse().unwrap());
         let hour = Duration::from_secs(3600);
         let gone = (0..10_000).filter(|n| lifetimes.lifetime(&format!("n{n}")).unwrap() < hour).count();
-        // The expected part is 1 - e^-0.2, since a node is evicted only once.
+        // The expected fraction is 1 - e^-0.2, since a node is evicted only once.
         assert!((1713..1913).contains(&gone), "{gone}");
     }
 

@@ -50,7 +50,7 @@ impl DrillReport {
     ) -> Result<DrillReport, CliError> {
         let mut times: BTreeMap<&str, usize> = BTreeMap::new();
         for run in nodes.iter().flat_map(|evicted| &evicted.runs) {
-            // An element such as `name[3]` counts for its run.
+            // Count an array element such as `name[3]` towards its run.
             *times.entry(run.split('[').next().unwrap_or(run)).or_default() += 1;
         }
         let client = client.in_workspace(Some(pool.workspace.clone()));

@@ -66,7 +66,7 @@ impl MeasuredArgs {
         let filter = SearchFilter::parse(self.condition.as_deref().unwrap_or_default(), &RUN_SCHEMA);
         let filter = filter.map_err(wrong("--where"))?;
         let all = sort.keys().into_iter().chain(filter.keys().into_iter().rev()).chain(column.keys());
-        // Attributes have columns of their own.
+        // Skip attribute keys, which already have their own columns.
         Ok(all.filter(|key| !matches!(key.kind, KeyKind::Attribute | KeyKind::Dataset)).cloned().collect())
     }
 }
@@ -101,7 +101,7 @@ impl RunListArgs {
             format.print(&page, |_| table(runs, &keys))?;
         }
         if format == OutputFormat::Table && page.next_cursor.is_some() {
-            // The server cannot count by the conditions that this command applies.
+            // The server cannot count the matches of filters that are applied on the client.
             let can_count = self.pool.is_none() && self.owner.is_none() && !self.mine;
             let total = if can_count { client.count_tracked_runs(&which, self.name.clone())? } else { None };
             note_shown(runs.len(), total);
@@ -119,7 +119,7 @@ impl RunListArgs {
             Ok(page) if !page.items.is_empty() => {
                 note("the experiment has tracked runs, which --tracked lists")
             }
-            // Also of a server of an earlier release.
+            // Ignore a refusal too, which a server of an earlier release may send.
             Ok(_) | Err(ClientError::Refused(_)) => {}
             Err(error) => return Err(error.into()),
         }
@@ -176,7 +176,7 @@ impl RunListArgs {
         let mut text = self.name.clone();
         loop {
             let page = match client.search_tracked_runs(which, text.clone(), size, cursor.clone()) {
-                // A server of an earlier release cannot search names.
+                // Servers of earlier releases cannot search by name, so retry without the search text.
                 Err(ClientError::Refused(problem)) if problem.status == 400 && text.is_some() => {
                     text = None;
                     continue;
@@ -241,7 +241,7 @@ fn default_keys(runs: &[LabelledRun], requested: &[SearchKey], is_csv: bool) -> 
             runs.iter().filter(|listed| !listed.run.metrics.contains_key(*key)).count()
         });
     }
-    // In CSV, inputs come last, so that programs find the logged values in the same columns with inputs and without.
+    // In CSV, put inputs last, so that the logged values stay in the same columns whether or not there are inputs.
     let (inputs, params): (Vec<_>, Vec<_>) = params
         .into_iter()
         .partition(|name| is_csv && is_only_input(runs.iter().map(|listed| &listed.run), name));

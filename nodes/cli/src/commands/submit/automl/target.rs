@@ -43,7 +43,7 @@ pub(super) fn read_values(
     let read = std::fs::File::open(file).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
     read.with_context(|| format!("cannot read {}", file.display()))?;
     let text = decode(&head);
-    // UTF-32, or no text at all.
+    // NUL characters mean UTF-32 or a binary file.
     if text.chars().take(8).any(|c| c == '\0') {
         return Ok(None);
     }
@@ -81,7 +81,7 @@ fn decode(bytes: &[u8]) -> String {
     match bytes {
         [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
-        // The head may end within a character.
+        // Use the Windows encoding only for invalid UTF-8. A character cut off at the end of the sample does not count.
         _ if std::str::from_utf8(bytes).is_err_and(|error| error.error_len().is_some()) => {
             bytes.iter().map(of_windows).collect()
         }
@@ -93,7 +93,8 @@ fn decode(bytes: &[u8]) -> String {
 /// or else the first row with several cells.
 fn table(text: &str, target: &str) -> Vec<StringRecord> {
     let rows = |delimiter: u8, limit: usize| {
-        // The parser sees a quote only at the very start of a cell.
+        // Remove the space before an opening quote, because the CSV parser recognizes a quote only at the very start of
+        // a cell.
         let separator = char::from(delimiter);
         let text = text.replace(&format!("{separator} \""), &format!("{separator}\""));
         let mut options = csv::ReaderBuilder::new();

@@ -99,7 +99,7 @@ pub(in crate::commands::submit) fn submit_or_cancel(
 fn depend_on(id: &str, jobs: &[JobReference], on: DependsOn) -> Result<Vec<After>, CliError> {
     let refuse = |what: &str| Err(CliError::Usage(format!("--dependency: {what}")));
     match jobs {
-        // The submission reports an unknown job.
+        // Pass an unknown job ID through, so that the submission reports it.
         [] => Ok(vec![After { run: id.to_owned(), on, element: None }]),
         [JobReference { element: Some(_), .. }] if on == DependsOn::Started => {
             refuse(&format!("`after` cannot wait for the start of the single task {id}; name its array"))

@@ -62,7 +62,7 @@ fn reads_file_limit(line: &str) -> bool {
 fn describe_even_spread(job: &Value) -> Option<String> {
     let slurm = &job["tidegate"]["slurm"];
     let (nodes, tasks) = (job["resources"]["instance_count"].as_u64()?, slurm["ntasks"].as_u64()?);
-    // Tasks follow their GPUs, and Slurm too spreads them evenly over whole nodes.
+    // No warning is needed if tasks are tied to GPUs, or with `--exclusive`, where Slurm also spreads them evenly.
     let is_decided = !slurm["ntasks_per_node"].is_null()
         || !slurm["gpus_per_task"].is_null()
         || !job["environment_variables"]["SLURM_NTASKS_PER_GPU"].is_null()

@@ -13,7 +13,7 @@ use tidegate_os::env_vars::USER;
 /// Finds the pool of a script among those of the workspace.
 pub(super) fn find_pool(client: &Client, pools: &[PoolView], job: &Value) -> Option<PoolView> {
     match job["compute"].as_str() {
-        // The server knows other names of pools. The submission reports one that it does not know.
+        // Fall back to the server, which also resolves pool aliases. An unknown pool is reported on submission.
         Some(name) => {
             let listed = pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name));
             listed.cloned().or_else(|| client.pool(name).ok())
@@ -71,7 +71,8 @@ pub(super) fn in_place(
 /// user.
 fn is_own_server(client: &Client) -> Result<bool, CliError> {
     if let Some(run) = find_calling_run(client) {
-        // The copy in which another script works is gone when that script ends.
+        // The calling script must run in place. If it runs in a copy of its directory, the copy is deleted when the
+        // script ends.
         let run = client.run(&run, None)?;
         let is_in_place =
             run.job["tidegate"]["slurm"]["chdir"].as_str().is_some_and(|path| path.starts_with('/'));

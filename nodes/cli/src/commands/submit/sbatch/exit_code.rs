@@ -28,7 +28,8 @@ pub(in crate::commands::submit) fn repeat_exit_code(
         Ok(None) => error,
         Err(error) => return error.into(),
     };
-    // The script has not exited by itself. Slurm then returns 1, but programs rely on Tidegate's codes.
+    // The script did not exit by itself. Slurm returns 1 in that case, but existing programs rely on Tidegate's codes,
+    // so 1 is opt-in.
     if wants_slurm_defaults() {
         return CliError::RunFailed;
     }

@@ -73,12 +73,12 @@ fn collect_variables(token: Option<&str>) -> BTreeMap<String, String> {
         [TIDEGATE_TOKEN, TIDEGATE_RUN_TOKEN].iter().filter_map(|name| all.remove(*name)).collect();
     tokens.extend(token.map(str::to_owned));
     let has_token = |value: &str| tokens.iter().any(|token| !token.is_empty() && value.contains(token));
-    // The run gets a login of its own for this server.
+    // Drop the MLflow login for this server, because the run gets its own.
     if all.get(MLFLOW_TRACKING_TOKEN).is_some_and(|value| has_token(value)) {
         all.remove(MLFLOW_TRACKING_TOKEN);
         all.remove(MLFLOW_TRACKING_URI);
     }
-    // Each job adds to these lists, so they would grow with each link of a chain of jobs.
+    // Clean up these path lists. Each job adds to them, so they would grow with every job that submits another.
     let attempt = all.get(TIDEGATE_RANKS_FOLDER).cloned();
     for name in [PATH, PYTHONPATH] {
         if let Some((attempt, list)) = attempt.as_ref().zip(all.get_mut(name)) {

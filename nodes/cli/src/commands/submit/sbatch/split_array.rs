@@ -81,9 +81,9 @@ impl<'a> SplitArray<'a> {
             ("SLURM_ARRAY_TASK_STEP", step),
         ];
         // As in Slurm, the last task has the ID of the array itself.
-        let own_id = id.parse::<u32>().ok().map(|first| u64::from(first) + u64::from((element + 1) % count));
+        let task_id = id.parse::<u32>().ok().map(|first| u64::from(first) + u64::from((element + 1) % count));
         let numbers = numbers.into_iter().map(|(name, number)| (name, number.to_string()));
-        let ids = own_id
+        let ids = task_id
             .map(|own| (SLURM_JOB_ID, own.to_string()))
             .into_iter()
             .chain([(SLURM_ARRAY_JOB_ID, id.to_owned())]);

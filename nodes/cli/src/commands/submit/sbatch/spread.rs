@@ -25,7 +25,8 @@ pub(super) fn add_nodes(
 ) -> Result<(), CliError> {
     let text = super::text_of(script);
     let has = |name: &str| call.find_option(&text, name).map(|value| value.is_some());
-    // With `--exclusive`, a script names the size of the nodes for which it was written, and gets what there is.
+    // Add no nodes with `--exclusive`: such a script states the size of the nodes that it was written for, and gets
+    // whatever size exists.
     let is_exclusive = script.keys["tidegate"]["slurm"]["exclusive"] == true;
     if pool.provider != "static" || is_exclusive || has("nodes")? || !(has("ntasks")? || has("gpus")?) {
         return Ok(());

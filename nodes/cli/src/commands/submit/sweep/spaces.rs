@@ -27,7 +27,7 @@ impl TypedSpace {
             let mut new = String::new();
             let mut rest = arg.as_str();
             while let Some(end) = rest.find('}') {
-                // `${NAME}` and `${{inputs.x}}` are for the shell and for the run.
+                // Skip `${NAME}` and `${{inputs.x}}`, which the shell and the run expand.
                 let start =
                     rest[..end].rfind('{').filter(|at| !rest[..*at].trim_end_matches('{').ends_with('$'));
                 let (head, inner) = start.map_or((rest, ""), |at| (&rest[..at], &rest[at + 1..end]));
@@ -144,7 +144,7 @@ fn choices(text: &str) -> Vec<&str> {
         c == ',' && depth == 0
     };
     let choices = text.split(divides).collect();
-    // A bracket that is never closed is an ordinary character.
+    // If a bracket is never closed, treat it as an ordinary character and split at every comma.
     if depth == 0 { choices } else { text.split(',').collect() }
 }
 
@@ -181,15 +181,18 @@ fn parse_range(written: &str) -> Result<(Value, Option<u64>, String), &'static s
     }
     let numbers =
         texts.iter().map(|text| text.parse::<f64>().map_err(|_| FORMS)).collect::<Result<Vec<_>, _>>()?;
-    let is_whole = texts.iter().all(|text| text.parse::<i64>().is_ok());
+    let is_integer = texts.iter().all(|text| text.parse::<i64>().is_ok());
     let (low, high, step) = match numbers[..] {
         [low, high] => (low, high, None),
         [low, high, step] if !is_log => (low, high, Some(step)),
         _ => return Err(FORMS),
     };
-    // `007` reaches the command as 7.
-    let between =
-        if is_whole { format!("from {low} to {high}") } else { format!("from {} to {}", texts[0], texts[1]) };
+    // Show integer bounds as parsed, because the command receives `007` as 7.
+    let between = if is_integer {
+        format!("from {low} to {high}")
+    } else {
+        format!("from {} to {}", texts[0], texts[1])
+    };
     match (is_log, step) {
         _ if high <= low => Err("the second bound must be above the first"),
         (true, _) if low <= 0.0 => {
@@ -198,14 +201,14 @@ fn parse_range(written: &str) -> Result<(Value, Option<u64>, String), &'static s
         (true, _) => {
             let mut distribution =
                 json!({"type": "loguniform", "min_value": low.ln(), "max_value": high.ln()});
-            if is_whole {
+            if is_integer {
                 distribution["type"] = json!("qloguniform");
                 distribution["q"] = json!(1);
             }
-            let kind = if is_whole { "whole numbers" } else { "numbers" };
+            let kind = if is_integer { "whole numbers" } else { "numbers" };
             Ok((distribution, None, format!("{kind} {between}, on a log scale")))
         }
-        (false, None) if is_whole => {
+        (false, None) if is_integer => {
             let distribution = json!({"type": "quniform", "min_value": low, "max_value": high, "q": 1});
             Ok((
                 distribution,
@@ -229,7 +232,7 @@ fn parse_range(written: &str) -> Result<(Value, Option<u64>, String), &'static s
             let rounded = |value: f64| format!("{value:.12e}").parse().unwrap_or(value);
             let values = (0..count as u32).map(|at| rounded(rounded(f64::from(at) * step) + low));
             let values: Value =
-                values.map(|value| if is_whole { json!(value as i64) } else { json!(value) }).collect();
+                values.map(|value| if is_integer { json!(value as i64) } else { json!(value) }).collect();
             let meaning = format!("{count} numbers from {} to {}", values[0], values[count as usize - 1]);
             Ok((json!({"type": "choice", "values": values}), Some(count as u64), meaning))
         }

@@ -160,7 +160,7 @@ async fn complete_endpoint(
     require_upgraded(app, keys, "/tidegate").await?;
     if let Some(keys) = keys.as_object_mut() {
         keys.retain(|key, _| ![TRAFFIC, MIRROR, "$schema", "name"].contains(&key.as_str()));
-        // Controllers of machine version 3 look for the owner here.
+        // Controllers at state machine version 3 read the owner from this key.
         keys.insert("owner".to_owned(), known.map_or(caller.user(), |endpoint| &endpoint.owner).into());
     }
     build_traffic_labels(&spec, &table, known, true)
@@ -178,7 +178,8 @@ pub(super) fn build_traffic_labels(
         let Some(shares) = shares else { continue };
         let text = json!(shares).to_string();
         if known.and_then(|endpoint| endpoint.asset.labels().get(key)) == Some(&text) {
-            // A request that is repeated must give the same command, or its idempotency key is refused.
+            // Set the unchanged label anyway: a retried request must produce the same command, or its idempotency key
+            // is rejected.
             if !is_from_file {
                 labels.insert(key.to_owned(), Some(text));
             }
@@ -217,9 +218,9 @@ async fn complete_deployment(
     keys: &mut Value,
     purpose: SubmitPurpose,
 ) -> ApiResult<(AssetKey, LabelChanges)> {
-    let (of, name) = split(&asset.name)?;
+    let (endpoint_name, name) = split(&asset.name)?;
     let spec = DeploymentSpec::from_json(keys, None).map_err(|error| bad_spec("definition.", &[error]))?;
-    let (table, endpoint) = load_owned(app, caller, &asset.workspace, of).await?;
+    let (table, endpoint) = load_owned(app, caller, &asset.workspace, endpoint_name).await?;
     require_upgraded(app, keys, "/tidegate/spread").await?;
     let known = table.deployments.get(asset).map(|routed| &routed.stored);
     if known.is_some_and(|stored| stored.is_deleted()) {
@@ -234,8 +235,8 @@ async fn complete_deployment(
     if let Some(pool) = endpoint.spec.compute.as_ref().filter(|_| spec.job.pool().is_none()) {
         job.set_compute(pool).map_err(|error| bad_spec("definition.", &[error]))?;
     }
-    // No run has this name, so `@latest` means what is the latest now.
-    let run = format!("{of}-{name}-{:x}", rand::random::<u64>());
+    // Use a run name that does not exist, so that `@latest` resolves to the current latest version.
+    let run = format!("{endpoint_name}-{name}-{:x}", rand::random::<u64>());
     let mut request = CommandRequest::new(&asset.workspace, &run, job);
     let admit = async {
         pin_logged(app, caller, &mut request).await?;
@@ -262,7 +263,7 @@ async fn complete_deployment(
         Some(stored) if stored.ledger.failure.is_some() => {
             (asset.clone(), one(CLEARED, json!(stored.ledger.failed_at)))
         }
-        // The first deployment gets the requests, unless the traffic was set.
+        // The first deployment gets all traffic, unless the traffic was set explicitly.
         None if !endpoint.asset.labels().contains_key(TRAFFIC) => {
             (endpoint.key.clone(), one(TRAFFIC, json!({name: 100})))
         }

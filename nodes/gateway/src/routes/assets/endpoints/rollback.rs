@@ -65,11 +65,12 @@ fn restore_previous(
     let previous = stored.previous().and_then(|previous| stored.asset.version(&previous.version));
     let previous = previous
         .ok_or_else(|| conflict(format!("deployment {name} has no earlier version that has worked")))?;
-    // As with any other change, the instances belong to the user who makes it.
+    // As with any other change, the user who rolls back becomes the owner of the instances.
     let mut keys: Value = serde_json::from_slice(&previous.definition).map_err(internal)?;
     keys["pinned"]["owner"] = caller.user().into();
     keys["pinned"]["owner_created"] = json!(user_created(&app.controller, caller.user()));
-    // With `@latest`, the next change of a setting would bring back the model that is rolled back here.
+    // Pin the model version. With `@latest`, the next change of a setting would bring back the model that is being
+    // rolled back.
     if let Some(model) = keys["pinned"]["job"]["properties"][format!("{MODEL_PROPERTY}model")].as_str()
         && keys["model"].is_string()
     {

@@ -76,10 +76,10 @@ fn with_upload<T>(
         let detail = "this upload was begun at another controller, or before a restart; repeat the call";
         return Err(ApiError::new(409, "upload-lost", "The upload is not known", detail));
     }
-    let mut own = uploads.of_users.entry(call.caller.user().to_owned()).or_default();
-    // Their signatures have expired.
-    own.retain(|_, upload| upload.started_at.elapsed() < SESSION_LIFETIME);
-    if own.iter().map(|(key, upload)| key.len() + ENTRY_BYTES + upload.bytes).sum::<usize>() + bytes
+    let mut user_uploads = uploads.of_users.entry(call.caller.user().to_owned()).or_default();
+    // Drop uploads whose signatures have expired.
+    user_uploads.retain(|_, upload| upload.started_at.elapsed() < SESSION_LIFETIME);
+    if user_uploads.iter().map(|(key, upload)| key.len() + ENTRY_BYTES + upload.bytes).sum::<usize>() + bytes
         > BYTES_OF_USER
     {
         return Err(too_large(
@@ -87,7 +87,7 @@ fn with_upload<T>(
         ));
     }
     let new = || OpenUpload { started_at: Instant::now(), bytes: 0, parts: BTreeMap::new(), folder: None };
-    let upload = own.entry(format!("{}/{container}/{id}", call.workspace)).or_insert_with(new);
+    let upload = user_uploads.entry(format!("{}/{container}/{id}", call.workspace)).or_insert_with(new);
     upload.bytes += bytes;
     Ok(work(upload))
 }
@@ -216,11 +216,11 @@ fn build_folder(mut files: Vec<StoredFile>, is_code: bool) -> ApiResult<FolderTr
     if !is_code {
         return Ok(build_tree(files)?);
     }
-    // Each name begins with that of the local folder, unless the code is one file.
+    // Strip the name of the local directory, which prefixes each path unless the code is a single file.
     for file in &mut files {
         file.path.drain(..file.path.find('/').map_or(0, |slash| slash + 1));
     }
-    // Blobs have no modes, and `./train.sh` must work.
+    // Make all files executable, because blobs have no file modes and `./train.sh` must work.
     let mut entries = build_tree(files)?.entries().to_vec();
     for entry in &mut entries {
         if let TreeKind::File { executable, .. } = &mut entry.kind {

@@ -167,15 +167,15 @@ async fn list_at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiRes
                 .await
             };
             let mut listing = list(below).await;
-            // An output may be a single file, which is shown in a folder.
+            // An output may be a single file, which is presented as the only entry of a directory.
             let mut is_only = false;
             if listing.is_err()
                 && !top.is_empty()
-                && let Ok(whole) = list("").await
-                && whole.is_file
-                && whole.items.iter().all(|file| file.path == below)
+                && let Ok(root_listing) = list("").await
+                && root_listing.is_file
+                && root_listing.items.iter().all(|file| file.path == below)
             {
-                listing = Ok(whole);
+                listing = Ok(root_listing);
                 is_only = true;
             }
             let DataListing { items, is_file, .. } = optional(listing)?.unwrap_or_default();
@@ -208,7 +208,7 @@ async fn list_run_blobs(call: &ArmCall, top: &str, run: &str, name: &str) -> Api
             if file == name {
                 return Ok(vec![FacadeBlob { name: file, size, content: FacadeContent::Log(bytes) }]);
             }
-            // A list needs only the size.
+            // A listing needs only the size, not the content.
             all.push(FacadeBlob { name: file, size, content: FacadeContent::Log(Vec::new()) });
         }
     }

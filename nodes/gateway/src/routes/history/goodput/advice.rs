@@ -54,7 +54,7 @@ impl SavingRecord {
         for row in history.list_newest_attempts(&run.workspace, &run.pool, POOL_ATTEMPTS)? {
             micros += row.ended.unwrap_or(reader.now).0.saturating_sub(row.placed.0);
             if fate(&row) == AttemptFate::Interrupted {
-                // All instances of a distributed run are interrupted by one cause.
+                // Count a distributed run once, because a single cause interrupts all of its instances.
                 let is_gang = reader.state.run(row.slot.run).is_some_and(|other| other.gang().is_some());
                 interruptions.insert((row.slot.run, if is_gang { 0 } else { row.slot.element }, row.attempt));
             }

@@ -92,7 +92,7 @@ pub(super) fn divide(attempts: &[AttemptMoments], visit: &mut VisitAttempt<'_>) 
     let mut resumed_from = WallMicros(u64::MAX);
     for instances in by_number.values().rev() {
         let stored = instances.iter().filter_map(|instance| instance.spent.saved).max().unwrap_or_default();
-        // The instances of a distributed run have the fate of the one that ended it.
+        // All instances of a distributed run share the outcome of the instance that ended the attempt.
         let fates = [AttemptFate::Interrupted, AttemptFate::Failed];
         let fate = fates.into_iter().find(|fate| instances.iter().any(|instance| instance.fate == *fate));
         for instance in instances {
@@ -105,7 +105,7 @@ pub(super) fn divide(attempts: &[AttemptMoments], visit: &mut VisitAttempt<'_>) 
 }
 
 fn parts(attempt: &AttemptMoments, saved: WallMicros) -> TimeParts {
-    // The clocks of nodes and leaders may disagree, so each moment is kept between its neighbours.
+    // The clocks of nodes and leaders may disagree, so clamp each timestamp between its neighbours.
     let placed = attempt.placed.0;
     let ended = attempt.ended.0.max(placed);
     let started = attempt.started.0.clamp(placed, ended);

@@ -101,10 +101,10 @@ impl GoodputReader {
     ) -> ApiResult<()> {
         let Some(run) = self.state.run(id) else { return Ok(()) };
         let events = GoodputEvents::of(history, id)?;
-        // A run does not wait for a node before its earliest start.
+        // Time before the run's earliest start time does not count as waiting for a node.
         let begin = self.state.settings(id).and_then(|settings| settings.begin);
         let queued = run.submitted.max(begin.unwrap_or_default());
-        // An array may have a million elements, so they are divided one by one.
+        // An array may have a million elements, so process them one at a time.
         let mut group: Vec<AttemptRow> = Vec::new();
         let mut outcome = Ok(());
         let mut flush =
@@ -131,7 +131,8 @@ impl GoodputReader {
         events: &GoodputEvents,
     ) -> ApiResult<Vec<AttemptMoments>> {
         let mut all = Vec::new();
-        // A rank that an elastic run has only in some attempts did not wait during the others. Rank 0 comes first.
+        // The queue time of each attempt, taken from rank 0, which comes first. An elastic run's rank did not wait
+        // during the attempts that it skipped.
         let mut requeues: BTreeMap<u32, WallMicros> = BTreeMap::new();
         for element in rows.chunk_by(|one, next| one.slot == next.slot) {
             let Some(last) = element.last() else { continue };
@@ -179,7 +180,7 @@ impl GoodputReader {
         match self.phases.get(&row.fence) {
             Some((Phase::Preparing | Phase::Starting, _)) => attempt,
             Some((Phase::Running, at)) => AttemptMoments { started: *at, ..attempt },
-            // In these cases the start of the command is unknown until the attempt's final report.
+            // In these two cases, the command's start time is unknown until the attempt's final report.
             Some((Phase::Finalizing, at)) => AttemptMoments { started: row.placed, exited: *at, ..attempt },
             None => AttemptMoments { started: row.placed, ..attempt },
         }

@@ -226,20 +226,20 @@ impl<'a> QueryExpansion<'_, 'a> {
         let known = fields_of(of).unwrap_or_default().split_whitespace().chain(["__typename"]);
         let found = known
             .map(|field| field.split_once('=').unwrap_or((field, "String")))
-            .find(|(own, _)| *own == name);
-        let (_, whole) =
+            .find(|(field_name, _)| *field_name == name);
+        let (_, field_type) =
             found.ok_or_else(|| invalid(format!("Cannot query field '{name}' on type '{of}'.")))?;
-        let kind = whole.trim_matches(['[', ']']);
+        let kind = field_type.trim_matches(['[', ']']);
         if fields_of(kind).is_some() && field.selection_set.items.is_empty() {
             return Err(invalid(format!(
-                "Field '{name}' of type '{whole}' must have a selection of subfields."
+                "Field '{name}' of type '{field_type}' must have a selection of subfields."
             )));
         }
         let arguments = field.arguments.iter().map(|(name, value)| {
             Ok(((*name).to_owned(), as_json(value, &self.variables, &mut self.argument_bytes)?))
         });
         let arguments = arguments.collect::<ApiResult<Map<_, _>>>()?;
-        // Fields with one key are merged.
+        // GraphQL merges fields that have the same response key.
         let at = wanted.iter().position(|other| other.key == key).unwrap_or(wanted.len());
         match wanted.get(at) {
             Some(other) if other.name == name && other.arguments == arguments => {}
@@ -251,7 +251,7 @@ impl<'a> QueryExpansion<'_, 'a> {
                     key,
                     name,
                     kind,
-                    is_list: kind != whole,
+                    is_list: kind != field_type,
                     arguments,
                     inner: Vec::new(),
                 });

@@ -103,7 +103,7 @@ async fn resolve_logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<Mod
     if all().any(|named| named.run.is_some() && named.run != run_id) {
         return Err(not_contained(source, "run_id"));
     }
-    // A run may keep its artifacts elsewhere.
+    // A run may store its artifacts in a custom location.
     let place =
         holder.as_ref().map(|holder| holder.item.location.as_str()).filter(|_| scheme != "mlflow-artifacts");
     let mut definition = ModelDefinition::default();
@@ -201,7 +201,7 @@ fn check_form(source: &str, field: &str, holder: Option<&NamedItem>) -> ApiResul
             "{source} is not a valid remote uri. For remote access on windows, please consider using a different scheme such as \
              SMB (e.g. smb://<hostname>/<path>)."
         );
-        // MLflow answers with this status, although the fault is the client's.
+        // MLflow responds with 500 here, although this is a client error.
         return Err(coded(500, "INTERNAL_ERROR", text));
     }
     let contains = |folder: &Path| folder.is_absolute() && local_path(source).starts_with(folder);

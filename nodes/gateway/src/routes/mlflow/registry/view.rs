@@ -149,7 +149,7 @@ fn search(
     let order = call.texts("order_by")?;
     let order = if order.is_empty() { by_default } else { &order };
     let filter = SearchFilter::parse(filter, schema).map_err(|error| match error {
-        // MLflow has these words first if the rest of the clause is wrong too.
+        // MLflow's message starts with this prefix if the rest of the clause is invalid too.
         FilterError::Attribute(..) => invalid(format!("Invalid clause(s) in filter string: {error}")),
         error => error.into(),
     })?;

@@ -27,7 +27,7 @@ pub(crate) fn build_view(state: &State, node: NodeId, now: WallMicros) -> Option
 /// Explains why no run starts on a node, if it is in maintenance now.
 pub(crate) fn describe_current(state: &State, node: NodeId, now: WallMicros) -> Option<String> {
     let (booking, window) = find_next(state, node, now).filter(|(_, window)| window.from <= now)?;
-    // The booking's own routes report a definition that cannot be read.
+    // Ignore an unreadable definition here, because the booking's own routes report it.
     let reason =
         BookingDefinition::decode(booking).map(|(definition, _)| definition.keys.reason).unwrap_or_default();
     let reason = if reason.is_empty() { reason } else { format!(" ({reason})") };
@@ -56,7 +56,7 @@ fn release_nodes(
     let others: Vec<NodeId> =
         state.list_booked_parts(stored).into_keys().filter(|node| !nodes.contains(node)).collect();
     if others.is_empty() {
-        // The core accepts no empty window.
+        // The core rejects an empty window, so keep at least one microsecond.
         windows[0].until = now.max(WallMicros(windows[0].from.0 + 1));
         let Booking { workspace, name, .. } = booking;
         return Ok(BookingCommand::Extend { workspace, name, revision: stored.revision, windows });

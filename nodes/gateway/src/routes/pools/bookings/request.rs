@@ -32,12 +32,12 @@ pub(super) fn build_booking(
     let holder = build_holder(keys)?;
     let known = state.find_booking(workspace, name).map(|stored| &stored.booking);
     let previous = known.map(BookingDefinition::decode).transpose()?;
-    // A deleted user has left the holders, although the keys still name them.
+    // Compare the holders too, because a deleted user is removed from the holders but not from the stored keys.
     let has_same_holder = known.is_some_and(|known| known.holder == holder);
     if has_same_holder && previous.as_ref().is_some_and(|(old, _)| old.keys == *keys) {
         return Ok(None);
     }
-    // The times of a booking that has ended are read anew, so that `friday` means the coming one.
+    // Resolve the times of an ended booking again, so that `friday` means the coming Friday.
     let previous = previous.filter(|_| known.is_some_and(|known| !known.list_windows_from(now).is_empty()));
     let zone = match (&keys.time_zone, &previous) {
         (Some(name), _) => NamedZone::find(name).map_err(|error| reject("time_zone", error))?,

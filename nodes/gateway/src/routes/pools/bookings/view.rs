@@ -76,7 +76,7 @@ fn describe_shortage(held: u32, count: u32) -> String {
 pub(super) fn predict_shortage(state: &State, stored: &StoredBooking, now: WallMicros) -> Option<String> {
     let BookedResources::Gpus { count, model } = &stored.booking.resources else { return None };
     let window = *stored.booking.list_windows_from(now).first()?;
-    // The planner serves named machines first, and then the booking that starts earlier.
+    // The planner serves bookings of named machines first, and then the booking that starts earlier.
     let comes_first = |other: &Booking| {
         let is_named = !matches!(other.resources, BookedResources::Gpus { .. });
         let mut windows = other.list_windows_from(now).iter();

@@ -105,7 +105,7 @@ fn read_command(body: &[u8]) -> Option<(String, BTreeMap<String, String>)> {
     let automl = job["task"].as_str().zip(job["target_column_name"].as_str());
     let automl = automl.map(|(task, target)| format!("automl --task {task} --target {target}"));
     let command = job["command"].as_str().or(job["trial"]["command"].as_str()).or(automl.as_deref())?;
-    // All batch scripts begin alike.
+    // Show a batch script's display name instead of its text, because all scripts start with the same lines.
     let command = job["display_name"].as_str().filter(|_| command.starts_with("#!")).unwrap_or(command);
     let command = shorten(command.trim());
     let inputs = job["inputs"].as_object().into_iter().flatten();

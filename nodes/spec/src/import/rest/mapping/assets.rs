@@ -111,7 +111,7 @@ const OF_DATA: FieldTable = &[
     ("dataType>type", Or("uri_folder", &Same)),
     ("dataUri>path", Address),
     ("properties", Or("{}", &Idle("a data asset has only tags"))),
-    // The client copies them from the table's own file.
+    // The Azure ML client copies these URIs from the MLTable file.
     ("referencedUris", ReadOnly),
     ("", With(ASSET)),
 ];

@@ -81,7 +81,7 @@ impl FieldWriter<'_> {
         let version = match collection {
             _ if !has_versions(collection) => return format!("{all}/{}", compute_name(text)),
             "codes" => code.as_deref().zip(Some("1")),
-            // Admission puts a registered environment inline, with its name.
+            // Admission inlines a registered environment but keeps its name and version.
             "environments" => value["name"].as_str().zip(value["version"].as_str()),
             _ => None,
         };

@@ -94,7 +94,7 @@ const BOUND_INPUT: FieldTable =
 pub(super) const OUTPUT: FieldForm = Custom(read_output, write_output);
 const DATA_OUTPUT: FieldTable = &[
     ("jobOutputType>type", Or("uri_folder", &Same)),
-    // A job has the first pair of names, and a step the second.
+    // A job uses `assetName` and `assetVersion`, while a step uses `name` and `version`.
     ("uri>path assetName>name assetVersion>version name version", Text),
     ("autoDeleteSetting", Idle("outputs are kept as long as their run")),
     ("", With(PORT)),
@@ -209,16 +209,16 @@ const TRIGGER: FieldTable = &[
 
 fn read_job(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut job = from.read_typed("jobType", TYPES, body, "write it as a command job");
-    // Azure adds this output to every job. It is the run's own folders.
+    // Drop the `default` output, which Azure adds to every job for the run's own folders.
     if text_of(&job["outputs"]["default"]["path"]).contains("/workspaceartifactstore/") {
         take(&mut job["outputs"], "default");
     }
-    // The client calls every earlier run that a schedule names a pipeline.
+    // The Azure ML client labels every earlier run that a schedule refers to as a pipeline, so drop the type.
     if job["job"].is_string() {
         take(&mut job, "type");
         return if entries(&job).count() == 1 { job["job"].take() } else { job };
     }
-    // It leaves out an argument of a pipeline that is `None`, but still binds steps to it.
+    // The Azure ML client omits a pipeline argument that is `None`, but still binds step inputs to it.
     for (_, input) in entries(&body["jobs"]).flat_map(|(_, step)| entries(&step["inputs"])) {
         let binding = input["value"].as_str().filter(|text| is_expression(text));
         if let Some(name) =
@@ -233,7 +233,7 @@ fn read_job(from: &mut FieldReader<'_>, body: &Value) -> Value {
 
 fn write_job(to: FieldWriter<'_>, keys: &Value) -> Value {
     let mut keys = if keys.is_object() { keys.clone() } else { json!({"type": "pipeline", "job": keys}) };
-    // Azure ML has parallel jobs only as steps.
+    // Azure ML supports parallel jobs only as pipeline steps.
     let kind = match keys["type"].as_str().filter(|_| !PipelineDocument::is_parallel(&keys)) {
         Some(kind) => kind,
         None if PipelineDocument::is_sweep(&keys) => "sweep",

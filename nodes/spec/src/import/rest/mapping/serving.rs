@@ -116,7 +116,7 @@ const OF_MODEL: FieldTable = &[
 ];
 const OF_PIPELINE: FieldTable = &[
     ("deploymentConfiguration>", Map(CONFIGURATION)),
-    // The client sends the defaults of a model's deployment too.
+    // Ignore these fields: the Azure ML client also sends the defaults of a model deployment.
     ("errorThreshold maxConcurrencyPerInstance miniBatchSize outputFileName", ReadOnly),
     ("", With(COMMON)),
 ];

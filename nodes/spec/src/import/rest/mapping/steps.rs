@@ -20,7 +20,7 @@ const VERSION: FieldTable = &[
 ];
 const SPECIFICATION: FieldTable = &[
     ("_source $schema sourceJobId author", ReadOnly),
-    // The client has put them into the code.
+    // The Azure ML client has already merged these files into the code.
     ("additional_includes", ReadOnly),
     ("type", Or("command", &Same)),
     ("is_deterministic", Unless("true", &Same)),
@@ -60,7 +60,7 @@ const SWEEP: FieldTable = &[
     ("sampling_algorithm", Custom(|_, body| body.clone(), |_, keys| normalize_sampling(keys))),
     ("limits", Map(&[("max_total_trials max_concurrent_trials timeout trial_timeout", Same)])),
     POLICY,
-    // For `*`, which would write the key again.
+    // This row keeps the `*` row from writing `trial` a second time.
     ("trial", ReadOnly),
     ("", With(ANY_STEP)),
 ];

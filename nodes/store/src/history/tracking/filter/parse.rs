@@ -192,7 +192,7 @@ impl<'a> FilterParser<'a> {
                 }
                 _ => return Err(wrong),
             }
-            // Python writes a comma after the only item of a tuple.
+            // Allow a trailing comma, which Python writes after the only item of a tuple.
             let has_comma = self.sign(",");
             if self.sign(")") {
                 return Ok(if texts.is_empty() {

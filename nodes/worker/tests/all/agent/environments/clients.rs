@@ -169,7 +169,7 @@ requires-dist = [{ name = "greeting" }]
     let ended = node.controller.wait_ended(2).await;
     let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("`https://other.example/simple` is outside"), "{reason}");
-    // A long lock file is not part of the job.
+    // A long lock file is stored as a separate blob instead of inline in the job.
     let address = format!("blob:{}", node.controller.blobs.put(format!("{lock}# long\n")).unwrap());
     node.run_job(3, &job(&address)).await;
     assert_eq!(*node.controller.wait_ended(3).await.end(), End::Succeeded);

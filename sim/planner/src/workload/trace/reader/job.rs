@@ -84,7 +84,7 @@ impl JobReader<'_> {
 
     /// Builds a draft that has only the times of the current row.
     fn read_times(&mut self) -> Result<Draft, RowRefusal> {
-        // A table that has only starts is read as if no job had waited.
+        // A table with start times but no submit times is read as if no job had waited.
         let has_both = self.has(Submit) && self.has(Start);
         let submitted =
             self.read_time(if self.has(Submit) { Submit } else { Start })?.ok_or(NOT_SUBMITTED)?;
@@ -107,7 +107,7 @@ impl JobReader<'_> {
         {
             return Err(HELD.into());
         }
-        // The start of a job that waits is an estimate.
+        // Ignore the start time of a waiting job, which is only an estimate.
         let start = if waits { None } else { self.read_time(Start)? };
         let eligible = eligible.filter(|at| *at > submitted && start.is_none_or(|start| *at <= start));
         let ready = eligible.unwrap_or(submitted);
@@ -135,7 +135,8 @@ impl JobReader<'_> {
         let end = if recorded.is_none() { self.read_time(End)? } else { None };
         [Some(started), end].into_iter().flatten().for_each(|moment| self.drafts.see(moment));
         let has_starts = self.has(Start) || self.system.format != TraceFormat::Table;
-        // An empty end after a start says that the job still runs. An empty duration says nothing.
+        // A start time with an empty end time means that the job is still running. An empty duration does not imply
+        // that.
         let is_open = phase == JobPhase::Unknown && start.is_some() && self.has(End);
         match (recorded, end) {
             (Some(runs), _) => draft.job.runs = runs,
@@ -154,7 +155,8 @@ impl JobReader<'_> {
             draft.unended = Some(Unended::Runs);
             draft.repair(STILL_RAN);
         } else if draft.job.runs.0 == 0 {
-            // `sacct` counts whole seconds. It also gives a start to a job that was cancelled in the queue, so the state decides.
+            // `sacct` reports whole seconds, and also gives a start time to a job that was cancelled while queued. So
+            // use the state to tell whether the job ran.
             let has_run = matches!(self.row.text(State), "COMPLETED" | "FAILED" | "OUT_OF_MEMORY");
             if !has_run || self.system.format != TraceFormat::Sacct {
                 return Err(NEVER_RAN.into());
@@ -312,7 +314,8 @@ impl JobReader<'_> {
                 self.has_part_of_day |= micros % 1_000_000 != 0;
                 (Some(TraceTime::Elapsed(micros)), "seconds")
             }
-            // An end that never came is no reason to let the job run on.
+            // An implausible date is a placeholder. Treat it as missing, except for the end of a job that is not
+            // running, which would then appear to run on.
             (Some(TraceTime::Date(micros)), _) if !TRUE_DATES.contains(&micros) => {
                 ((field == End && self.row.phase != JobPhase::Running).then_some(TraceTime::Date(0)), "")
             }

@@ -51,7 +51,7 @@ pub(crate) struct JobRow {
 
 impl JobRow {
     pub(super) fn put(&mut self, field: JobField, rank: usize, column: usize, text: &str) {
-        // Nothing is allocated to a job that waits, so its request counts.
+        // A waiting job has an allocation of 0. Ignore that, so that its request is used instead.
         if text == "0" && matches!(field, JobField::Nodes | JobField::Cpus | JobField::Task) {
             return;
         }

@@ -25,7 +25,7 @@ fn read_with(text: &str, columns: &str) -> Result<Workload, TraceError> {
     let options = TraceOptions {
         columns: if columns.is_empty() { Default::default() } else { columns.parse().unwrap() },
         vm_sizes: [("standard_two".to_owned(), NODE)].into(),
-        // In January of the next year.
+        // The file was saved in January of the following year.
         saved: Some(WallMicros(1_800_000_000_000_000)),
         ..TraceOptions::default()
     };

@@ -43,7 +43,7 @@ pub(super) fn detect_layout(
 /// Splits `line` at `separator` into `row`, and returns the layout for such lines. Returns `None` if `line` is not a
 /// complete row.
 fn split_row(line: &[u8], separator: u8, row: &mut Row) -> Option<Layout> {
-    // `sacct` writes names as they are, with any quotes in them.
+    // `sacct` does not quote or escape job names, so quotes in its output are literal.
     let quoting = separator != b'|' || line.starts_with(b"\"");
     let mut csv = ReaderBuilder::new().delimiter(separator).quoting(quoting).build();
     row.clear(0);

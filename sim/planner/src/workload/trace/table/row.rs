@@ -81,7 +81,7 @@ impl Row {
                 && month(token(at)).is_some()
             {
                 last += 2;
-                // The year comes only with the seconds.
+                // A year follows only if the time includes seconds.
                 if token(last).len() > 5 && token(last + 1).len() == 4 && token(last + 1).starts_with("20") {
                     last += 1;
                 }

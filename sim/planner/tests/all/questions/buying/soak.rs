@@ -19,7 +19,7 @@ fn a_question_on_ten_thousand_jobs_takes_at_most_thirty_simulations() {
     offers[1].reserved = Some(110_000);
     let mut today = Scenario { shake: Millis(MINUTE), ..largest() };
     today.pools[0].boot = Spread([1, 2, 4].map(|minutes| Millis(minutes * MINUTE)).to_vec());
-    // The watch is told a whole number before each simulation, so it counts them by itself.
+    // Progress is reported as an integer before each simulation, so the distinct values count the simulations.
     let started = Mutex::new(BTreeSet::new());
     let watch = |progress: SearchProgress| {
         started.lock().expect("no panic").insert(progress.done as u32);

@@ -57,9 +57,9 @@ fn dockerfiles_give_what_they_give_in_podman() -> Result<()> {
     cluster.home().write("image/.dockerignore", ".dockerignore\nleft-out\n")?;
     let context = cluster.home().write("image/left-out", "")?.with_file_name("").display().to_string();
     for (dockerfile, expected) in DOCKERFILES {
-        let here = submit(&cluster, dockerfile, &["--stream"])?;
-        // What the command prints follows the log of the preparation.
-        let printed = here.stdout.rsplit("]\n").next().filter(|_| here.code == Some(0));
+        let tidegate_output = submit(&cluster, dockerfile, &["--stream"])?;
+        // The command's output follows the log of the preparation, which is cut off here.
+        let printed = tidegate_output.stdout.rsplit("]\n").next().filter(|_| tidegate_output.code == Some(0));
         let there = author
             .execute(&["build", "--format=docker", "--authfile", &logins, "--tag=built", &context])
             .and_then(|_| {
@@ -73,11 +73,15 @@ fn dockerfiles_give_what_they_give_in_podman() -> Result<()> {
                     COMMAND,
                 ])
             });
-        assert_eq!((printed, there.as_deref().ok()), (expected, expected), "{dockerfile}\n{here}\n{there:?}");
+        assert_eq!(
+            (printed, there.as_deref().ok()),
+            (expected, expected),
+            "{dockerfile}\n{tidegate_output}\n{there:?}"
+        );
     }
     assert_eq!(node.execute(&["volume", "ls", "--quiet"])?, "");
 
-    // A tag that has moved means another image, and one that has not the same.
+    // The built image is reused while the base image's tag is unchanged, and rebuilt once the tag has moved.
     let again = submit(&cluster, DOCKERFILES[0].0, &["--stream"])?.succeeded()?;
     ensure!(!again.stdout.contains("building the image"), "{again}");
     setting.publish("newer")?;

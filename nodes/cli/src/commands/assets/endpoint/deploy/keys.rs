@@ -123,7 +123,8 @@ impl DeployArgs {
             set(keys, CONCURRENCY, COMMAND_CONCURRENCY.into())?;
         }
         set(keys, "code_configuration.scoring_script", Value::Null)?;
-        // The current directory often holds gigabytes of weights, which a server such as vLLM does not need as code.
+        // Upload the current directory only if the command refers to it. It often holds gigabytes of weights, which a
+        // server such as vLLM does not need as code.
         if self.code.is_none() {
             match find_local_path(&line, Path::new(".")) {
                 Some(arg) => {
@@ -145,7 +146,8 @@ fn use_script(keys: &mut Value, script: &Path) -> Result<(), CliError> {
     if !script.is_file() {
         return Err(CliError::Usage(format!("--script: there is no file {}", script.display())));
     }
-    // A script must not run on many threads only because a server did before.
+    // When a script replaces a server command, also reset that command's concurrency, or the script would run on many
+    // threads.
     if !keys["tidegate"]["command"].is_null() {
         for key in ["tidegate.command", "tidegate.health_path", CONCURRENCY] {
             set(keys, key, Value::Null)?;
@@ -157,7 +159,7 @@ fn use_script(keys: &mut Value, script: &Path) -> Result<(), CliError> {
 }
 
 fn scale(keys: &mut Value, min: u32, max: u32) -> Result<(), CliError> {
-    // Only a fixed count can stop a deployment.
+    // Stopping a deployment requires a fixed count of zero, which autoscaling cannot express.
     if (min, max) == (0, 0) {
         set(keys, "scale_settings", Value::Null)?;
         return set(keys, "instance_count", 0.into());
@@ -175,7 +177,8 @@ fn find_local_path<'a>(line: &'a str, folder: &Path) -> Option<&'a str> {
     tokens.filter(|arg| !arg.is_empty() && !arg.starts_with('/')).find(|arg| {
         let module = folder.join(arg.trim_start_matches(['.', '/']).replace('.', "/"));
         let path = folder.join(arg);
-        // A plain word, such as the model's name, may match a directory by chance.
+        // A directory counts only if the argument has a slash, since a plain word such as a model name may match one by
+        // chance.
         path.is_file()
             || arg.contains('/') && path.is_dir()
             || [module.with_extension("py"), module.join("__init__.py"), module.join("__main__.py")]

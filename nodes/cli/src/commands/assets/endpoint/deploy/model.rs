@@ -69,7 +69,8 @@ impl TypedModel {
             }
             return Ok(None);
         }
-        // Scaling must not replace a version that was chosen, or an uploaded model.
+        // A command that only changes settings, such as the scale, must not replace a pinned model version or an
+        // uploaded model.
         if only_adjusts && before.is_some_and(|keys| keys["model"] != self.reference.as_str()) {
             note(format_args!(
                 "the model stays as it is; `tidegate deploy {name}@latest` takes the latest version"
