@@ -181,7 +181,7 @@ lint-embedded:
 	cargo clippy --locked -p tidegate-embedded --features disk -- -D warnings
 
 reference: $(TOOLS)/nextest ## Generate docs/reference again, after a change of a command, key, setting or variable
-	WRITE_REFERENCE=1 $(NEXTEST_RUN) the_reference_has_
+	WRITE_REFERENCE=1 $(NEXTEST_RUN) the_reference_documents_
 
 docs: $(TOOLS)/bin/mdbook ## Build the manual as a static site with search: target/site/index.html
 	.ci/needs python

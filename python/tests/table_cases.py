@@ -39,14 +39,14 @@ def with_column(values: Any) -> str:
 
 
 class Scoring(unittest.TestCase):
-    def test_a_script_gives_back_the_text_that_it_got(self) -> None:
+    def test_a_table_for_a_script_round_trips_to_the_same_csv(self) -> None:
         text = "code,id,long,phone,mixed,price,day\n007,1234567890123456789,123456789012345678901,+4915112345678,A7,$5,01/02/2024\n"
         text += "12,,1,+4915112345679,7,$6,02/02/2024\n" * 30
         table = read(text)
         self.assertEqual(table.to_csv(index=False), text)
         self.assertEqual(table.id[0] + 1, 1234567890123456790)
 
-    def test_json_keeps_its_strings_and_digits(self) -> None:
+    def test_json_strings_and_large_integers_are_preserved(self) -> None:
         table = read('{"code": "007", "id": 1234567890123456789}\n{"code": "1", "id": null}\n', name="t.jsonl")
         self.assertEqual(table.to_csv(index=False), "code,id\n007,1234567890123456789\n1,\n")
 
@@ -59,26 +59,26 @@ class Scoring(unittest.TestCase):
         self.assertEqual((set(table.zip), table["size"].sum()), ({"10115", "02134"}, 30))
         self.assertEqual(reader.notes, ["row 61 of `size` has '#DIV/0!', which is read as a missing value"])
 
-    def test_versions_that_become_one_number_are_reported(self) -> None:
+    def test_version_strings_that_parse_to_the_same_number_are_reported(self) -> None:
         reader = TableReader()
         read("version,a\n" + "3.1,a\n3.10,a\n3.9,a\n" * 60, reader)
         self.assertRegex(reader.notes[0], "row 2 of `version` has '3.10'.* the same number as '3.1'")
 
-    def test_a_model_that_chooses_the_decimal_mark_says_so(self) -> None:
+    def test_using_the_decimal_mark_of_the_training_table_is_reported(self) -> None:
         reader = TableReader(Purpose.REQUEST, {"price": "raw_number"})
         read('price,a\n"1,500",a\n', reader)
         self.assertIn("the decimal mark of the training table", reader.notes[0])
 
-    def test_a_sum_by_chance_is_no_row_of_totals(self) -> None:
+    def test_a_row_that_happens_to_equal_the_sum_is_not_a_totals_row(self) -> None:
         reader = TableReader()
         read("flag,change\n1,1\n" + "0,1\n0,-1\n" * 20 + "1,1\n", reader)
         self.assertEqual(reader.notes, [])
 
-    def test_other_columns_tell_the_decimal_mark(self) -> None:
+    def test_the_decimal_mark_is_inferred_from_other_columns(self) -> None:
         self.assertEqual(read("a;b\n12.000;0,5\n").a[0], 12000)
         self.assertEqual(read("a;b\n12.000;0.5\n").a[0], 12)
 
-    def test_text_is_not_taken_for_a_title_or_a_delimiter(self) -> None:
+    def test_cell_text_is_not_mistaken_for_a_title_or_a_delimiter(self) -> None:
         self.assertEqual(read("text\na;b\nc;d\n").text.tolist(), ["a;b", "c;d"])
         self.assertEqual(read("id,tags\n1,a|b|c\n2,d|7|f\n").id.tolist(), [1, 2])
         with self.assertRaisesRegex(TableError, "more fields than its header"):
@@ -117,7 +117,7 @@ def write_random_file(choose: random.Random, file: Path, first: int, width: int)
 
 
 class Account(unittest.TestCase):
-    def test_the_rows_that_are_read_and_those_that_are_named_are_all_rows(self) -> None:
+    def test_every_row_is_either_read_or_reported_as_skipped(self) -> None:
         seeds = range(int(os.environ.get("TABLE_SEEDS", "60")))
         read_tables = 0
         for seed in seeds:
@@ -144,11 +144,11 @@ class Account(unittest.TestCase):
                 read_tables += 1
         self.assertGreater(read_tables, len(seeds) / 2)
 
-    def test_a_quote_in_an_unquoted_tsv_joins_no_rows(self) -> None:
+    def test_a_stray_quote_in_a_tsv_does_not_merge_rows(self) -> None:
         self.assertEqual(read('id\ttext\n1\t"a\n2\tb\n3\t15"\n').text.tolist(), ['"a', "b", '15"'])
         self.assertEqual(read('id\ttext\n1\t"a\nb"\n').text.tolist(), ["a\nb"])
 
-    def test_what_may_have_been_meant_otherwise_is_named(self) -> None:
+    def test_ambiguous_headers_rows_and_cells_are_reported(self) -> None:
         for text, expected in [
             ("7,ann,1.5\n8,bob,2.5\n", "the first line, '7,ann,1.5', is read as the header"),
             ("a,b\n1,2\n3", "fewer fields than the header get missing values: 1, the first is line 3"),
@@ -168,7 +168,7 @@ class Account(unittest.TestCase):
         self.assertEqual((task.rows.x[0], task.validation.x.tolist()), (1.25, [3.75, 4.125]))
 
     @unittest.skipUnless(importlib.util.find_spec("pyarrow"), "it needs pyarrow")
-    def test_the_index_and_the_partitions_of_parquet_are_named_or_read(self) -> None:
+    def test_parquet_index_and_partition_columns_are_read_or_reported(self) -> None:
         whole = pandas.DataFrame({"customer": ["a", "b"], "spent": [1, 2], "shop": ["north/1", "south"], "year": [2023, 2024]})
         whole.set_index("customer").to_parquet("sales", partition_cols=["shop", "year"])
         reader = TableReader()
@@ -182,7 +182,7 @@ class Account(unittest.TestCase):
 
 
 class Training(unittest.TestCase):
-    def test_what_spreadsheets_save_gives_the_clean_rows(self) -> None:
+    def test_spreadsheet_exports_parse_like_a_clean_csv(self) -> None:
         for content in [
             CLEAN.replace(",", "\t").encode("utf-16"),
             CLEAN.replace(",", ";").replace(".", ",").encode("cp1252"),
@@ -195,20 +195,20 @@ class Training(unittest.TestCase):
             with self.subTest(content[:30]):
                 pandas.testing.assert_frame_equal(make_task(content).rows, make_task(CLEAN).rows)
 
-    def test_amounts_are_numbers(self) -> None:
+    def test_amounts_with_currencies_and_units_parse_as_numbers(self) -> None:
         for form in ["-${:,}", "({})", "{}-", "\N{MINUS SIGN}{:_} m²"]:
             written = [form.format(size).replace("_", "\xa0") for size in SIZES]
             self.assertEqual((-make_task(with_column(written)).rows.x).tolist(), SIZES, form)
         self.assertEqual(make_task(with_column(["5k", "6k", "900"] * 9)).features[0]["x"], "categorical")
 
-    def test_a_few_bad_cells_are_reported_gaps(self) -> None:
+    def test_a_few_invalid_cells_become_missing_values_and_are_reported(self) -> None:
         task = make_task(with_column([*SIZES, "#DIV/0!", "about 12"]))
         self.assertEqual(task.rows.x.dropna().tolist(), SIZES)
         self.assertIn("row 41 of `x` has '#DIV/0!' (the first of 2 such rows)", task.notes[0])
         for values in (SIZES, DAYS):
             self.assertRegex(make_task(with_column([*values, *["later"] * 9])).notes[0], "row 41 of `x` has 'later'.* stays text")
 
-    def test_a_column_has_one_format_of_dates(self) -> None:
+    def test_one_date_format_is_detected_per_column(self) -> None:
         for form in ["%d/%m/%Y", "%m/%d/%y", "%d.%m.%Y", "%Y/%m/%d", "%d-%b-%y", "%B %d, %Y", "%d/%m/%Y %I:%M %p"]:
             task = make_task(with_column(DAYS.strftime(form)), validation=with_column(DAYS[1:2].strftime(form)))
             self.assertEqual((task.rows.x.tolist(), task.validation.x[0]), (list(DAYS), DAYS[1]), form)
@@ -216,7 +216,7 @@ class Training(unittest.TestCase):
             learnt, _ = model.prepare(task.rows, task.truth(task.rows))
             self.assertEqual(model.encode({"x": [DAYS[1].strftime(form)], "other": [1]}).tolist(), [learnt[1].tolist()])
 
-    def test_it_asks_where_two_formats_fit(self) -> None:
+    def test_ambiguous_dates_require_an_explicit_date_order(self) -> None:
         text = with_column(DAYS[:12].strftime("%d/%m/%Y"))
         with self.assertRaisesRegex(TableError, "row 2 of `x` has '02/01/2023'.*--date-order"):
             make_task(text)
@@ -225,7 +225,7 @@ class Training(unittest.TestCase):
         with self.assertRaisesRegex(TableError, "in one format"):
             make_task(with_column([*DAYS.strftime("%d/%m/%Y"), "01/13/2023"]))
 
-    def test_the_report_has_columns_classes_and_the_simplest_guess(self) -> None:
+    def test_the_report_lists_columns_classes_and_a_baseline_score(self) -> None:
         labels = ["healthy"] * 20 + [" healthy "] * 10 + ["HEALTHY"] * 10
         text = "Nr,size,y\n,,\n" + "".join(f"{row}.0,{SIZES[row]} kg,{label}\n" for row, label in enumerate(labels))
         task = make_task(text, task="classification", primary_metric="accuracy")

@@ -17,7 +17,7 @@ def whole_pool(client, bare_python):
     return tidegate.function(python=bare_python, pool="functions", cpus=8)
 
 
-def test_calls_of_a_call_are_children_with_their_own_options(client, whole_pool, folder):
+def test_nested_calls_become_child_runs_with_their_own_options(client, whole_pool, folder):
     (folder / "data").mkdir()
     (folder / "data/word").write_text("code")
 
@@ -31,7 +31,7 @@ def test_calls_of_a_call_are_children_with_their_own_options(client, whole_pool,
     assert [run["name"] for run in client.request("GET", "/runs/driver/tree")["items"]] == ["trainers"]
 
 
-def test_each_way_to_wait_ends_on_a_full_pool(whole_pool):
+def test_waiting_for_nested_calls_does_not_deadlock_on_a_full_pool(whole_pool):
     @whole_pool
     def count(depth):
         if depth == 2:
@@ -57,7 +57,7 @@ def test_a_submitted_script_calls_a_function_of_its_module(client, bare_python, 
         client.request("POST", f"/runs/{run.name}/lend")
 
 
-def test_a_run_retries_only_what_is_below_it(whole_pool):
+def test_a_run_can_retry_its_children_but_not_itself(whole_pool):
     def driver():
         child = whole_pool(abs).options(hold=True).spawn(1)
         child.cancel()
@@ -71,7 +71,7 @@ def test_a_run_retries_only_what_is_below_it(whole_pool):
     assert whole_pool(driver).remote() == (1, 401)
 
 
-def test_a_deadlock_that_no_loan_ends_is_an_error(client, bare_python):
+def test_a_deadlock_that_lending_resources_cannot_resolve_is_an_error(client, bare_python):
     for name in ("callers", "called"):
         client.put_pool(name, size="Standard_F2s_v2", max_instances=1, idle_time_before_scale_down=0)
     client.command("quota", "set", "standardFSv2Family", "2")
@@ -81,7 +81,7 @@ def test_a_deadlock_that_no_loan_ends_is_an_error(client, bare_python):
 
 
 @pytest.mark.parametrize("name", ["requirements.txt", "requirements.in"])
-def test_a_list_of_packages_travels_with_the_modules(folder, monkeypatch, name):
+def test_a_requirements_file_is_uploaded_with_the_modules(folder, monkeypatch, name):
     monkeypatch.setattr(modules, "_environments", set())
     (folder / name).write_text("numpy")
     tidegate.function(abs, environment=name)
@@ -89,7 +89,7 @@ def test_a_list_of_packages_travels_with_the_modules(folder, monkeypatch, name):
     assert folder / name in modules._collect_sources().values()
 
 
-def test_a_client_that_waits_for_a_child_lends_its_place_whichever_login_it_has(client, bare_python):
+def test_a_run_that_waits_for_a_child_lends_its_resources_with_any_login(client, bare_python):
     script = """
 import os, tidegate
 job = {"command": "true", "parent_job_name": os.environ["TIDEGATE_RUN"]}

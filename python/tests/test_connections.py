@@ -36,7 +36,7 @@ def serve():
         server.server_close()
 
 
-def test_a_change_whose_answer_is_lost_is_made_once(client, serve):
+def test_a_request_whose_response_is_lost_takes_effect_once(client, serve):
     lost = []
 
     def swallow(request):
@@ -49,7 +49,7 @@ def test_a_change_whose_answer_is_lost_is_made_once(client, serve):
     assert [run["name"] for run in client.runs(experiment="once")] == [response["name"]]
 
 
-def test_a_log_a_wait_and_calls_outlast_the_leader(tmp_path):
+def test_log_streams_waits_and_calls_survive_the_loss_of_the_leader(tmp_path):
     with tidegate.up(controllers=3) as cluster:
         controllers = cluster.status()["controllers"]
         leader = next(controller["id"] for controller in controllers if controller["leader"])
@@ -72,7 +72,7 @@ def test_a_log_a_wait_and_calls_outlast_the_leader(tmp_path):
         until(lambda: len(client.runs()) == 3)
 
 
-def test_a_missing_server_and_another_program_are_named(serve):
+def test_errors_explain_an_unreachable_server_or_a_wrong_service(serve):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         url = f"http://127.0.0.1:{closed.getsockname()[1]}"
@@ -120,7 +120,7 @@ def test_a_user_calls_functions_by_https_on_a_machine_that_has_joined(secure, tm
             subprocess.run([*worker, "leave"], check=True, **machine)
 
 
-def test_a_fingerprint_and_a_token_are_enough_without_the_program(secure, monkeypatch, serve):
+def test_a_fingerprint_and_a_token_are_enough_to_connect_without_the_cli(secure, monkeypatch, serve):
     url, home = secure
     monkeypatch.setenv("XDG_CONFIG_HOME", str(home))
     admin = tidegate.Client(context=url)
@@ -150,7 +150,7 @@ def test_a_fingerprint_and_a_token_are_enough_without_the_program(secure, monkey
     assert tokens and not any(tokens)
 
 
-def test_a_context_brings_its_token_and_its_ca_which_may_be_renewed(secure, tmp_path, monkeypatch, serve):
+def test_a_saved_context_supplies_the_token_and_a_renewable_ca(secure, tmp_path, monkeypatch, serve):
     url, home = secure
     monkeypatch.setenv("XDG_CONFIG_HOME", str(home))
     assert url.startswith("https://")

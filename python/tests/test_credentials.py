@@ -19,7 +19,7 @@ def package(folder: Path) -> Path:
     return package
 
 
-def test_an_uploaded_directory_has_no_key(client: tidegate.Client, package: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_private_keys_are_excluded_from_an_uploaded_directory(client: tidegate.Client, package: Path, caplog: pytest.LogCaptureFixture) -> None:
     address = client.upload({"code": package})
     assert "credentials are not uploaded: id_ed25519" in caplog.text
     (package / "id_ed25519").unlink()
@@ -28,14 +28,14 @@ def test_an_uploaded_directory_has_no_key(client: tidegate.Client, package: Path
     assert client.upload({"code": package}) != address
 
 
-def test_the_home_directory_is_refused(client: tidegate.Client, home: Path) -> None:
+def test_uploading_the_home_directory_is_refused(client: tidegate.Client, home: Path) -> None:
     with pytest.raises(tidegate.TidegateError, match="cannot be uploaded"):
         client.upload({"code": home})
     with pytest.raises(tidegate.TidegateError, match="cannot be uploaded"):
         client.submit({"command": "true", "code": str(home)})
 
 
-def test_an_imported_package_travels_without_its_key(package: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_private_keys_are_excluded_from_an_uploaded_package(package: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(package.parent)
     importlib.import_module(package.name)
     try:

@@ -10,7 +10,7 @@ PAGES = ["guides/python.md", "guides/functions.md", "guides/python-pipelines.md"
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_a_page_prints_what_it_shows(page, folder):
+def test_documentation_examples_print_the_documented_output(page, folder):
     (folder / "page.py").write_text("\n".join(blocks(page, "python")))
     printed = iter(subprocess.check_output([sys.executable, "page.py"], text=True).splitlines())
     shown = "".join(blocks(page, "printed")).splitlines()

@@ -19,7 +19,7 @@ def run(text):
 """
 
 
-def test_a_model_is_deployed_asked_and_deleted(client: tidegate.LocalServer, folder: Path) -> None:
+def test_a_model_can_be_deployed_invoked_and_deleted(client: tidegate.LocalServer, folder: Path) -> None:
     (folder / "score.py").write_text(SCRIPT)
     client.put_pool("serving", size="Standard_D2s_v3", max_instances=1)
     endpoint = client.deploy(folder / "score.py", name="twice", script="score.py", pool="serving")

@@ -43,7 +43,7 @@ def waiter(path):
     return wait
 
 
-def test_calls_give_real_futures_and_each_one_runs(executor):
+def test_submit_returns_standard_futures_and_executes_every_call(executor):
     futures = [executor.submit(os.urandom, 8) for _ in range(50)]
     assert len({future.result() for future in concurrent.futures.as_completed(futures)}) == 50
     assert sum(executor.map(abs, range(5000))) == sum(range(5000))
@@ -80,7 +80,7 @@ def test_exceptions_come_back_with_their_tracebacks(executor):
     assert (one, type(error), half) == (1, ZeroDivisionError, 0.5)
 
 
-def test_what_cannot_be_pickled_is_named(executor, monkeypatch):
+def test_pickling_errors_name_the_offending_object(executor, monkeypatch):
     lock = threading.Lock()
     table = bytes(3 << 20)
     with pytest.raises(pickle.PicklingError, match="argument 2 of max cannot be sent.*inside the function"):
@@ -97,17 +97,17 @@ def test_what_cannot_be_pickled_is_named(executor, monkeypatch):
     assert executor.submit(len, table).result() == 3 << 20
 
 
-def test_a_missing_module_is_named_with_the_remedy(executor, bare_python):
+def test_the_error_for_a_missing_module_suggests_a_fix(executor, bare_python):
     with pytest.raises(ModuleNotFoundError, match=f"'numpy' on the node, whose Python is {bare_python}; .*environment="):
         executor.submit(len, numpy.zeros(3)).result()
 
 
-def test_a_missing_file_is_named_with_the_remedy(executor):
+def test_the_error_for_a_missing_file_suggests_a_fix(executor):
     with pytest.raises(FileNotFoundError, match="on the node .*code=.*'data.csv'"):
         executor.submit(open, "data.csv").result()
 
 
-def test_a_memmap_is_read_but_never_written_in_vain(client, caplog):
+def test_a_memmap_argument_is_a_read_only_copy(client, caplog):
     array = numpy.memmap("shared.dat", "f8", "w+", shape=20_000)
     with tidegate.Executor(1, pool="functions") as executor:
         assert executor.submit(len, array).result() == 20_000
@@ -116,7 +116,7 @@ def test_a_memmap_is_read_but_never_written_in_vain(client, caplog):
     assert caplog.text.count("copy of the memmap") == 1
 
 
-def test_calls_draw_different_numbers_and_a_copied_generator_is_named(client, caplog):
+def test_calls_get_different_random_numbers_and_a_copied_generator_warns(client, caplog):
     draws = [random.random, random.gauss, numpy.random.rand]
     seeded = numpy.random.default_rng(1)
     with tidegate.Executor(1, pool="functions") as executor:
@@ -128,7 +128,7 @@ def test_calls_draw_different_numbers_and_a_copied_generator_is_named(client, ca
     assert caplog.text.count("random generator in the variable `seeded`") == 1
 
 
-def test_calls_that_were_taken_ahead_can_be_cancelled(client, folder):
+def test_prefetched_calls_can_be_cancelled(client, folder):
     with tidegate.Executor(1, pool="functions") as executor:
         executor.submit(abs, 1).result()
         with executor._lock:
@@ -145,7 +145,7 @@ def test_a_coroutine_is_awaited(executor):
     assert executor.submit(asyncio.sleep, 0, "awaited").result() == "awaited"
 
 
-def test_processes_of_a_call_use_the_functions_of_the_script(executor):
+def test_subprocesses_of_a_call_can_use_the_functions_of_the_script(executor):
     source = """
 import concurrent.futures, multiprocessing, threading
 def prepare(): global factor; factor = 3
@@ -166,7 +166,7 @@ def locked():
     assert isinstance(future.exception(), pickle.PicklingError) and "start them by `fork`" in future.stderr()
 
 
-def test_an_initializer_executes_once_and_its_variables_stay(client, bare_python, folder):
+def test_an_initializer_runs_once_and_its_variables_persist(client, bare_python, folder):
     source = """
 import os, threading
 model, seen, count, other = None, [], 0, 0
@@ -192,7 +192,7 @@ def use():
         ]
 
 
-def test_an_idle_executor_gives_way_to_one_that_waits(client, monkeypatch):
+def test_an_idle_executor_releases_its_node_to_a_waiting_executor(client, monkeypatch):
     monkeypatch.setattr("tidegate.functions.executor.GIVE_WAY_SECONDS", 0)
     monkeypatch.setattr("tidegate.functions.executor.IDLE_SECONDS", 1e6)
     client.put_pool("narrow", size="Standard_D2s_v3", max_instances=1)
@@ -200,7 +200,7 @@ def test_an_idle_executor_gives_way_to_one_that_waits(client, monkeypatch):
         assert [each.submit(abs, -1).result() for each in (first, second)] == [1, 1]
 
 
-def test_another_python_is_refused_with_both_versions(client, folder):
+def test_a_python_version_mismatch_is_refused_and_names_both_versions(client, folder):
     old = folder / "old"
     old.write_text("#!/bin/sh\necho 3.6\n")
     old.chmod(0o755)
@@ -212,7 +212,7 @@ def test_another_python_is_refused_with_both_versions(client, folder):
                 future.result()
 
 
-def test_a_need_that_no_node_meets_is_refused_at_once(client):
+def test_a_resource_request_that_fits_no_node_is_refused_immediately(client):
     with pytest.raises(tidegate.Refused, match="GPU"):
         tidegate.Executor(pool="functions", gpus=8)
     with pytest.raises(TypeError, match="no option 'gpu'"):
@@ -223,7 +223,7 @@ def test_a_need_that_no_node_meets_is_refused_at_once(client):
         tidegate.Executor(environment=["six"])
 
 
-def test_a_large_result_arrives_with_advice(executor, caplog, monkeypatch):
+def test_a_large_result_is_returned_with_advice_to_use_shared_storage(executor, caplog, monkeypatch):
     # The whole size is too slow for every run of the tests: set the variable to 2000000000.
     size = int(os.environ.get("LARGE_RESULT_BYTES", "20000000"))
     monkeypatch.setattr("tidegate.functions.outcomes.LARGE_RESULT", min(size // 2, 1 << 30))
@@ -259,7 +259,7 @@ def test_large_arguments_are_sent_once_and_each_call_gets_a_fresh_copy(client, m
         assert sent.count(wire.DROP) == 2
 
 
-def test_modules_beside_the_program_go_along_and_follow_a_reload(client, bare_python, folder):
+def test_local_modules_are_uploaded_and_updated_after_a_reload(client, bare_python, folder):
     (folder / "shapes").mkdir()
     (folder / "shapes/__init__.py").write_text("def area(): import late; return late.SIDE ** 2")
     (folder / "late.py").write_text("SIDE = 3")
@@ -273,7 +273,7 @@ with tidegate.Executor(1, python={bare_python!r}, pool="functions") as executor:
     assert subprocess.check_output([sys.executable, "-c", script], env=os.environ | client.variables(), text=True) == "9 edited\n"
 
 
-def test_an_edit_without_a_reload_is_named_once(folder, monkeypatch, caplog):
+def test_editing_a_module_without_reloading_it_warns_once(folder, monkeypatch, caplog):
     file = folder / "edited.py"
     file.touch()
     monkeypatch.syspath_prepend(folder)
@@ -288,7 +288,7 @@ def test_an_edit_without_a_reload_is_named_once(folder, monkeypatch, caplog):
     assert caplog.text.count("edited.py has changed") == 2
 
 
-def test_too_large_modules_name_their_largest_file(folder, monkeypatch):
+def test_the_error_for_oversized_modules_names_the_largest_file(folder, monkeypatch):
     for name in ("heavy/__init__.py", "heavy/weights.bin", "heavy/.git/pack", "heavy/env/pyvenv.cfg"):
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_bytes(b"#" * (2 << 20 if name.endswith("bin") else 10))
@@ -301,7 +301,7 @@ def test_too_large_modules_name_their_largest_file(folder, monkeypatch):
     del sys.modules["heavy"]
 
 
-def test_output_is_live_and_a_call_outlasts_its_connection(executor, folder, capsys, monkeypatch):
+def test_output_is_streamed_and_a_call_survives_a_lost_connection(executor, folder, capsys, monkeypatch):
     sockets = set()
     read = websocket.Command.read
 
@@ -320,7 +320,7 @@ def test_output_is_live_and_a_call_outlasts_its_connection(executor, folder, cap
     assert (child.result(), child.stderr()) == (0, "of a child\n")
 
 
-def test_a_stream_goes_on_after_a_cut_at_any_byte():
+def test_a_stream_resumes_after_a_disconnect_at_any_byte():
     messages = [(wire.CALL, 1, b"short"), (wire.PART, 0, os.urandom(2 * wire.CHUNK_SIZE)), (wire.BYE, 0, b"")]
     for cut in (0, 3, 13, 20, wire.CHUNK_SIZE + 40, 2 * wire.CHUNK_SIZE + 50):
         sender = wire.Stream()
@@ -335,7 +335,7 @@ def test_a_stream_goes_on_after_a_cut_at_any_byte():
         assert [(kind, number, wire.whole(body)) for kind, number, body in arrived] == messages
 
 
-def test_an_interpreter_takes_no_calls_without_its_key(client, executor):
+def test_an_interpreter_rejects_connections_without_its_key(client, executor):
     pid = executor.submit(os.getpid).result()
     command = websocket.Command(client, executor.runs[0].name, ["sh", "-c", jobs.start_command("attach", wire.HELLO.size)])
     command.write(bytes(wire.HELLO.size))
@@ -364,7 +364,7 @@ def test_a_crash_fails_only_its_call_and_names_the_cause(executor):
     assert "earlier" not in str(error)
 
 
-def test_calls_behind_a_long_one_go_to_another_interpreter(client, folder):
+def test_calls_queued_behind_a_long_call_move_to_another_interpreter(client, folder):
     with tidegate.Executor(2, pool="functions", idle_timeout=60) as executor:
         list(executor.map(abs, range(2000)))
         futures = [executor.submit(waiter(folder / "go")) for _ in range(2)]
@@ -373,7 +373,7 @@ def test_calls_behind_a_long_one_go_to_another_interpreter(client, folder):
     assert [run.status()["state"] for run in executor.runs] == ["Completed"] * 2
 
 
-def test_calls_end_although_no_thread_can_start(client, monkeypatch):
+def test_calls_do_not_hang_when_no_thread_can_be_started(client, monkeypatch):
     def refuse(_):
         raise RuntimeError("can't create new thread at interpreter shutdown")
 
@@ -393,7 +393,7 @@ def test_an_idle_interpreter_ends_and_a_later_call_gets_a_new_one(client):
         assert executor.submit(os.getpid).result() != first.result()
 
 
-def test_an_interpreter_ends_after_its_number_of_calls_and_no_log_has_a_secret(client, caplog):
+def test_max_tasks_per_child_replaces_the_interpreter_and_no_token_is_logged(client, caplog):
     caplog.set_level("INFO", "tidegate")
     caplog.set_level("DEBUG")
     with tidegate.Executor(1, pool="functions", max_tasks_per_child=20) as executor:
@@ -402,7 +402,7 @@ def test_an_interpreter_ends_after_its_number_of_calls_and_no_log_has_a_secret(c
     assert client.variables()["TIDEGATE_TOKEN"] not in caplog.text and "HTTP Request" not in caplog.text
 
 
-def test_an_executor_without_needs_executes_in_its_caller(executor):
+def test_a_nested_executor_without_resources_runs_in_the_calling_process(executor):
     def outer():
         with tidegate.Executor() as inner:
             return inner.submit(os.getpid).result() == os.getpid(), sum(inner.map(abs, [-1, -2]))
@@ -410,7 +410,7 @@ def test_an_executor_without_needs_executes_in_its_caller(executor):
     assert executor.submit(outer).result() == (True, 3)
 
 
-def test_ctrl_c_ends_the_wait_and_the_next_call_works(executor, folder):
+def test_ctrl_c_interrupts_the_wait_and_the_next_call_works(executor, folder):
     future = executor.submit(waiter(folder / "never"))
     behind = executor.submit(abs, executor.submit(abs, 1))
     until(future.stdout)
@@ -430,7 +430,7 @@ def test_ctrl_c_ends_the_wait_and_the_next_call_works(executor, folder):
 
 
 @pytest.mark.filterwarnings("ignore:.*fork")
-def test_a_forked_child_is_told_at_once_and_can_make_its_own(executor, folder):
+def test_an_inherited_executor_fails_after_fork_and_a_new_one_works(executor, folder):
     future = executor.submit(waiter(folder / "go"))
     if not (child := os.fork()):
         with contextlib.suppress(BaseException):

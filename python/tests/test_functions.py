@@ -53,7 +53,7 @@ def test_remote_shows_output_and_raises_the_exception(remote, capsys):
     assert "return 1 / x" in str(raised.value.__cause__)
 
 
-def test_a_method_gets_its_object(remote):
+def test_a_remote_method_receives_its_instance(remote):
     class Scale:
         factor = 2
 
@@ -68,12 +68,12 @@ def test_a_method_gets_its_object(remote):
         scale.apply.options(name="scaled").spawn(4)
 
 
-def test_a_file_of_a_call_is_kept(client, remote):
+def test_files_written_by_a_call_are_saved(client, remote):
     save = remote(lambda: Path("model.pt").write_text("weights")).options(name="saved", client=client)
     assert save.remote() == 7 and client.run("saved").read("model.pt") == b"weights"
 
 
-def test_spawn_does_not_wait_for_a_future_but_the_exit_does(client, bare_python, folder):
+def test_spawn_does_not_block_on_future_arguments_but_program_exit_does(client, bare_python, folder):
     (folder / "word").write_text("early")
     script = f"""
 import pathlib, tidegate
@@ -94,14 +94,14 @@ assert not (second.done() or second.running() or second.stdout())
     assert not client.runs(text="-waits-")
 
 
-def test_a_generator_of_dependencies_holds_for_every_call(remote):
+def test_dependencies_given_as_a_generator_apply_to_every_call(remote):
     dependent = remote(abs).options(after=(name for name in ["absent"]))
     for _ in range(2):
         with pytest.raises(tidegate.Refused, match="absent"):
             dependent.spawn(1)
 
 
-def test_a_call_that_waits_for_a_future_fails_with_it_or_is_cancelled(remote):
+def test_failure_and_cancellation_propagate_to_dependent_calls(remote):
     first = concurrent.futures.Future()
     with pytest.raises(tidegate.Refused, match="no pool named absent"):
         remote(abs).options(pool="absent").spawn(first)
@@ -115,7 +115,7 @@ def test_a_call_that_waits_for_a_future_fails_with_it_or_is_cancelled(remote):
     assert not concurrent.futures.wait([failed, cancelled]).not_done and isinstance(failed.exception(), KeyError)
 
 
-def test_map_keeps_good_results_and_retries_only_the_failed(remote, folder, monkeypatch):
+def test_map_keeps_successful_results_and_retries_only_failed_calls(remote, folder, monkeypatch):
     monkeypatch.setattr(durable, "OWN_INPUTS", 2)
 
     @remote
@@ -136,7 +136,7 @@ def test_map_keeps_good_results_and_retries_only_the_failed(remote, folder, monk
     assert list(measure.map([])) == []
 
 
-def test_map_takes_100_000_calls_and_gives_results_as_they_come(remote, folder):
+def test_map_handles_100_000_calls_and_streams_the_results(remote, folder):
     @remote
     def first_is_slow(number):
         while number != 1:
@@ -152,7 +152,7 @@ def test_map_takes_100_000_calls_and_gives_results_as_they_come(remote, folder):
         calls[99_999]
 
 
-def test_a_call_goes_on_from_its_checkpoint_after_an_eviction_and_a_time_limit(client, remote):
+def test_a_call_resumes_from_its_checkpoint_after_an_eviction_or_timeout(client, remote):
     @remote
     def train():
         stops = tidegate.load_checkpoint(0)
@@ -176,7 +176,7 @@ def test_a_call_goes_on_from_its_checkpoint_after_an_eviction_and_a_time_limit(c
     assert tidegate.Call.from_name(call.name).result() == 2
 
 
-def test_cancelled_means_that_every_process_is_gone(remote):
+def test_a_call_counts_as_cancelled_only_after_all_its_processes_exit(remote):
     @remote
     def stubborn():
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
@@ -191,7 +191,7 @@ def test_cancelled_means_that_every_process_is_gone(remote):
         call.result()
 
 
-def test_a_call_out_of_memory_names_limit_and_peak(remote):
+def test_an_out_of_memory_error_reports_the_limit_and_the_peak(remote):
     call = remote(lambda: len(b"x" * (300 << 20))).options(memory="100Mi").spawn()
     if call.exception() is None:
         skipped("this machine lets the server make no cgroups")
@@ -199,7 +199,7 @@ def test_a_call_out_of_memory_names_limit_and_peak(remote):
         call.result()
 
 
-def test_a_grid_search_has_the_local_scores_while_a_node_is_taken_away(client, folder, caplog):
+def test_a_grid_search_matches_local_scores_despite_an_eviction(client, folder, caplog):
     import joblib
     from sklearn.datasets import load_iris
     from sklearn.model_selection import GridSearchCV

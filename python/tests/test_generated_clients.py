@@ -35,7 +35,7 @@ def write(path, text):
     Path(path).write_text(text)
 
 
-def test_typescript_drives_the_whole_life_of_a_run(generate, printed_by):
+def test_the_typescript_client_covers_the_lifecycle_of_a_run(generate, printed_by):
     generate("typescript", "node", "tsc")
     write("src/train.sh", 'echo "training at rate $1"; printf "a model" > outputs/model.txt')
     write("life.ts", blocks(PAGE, "ts")[0].replace('"tidegate-client"', '"./typescript/src"'))
@@ -45,7 +45,7 @@ def test_typescript_drives_the_whole_life_of_a_run(generate, printed_by):
     assert printed_by("node", "life.js") == PRINTED["typescript"]
 
 
-def test_java_compiles_and_submits(generate, printed_by):
+def test_the_java_client_compiles_and_submits_a_run(generate, printed_by):
     generate("java", "javac", even_in_ci=True)
     write("Hello.java", blocks(PAGE, "java")[0])
     # The generator's archive has all libraries of the client but this annotation, so the test needs no registry of Maven.
@@ -57,7 +57,7 @@ def test_java_compiles_and_submits(generate, printed_by):
     assert printed_by("java", "-cp", libraries, "Hello") == PRINTED["java"]
 
 
-def test_csharp_is_generated_and_submits_where_it_can_be_compiled(generate, printed_by, monkeypatch):
+def test_the_csharp_client_is_generated_and_submits_if_a_compiler_exists(generate, printed_by, monkeypatch):
     generate("csharp", even_in_ci=True)
     assert "SubmitRunAsync" in Path("csharp/src/Tidegate/Api/RunsApi.cs").read_text()
     monkeypatch.setenv("DOTNET_CLI_TELEMETRY_OPTOUT", "1")

@@ -65,7 +65,7 @@ def test_a_directory_that_cannot_be_listed_is_reported(tmp_path: Path, error: in
     assert ended.returncode == exit_code
 
 
-def test_a_link_to_a_directory_is_reported(tmp_path: Path) -> None:
+def test_a_symlink_to_a_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     (tmp_path / "in/linked").symlink_to(tmp_path)
     variables = {**os.environ, "PYTHONPATH": str(REPOSITORY / "nodes/programs/python")}
@@ -109,12 +109,12 @@ def test_each_failed_item_is_counted_and_listed(client: tidegate.LocalServer, fi
         ("def run(paths): 1 / 0", {"mini_batch_error_threshold": 0}, "`mini_batch_error_threshold` allows (0)"),
     ],
 )
-def test_a_run_fails_and_says_why(client: tidegate.LocalServer, files: Any, script: str, keys: Any, expected: str) -> None:
+def test_a_failed_parallel_run_reports_the_cause(client: tidegate.LocalServer, files: Any, script: str, keys: Any, expected: str) -> None:
     output, _ = score(client, script, files, mini_batch_size=4, **keys)
     assert "Failed" in output and expected in output
 
 
-def test_a_table_gives_the_rows_of_one_process(client: tidegate.LocalServer) -> None:
+def test_parallel_scoring_of_a_table_matches_a_single_process(client: tidegate.LocalServer) -> None:
     Path("t.csv").write_text("n,kind\n" + "".join(f"{n},k{n % 3}\n" for n in range(100_000)))
     table = {"type": "uri_file", "path": "t.csv"}
     variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
@@ -128,7 +128,7 @@ def test_a_table_gives_the_rows_of_one_process(client: tidegate.LocalServer) -> 
     assert (got / "named/o/rows").read_text() == "('k0', 33334)\n('k1', 33333)\n('k2', 33333)\n" and "0 failed" in output
 
 
-def test_the_result_names_a_missing_row_and_an_error_cell(client: tidegate.LocalServer) -> None:
+def test_the_result_reports_dropped_rows_and_invalid_cells(client: tidegate.LocalServer) -> None:
     Path("t.csv").write_text("id,size\n007,1\n008,#DIV/0!\n009,3\n")
     table = {"type": "uri_file", "path": "t.csv"}
     variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
@@ -138,7 +138,7 @@ def test_the_result_names_a_missing_row_and_an_error_cell(client: tidegate.Local
     assert json.loads((got / "outputs/failed.jsonl").read_text())["missing"] == 1
 
 
-def test_a_checkpoint_that_lacks_a_file_loses_the_results_from_there_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_checkpoint_with_a_missing_file_keeps_only_the_earlier_results(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(REPOSITORY / "nodes/programs/python")
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     from tidegate_journal import Journal

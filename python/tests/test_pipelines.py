@@ -68,7 +68,7 @@ def test_a_step_is_reused_after_its_result_was_loaded(client):
     assert again.steps()["box"].details()["notes"] == [f"reused from run {first.name}-box"]
 
 
-def test_a_path_in_a_list_is_an_input_and_a_global_one_warns(client, folder, caplog):
+def test_a_path_in_a_list_becomes_an_input_and_a_captured_path_warns(client, folder, caplog):
     data = folder / "data"
     read = tidegate.function(lambda files: files["all"][0].read_text(), name="read")
     for text in "56":
@@ -79,7 +79,7 @@ def test_a_path_in_a_list_is_an_input_and_a_global_one_warns(client, folder, cap
     assert f"only the name {data}" in caplog.text
 
 
-def test_a_result_is_unpacked_and_a_changed_argument_or_module_is_named(client, folder, monkeypatch):
+def test_step_results_can_be_unpacked_and_changed_inputs_are_reported(client, folder, monkeypatch):
     monkeypatch.setattr("tidegate.functions.modules._own_folder", lambda: folder)
 
     @tidegate.function
@@ -104,7 +104,7 @@ def test_a_result_is_unpacked_and_a_changed_argument_or_module_is_named(client, 
 
 
 @pytest.mark.parametrize("file", ["late.py", "late/__init__.py", "late/of_namespace.py"])
-def test_a_package_that_only_the_function_imports_is_part_of_its_step(folder, monkeypatch, file):
+def test_a_package_imported_inside_a_function_is_part_of_its_step(folder, monkeypatch, file):
     @tidegate.function
     def work():
         import late
@@ -129,7 +129,7 @@ def test_a_package_that_only_the_function_imports_is_part_of_its_step(folder, mo
     assert "module_yaml" not in before and "late" not in sys.modules
 
 
-def test_a_refusal_names_the_line_of_the_call(client, folder):
+def test_a_validation_error_names_the_source_line_of_the_call(client, folder):
     (folder / "copy.yml").write_text(COPY)
     inner = tidegate.pipeline(lambda: tidegate.load_component("copy.yml")(file="data"))
     for wrong in inner, tidegate.pipeline(lambda: inner()):
@@ -138,7 +138,7 @@ def test_a_refusal_names_the_line_of_the_call(client, folder):
         assert re.fullmatch(rf"{__file__}:{inner.__wrapped__.__code__.co_firstlineno}: .*pass `Path.*", str(raised.value))
 
 
-def test_a_refusal_of_the_server_has_its_kind_and_the_line_of_the_call(client, folder):
+def test_a_server_error_includes_its_kind_and_the_source_line_of_the_call(client, folder):
     (folder / "copy.yml").write_text(COPY)
     wrong = tidegate.pipeline(lambda: tidegate.load_component("copy.yml")(file=tidegate.Input("azureml:absent:1")))
     with pytest.raises(tidegate.Refused, match=rf"^{__file__}:\d+: jobs\..*no data absent") as raised:
@@ -146,7 +146,7 @@ def test_a_refusal_of_the_server_has_its_kind_and_the_line_of_the_call(client, f
     assert (raised.value.status, raised.value.kind) == (404, "unknown-asset")
 
 
-def test_a_failed_function_shows_its_line(client, capsys):
+def test_a_failed_step_shows_the_source_line_of_its_function(client, capsys):
     @tidegate.function
     def invert(x):
         return 1 / x
@@ -157,7 +157,7 @@ def test_a_failed_function_shows_its_line(client, capsys):
     assert "ZeroDivisionError" in capsys.readouterr().err and "invert: ZeroDivisionError" in run.logs()
 
 
-def test_only_a_change_of_what_a_function_uses_changes_its_step(folder):
+def test_a_step_changes_only_when_something_its_function_uses_changes(folder):
     def steps(place, script, helper="size = len"):
         for name, text in {f"{place.name}.py": script, "helper.py": helper, "helper.txt": ""}.items():
             (place / name).write_text(text)
@@ -189,7 +189,7 @@ def test_only_a_change_of_what_a_function_uses_changes_its_step(folder):
         (lambda step, n: tidegate.pipeline(lambda: tidegate.function(abs)(step))(), "belongs to another pipeline"),
     ],
 )
-def test_a_mistake_is_named_where_it_is_made(folder, use, message):
+def test_mistakes_in_a_pipeline_raise_errors_when_it_is_built(folder, use, message):
     (folder / "copy.yml").write_text(COPY)
 
     @tidegate.pipeline

@@ -37,7 +37,7 @@ def test_a_job_file_is_uploaded_with_its_inputs_and_gives_its_outputs(client, fo
         run.read("absent", output="model")
 
 
-def test_repositories_and_environments_stay_out_and_large_files_are_named(client, folder, caplog):
+def test_uploads_skip_git_and_virtualenvs_and_report_oversized_files(client, folder, caplog):
     for name in ["train.py", ".git/config", ".venv/pyvenv.cfg", "__pycache__/a.pyc"]:
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).touch()
@@ -49,7 +49,7 @@ def test_repositories_and_environments_stay_out_and_large_files_are_named(client
         client.submit("true")
 
 
-def test_a_held_run_is_changed_cancelled_retried_and_deleted(client):
+def test_a_held_run_can_be_changed_cancelled_retried_and_deleted(client):
     code = client.upload({"bin/run.sh": b"echo $TIDEGATE_ARRAY_VALUE"})
     run = client.submit({"command": "sh bin/run.sh", "code": code}, hold=True, each=["a", 2], experiment="life")
     with pytest.raises(tidegate.WaitTimeout, match="is Queued: .*held.* it goes on"):
@@ -74,7 +74,7 @@ def test_a_held_run_is_changed_cancelled_retried_and_deleted(client):
     assert refused.value.status == 404
 
 
-def test_a_failed_array_names_an_element_and_its_last_words(client, caplog):
+def test_the_error_of_a_failed_array_shows_an_element_and_its_log_tail(client, caplog):
     run = client.submit('[ $TIDEGATE_ARRAY_INDEX = 0 ] || { echo "no data" >&2; exit 3; }', count=2)
     with pytest.raises(tidegate.RunFailed, match=r"such as element 1 \(exit code 3\)\nno data"):
         run.wait()
@@ -83,7 +83,7 @@ def test_a_failed_array_names_an_element_and_its_last_words(client, caplog):
     assert caplog.text.count("has 2 elements") == 2
 
 
-def test_wrong_calls_say_what_is_wrong(client):
+def test_invalid_client_calls_raise_descriptive_errors(client):
     with pytest.raises(tidegate.UsageError, match="comand"):
         client.submit({"command": "true", "comand": "true"})
     with pytest.raises(TypeError, match="no option 'gpu'"):
@@ -113,7 +113,7 @@ def test_wrong_calls_say_what_is_wrong(client):
         (print, {}, "tidegate.Executor"),
     ],
 )
-def test_wrong_values_are_refused_by_their_keyword(client, job, options, text):
+def test_errors_for_invalid_values_name_the_keyword_argument(client, job, options, text):
     with pytest.raises((tidegate.UsageError, TypeError), match=text):
         client.submit(job, **options)
 
@@ -126,7 +126,7 @@ def test_a_run_can_be_deferred(client):
     assert (details["deferred_until"], details["cross_bookings"]) == ("2099-01-01T08:00:00.000Z", False)
 
 
-def test_options_take_the_values_of_python(client):
+def test_options_accept_native_python_values(client):
     def job(**options):
         return client.submit("true", hold=True, **options).details()["job"]
 
@@ -146,25 +146,25 @@ def test_options_take_the_values_of_python(client):
         pickle.dumps(first)
 
 
-def test_the_same_job_under_the_same_name_is_not_the_run_of_another_user(client):
+def test_resubmitting_another_users_job_under_the_same_name_is_refused(client):
     ben = tidegate.Client(token=client.request("POST", "/users", {"name": "ben", "role": "contributor"})["token"])
     assert [client.submit({"command": "true"}, name="best").name for _ in range(2)] == ["best"] * 2
     with pytest.raises(tidegate.Refused, match="run best belongs to admin"):
         ben.submit({"command": "true"}, name="best")
 
 
-def test_an_empty_list_of_a_misspelt_workspace_has_a_warning(client, caplog):
+def test_listing_a_misspelt_workspace_warns(client, caplog):
     assert tidegate.Client(workspace="typo").runs() == []
     assert "workspace typo has no pools" in caplog.text
 
 
-def test_a_cancelled_wait_says_that_the_run_goes_on(client):
+def test_cancelling_a_wait_reports_that_the_run_continues(client):
     with pytest.raises(asyncio.CancelledError) as cancelled, client.run("long")._going_on():
         raise asyncio.CancelledError
     assert sys.version_info < (3, 11) or "client.run('long').wait()" in cancelled.value.__notes__[0]
 
 
-def test_lists_have_all_pages_of_their_workspace(client):
+def test_lists_fetch_all_pages_of_their_workspace(client):
     other = tidegate.Client(workspace="lists")
     other.put_pool("small", size="Standard_D2s_v5", max_instances=1)
     held = {"job": {"command": "true", "compute": "small", "tidegate": {"hold": True}}}
@@ -177,7 +177,7 @@ def test_lists_have_all_pages_of_their_workspace(client):
     assert repr(first).endswith("and 50 more rows\nthe server has more: raise `limit`")
 
 
-def test_waits_of_asyncio_run_side_by_side_and_can_be_cancelled(client):
+def test_asyncio_waits_run_concurrently_and_can_be_cancelled(client):
     awaiting = tidegate.AsyncClient()
 
     async def work():
@@ -194,7 +194,7 @@ def test_waits_of_asyncio_run_side_by_side_and_can_be_cancelled(client):
     assert [asyncio.run(work()) for _ in range(2)] == [(["text"], True)] * 2
 
 
-def test_a_forked_child_and_its_parent_get_their_own_answers(client):
+def test_a_forked_child_and_its_parent_get_their_own_responses(client):
     parent_run, child_run = (client.submit("true", hold=True) for _ in range(2))
     parent_run.status()
     child = os.fork()
@@ -210,14 +210,14 @@ def test_a_forked_child_and_its_parent_get_their_own_answers(client):
     assert client.whoami()["name"] == "admin"
 
 
-def test_another_process_gets_the_result_by_the_name(client):
+def test_another_process_can_fetch_a_result_by_run_name(client):
     run = client.submit("echo kept")
     client.close()
     script = f"import tidegate; tidegate.Client().run({run.name!r}).watch()"
     assert subprocess.check_output([sys.executable, "-c", script], env=os.environ | client.variables()) == b"kept\n"
 
 
-def test_text_stays_text_in_tables_and_bars(capsys):
+def test_tables_and_progress_bars_escape_html_and_control_characters(capsys):
     table = tidegate.Table([{"name": "<b>\x1b[0m"}])
     assert "<td>&lt;b&gt;\\x1b[0m</td>" in table._repr_html_()
     assert repr(table) == "name\n<b>\\x1b[0m"
@@ -226,7 +226,7 @@ def test_text_stays_text_in_tables_and_bars(capsys):
     assert "██████████░░░░░░░░░░  50% a\\x07" in capsys.readouterr().err
 
 
-def test_the_types_are_those_of_the_server(client):
+def test_the_python_types_match_the_openapi_schema_of_the_server(client):
     def lines(source):
         classes = [node for node in ast.parse(source).body if isinstance(node, ast.ClassDef)]
         return {f"{node.name}.{ast.unparse(field)}" for node in classes for field in node.body} | {
@@ -239,7 +239,7 @@ def test_the_types_are_those_of_the_server(client):
     assert not stale, "run `make python-types`"
 
 
-def test_a_sweep_has_its_trials_and_a_best_one(client):
+def test_a_sweep_exposes_its_trials_and_the_best_trial(client):
     job = {
         "trial": {"command": "echo ${{search_space.x}} > outputs/x && tidegate metric score=${{search_space.x}}"},
         "search_space": {"x": {"type": "choice", "values": [1, 3, 2]}},
@@ -256,7 +256,7 @@ def test_a_sweep_has_its_trials_and_a_best_one(client):
     assert sweep.read("outputs/x") == b"3\n"
 
 
-def test_a_request_keeps_the_query_in_its_path(client):
+def test_a_raw_request_keeps_the_query_string_of_its_path(client):
     run = client.submit("true", count=3, hold=True)
     assert client.request("POST", f"/runs/{run.name}/cancel?element=1")["elements"] == 1
     assert run.cancel()["elements"] == 2

@@ -130,7 +130,7 @@ def seen(port: int, *request: Any) -> tuple[Any, ...]:
 
 
 @pytest.mark.parametrize("script", TABLE, ids=["plain", "raw", "flask", "schema"])
-def test_scripts_get_the_answers_of_azures_server(script: str, start: Start, processes: list[subprocess.Popen[str]]) -> None:
+def test_responses_match_those_of_azures_inference_server(script: str, start: Start, processes: list[subprocess.Popen[str]]) -> None:
     _, ours = start(script, python=tool("inference") if script in (FLASK, SCHEMA) else sys.executable)
     # Azure's own command listens on all addresses, so its application gets a socket of ours.
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -158,7 +158,7 @@ def run(data):
 """
 
 
-def test_chunks_arrive_at_once_probes_pass_meanwhile_and_a_stop_waits_for_the_response(start: Start) -> None:
+def test_streaming_is_unbuffered_keeps_probes_working_and_delays_shutdown(start: Start) -> None:
     server, port = start(GATED)
     response = send(port, "POST", "/score", "2")
     assert response.readline() == b"first\n"
@@ -184,7 +184,7 @@ def test_a_broken_stream_is_an_error(start: Start) -> None:
     ("script", "expected"),
     [("def init():\n    open('weights')\ndef run(data): pass", "line 2, in init"), ("def init(): pass", "has no function run()")],
 )
-def test_a_script_that_cannot_start_says_why(script: str, expected: str) -> None:
+def test_a_script_that_fails_to_start_reports_the_cause(script: str, expected: str) -> None:
     Path("score.py").write_text(script)
     ended = subprocess.run([sys.executable, "-B", SERVE, "--script", "score.py"], capture_output=True, text=True, check=False)
     assert (ended.returncode, ended.stdout) == (3, "")
@@ -201,7 +201,7 @@ mlflow.sklearn.save_model(model, "model", signature=signature, pip_requirements=
 """
 
 
-def test_an_mlflow_model_needs_no_code(start: Start) -> None:
+def test_an_mlflow_model_is_served_without_a_scoring_script(start: Start) -> None:
     subprocess.run([tool("mlflow3"), "-c", SAVE_MODEL], check=True)
     _, port = start(None, "--model", "model", python=tool("mlflow3"))
     table = {"columns": ["b", "a"], "data": [[0, 1], [0, 0]]}
@@ -245,7 +245,7 @@ uvicorn.Server(uvicorn.Config(scoring_server.init(mlflow.pyfunc.load_model("mode
 """
 
 
-def test_an_mlflow_model_answers_as_on_mlflows_server(start: Start, processes: list[subprocess.Popen[str]]) -> None:
+def test_mlflow_model_responses_match_those_of_mlflows_server(start: Start, processes: list[subprocess.Popen[str]]) -> None:
     command = [tool("mlflow3"), "-c", SAVE_ECHO + SERVE_AS_MLFLOW]
     variables = {**os.environ, "MLFLOW_DISABLE_TELEMETRY": "true"}
     oracle = subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, text=True, start_new_session=True)

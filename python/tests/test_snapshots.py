@@ -24,7 +24,7 @@ def test_a_remote_call_of_a_random_program_gives_the_local_result_or_warns():
     subprocess.run([sys.executable, Path(__file__).with_name("random_programs.py"), "0", seeds], check=True)
 
 
-def test_a_setting_reaches_executors_functions_their_children_and_steps(client, bare_python, folder):
+def test_a_changed_module_variable_reaches_executors_calls_children_and_steps(client, bare_python, folder):
     script = f"""
 import functools, os, tidegate, config
 options = dict(python={bare_python!r}, pool="functions")
@@ -52,7 +52,7 @@ print(tidegate.function(lambda: inner.remote(), **options).remote(), step.result
     assert "calls get `config.RATE`" in warnings and "config.py has changed" not in warnings
 
 
-def test_settings_and_the_data_of_a_late_import_count_for_reuse(folder):
+def test_module_variables_and_lazily_imported_data_affect_step_reuse(folder):
     script = """
 import os, tidegate, config, unused
 config.TAGS = {"a", "b", os.environ["TAG"]}
@@ -75,7 +75,7 @@ tidegate.pipeline(lambda: work())().write("p.yml")
     assert {name for name in first if first[name] != other[name]} == {"settings", "module_judge"}
 
 
-def test_a_package_that_imports_tidegate_sends_its_literals_and_nothing_that_it_has_computed(folder):
+def test_a_package_that_imports_tidegate_sends_literals_but_no_computed_values(folder):
     files = {
         "app/__init__.py": "import os, tidegate\nfrom . import config\nconfig.TOKEN = os.environ['KEY']\nKEY = os.environ['KEY']",
         "app/config.py": "import os\nRATE = 0.1\nTOKEN = None\nDEVICE = os.name",
@@ -87,7 +87,7 @@ def test_a_package_that_imports_tidegate_sends_its_literals_and_nothing_that_it_
     assert "calls get `app.config.RATE`" in warnings and "the script may change `app.config.DEVICE`" in warnings
 
 
-def test_a_setting_can_be_a_scalar_of_numpy(client, bare_python, folder):
+def test_a_module_variable_can_be_a_numpy_scalar(client, bare_python, folder):
     script = """
 import sys, tidegate, config, numpy
 def read(): return repr((config.RATE, config.OPTIONS))

@@ -7,6 +7,6 @@ from pathlib import Path
 from conftest import REPOSITORY, tool
 
 
-def test_tables_are_read_as_they_are_meant() -> None:
+def test_all_table_parsing_cases_pass() -> None:
     variables = {**os.environ, "PYTHONPATH": str(REPOSITORY / "nodes/programs/python")}
     subprocess.run([tool("mlflow3"), "-B", Path(__file__).with_name("table_cases.py")], env=variables, check=True)

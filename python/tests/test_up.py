@@ -25,7 +25,7 @@ os.kill(os.getpid(), 9) if sys.argv[1] == "kill" else 1 / 0
 
 
 @pytest.mark.parametrize("end", ["kill", "exception"])
-def test_the_server_its_runs_and_its_folder_end_with_the_program(end):
+def test_exiting_the_program_removes_its_server_runs_and_data_directory(end):
     pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
     with subprocess.Popen([sys.executable, "-c", PROGRAM, end], text=True, **pipes) as program:
         data, server, run = program.stdout.readline().split()
@@ -34,7 +34,7 @@ def test_the_server_its_runs_and_its_folder_end_with_the_program(end):
         assert end == "kill" or "stops with 1 unfinished run; all its runs are deleted" in program.communicate()[1]
 
 
-def test_a_named_folder_keeps_the_runs_is_not_uploaded_and_no_context_is_saved(folder, home, caplog):
+def test_a_named_data_directory_persists_is_not_uploaded_and_saves_no_context(folder, home, caplog):
     (folder / "train.py").touch()
     started = []
     # The server must outlive the thread that has started it.
@@ -52,7 +52,7 @@ def test_a_named_folder_keeps_the_runs_is_not_uploaded_and_no_context_is_saved(f
     assert not (home / ".config/tidegate").exists() and "unfinished" not in caplog.text
 
 
-def test_a_second_server_has_a_warning_and_all_its_clients_learn_of_its_end(client, caplog):
+def test_a_second_server_warns_and_its_clients_fail_once_it_stops(client, caplog):
     with tidegate.up():
         assert "has a server already" in caplog.text
         other = tidegate.Client()
@@ -66,7 +66,7 @@ def test_a_second_server_has_a_warning_and_all_its_clients_learn_of_its_end(clie
     assert "may still run" not in caplog.text
 
 
-def test_wrong_options_are_refused_by_their_keyword(folder):
+def test_errors_for_invalid_options_name_the_keyword_argument(folder):
     with pytest.raises(tidegate.UsageError, match="`data` is the current directory"):
         tidegate.up(".")
     (folder / "tls.toml").write_text("http.tls = true")
@@ -78,7 +78,7 @@ def test_wrong_options_are_refused_by_their_keyword(folder):
         tidegate.up(controllers=0)
 
 
-def test_a_notebook_shows_bars_and_tables_and_goes_on_after_an_interrupt():
+def test_a_notebook_shows_progress_bars_and_tables_and_survives_an_interrupt():
     with run_kernel() as kernel:
 
         def cell(code):

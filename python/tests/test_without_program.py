@@ -11,7 +11,7 @@ from tidegate._modes import finish
 from tidegate._tracked import list_metrics
 
 
-def test_tracked_runs_are_those_that_the_program_lists(client, monkeypatch):
+def test_tracked_runs_are_listed_the_same_with_and_without_the_cli(client, monkeypatch):
     command = "tidegate metric loss=$TIDEGATE_ARRAY_VALUE other=1"
     runs = [client.submit(command, experiment="laptop", **array) for array in ({"array": "2,10-20:10"}, {"each": [0.5]})]
     for run in runs:
@@ -44,7 +44,7 @@ def test_tracked_runs_are_those_that_the_program_lists(client, monkeypatch):
         tidegate.Client(context="lab").runs()
 
 
-def test_the_wheel_without_the_program_works_where_unix_calls_are_missing(client, tmp_path):
+def test_the_wheel_without_the_cli_works_without_unix_system_calls(client, tmp_path):
     built = subprocess.run([sys.executable, REPOSITORY / "packaging/client_wheel.py", tmp_path], capture_output=True, check=True)
     script = """
 import os, asyncio, httpx

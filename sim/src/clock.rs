@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fast_clock_shows_more_and_never_goes_back() {
+    fn a_drifting_clock_follows_its_rate_and_never_goes_back() {
         let mut clock = HostClock::start(Micros::seconds(5), 2 * TRUE_RATE);
         assert_eq!(clock.moment(Micros::seconds(6)).elapsed, Millis(2000));
         clock.set_rate(Micros::seconds(6), TRUE_RATE / 2);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn when_returns_the_first_moment_with_that_reading() {
+    fn a_clock_reading_converts_to_the_first_time_that_shows_it() {
         for rate in [TRUE_RATE, 3 * TRUE_RATE / 2, TRUE_RATE / 3, TRUE_RATE + 37] {
             let clock = HostClock::start(Micros(123_457), rate);
             for elapsed in [0, 1, 50, 399, 10_007] {

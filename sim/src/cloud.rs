@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_rack_loses_its_vms_and_makes_none() {
+    fn a_failed_rack_loses_its_vms_and_creates_no_new_ones() {
         let mut cloud = cloud(no_faults());
         let [there, other] = [2, 3].map(|node| create(&mut cloud, 0, node).expect("a VM is available"));
         cloud.fail_rack(Micros::seconds(1), NodeId(4));
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_vms_behind_a_time_out_one_joins() {
+    fn a_timed_out_create_can_make_two_vms_of_which_one_joins() {
         let all = 1_000_000;
         let mut cloud = cloud(CloudSettings { create_times_out: all, creates_twice: all, ..no_faults() });
         assert_eq!(create(&mut cloud, 0, 1), Err(CloudError::TimedOut));

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leaving_one_kind_out_changes_no_other_fault() {
+    fn disabling_one_fault_kind_does_not_change_the_other_faults() {
         let gap = Micros::seconds(30);
         let mut gaps: BTreeMap<_, _> =
             [FaultKind::Crash, FaultKind::Pause, FaultKind::OneWay].map(|kind| (kind, gap)).into();

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_length_is_an_error_and_not_the_end() {
+    fn a_corrupt_record_length_is_an_error_and_not_end_of_file() {
         let line = line();
         for bit in 0..64 {
             let mut damaged = line.clone();

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn leaving_faults_out_changes_no_other_draw() {
+    fn disabling_faults_does_not_change_other_random_draws() {
         let all = Swarm::draw(11, &BTreeSet::new());
         let without = Swarm::draw(11, &[FaultKind::Loss, FaultKind::Crash].into());
         assert_eq!(without.quality.loss, 0);

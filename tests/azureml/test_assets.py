@@ -26,7 +26,7 @@ def contents(directory: str) -> dict[Path, bytes]:
     return {file.relative_to(directory): file.read_bytes() for file in Path(directory).rglob("*") if file.is_file()}
 
 
-def test_the_life_of_data(ml: MLClient) -> None:
+def test_data_asset_lifecycle(ml: MLClient) -> None:
     for text in "ab":
         write("rows/in/x", text)
         folder = ml.data.create_or_update(Data(name="rows", path="rows", tags={"old": "1"}))
@@ -48,7 +48,7 @@ def test_the_life_of_data(ml: MLClient) -> None:
     assert [data.name for data in ml.data.list()] == ["rows"]
 
 
-def test_a_model_comes_back_as_it_was_sent(ml: MLClient) -> None:
+def test_a_registered_model_round_trips_unchanged(ml: MLClient) -> None:
     write("net/a b/ü%41+&<.txt", "odd")
     write("net/empty", "")
     # The client sends this in blocks, and fetches it in ranges.
@@ -89,7 +89,7 @@ def test_environments_and_datastores(ml: MLClient) -> None:
     assert {store.name for store in ml.datastores.list()} == {ml.datastores.get_default().name, "workspaceartifactstore"}
 
 
-def test_roles_and_audit_are_those_of_the_cluster(ml: MLClient) -> None:
+def test_sdk_requests_use_the_roles_and_audit_log_of_the_cluster(ml: MLClient) -> None:
     ml.workspaces.begin_create(Workspace(name="lab")).result()
     assert "lab" in [workspace.name for workspace in ml.workspaces.list()]
     reader, writer = (
@@ -119,12 +119,12 @@ def test_roles_and_audit_are_those_of_the_cluster(ml: MLClient) -> None:
         tidegate.AzureCredential().get_token("https://storage.azure.com/.default")
 
 
-def test_what_is_missing_is_named(ml: MLClient) -> None:
+def test_an_unsupported_operation_returns_an_error_that_names_it(ml: MLClient) -> None:
     with pytest.raises(HttpResponseError, match="NotSupported.*GET .*/connections"):
         list(ml.connections.list())
 
 
-def test_the_server_moves_the_files_of_another_datastore(ml: MLClient) -> None:
+def test_uploads_and_downloads_of_another_datastore_go_through_the_server(ml: MLClient) -> None:
     Path("disk").mkdir()
     cli("datastore", "apply", write("disk.yml", f"{{name: disk, type: folder, path: {Path.cwd()}/disk}}"))
     job = command(

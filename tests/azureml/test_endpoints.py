@@ -33,7 +33,7 @@ def parts(factor: str) -> dict[str, object]:
     return {"model": Model(path="trained"), "code_configuration": CodeConfiguration("src", "score.py"), "environment": ENVIRONMENT}
 
 
-def test_the_life_of_an_online_endpoint(ml: MLClient) -> None:
+def test_online_endpoint_lifecycle(ml: MLClient) -> None:
     endpoint = ml.begin_create_or_update(ManagedOnlineEndpoint(name="times")).result()
     where = {"endpoint_name": "times", "instance_type": "Standard_DS3_v2", "instance_count": 1}
     assert (
@@ -64,7 +64,7 @@ def test_the_life_of_an_online_endpoint(ml: MLClient) -> None:
     assert [listed.name for listed in ml.online_endpoints.list()] == ["other"]
 
 
-def test_the_life_of_a_batch_endpoint(ml: MLClient) -> None:
+def test_batch_endpoint_lifecycle(ml: MLClient) -> None:
     ml.begin_create_or_update(BatchEndpoint(name="bulk")).result()
     settings = ModelBatchDeploymentSettings(mini_batch_size=1, instance_count=1, output_action="append_row")
     deployment = ModelBatchDeployment(name="first", endpoint_name="bulk", compute="cpu", settings=settings, **parts("2"))

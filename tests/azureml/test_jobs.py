@@ -16,7 +16,7 @@ from conftest import ENVIRONMENT, cli, connect, output, write
 ON = {"environment": ENVIRONMENT, "compute": "cpu"}
 
 
-def test_the_life_of_a_compute(ml: MLClient) -> None:
+def test_compute_lifecycle(ml: MLClient) -> None:
     made = ml.compute.begin_create_or_update(AmlCompute(name="spot", size="Standard_D2s_v3", tier="low_priority")).result()
     assert (made.size, made.tier, made.max_instances) == ("Standard_D2s_v3", "low_priority", 4)
     pool = "{type: amlcompute, name: spot, size: Standard_D2s_v3, tier: low_priority, tidegate: {order: strict}}"
@@ -35,7 +35,7 @@ def test_the_life_of_a_compute(ml: MLClient) -> None:
         ml.compute.get("spot")
 
 
-def test_the_life_of_a_command_job(ml: MLClient) -> None:
+def test_command_job_lifecycle(ml: MLClient) -> None:
     write("src/bin/run.sh", "#!/bin/sh\ncat $1 | tee $2/copy; echo warned >&2; mkdir -p outputs/m; echo $3 >outputs/m/rate")
     job = command(
         code="src",
@@ -117,7 +117,7 @@ def test_a_pipeline_with_a_registered_and_an_anonymous_component(ml: MLClient) -
     assert Path("again/named-outputs/result/x").read_text() == "CDCD"
 
 
-def test_a_copy_of_a_job_keeps_what_the_sdk_cannot_show(ml: MLClient) -> None:
+def test_a_copied_job_keeps_the_keys_that_the_sdk_does_not_know(ml: MLClient) -> None:
     keys = f"command: echo old, compute: cpu, environment: 'azureml:{ENVIRONMENT}', resources: {{cpus: 3}}"
     cli("submit", write("job.yml", f"{{name: original, {keys}}}"))
     job = ml.jobs.get("original")
@@ -126,7 +126,7 @@ def test_a_copy_of_a_job_keeps_what_the_sdk_cannot_show(ml: MLClient) -> None:
     assert output(ml.create_or_update(job).name) == "new\n" and cli("run", "show", "copy")["need"]["vcpu"] == 3
 
 
-def test_automl_and_a_step_with_partitions_can_be_sent_again(ml: MLClient) -> None:
+def test_fetched_automl_and_partitioned_jobs_can_be_resubmitted(ml: MLClient) -> None:
     ml.begin_create_or_update(AmlCompute(name="drained", size="Standard_DS3_v2")).result()
     cli("pool", "drain", "drained", "--reason", "its jobs are only compared")
     write("table/MLTable", "paths: [{file: rows.csv}]")
@@ -168,7 +168,7 @@ def test_a_sweep_gives_the_outputs_of_its_best_trial(ml: MLClient) -> None:
     assert Path("artifacts/outputs/x").read_text() == "1\n"
 
 
-def test_the_life_of_a_schedule(ml: MLClient) -> None:
+def test_schedule_lifecycle(ml: MLClient) -> None:
     write("src/x", "on time")
     step = command(code="src", command="cat x", **ON)
 
@@ -185,7 +185,7 @@ def test_the_life_of_a_schedule(ml: MLClient) -> None:
     assert not list(ml.schedules.list())
 
 
-def test_a_fetched_schedule_keeps_all_that_is_not_changed(ml: MLClient) -> None:
+def test_updating_a_fetched_schedule_keeps_its_other_fields(ml: MLClient) -> None:
     write("data/x", "1")
     step = "{command: ls, compute: cpu, description: lists, inputs: {b: true, d: {path: data}}}"
     job = f"{{type: pipeline, tidegate: {{priority: 10}}, jobs: {{a: {step}}}}}"
@@ -202,7 +202,7 @@ def test_a_fetched_schedule_keeps_all_that_is_not_changed(ml: MLClient) -> None:
     ml.schedules.begin_delete("rare").result()
 
 
-def test_the_script_of_the_manual(ml: MLClient) -> None:
+def test_the_example_of_the_migration_guide_runs(ml: MLClient) -> None:
     write("src/train.py", "import os; os.makedirs('outputs', exist_ok=True); open('outputs/model', 'w')")
     page = (Path(__file__).parents[2] / "docs/migrate/azure-ml.md").read_text()
     exec(re.findall(r"(?s)```python\n(.*?)```", page)[0], {})  # noqa: S102

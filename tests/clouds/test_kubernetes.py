@@ -101,7 +101,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             server.kill()
 
 
-def test_a_pool_goes_0_3_0_and_outlives_its_leader(cluster: Cluster) -> None:
+def test_a_pool_scales_up_and_back_to_zero_and_survives_a_failover(cluster: Cluster) -> None:
     cluster.pool("three", image="tidegate")
     cluster.submit("three", '[ "$NVIDIA_VISIBLE_DEVICES" = void ] && [ ! -e /var/run/secrets ] && hold', 3)
     pods = cluster.running("three", 3)
@@ -112,7 +112,7 @@ def test_a_pool_goes_0_3_0_and_outlives_its_leader(cluster: Cluster) -> None:
     assert len(cluster.finish("three")["attempts"]) == 1
 
 
-def test_a_secret_whose_pod_was_never_made_is_removed(cluster: Cluster) -> None:
+def test_a_secret_whose_pod_was_never_created_is_removed(cluster: Cluster) -> None:
     cluster.pool("left", image="tidegate")
     cluster.submit("left", "hold")
     labels = cluster.running("left", 1)[0]["metadata"]["labels"]
@@ -124,7 +124,7 @@ def test_a_secret_whose_pod_was_never_made_is_removed(cluster: Cluster) -> None:
     cluster.sh(f"{NODES} delete secret foreign")
 
 
-def test_an_eviction_is_a_notice(cluster: Cluster) -> None:
+def test_a_pod_eviction_gives_the_run_notice_to_checkpoint(cluster: Cluster) -> None:
     cluster.pool("train", image="tidegate")
     save = "grep -q evicted $TIDEGATE_NOTICE_FILE && touch .new && mv .new saved; exit 1"
     cluster.submit("train", f"cd $TIDEGATE_CHECKPOINT_DIR; [ -e saved ] && exit; trap '{save}' TERM; echo armed; sleep 600 & wait")
@@ -149,7 +149,7 @@ def test_a_run_finds_the_driver_where_gke_mounts_it(cluster: Cluster) -> None:
     cluster.finish("driver")
 
 
-def test_an_unschedulable_pod_is_a_stock_out_for_the_next_leader_too(cluster: Cluster) -> None:
+def test_an_unschedulable_pod_triggers_the_fallback_pool_after_a_failover(cluster: Cluster) -> None:
     cluster.pool("other", image="tidegate")
     cluster.pool("huge", "huge", fallbacks=["other"])
     cluster.submit("huge", "true")
@@ -175,7 +175,7 @@ def test_a_serverless_run_gets_the_smallest_size_if_none_has_a_price(cluster: Cl
 
 
 @pytest.mark.parametrize(("key", "value", "message"), [("image", "missing", "ImagePullBackOff"), ("setup", "ls /nope", "/nope")])
-def test_a_run_is_told_why_no_pod_joins(cluster: Cluster, key: str, value: str, message: str) -> None:
+def test_a_waiting_run_reports_why_no_pod_joins(cluster: Cluster, key: str, value: str, message: str) -> None:
     cluster.pool(key, **{"image": "tidegate", key: value})
     cluster.submit(key, "true")
     cluster.until(f"tidegate run explain {key}", lambda why: message in str(why))
@@ -183,7 +183,7 @@ def test_a_run_is_told_why_no_pod_joins(cluster: Cluster, key: str, value: str, 
     cluster.finish(key, "Canceled")
 
 
-def test_a_resource_quota_is_a_quota(cluster: Cluster) -> None:
+def test_a_kubernetes_resource_quota_is_treated_as_quota(cluster: Cluster) -> None:
     cluster.sh(f"{NODES} create quota team --hard=requests.cpu=2500m")
     cluster.until(f"{NODES} get quota team", lambda quota: "used" in quota["status"])
     cluster.pool("quota", image="tidegate")
@@ -195,7 +195,7 @@ def test_a_resource_quota_is_a_quota(cluster: Cluster) -> None:
     cluster.sh(f"{NODES} delete quota team")
 
 
-def test_each_right_is_needed(cluster: Cluster) -> None:
+def test_every_permission_of_the_rbac_role_is_required(cluster: Cluster) -> None:
     rules = cluster.json(f"{NODES} get role tidegate")["rules"]
     rights = [rule | {"verbs": [verb]} for rule in rules for verb in rule["verbs"]]
     for right in rights:
@@ -206,7 +206,7 @@ def test_each_right_is_needed(cluster: Cluster) -> None:
     cluster.until("tidegate provider check kubernetes", lambda found: all(item["result"] == "ok" for item in found["items"]))
 
 
-def test_a_server_outside_reads_kubeconfigs_and_templates(cluster: Cluster) -> None:
+def test_a_server_outside_the_cluster_validates_kubeconfigs_and_pod_templates(cluster: Cluster) -> None:
     token = cluster.sh("kubectl -n tidegate create token controller").strip()
     printed = {"name": "PRINTED", "value": json.dumps({"status": {"token": token}})}
     key = base64.b64encode((cluster.folder / "admin.key").read_bytes()).decode()

@@ -43,7 +43,7 @@ class Comparisons(unittest.TestCase):
         for broken in ("a", "x, b=1", "a, b=2", "a, c=0, b=1", "a, *, b=1", "a, b=1, *, c"):
             self.assertTrue(find_breaks(recorded, describe_method(broken)), broken)
 
-    def test_a_script_prints_its_lines_in_order(self) -> None:
+    def test_expected_script_output_must_appear_in_order(self) -> None:
         self.assertEqual(scripts.find_missing_lines(["a 1", "b"], "a   1\nnew\nb\n"), [])
         self.assertEqual(scripts.find_missing_lines(["a 1", "b"], "a 10\nb\n"), ["a 1"])
         self.assertEqual(scripts.find_missing_lines(["a 1", "b"], "b\na 1\n"), ["b"])
@@ -51,7 +51,7 @@ class Comparisons(unittest.TestCase):
     def test_an_accepted_change_needs_a_reason(self) -> None:
         self.assertEqual(check.remove_accepted(["a", "b", "c"], "a # It was wrong.\nb # \nc\n"), ["b", "c"])
 
-    def test_edited_and_missing_records_are_found(self) -> None:
+    def test_edited_and_missing_release_records_are_detected(self) -> None:
         with tempfile.TemporaryDirectory() as name:
             root = Path(name)
             for part in ("tests/releases/records", "scheduler/tests/all/released"):

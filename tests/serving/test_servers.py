@@ -116,7 +116,7 @@ def whole(chat: openai.OpenAI, tokens: int) -> str:
     return chat.chat.completions.create(**QUESTION, max_tokens=tokens).choices[0].message.content or ""
 
 
-def test_llama_answers_with_and_without_streaming_and_wakes_from_zero(cluster: Cluster, chat: openai.OpenAI) -> None:
+def test_llama_responds_with_and_without_streaming_and_scales_from_zero(cluster: Cluster, chat: openai.OpenAI) -> None:
     assert [model.id for model in chat.models.list()] == ["chat"]
     reply = whole(chat, 20)
     assert len(reply) == 20

@@ -46,8 +46,8 @@ pub(crate) fn on_a_cluster(test: &str) -> Result<()> {
 }
 
 #[test]
-fn the_programs_of_a_trial_read_learn_and_save() -> Result<()> {
-    pytest("the_programs_of_a_trial_read_learn_and_save", &TestHome::new()?, None, "test_trials.py")
+fn automl_trials_read_data_train_and_save_models() -> Result<()> {
+    pytest("automl_trials_read_data_train_and_save_models", &TestHome::new()?, None, "test_trials.py")
 }
 
 #[test]

@@ -129,8 +129,8 @@ fn public_azure_ml_jobs_find_their_images_packages_and_data() -> Result<()> {
 }
 
 #[test]
-fn the_manual_counts_the_public_files_that_are_accepted_and_run() -> Result<()> {
-    let test = "the_manual_counts_the_public_files_that_are_accepted_and_run";
+fn the_documented_counts_of_supported_azure_ml_examples_are_current() -> Result<()> {
+    let test = "the_documented_counts_of_supported_azure_ml_examples_are_current";
     let (Some(shared), Some(python)) = (find_shared_folder(test, "azureml"), python_tool(test, "python")?)
     else {
         return Ok(());

@@ -12,8 +12,8 @@ use tidegate_tests::{
 const KEY: &str = "a2V5IG9mIHRoZSB0ZXN0";
 
 #[test]
-fn a_container_of_azurite_has_all_modes() -> Result<()> {
-    const TEST: &str = "a_container_of_azurite_has_all_modes";
+fn an_azurite_container_supports_all_data_modes() -> Result<()> {
+    const TEST: &str = "an_azurite_container_supports_all_data_modes";
     let Some(azurite) = tool_in("azurite", TEST, "azurite-blob")? else { return Ok(()) };
     let home = TestHome::new()?;
     let port = reserve_port()?;
@@ -71,8 +71,8 @@ fn a_container_of_azurite_has_all_modes() -> Result<()> {
 }
 
 #[test]
-fn an_nfs_server_has_all_modes_and_its_death_holds_up_no_other_run() -> Result<()> {
-    const TEST: &str = "an_nfs_server_has_all_modes_and_its_death_holds_up_no_other_run";
+fn nfs_supports_all_data_modes_and_a_dead_server_blocks_no_other_run() -> Result<()> {
+    const TEST: &str = "nfs_supports_all_data_modes_and_a_dead_server_blocks_no_other_run";
     let Some(exportfs) = tool_in("nfs", TEST, "exportfs")? else { return Ok(()) };
     if !has_programs(TEST, &["linux.uml"], "user-mode-linux")? {
         return Ok(());

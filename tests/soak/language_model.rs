@@ -9,8 +9,8 @@ use tidegate_tests::{TestCluster, TestHome, has_programs, wait};
 const TIMEOUT: Duration = Duration::from_secs(1800);
 
 #[test]
-fn a_language_model_is_fine_tuned_on_nodes_that_are_taken_away() -> Result<()> {
-    let test = "a_language_model_is_fine_tuned_on_nodes_that_are_taken_away";
+fn a_language_model_is_fine_tuned_despite_evictions() -> Result<()> {
+    let test = "a_language_model_is_fine_tuned_despite_evictions";
     if !has_programs(test, &["micromamba"], "and micromamba")? {
         return Ok(());
     }

@@ -59,7 +59,7 @@ fn kill_and_restart(replicas: &mut Replicas, at: usize) -> Result<()> {
 }
 
 #[test]
-fn large_data_arrives_by_the_first_command_while_controllers_fail_in_turn() -> Result<()> {
+fn large_transfers_need_no_manual_retry_while_controllers_fail_in_turn() -> Result<()> {
     let mut replicas = Replicas::create(3)?;
     for (at, mib) in [(0, DISK_MIB), (1, DISK_MIB), (2, SHORT_DISK_MIB)] {
         if !replicas.put_on_small_disk(at, STORY, mib)? {

@@ -84,7 +84,7 @@ fn send_all(
 }
 
 #[test]
-fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
+fn twenty_concurrent_maximum_size_requests_use_less_than_a_gibibyte() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply("{name: none, type: amlcompute, max_instances: 0}")?;
 
@@ -122,7 +122,7 @@ fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
 }
 
 #[test]
-fn large_folders_in_turn_leave_no_memory_behind() -> Result<()> {
+fn repeated_large_folder_uploads_do_not_leak_memory() -> Result<()> {
     let cluster = TestCluster::up()?;
     let archive = archive("200")?;
     let clear_refs = format!("/proc/{}/clear_refs", cluster.server_pid().context("no server")?);

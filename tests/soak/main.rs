@@ -52,7 +52,7 @@ const TEST_NAME: &str = "soak";
 const DISK_MIB: u32 = 512;
 
 #[test]
-fn soak_random_faults_lose_or_repeat_no_run() -> Result<()> {
+fn random_faults_neither_lose_nor_repeat_runs() -> Result<()> {
     let mut chance = chance(TEST_NAME)?;
     let minutes = match env::var("SOAK_MINUTES") {
         Ok(text) => text.parse().with_context(|| format!("SOAK_MINUTES must be a number, not `{text}`"))?,

@@ -11,8 +11,8 @@ use tidegate_tests::{
 
 /// Ray has a node on each instance, by its own start commands.
 #[test]
-fn a_ray_cluster_covers_two_machines() -> Result<()> {
-    let test = "a_ray_cluster_covers_two_machines";
+fn a_ray_cluster_spans_two_machines() -> Result<()> {
+    let test = "a_ray_cluster_spans_two_machines";
     let Some(ray) = python_tool(test, "ray")? else { return Ok(()) };
     let plan = LabPlan { controllers: &["c1"], workers: &["w1", "w2"], lost_after: 30, ..LabPlan::default() };
     let Some(lab) = Lab::start(test, plan)? else { return Ok(()) };

@@ -11,7 +11,7 @@ const TRAIN: &str = r#"cd $TIDEGATE_CHECKPOINT_DIR; step=$(cat step 2>/dev/null 
 while [ $step -lt 40 ]; do step=$((step + 1)); echo $step >.step; mv .step step; sleep 0.5; done"#;
 
 #[test]
-fn a_hundred_runs_on_a_spot_pool_complete_and_cost_what_the_cloud_has_seen() -> Result<()> {
+fn a_hundred_spot_runs_complete_and_their_cost_matches_the_clouds_vm_time() -> Result<()> {
     let Some(cloud) = StandInCloud::start("a hundred runs on a spot pool", "ec2")? else { return Ok(()) };
     let home = TestHome::new()?;
     let cluster = TestCluster::options()
@@ -65,8 +65,8 @@ fn a_hundred_runs_on_a_spot_pool_complete_and_cost_what_the_cloud_has_seen() -> 
 }
 
 #[test]
-fn the_example_provider_boots_guests() -> Result<()> {
-    let test = "the_example_provider_boots_guests";
+fn the_example_provider_boots_user_mode_linux_vms() -> Result<()> {
+    let test = "the_example_provider_boots_user_mode_linux_vms";
     if !tidegate_tests::has_programs(test, &["linux.uml", "pgrep"], "user-mode-linux and procps")? {
         return Ok(());
     }

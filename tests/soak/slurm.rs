@@ -38,8 +38,8 @@ fn start_both(test: &str, pool: &str) -> Result<Option<Lab>> {
 }
 
 #[test]
-fn each_case_prints_what_it_records_under_slurm_and_tidegate() -> Result<()> {
-    let test = "each_case_prints_what_it_records_under_slurm_and_tidegate";
+fn slurm_test_cases_print_their_recorded_output_on_slurm_and_tidegate() -> Result<()> {
+    let test = "slurm_test_cases_print_their_recorded_output_on_slurm_and_tidegate";
     let Some(lab) = start_both(test, "cpus: 2, memory: 2Gi, gpus: 2, shared_directories: [/shared]")? else {
         return Ok(());
     };

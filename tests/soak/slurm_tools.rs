@@ -23,8 +23,10 @@ fn run_in_venv(python: &Path, lines: &str) -> Result<CommandResult> {
 }
 
 #[test]
-fn lightning_passes_three_time_limits() -> Result<()> {
-    let Some(python) = tool_in("trainers", "lightning_passes_three_time_limits", "python")? else {
+fn lightning_requeues_and_resumes_across_three_time_limits() -> Result<()> {
+    let Some(python) =
+        tool_in("trainers", "lightning_requeues_and_resumes_across_three_time_limits", "python")?
+    else {
         return Ok(());
     };
     let lines = r#"printf '#!/bin/bash\n#SBATCH --time=2 --signal=USR1@30 --requeue\nsrun python with_lightning.py\n' > job.sh

@@ -118,8 +118,8 @@ fn strangers_are_refused(lab: &Lab) -> Result<()> {
 
 /// The files are Azure ML's, and the programs that they name are ours. A `uri_file` leads from one step to the next.
 #[test]
-fn a_pipeline_of_azure_ml_samples_and_counts_words() -> Result<()> {
-    let test = "a_pipeline_of_azure_ml_samples_and_counts_words";
+fn the_azure_ml_spark_word_count_pipeline_runs() -> Result<()> {
+    let test = "the_azure_ml_spark_word_count_pipeline_runs";
     let Some(azureml) = find_shared_folder(test, "azureml") else { return Ok(()) };
     let Some(lab) = lab(test)? else { return Ok(()) };
     copy(
@@ -152,8 +152,8 @@ fn a_pipeline_of_azure_ml_samples_and_counts_words() -> Result<()> {
 }
 
 #[test]
-fn a_dask_cluster_covers_two_machines() -> Result<()> {
-    let Some(lab) = lab("a_dask_cluster_covers_two_machines")? else { return Ok(()) };
+fn a_dask_cluster_spans_two_machines() -> Result<()> {
+    let Some(lab) = lab("a_dask_cluster_spans_two_machines")? else { return Ok(()) };
     let program = "import distributed, socket; client = distributed.Client(); client.wait_for_workers(4); \
         print(client.scheduler.address[:3], client.submit(sum, client.map(abs, range(100))).result(), \
         *sorted(client.run(socket.gethostname).values()))";

@@ -7,8 +7,8 @@ use tidegate_tests::{
 };
 
 #[test]
-fn the_units_limit_runs_without_root_and_outlive_restarts_and_a_power_cut() -> Result<()> {
-    let test = "the_units_limit_runs_without_root_and_outlive_restarts_and_a_power_cut";
+fn systemd_units_enforce_limits_without_root_and_survive_restarts_and_power_loss() -> Result<()> {
+    let test = "systemd_units_enforce_limits_without_root_and_survive_restarts_and_power_loss";
     let Some(machines) = TestMachines::start_installed(test, &["vm", "laptop"])? else { return Ok(()) };
     let machine = machines.get("vm")?;
     let laptop = machines.get("laptop")?;

@@ -5,8 +5,8 @@ use serde_json::json;
 use tidegate_tests::lab::{Lab, LabPlan};
 
 #[test]
-fn a_virtual_machine_that_loses_power_is_the_same_node_after_it_has_booted() -> Result<()> {
-    let test = "a_virtual_machine_that_loses_power_is_the_same_node_after_it_has_booted";
+fn a_vm_rejoins_as_the_same_node_after_a_power_loss() -> Result<()> {
+    let test = "a_vm_rejoins_as_the_same_node_after_a_power_loss";
     let plan = LabPlan {
         controllers: &["c1"],
         workers: &["w1"],

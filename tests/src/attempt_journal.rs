@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_that_follow_each_other_are_right_and_overlapping_ones_are_found() -> Result<()> {
+    fn the_journal_accepts_sequential_attempts_and_detects_overlapping_ones() -> Result<()> {
         let folder = tempfile::tempdir()?;
         let path = folder.path().join("journal");
         let journal = AttemptJournal::new(&path, &path)?;

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_continues_until_there_is_a_value() {
+    fn until_polls_until_the_closure_returns_a_value() {
         let mut looks = 0;
         let found = until("the third look", || {
             looks += 1;
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_error_after_the_deadline_contains_the_last_one() {
+    fn the_timeout_error_includes_the_last_polling_error() {
         let never: Result<()> = until_within(Duration::ZERO, "rain", || bail!("dry"));
         assert_eq!(format!("{:#}", never.unwrap_err()), "waited 0ns for rain: dry");
         let never: Result<()> = until_within(Duration::ZERO, "rain", || Ok(None));

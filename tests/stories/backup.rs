@@ -219,7 +219,7 @@ impl Original {
 }
 
 #[test]
-fn a_backup_under_load_and_a_surviving_folder_have_all_that_was_acknowledged() -> Result<()> {
+fn restoring_a_backup_or_a_surviving_data_directory_keeps_acknowledged_data() -> Result<()> {
     let mut original = Original { replicas: Replicas::create(3)? };
     original.replicas.start_all()?;
     // This follower is down during the first run, so it is missing that run's files when the backup is requested from

@@ -1,9 +1,9 @@
 //! Evictions, runs that need several nodes at once, and plans for them.
 
-mod buying;
+mod checkpoint_resume;
 mod elastic;
 mod evictions;
 mod gangs;
 mod gpu_plans;
 mod planner;
-mod resuming;
+mod purchase_plans;

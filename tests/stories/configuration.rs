@@ -64,7 +64,7 @@ fn a_controller_that_joined_has_the_configuration_of_the_cluster() -> Result<()>
 }
 
 #[test]
-fn a_change_reaches_a_node_that_exists_and_a_wrong_one_is_refused() -> Result<()> {
+fn a_config_change_reaches_existing_nodes_and_invalid_values_are_refused() -> Result<()> {
     let home = TestHome::new()?;
     let file = home.write("server.toml", "retention.days = 90\n")?;
     let mut cluster = TestCluster::options().argument("--config").argument(&file).up()?;

@@ -5,7 +5,7 @@ use tidegate_store::Digest;
 use tidegate_tests::TestCluster;
 
 #[test]
-fn outputs_are_read_through_their_workspace_also_after_a_restart() -> Result<()> {
+fn outputs_are_readable_only_through_their_workspace_even_after_a_restart() -> Result<()> {
     let mut cluster = TestCluster::up()?;
     let create = |name: &str, workspace: &str| {
         let made = cluster.tidegate(["user", "create", name, "--role", "contributor", "--in", workspace])?;

@@ -38,7 +38,7 @@ pub(crate) fn start_with_config(config: &str) -> Result<(TestCluster, TempDir)> 
 }
 
 #[test]
-fn a_run_keeps_the_version_that_was_the_latest_at_its_submission() -> Result<()> {
+fn a_run_pins_the_latest_data_version_at_submission() -> Result<()> {
     let cluster = TestCluster::up()?;
     let home = cluster.home();
     home.write("job.yml", "command: cat ${{inputs.d}}/a\ninputs: {d: {path: 'azureml:set@latest'}}\n")?;
@@ -86,7 +86,7 @@ fn a_run_keeps_the_version_that_was_the_latest_at_its_submission() -> Result<()>
 }
 
 #[test]
-fn files_are_copied_into_the_own_datastore_and_out_of_it() -> Result<()> {
+fn files_can_be_copied_to_and_from_the_workspace_datastore() -> Result<()> {
     let cluster = TestCluster::up()?;
     let home = cluster.home();
     home.write("up/deep/a", "a")?;
@@ -124,7 +124,7 @@ const RULES: &str = "[[datastores.allow]]\nworkspaces = ['default']\nhosts = ['1
 
 /// The runs are held, so nothing is dialled.
 #[test]
-fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()> {
+fn admission_accepts_only_data_locations_that_the_operator_allows() -> Result<()> {
     let (cluster, folder) = start_with_config(RULES)?;
     let home = cluster.home();
     let files = folder.path().join("files");
@@ -179,7 +179,7 @@ fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()
 }
 
 #[test]
-fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Result<()> {
+fn the_server_reads_a_folder_datastore_but_never_deletes_its_files() -> Result<()> {
     let (cluster, folder) = start_with_config(RULES)?;
     let home = cluster.home();
     let files = folder.path().join("files");
@@ -213,7 +213,7 @@ fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Resul
 }
 
 #[test]
-fn steps_hand_an_output_on_through_a_datastore() -> Result<()> {
+fn steps_pass_an_output_through_a_datastore() -> Result<()> {
     let (cluster, folder) = start_with_config(RULES)?;
     let home = cluster.home();
     let files = folder.path().join("files");

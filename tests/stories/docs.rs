@@ -215,7 +215,7 @@ macro_rules! pages {
         })*
 
         #[test]
-        fn every_page_is_tried() -> Result<()> {
+        fn every_documentation_page_with_commands_is_tested() -> Result<()> {
             let tried = [$($page,)* TUTORIAL, ELASTIC, LAB, BOOKINGS, GPUS, clients::AZURE, clients::EC2];
             let mut untried = pages_with_commands("docs")?;
             untried.retain(|page| !page.starts_with("docs/design/") && !tried.contains(&page.as_str()));

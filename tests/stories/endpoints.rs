@@ -1,21 +1,21 @@
 //! Online endpoints, on real processes.
 
+mod authorization;
+mod availability;
 mod azure_files;
-mod changes;
 mod commands;
-mod every_caller;
-mod rig;
+mod fixture;
 mod servers;
 
 use anyhow::Result;
-use rig::{EndpointCaller, deploy, deployment};
+use fixture::{EndpointCaller, deploy, deployment};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read};
 use std::process::Command;
 use tidegate_tests::{CommandResult, TestCluster, wait};
 
 #[test]
-fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()> {
+fn deploy_prints_a_working_curl_command_that_scales_the_model_from_zero() -> Result<()> {
     let cluster = TestCluster::up()?;
     let home = cluster.home();
     let run = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
@@ -78,7 +78,7 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
 }
 
 #[test]
-fn faults_get_a_clear_answer_and_the_old_version_serves_on() -> Result<()> {
+fn endpoint_failures_give_clear_errors_and_the_old_version_keeps_serving() -> Result<()> {
     let cluster = TestCluster::up()?;
     let limits = "request_settings: {request_timeout_ms: 60000}\ntidegate: {max_queue: 1, max_body: 1Ki}";
     let caller = deploy(&cluster, limits)?;
@@ -129,7 +129,7 @@ fn faults_get_a_clear_answer_and_the_old_version_serves_on() -> Result<()> {
 }
 
 #[test]
-fn a_late_request_keeps_its_slot_and_is_not_repeated() -> Result<()> {
+fn a_timed_out_request_keeps_its_slot_and_is_not_retried() -> Result<()> {
     let cluster = TestCluster::up()?;
     let caller = deploy(&cluster, "request_settings: {request_timeout_ms: 1000, max_queue_wait_ms: 200}")?;
     let gate = cluster.home().path().join("gate");
@@ -151,7 +151,7 @@ fn a_late_request_keeps_its_slot_and_is_not_repeated() -> Result<()> {
 }
 
 #[test]
-fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
+fn responses_are_streamed_mirrored_and_collected() -> Result<()> {
     let cluster = TestCluster::up()?;
     let collect = "data_collector: {collections: {request: {enabled: true}, response: {enabled: true}}}\n\
         request_settings: {request_timeout_ms: 60000}\ntidegate: {collect_every: 1s}";
@@ -204,7 +204,7 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
 }
 
 #[test]
-fn instances_follow_the_load() -> Result<()> {
+fn instances_autoscale_with_the_load() -> Result<()> {
     let cluster = TestCluster::up()?;
     let caller = deploy(
         &cluster,

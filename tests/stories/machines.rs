@@ -6,9 +6,9 @@ mod agents;
 mod controllers;
 mod frozen;
 mod gang;
-mod halves;
 mod leaving;
 mod many_agents;
+mod partition;
 mod soak;
 
 use anyhow::Result;
@@ -26,8 +26,8 @@ fn one_cpu() -> Value {
 }
 
 #[test]
-fn each_run_has_one_result_and_one_attempt_at_a_time_whatever_happens_to_machines() -> Result<()> {
-    let test = "each_run_has_one_result_and_one_attempt_at_a_time_whatever_happens_to_machines";
+fn machine_faults_never_cause_overlapping_attempts_or_duplicate_results() -> Result<()> {
+    let test = "machine_faults_never_cause_overlapping_attempts_or_duplicate_results";
     let plan = LabPlan {
         controllers: &CONTROLLERS,
         workers: &WORKERS,
@@ -40,7 +40,7 @@ fn each_run_has_one_result_and_one_attempt_at_a_time_whatever_happens_to_machine
         leaving::a_drained_machine_finishes_its_run_and_gets_no_other(&lab)?;
         agents::a_run_outlives_its_agent(&lab)?;
         controllers::a_lost_controller_is_replaced(&lab)?;
-        halves::a_cut_network_moves_runs_to_the_half_with_the_leader(&lab)?;
+        partition::a_cut_network_moves_runs_to_the_half_with_the_leader(&lab)?;
         leaving::a_revoked_machine_loses_its_run_and_its_place(&lab)
     })?;
     lab.check_all_runs()?;

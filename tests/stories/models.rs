@@ -8,7 +8,7 @@ const TRAIN: &str = "name: train\ncode: src\ninputs: {rate: 0.1}\noutputs: {best
     mkdir outputs/m outputs/m2 && echo one > outputs/m/MLmodel && echo no > outputs/m2/x && echo two > ${{outputs.best}}/w.pkl\n";
 
 #[test]
-fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_with() -> Result<()> {
+fn a_model_outlives_its_run_and_a_job_pins_the_model_version_at_submission() -> Result<()> {
     let cluster = TestCluster::up()?;
     let run = |line: &str| cluster.tidegate(line.split(' '));
     let run_stdout = |line: &str| Ok::<_, anyhow::Error>(run(line)?.succeeded()?.stdout);
@@ -66,7 +66,7 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
 }
 
 #[test]
-fn a_model_comes_from_the_run_of_a_notebook_and_one_without_files_says_so() -> Result<()> {
+fn a_model_can_come_from_a_notebook_run_and_missing_files_are_reported() -> Result<()> {
     let cluster = TestCluster::up()?;
     let caller = cluster.caller()?;
     let post = |route: &str, body: Value| {
@@ -154,7 +154,7 @@ fn a_model_belongs_to_the_author_of_its_first_version() -> Result<()> {
 }
 
 #[test]
-fn an_element_of_an_array_is_registered_and_its_download_can_be_registered_again() -> Result<()> {
+fn a_model_can_be_registered_from_an_array_element_and_from_its_download() -> Result<()> {
     let cluster = TestCluster::up()?;
     let home = cluster.home().path();
     let run = |line: &str| CommandResult::run(cluster.command().current_dir(home).args(line.split(' ')));
@@ -176,9 +176,9 @@ fn an_element_of_an_array_is_registered_and_its_download_can_be_registered_again
 }
 
 #[test]
-fn the_model_files_of_azure_are_applied() -> Result<()> {
+fn azure_ml_model_files_can_be_applied() -> Result<()> {
     let Some(examples) =
-        tidegate_skip::find_shared_folder("the_model_files_of_azure_are_applied", "azureml/examples/cli")
+        tidegate_skip::find_shared_folder("azure_ml_model_files_can_be_applied", "azureml/examples/cli")
     else {
         return Ok(());
     };

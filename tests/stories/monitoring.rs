@@ -30,8 +30,8 @@ fn silence_a_node(cluster: &Replicas) -> Result<Paused> {
 }
 
 #[test]
-fn doctor_names_what_is_broken() -> Result<()> {
-    let test = "doctor_names_what_is_broken";
+fn doctor_reports_broken_components() -> Result<()> {
+    let test = "doctor_reports_broken_components";
     let mut cluster = Replicas::create(3)?;
     if !(cluster.give_clock(1, test, FakedClocks::Wall)? && cluster.put_on_small_disk(2, test, 400)?) {
         return Ok(());
@@ -75,7 +75,7 @@ fn doctor_names_what_is_broken() -> Result<()> {
 }
 
 #[test]
-fn agents_report_their_vitals_and_logs_can_be_json() -> Result<()> {
+fn agents_report_disk_clock_and_version_and_logs_can_be_json() -> Result<()> {
     let cluster = TestCluster::options().variable("TIDEGATE_LOG_FORMAT", "json").up()?;
     cluster.tidegate(["submit", &cluster.job("command: 'true'\n")?, "--wait"])?.succeeded()?;
     let vitals = || cluster.caller()?.get("/vitals")?.json::<Value>();

@@ -1,9 +1,9 @@
 //! Clusters with several controllers: managing them, and the effects of losing one.
 
-mod kept;
+mod durability;
 mod lost_data;
 mod members;
-mod replaced;
+mod replacement;
 mod soak;
 
 use std::time::Duration;
@@ -55,7 +55,7 @@ fn demand_all(replicas: &Replicas, model: &ClientModel) -> Result<()> {
 }
 
 #[test]
-fn a_controller_hashes_its_program_before_any_join_token_is_requested() -> Result<()> {
+fn a_controller_hashes_its_binary_before_any_join_token_is_requested() -> Result<()> {
     let size = std::fs::metadata(tidegate_tests::tidegate_binary()?)?.len();
     let mut replicas = Replicas::create(1)?;
     replicas.start_all()?;

@@ -27,7 +27,7 @@ fn times(count: usize, status: impl Fn() -> Result<Value>) -> Result<Value> {
 }
 
 #[test]
-fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner() -> Result<()> {
+fn a_schedule_resolves_latest_skips_overlaps_and_stops_when_its_owner_is_deleted() -> Result<()> {
     let home = TestHome::new()?;
     let Some(clock) = FakeClock::new("a_schedule_follows_latest", home.path(), FakedClocks::Wall)? else {
         return Ok(());
@@ -95,7 +95,7 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
 }
 
 #[test]
-fn a_schedule_fires_once_per_time_across_failovers_and_an_outage() -> Result<()> {
+fn a_schedule_fires_once_per_trigger_time_across_failovers_and_an_outage() -> Result<()> {
     let mut replicas = Replicas::create(3)?;
     for at in 0..3 {
         if !replicas.give_clock(at, "a_schedule_fires_once_per_time", FakedClocks::Wall)? {
@@ -142,7 +142,7 @@ fn a_schedule_fires_once_per_time_across_failovers_and_an_outage() -> Result<()>
 }
 
 #[test]
-fn a_schedule_says_when_it_would_never_run_or_only_reuse() -> Result<()> {
+fn schedule_apply_reports_a_trigger_that_never_fires_or_steps_that_are_reused() -> Result<()> {
     let cluster = TestCluster::up()?;
     let apply = |trigger: &str| {
         let text = format!("name: s\n{trigger}create_job: {{jobs: {{a: {{command: 'true'}}}}}}\n");

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use tidegate_store::Digest;
 use tidegate_tests::{TestCluster, wait};
 
-use crate::basics::{POOL, job};
+use crate::runs::{POOL, job};
 use search::UniqueSecret;
 
 /// Commands that show something about the run, the secrets or the server, in a table and as JSON.
@@ -36,7 +36,7 @@ const ROUTES: [&str; 6] = [
 ];
 
 #[test]
-fn only_the_environment_of_its_run_has_a_secret() -> Result<()> {
+fn a_secret_appears_only_in_the_environment_of_its_run() -> Result<()> {
     let mut cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let secret = UniqueSecret::random();

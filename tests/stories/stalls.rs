@@ -28,7 +28,7 @@ fn fetch_time(cluster: &TestCluster, name: &str) -> Result<Value> {
 }
 
 #[test]
-fn a_stall_is_told_everywhere_outlasts_its_agent_and_ends_with_progress() -> Result<()> {
+fn a_stall_is_reported_survives_an_agent_restart_and_clears_on_progress() -> Result<()> {
     let mut cluster = TestCluster::up()?;
     cluster.apply("type: amlcompute\nname: four\nsize: Standard_D4s_v3\nmax_instances: 1\n")?;
     cluster.tidegate(["config", "set", "workers.stall_after", "2"])?.succeeded()?;
@@ -77,7 +77,7 @@ fn a_stall_is_told_everywhere_outlasts_its_agent_and_ends_with_progress() -> Res
 }
 
 #[test]
-fn an_array_shows_the_element_that_stalled_also_after_its_end() -> Result<()> {
+fn an_array_shows_its_stalled_element_even_after_it_has_ended() -> Result<()> {
     let cluster = TestCluster::up()?;
     let command = format!(
         "if test $TIDEGATE_ARRAY_VALUE = hangs && mkdir {}; then {STEPS}; sleep 600; fi",
@@ -100,7 +100,7 @@ fn an_array_shows_the_element_that_stalled_also_after_its_end() -> Result<()> {
 }
 
 #[test]
-fn a_rule_ends_only_the_run_whose_gpu_is_known_to_idle() -> Result<()> {
+fn on_idle_gpus_stops_only_runs_whose_gpus_are_measured_as_idle() -> Result<()> {
     let (cluster, _mock) = with_three_gpus()?;
     for name in ["busy", "idle", "unknown"] {
         let job = json!({"resources": {"gpus": 1}, "tidegate": {"on_idle_gpus": {"after": "2s"}}});
@@ -119,7 +119,7 @@ fn a_rule_ends_only_the_run_whose_gpu_is_known_to_idle() -> Result<()> {
 }
 
 #[test]
-fn the_work_after_the_checkpoint_is_lost_although_its_log_was_stored_later() -> Result<()> {
+fn goodput_counts_work_after_the_checkpoint_as_lost_despite_a_later_log_file() -> Result<()> {
     let cluster = TestCluster::up()?;
     let command = "cd $TIDEGATE_CHECKPOINT_DIR
         if test -e state; then date -r state +%s.%N; sleep 4; exit; fi

@@ -17,7 +17,7 @@ fn read_lines(cluster: &TestCluster, line: &str) -> Result<Vec<String>> {
 }
 
 #[test]
-fn the_results_of_a_sweep_are_those_of_its_trials() -> Result<()> {
+fn a_sweep_exposes_the_metrics_and_outputs_of_its_trials() -> Result<()> {
     let cluster = TestCluster::up()?;
     let script = "echo $1 > outputs/model; tidegate metric loss=$1 --step 1 --param size=logged; \
                   tidegate metric loss=$1.001 --step 2";
@@ -60,7 +60,7 @@ fn the_results_of_a_sweep_are_those_of_its_trials() -> Result<()> {
 }
 
 #[test]
-fn an_empty_value_gives_no_argument_only_beside_options() -> Result<()> {
+fn an_empty_sweep_value_is_omitted_only_if_its_alternatives_are_options() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("work/count.sh", "printf '<%s>' \"$@\"")?;
     run_line(&cluster, "sweep -n s --cpus 1 -- sh count.sh {--size=(1,*),} {a,}")?.succeeded()?;

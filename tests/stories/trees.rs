@@ -63,7 +63,7 @@ fn a_pipeline_fails_at_its_time_limit_and_stops_its_steps() -> Result<()> {
 }
 
 #[test]
-fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_model() -> Result<()> {
+fn a_retried_pipeline_resumes_at_the_failed_step_and_gets_its_outputs_and_model() -> Result<()> {
     let cluster = server()?;
     let mended = cluster.home().path().join("mended");
     run_stdout(&cluster, "submit --name p-side --wait -- true")?;
@@ -108,7 +108,7 @@ fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_mo
 }
 
 #[test]
-fn the_model_of_a_pipeline_waits_for_its_last_step_and_becomes_the_latest_also_when_reused() -> Result<()> {
+fn a_pipeline_registers_its_model_as_latest_only_on_success_even_if_reused() -> Result<()> {
     let cluster = server()?;
     let run = |name: &str, train: &str, gate: &str| {
         let mut train = step(train, &[]);
@@ -136,7 +136,7 @@ fn the_model_of_a_pipeline_waits_for_its_last_step_and_becomes_the_latest_also_w
 }
 
 #[test]
-fn a_step_that_is_refused_later_fails_its_pipeline_which_cancels_the_others() -> Result<()> {
+fn a_step_refused_after_submission_fails_its_pipeline_and_cancels_other_steps() -> Result<()> {
     let cluster = server()?;
     let pool = "{name: other, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}";
     cluster.apply(pool)?;
@@ -169,7 +169,7 @@ fn a_step_that_is_refused_later_fails_its_pipeline_which_cancels_the_others() ->
 }
 
 #[test]
-fn a_cancel_reaches_the_child_that_the_command_of_a_step_has_submitted() -> Result<()> {
+fn cancelling_a_pipeline_cancels_child_runs_submitted_by_its_steps() -> Result<()> {
     let cluster = server()?;
     let child = cluster.job("command: sleep 600\ncompute: four\nresources: {cpus: 1}\n")?;
     // Without a login, the CLI uses the run's token, which has no rights over siblings or ancestors of that run.
@@ -204,7 +204,7 @@ fn a_cancel_reaches_the_child_that_the_command_of_a_step_has_submitted() -> Resu
 }
 
 #[test]
-fn a_command_that_waits_for_its_child_lends_its_place_or_fails_with_the_reason() -> Result<()> {
+fn a_run_that_waits_for_its_child_lends_its_resources_or_reports_the_deadlock() -> Result<()> {
     let cluster = server()?;
     cluster.apply("{name: other, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}")?;
     run_stdout(&cluster, "workspace set default --max-running 1")?;

@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf};
 use anyhow::{Context, Result, ensure};
 use tidegate_tests::{CommandResult, TestCaller, TestCluster, UnixUser, wait};
 
-use crate::basics::job;
+use crate::runs::job;
 
 const POOL: &str = "{name: small, type: amlcompute, size: Standard_D4s_v3, max_instances: 1}";
 /// Commands that must print the same in a run as in a login shell.
@@ -181,7 +181,7 @@ fn is_notified_to_stop(cluster: &TestCluster, person: &UnixPerson) -> Result<()>
 }
 
 #[test]
-fn a_run_without_its_unix_user_on_the_machine_says_what_to_do() -> Result<()> {
+fn a_run_whose_unix_user_is_missing_on_the_machine_suggests_a_fix() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     cluster.tidegate(["user", "map", "admin", "no-such-user"])?.succeeded()?;

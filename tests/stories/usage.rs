@@ -45,7 +45,7 @@ pub(crate) fn prints(cluster: &TestCluster, command: &[&str], texts: &[&str]) ->
 }
 
 #[test]
-fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
+fn runs_report_resource_usage_and_unused_allocations() -> Result<()> {
     let (cluster, folder) = with_three_gpus()?;
     let here = folder.path().display();
     let file = |name| folder.path().join(name);
@@ -112,7 +112,7 @@ fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
 }
 
 #[test]
-fn every_controller_shows_each_instance_of_a_distributed_run() -> Result<()> {
+fn every_controller_shows_the_usage_of_each_instance_of_a_distributed_run() -> Result<()> {
     let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     let caller = replicas.caller(0);
@@ -146,7 +146,7 @@ fn every_controller_shows_each_instance_of_a_distributed_run() -> Result<()> {
 }
 
 #[test]
-fn earlier_releases_read_the_artifacts_of_a_measured_attempt() -> Result<()> {
+fn earlier_releases_can_decode_artifacts_that_include_usage() -> Result<()> {
     let plain = Artifacts { environment: "conda".to_owned(), ..Artifacts::default() };
     let mut usage = AttemptUsage::default();
     usage.memory_mib.add(Some(7), 1000);

@@ -109,7 +109,7 @@ fn verify(message: &ReceivedMessage) -> Result<()> {
 const SIGNED: &str = "type: webhook\nname: ci\nurl: ${{secrets.url}}/ci\nsigning_key: ${{secrets.key}}\n";
 
 #[test]
-fn webhooks_are_told_what_happens_in_their_workspace() -> Result<()> {
+fn webhooks_receive_the_events_of_their_workspace() -> Result<()> {
     let receiver = WebhookReceiver::start()?;
     let home = TestHome::new()?;
     let file = home.write("server.toml", format!("webhooks.allow = ['{}']\n", receiver.address))?;
@@ -207,7 +207,7 @@ fn try_redirects(cluster: &TestCluster, receiver: &WebhookReceiver) -> Result<()
 }
 
 #[test]
-fn a_message_is_sent_again_with_its_id_after_failures_and_a_killed_leader() -> Result<()> {
+fn a_webhook_is_redelivered_with_the_same_id_after_errors_and_a_failover() -> Result<()> {
     let receiver = WebhookReceiver::start()?;
     let mut cluster = Replicas::create(3)?;
     cluster.configure("webhooks.allow = ['127.0.0.0/8']\n")?;

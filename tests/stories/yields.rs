@@ -28,7 +28,7 @@ fn yield_once(cluster: &TestCluster, name: &str, first: &str) -> Result<()> {
 }
 
 #[test]
-fn a_yield_is_explained_and_stops_counting_once_the_steps_go_on() -> Result<()> {
+fn a_yield_is_explained_and_confirmed_once_training_resumes_its_step_count() -> Result<()> {
     let cluster = TestCluster::up()?;
     yield_once(&cluster, "forgets", "0")?;
     yield_once(&cluster, "loads", "$(cat step || echo 0)")?;

@@ -30,7 +30,7 @@ fn find_kind_checks(code: &str) -> Vec<usize> {
 }
 
 #[test]
-fn questions_about_a_kind_are_told_from_its_uses() {
+fn checks_of_an_asset_kind_are_distinguished_from_other_uses() {
     for question in [
         "if key.kind == AssetKind::MODEL {",
         "kind\n    != Some(&asset::AssetKind::MODEL)",
@@ -49,7 +49,7 @@ fn questions_about_a_kind_are_told_from_its_uses() {
 }
 
 #[test]
-fn no_code_asks_which_kind_of_asset_it_has() {
+fn no_code_branches_on_the_asset_kind() {
     let mut offenders = Vec::new();
     for file in
         tree::files(".rs").iter().filter(|file| file.is_production() && !file.path.ends_with("tests.rs"))

@@ -210,7 +210,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
 ];
 
 #[test]
-fn crates_depend_only_downwards() {
+fn crates_depend_only_on_lower_layers() {
     let mut offenders = Vec::new();
     for package in packages() {
         let Some((_, folder, allowed)) = OURS.iter().find(|(name, _, _)| *name == package.name) else {
@@ -344,7 +344,7 @@ fn the_embedded_scheduler_needs_no_database_and_no_network_by_default() {
 }
 
 #[test]
-fn each_library_is_used_only_by_its_crates() {
+fn each_library_is_used_only_by_its_allowed_crates() {
     let owners: [(&str, &[&str]); 7] = [
         ("anyhow", &["tidegate", "tidegate-machine", "tidegate-tests", "tidegate-bench"]),
         ("actix", &["tidegate-controller", "tidegate-reconcile", "tidegate-worker", "tidegate-gateway"]),
@@ -376,7 +376,7 @@ fn each_library_is_used_only_by_its_crates() {
 }
 
 #[test]
-fn versions_stand_only_in_the_root_manifest() {
+fn dependency_versions_are_declared_only_in_the_root_manifest() {
     let mut offenders = Vec::new();
     for file in tree::files("Cargo.toml").iter().filter(|file| {
         // The fuzz targets are a separate workspace.

@@ -49,13 +49,13 @@ fn source_files_that_documents_name_exist() {
 }
 
 #[test]
-fn the_architecture_is_a_map() {
+fn architecture_md_stays_within_its_size_limit() {
     let bytes = tree::files("ARCHITECTURE.md")[0].text.len();
     assert!(bytes <= 12_000, "ARCHITECTURE.md has {bytes} bytes; move details to a page of docs/design/");
 }
 
 #[test]
-fn every_module_begins_with_its_purpose() {
+fn every_module_starts_with_a_doc_comment() {
     let mut offenders = Vec::new();
     for file in tree::files(".rs") {
         // Test files are exempt, because their names say what they test.

@@ -48,7 +48,7 @@ fn wildcards(file: &File) -> Vec<(usize, &str)> {
 }
 
 #[test]
-fn every_effect_and_input_is_matched_by_name() {
+fn drivers_match_every_effect_and_input_without_wildcards() {
     let mut offenders = Vec::new();
     let mut matches = 0;
     let folders = ["scheduler/src/", "nodes/", "sim/"];
@@ -72,7 +72,7 @@ fn every_effect_and_input_is_matched_by_name() {
 }
 
 #[test]
-fn wildcard_arms_are_found() {
+fn wildcard_match_arms_are_detected() {
     let text = "fn f() {\n    match effect {\n        Effect::A => 1,\n        Effect::B { x } => {\n            match x {\n                \
                 _ => 2,\n            }\n        }\n        other => 3,\n    }\n    match n {\n        _ => 4,\n    }\n}\n";
     let file = File { path: String::new(), text: text.to_owned() };

@@ -23,7 +23,7 @@ fn has_text_as_error(line: &str) -> bool {
 }
 
 #[test]
-fn errors_have_types() {
+fn no_function_uses_a_string_as_its_error_type() {
     assert!(has_text_as_error("fn f() -> Option<Result<(u8, u8), String>> {"));
     assert!(!has_text_as_error("fn f() -> Result<BTreeMap<u8, String>, Fault> {"));
     let mut offenders = Vec::new();
@@ -48,7 +48,7 @@ fn errors_have_types() {
 
 /// In a build of the whole workspace, another crate would turn the feature on.
 #[test]
-fn a_crate_whose_tests_pause_time_asks_for_that_feature() {
+fn crates_whose_tests_pause_time_enable_tokio_test_util() {
     let manifests = tree::files("/Cargo.toml");
     let markers = [concat!("start_", "paused"), concat!("time::", "pause("), concat!("time::", "advance(")];
     let mut offenders = Vec::new();
@@ -67,7 +67,7 @@ fn a_crate_whose_tests_pause_time_asks_for_that_feature() {
 }
 
 #[test]
-fn no_folder_has_35_modules_side_by_side() {
+fn every_directory_has_fewer_than_35_modules() {
     let mut counts = BTreeMap::<String, usize>::new();
     // A module with its own directory is not counted, because it already groups a subject.
     for file in

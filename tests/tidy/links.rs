@@ -44,7 +44,7 @@ fn links_in_documents_lead_to_files_and_headings() {
 }
 
 #[test]
-fn pages_that_the_source_names_exist() {
+fn documentation_pages_referenced_in_source_code_exist() {
     let from = tree::root().join("README.md");
     let mut offenders = Vec::new();
     for file in tree::all() {

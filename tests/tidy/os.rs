@@ -38,7 +38,7 @@ fn renames_after_writing(lines: &[&str]) -> bool {
 }
 
 #[test]
-fn variables_are_named_in_one_module() {
+fn environment_variable_names_are_defined_in_one_module() {
     assert!(
         names_a_variable(&["set(\"TIDEGATE_RUN\", run);"]) && !names_a_variable(&["\"set TIDEGATE_TOKEN\""])
     );
@@ -50,7 +50,7 @@ fn variables_are_named_in_one_module() {
 }
 
 #[test]
-fn files_are_replaced_by_one_writer() {
+fn atomic_file_replacement_is_implemented_only_once() {
     assert!(renames_after_writing(&["fn save() {", "fs::write(&new, text)?;", "fs::rename(&new, path)"]));
     refuse(
         "no code writes a file and renames it by hand",

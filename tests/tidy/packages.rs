@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::{refuse, tree};
 
 #[test]
-fn every_crate_can_be_packed() {
+fn cargo_package_succeeds_for_every_crate() {
     let target = tempfile::tempdir().expect("a temporary directory can be made");
     // Without `--no-verify`, cargo would also build everything again.
     let output = Command::new(env!("CARGO"))

@@ -30,7 +30,7 @@ const FORBIDDEN: [(&str, &str); 22] = [
 ];
 
 #[test]
-fn the_core_is_pure() {
+fn the_scheduler_core_uses_no_clock_io_threads_or_unseeded_randomness() {
     let mut offenders = Vec::new();
     let files = tree::files(".rs").into_iter().filter(|file| file.is_in_core());
     let mut seen = 0;
@@ -53,7 +53,7 @@ fn the_core_is_pure() {
 }
 
 #[test]
-fn one_file_of_the_core_knows_the_command_line() {
+fn only_one_file_of_the_scheduler_core_mentions_cli_commands() {
     let mut offenders = Vec::new();
     let files = tree::files(".rs").into_iter().filter(|file| file.is_in_core());
     for file in files.filter(|file| file.path != "scheduler/types/src/action.rs") {
@@ -70,7 +70,7 @@ fn one_file_of_the_core_knows_the_command_line() {
 /// Raft, QUIC, TLS, actor and SQLite types are named only in the crates listed here. `nodes/server` and `nodes/cli` are
 /// listed for actix because they start the runtime.
 #[test]
-fn each_library_is_named_only_in_its_folders() {
+fn each_library_is_referenced_only_in_its_allowed_directories() {
     let owners: [(&[&str], &[&str]); 4] = [
         (&["raft::", "raft_proto::", "eraftpb::"], &["scheduler/src/consensus/"]),
         // The tests of the embedded scheduler check that it installs no TLS provider.
@@ -123,7 +123,7 @@ fn starts_path(text: &str, name: &str) -> bool {
 }
 
 #[test]
-fn longer_paths_do_not_match() {
+fn a_crate_name_matches_only_at_the_start_of_a_path() {
     assert!(starts_path("use quinn::Endpoint;", "quinn::"));
     assert!(starts_path("(rustls::Error)", "rustls::"));
     assert!(!starts_path("crate::raft::x", "raft::"));

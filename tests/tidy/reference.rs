@@ -10,7 +10,7 @@ const VARIABLES_MARKER: &str =
     "<!-- `make reference` generates the rest of this page from nodes/os/src/env_vars.rs -->";
 
 #[test]
-fn the_reference_has_every_variable() {
+fn the_reference_documents_every_environment_variable() {
     let source = &tree::files("nodes/os/src/env_vars.rs")[0].text;
     let list = source.split("\nnames! {").nth(1).and_then(|rest| rest.split("\n}").next()).unwrap();
     let current = &tree::files("docs/reference/variables.md")[0].text;

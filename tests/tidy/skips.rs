@@ -11,7 +11,7 @@ fn skips_by_itself(line: &str) -> bool {
 }
 
 #[test]
-fn tests_are_skipped_by_one_function() {
+fn all_skipped_tests_are_reported_through_one_function() {
     let mut offenders = Vec::new();
     for file in tree::files(".rs").iter().filter(|file| !file.path.starts_with("tests/skip/")) {
         let found = file.code().filter(|(_, line)| skips_by_itself(line));
@@ -25,7 +25,7 @@ fn tests_are_skipped_by_one_function() {
 }
 
 #[test]
-fn a_skip_of_its_own_is_found() {
+fn ad_hoc_skip_messages_are_detected() {
     assert!(skips_by_itself(concat!("return println!(\"S", "kipping: needs root\");")));
     assert!(skips_by_itself(concat!("    \"skip", "ped: {test}: no file\",")));
     assert!(!skips_by_itself("skipped(test, \"needs root\");"));

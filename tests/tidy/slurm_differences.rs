@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{refuse, tree};
 
 #[test]
-fn each_listed_difference_has_a_case_and_each_differing_case_is_listed() {
+fn documented_slurm_differences_match_the_differing_test_cases() {
     let read = |path: &str| std::fs::read_to_string(tree::root().join(path)).unwrap();
     let (reference, cases) = (read("docs/reference/slurm.md"), read("tests/soak/slurm/cases.txt"));
     let section = reference.split("\n## ").find(|section| section.starts_with("Differences")).unwrap();

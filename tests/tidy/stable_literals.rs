@@ -78,7 +78,7 @@ const LITERALS: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn words_that_programs_read_stay() {
+fn machine_readable_string_literals_stay_stable() {
     let mut missing = Vec::new();
     for (path, literals) in LITERALS {
         let file = tree::files(path).pop();

@@ -33,7 +33,7 @@ def count_ready_nodes(cluster: Cluster) -> int:
     return sum(node["state"] in ("idle", "running") for node in cluster.request("nodes?pool=cheap")["items"])
 
 
-def test_a_training_that_shrinks_and_grows_ends_as_a_steady_one(tmp_path: Path) -> None:
+def test_elastic_training_gives_the_same_result_as_fixed_size_training(tmp_path: Path) -> None:
     # The sizes add the gradients in different orders. In double precision, that is far below the effect of one wrong sample.
     job = {
         **load_example("elastic"),

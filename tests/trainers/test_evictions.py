@@ -73,7 +73,7 @@ def weights(training: Training, example: str) -> list[dict[str, torch.Tensor]]:
 @pytest.mark.parametrize(
     ("example", "nodes"), [("trainer", 1), ("trainer", 2), ("lightning", 1), ("lightning", 2), ("torchrun", 2)]
 )
-def test_an_evicted_training_ends_as_an_undisturbed_one(tmp_path: Path, example: str, nodes: int) -> None:
+def test_evicted_training_gives_the_same_result_as_uninterrupted_training(tmp_path: Path, example: str, nodes: int) -> None:
     with started(tmp_path) as cluster:
         evicted = Training(cluster, "evicted", load_example(example), nodes, [eviction.plan() for eviction in EVICTIONS])
         for attempt, eviction in enumerate(EVICTIONS, 1):

@@ -36,7 +36,7 @@ def assert_undisturbed_result(cluster: Cluster, evicted: Training, job: dict[str
     assert result == (undisturbed.outputs() / "result.json").read_text()
 
 
-def test_keras_is_lost_in_the_middle_of_overwriting_its_backup(tmp_path: Path) -> None:
+def test_keras_resumes_after_an_eviction_while_overwriting_its_backup(tmp_path: Path) -> None:
     job = build_job("keras")
     with started(tmp_path) as cluster:
         evicted = Training(cluster, "evicted", job, 1, [{"paused": 3}])
@@ -57,7 +57,7 @@ def count_completed_trials(database: Path) -> int:
         return connection.execute("select count(*) from trials where state = 'COMPLETE'").fetchone()[0]
 
 
-def test_optuna_is_lost_while_it_commits_to_sqlite(tmp_path: Path) -> None:
+def test_optuna_resumes_after_an_eviction_during_an_sqlite_commit(tmp_path: Path) -> None:
     job = build_job("optuna")
     with started(tmp_path) as cluster:
         evicted = Training(cluster, "evicted", job, 1, [{"paused": 5}])
@@ -68,7 +68,7 @@ def test_optuna_is_lost_while_it_commits_to_sqlite(tmp_path: Path) -> None:
         assert_undisturbed_result(cluster, evicted, job)
 
 
-def test_orbax_loses_one_of_two_nodes_that_share_a_directory(tmp_path: Path) -> None:
+def test_orbax_resumes_after_losing_one_of_two_nodes_with_a_shared_directory(tmp_path: Path) -> None:
     # JAX handles SIGTERM without exiting, so the surviving rank lives until the end of its grace period.
     job = build_job("orbax", checkpoint_store="azureml://datastores/lab/paths/saved", checkpoint_shared=True, grace_period=2)
     (tmp_path / "shared").mkdir()

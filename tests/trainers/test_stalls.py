@@ -62,7 +62,7 @@ def final_goodput(cluster: Cluster, name: str) -> Any:
     [("python", 1, "rank 0"), (f"{TORCHRUN} --nproc_per_node 2", 3, "ranks 0-2")],
     ids=["plain", "launched"],
 )
-def test_a_hanging_rank_is_named_and_the_run_resumes(tmp_path: Path, launcher: str, odd: int, others: str) -> None:
+def test_a_hanging_rank_is_reported_and_the_run_resumes(tmp_path: Path, launcher: str, odd: int, others: str) -> None:
     line = HANGING.read_text().split("# It hangs")[0].count("\n") + 1
     with started(tmp_path) as cluster:
         submit(
@@ -86,7 +86,7 @@ def test_a_hanging_rank_is_named_and_the_run_resumes(tmp_path: Path, launcher: s
         assert goodput["time"]["stalled_seconds"] >= 20 and goodput["time"]["lost_seconds"] > 0
 
 
-def test_quiet_work_raises_no_alarm(tmp_path: Path) -> None:
+def test_healthy_work_without_output_is_not_reported_as_a_stall(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         cluster.cli("config", "set", "workers.stall_after", STALL_SECONDS)
         for name, script in {**HEALTHY, "spins": "train(); compute(24)"}.items():
@@ -94,7 +94,7 @@ def test_quiet_work_raises_no_alarm(tmp_path: Path) -> None:
         assert [name for name in [*HEALTHY, "spins"] if final_goodput(cluster, name)["time"]["stalled_seconds"]] == ["spins"]
 
 
-def test_an_outage_of_the_controller_raises_no_alarm(tmp_path: Path) -> None:
+def test_a_controller_outage_is_not_reported_as_a_stall(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         cluster.cli("config", "set", "workers.stall_after", STALL_SECONDS * 2)
         outage = tmp_path / "outage"

@@ -12,7 +12,7 @@ POOL = {"type": "amlcompute", "name": "turns", "size": "Standard_F2s_v2", "max_i
 PLANS = [{"saved": saved, "paused": saved + 3, "in_save": False} for saved in (10, 20)]
 
 
-def test_a_training_that_has_yielded_twice_ends_as_an_undisturbed_one(tmp_path: Path) -> None:
+def test_training_that_yields_twice_gives_the_same_result_as_uninterrupted_training(tmp_path: Path) -> None:
     job = {**load_example("torchrun"), "compute": "turns"}
     with started(tmp_path) as cluster:
         (tmp_path / "pool.yml").write_text(yaml.safe_dump(POOL))

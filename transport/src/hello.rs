@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_take_the_highest_common_version() {
+    fn both_sides_choose_the_highest_common_protocol_version() {
         for (a, b, expected) in [((1, 3), (2, 5), 3), ((1, 1), (1, 9), 1), ((4, 7), (4, 7), 7)] {
             let a = hello(a.0, a.1);
             let b = hello(b.0, b.1);

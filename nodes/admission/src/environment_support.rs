@@ -76,7 +76,7 @@ mod tests {
     use tidegate_spec::CommandJob;
 
     #[test]
-    fn what_no_node_can_make_is_refused_with_what_to_do() {
+    fn unbuildable_environments_are_refused_with_a_remedy() {
         for (environment, expected) in [
             (json!("azureml:trian"), "no environment trian"),
             (json!({"image": "i", "conda_file": "nope.yml"}), "`nope.yml` was not sent"),

@@ -98,7 +98,7 @@ fn a_grace_period_is_a_duration_of_up_to_a_day() {
 }
 
 #[test]
-fn only_a_job_that_says_continue_survives_silence() {
+fn run_survives_silent_node_only_with_explicit_on_disconnect_continue() {
     let read = |settings| read_one(request(job(json!({"tidegate": settings})))).unwrap();
     let silent = read(json!({}));
     let explicit = read(json!({"on_disconnect": "continue"}));
@@ -151,7 +151,7 @@ fn a_job_with_a_size_or_tier_but_no_pool_is_serverless() {
 }
 
 #[test]
-fn the_name_is_not_part_of_the_body() {
+fn run_name_is_not_stored_in_the_job_body() {
     let named = read_one(request(job(json!({"name": "one"})))).unwrap().submit;
     let other = read_one(SubmitRequest { name: Some("two".into()), ..request(job(json!({"name": "one"}))) })
         .unwrap()
@@ -166,7 +166,7 @@ fn the_name_is_not_part_of_the_body() {
 }
 
 #[test]
-fn only_content_addresses_are_accepted() {
+fn code_and_input_paths_must_be_content_addresses() {
     let tree = format!("tree:{}", Digest::of(b"t"));
     let blob = format!("blob:{}", Digest::of(b"b"));
     let extra = json!({"code": tree, "inputs": {"data": {"path": blob}, "rate": 0.1}});
@@ -186,7 +186,7 @@ fn only_content_addresses_are_accepted() {
 }
 
 #[test]
-fn unsupported_jobs_are_refused_with_the_wrong_key() {
+fn unsupported_job_errors_name_the_offending_key() {
     for (extra, key, is_unsupported) in [
         (json!({"resources": {"locations": ["westus"]}}), "job.resources.locations", true),
         (json!({"resources": {"max_instance_count": 20_000}}), "job.resources.max_instance_count", false),

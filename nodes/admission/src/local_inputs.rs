@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn only_addresses_in_the_table_have_local_content() {
+    fn only_inputs_in_the_mirror_table_resolve_to_local_paths() {
         let table = outside(&[
             ("https://h/", "/srv/"),
             ("azureml:d@latest", "file:///d"),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_keeps_the_name_of_its_address() {
+    fn mirrored_file_takes_its_name_from_the_url() {
         let name = |address: &str| file_name(address, Path::new("/srv/copy.csv"));
         assert_eq!(name("https://h/datasets/iris.csv?sv=1"), "iris.csv");
         assert_eq!(

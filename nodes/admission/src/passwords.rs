@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_that_may_be_in_the_code_too_gets_a_warning() {
+    fn plaintext_index_password_warns_if_the_job_uploads_code() {
         let job = |password| {
             let environment = json!({"conda_file": format!("https://ann:{password}@index/")});
             CommandJob::from_json(&json!({"command": "x", "code": "c", "environment": environment})).unwrap()

@@ -51,7 +51,7 @@ fn query_tag(registry: &str, tag: &str, login: Option<&str>) -> TagResponse {
 }
 
 #[test]
-fn a_login_is_exchanged_for_a_token() {
+fn registry_credentials_are_exchanged_for_a_token() {
     let registry = registry("127.0.0.1");
     assert!(
         matches!(query_tag(&registry, "1", Some("ada:secret\n")), TagResponse::Digest(digest) if digest == DIGEST)
@@ -62,7 +62,7 @@ fn a_login_is_exchanged_for_a_token() {
 }
 
 #[test]
-fn a_login_is_not_sent_to_another_host_without_encryption() {
+fn registry_credentials_are_not_sent_to_another_host_over_http() {
     let response = query_tag(&registry("localhost"), "1", Some("ada:secret"));
     assert!(
         matches!(&response, TagResponse::Unknown(why) if matches!(**why, RegistryError::IssuerForbidden)),

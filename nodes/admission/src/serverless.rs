@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_gpu_needs_a_size_with_a_whole_one() {
+    fn fractional_gpu_request_needs_a_vm_size_with_a_full_gpu() {
         let sizes = list_offered(1, 1024, 500);
         assert!(sizes.iter().all(|size| size.capacity.gpu_milli >= 1000));
         assert!(list_offered(10_000, 1, 0).is_empty());

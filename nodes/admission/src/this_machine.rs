@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_node_is_not_this_machine_while_there_is_another_pool() {
+    fn whole_node_runs_prefer_another_pool_over_the_local_machine() {
         let capacity = Resources { vcpu: 2, memory_mib: 4096, gpu_milli: 0 };
         let machine = || pool(THIS_MACHINE, THIS_MACHINE, capacity, 1);
         let chosen = |commands| in_place_of_this_machine(&state(commands), DEFAULT_WORKSPACE);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_only_the_default_pool_can_hold_goes_there() {
+    fn run_too_large_for_the_local_machine_uses_the_default_pool() {
         let amount = |vcpu, gib: u64| Resources { vcpu, memory_mib: gib << 10, gpu_milli: 0 };
         let commands = vec![
             pool("default", "Standard_D2s_v5", amount(2, 8), 4),

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_written_as_the_manual_shows_them() {
+    fn exec_messages_serialize_as_documented() {
         let size = TerminalSize { rows: 24, columns: 80 };
         let terminal = Some(ExecTerminal { name: "xterm".into(), size });
         for (message, text) in [

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_description_has_its_default_and_no_links() {
+    fn schema_descriptions_include_defaults_and_strip_links() {
         let job = json!(Job::schema());
         let expected = json!({
             "$ref": "#/components/schemas/JobEnvironment",

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_one_word_and_must_be_complete() {
+    fn join_token_is_shell_safe_and_rejects_truncation() {
         let servers = vec!["https://10.0.0.1:8770".to_owned(), "https://ctl:8770".to_owned()];
         let token = JoinTokenText { servers, authority: [200; 32], secret: [7; 32] };
         let text = token.encode().unwrap();

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_formatted_and_parsed_back() {
+    fn timestamps_round_trip_through_text() {
         let moment = Timestamp::of(WallMicros(1_900_000_000_123_456)).unwrap();
         assert_eq!(moment.0, "2030-03-17T17:46:40.123Z");
         assert_eq!(format_wall(WallMicros(1_900_000_000_670_000)), "2030-03-17T17:46:40.670Z");

@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_given_address_is_served_after_the_first_controller_was_removed() {
+    fn http_address_applies_to_next_controller_if_the_first_was_removed() {
         let folder = tempfile::tempdir().unwrap();
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let mut file = ClusterFile::create(folder.path(), 3, address(0)).unwrap();

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_arrives_as_it_was() {
+    fn folder_copy_preserves_contents_modes_and_symlinks() {
         let temp = tempfile::tempdir().unwrap();
         let from = temp.path().join("from");
         fs::create_dir_all(from.join("a/b")).unwrap();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_replaces_another_only_once_it_is_whole() {
+    fn interrupted_copy_does_not_replace_the_target_file() {
         let temp = tempfile::tempdir().unwrap();
         let from = temp.path().join("from");
         let to = temp.path().join("to");

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_and_mistakes_are_answered_with_examples() {
+    fn durations_parse_and_errors_show_examples() {
         for (text, seconds) in
             [("0s", 0), ("90", 90), ("45m", 2700), ("1h30m", 5400), ("2d", 172_800), ("1-00:01:00", 86_460)]
         {

@@ -261,7 +261,7 @@ mod tests {
     use tidegate_store::{FolderTree, TreeError};
 
     #[test]
-    fn a_repeated_cause_is_left_out() {
+    fn duplicate_error_cause_is_omitted() {
         let error = FolderTree::decode(b"x")
             .map(drop)
             .map_err(|source: TreeError| tidegate_store::ScanError::Tree { folder: "code".into(), source });

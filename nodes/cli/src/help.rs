@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn each_help_fits_a_screen_and_has_an_example() {
+    fn brief_help_fits_one_screen_and_has_an_example() {
         for command in with_descendants(&build_documented()) {
             let help = in_80_columns(command, HelpDetail::Brief);
             assert!(
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn each_example_is_accepted() {
+    fn all_help_examples_parse() {
         let mut parser = args::program();
         for command in with_descendants(&build_documented()) {
             let (examples, _) = pages::examples_and_notes(command);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn the_full_help_describes_what_the_brief_one_only_names() {
+    fn full_help_describes_options_that_brief_help_only_lists() {
         let program = build_documented();
         let submit = program.find_subcommand("submit").unwrap();
         let [brief, full] = [HelpDetail::Brief, HelpDetail::Full].map(|detail| in_80_columns(submit, detail));

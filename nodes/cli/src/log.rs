@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tail_begins_at_a_line() {
+    fn log_tail_starts_at_a_line_boundary() {
         let tail = |text: &'static str, lines| &text[tail_start(text.as_bytes(), lines)..];
         assert_eq!([tail("a\nb\nc\n", 2), tail("a\nb\nc", 2), tail("a\nb", 5)], ["b\nc\n", "b\nc", "a\nb"]);
         assert_eq!([tail("a\n\n", 1), tail("", 1), tail("a\nb\n", 0)], ["\n", "", ""]);

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_name_or_reason_of_an_answer_begins_a_line() {
+    fn newlines_in_server_response_fields_are_escaped() {
         let with = |line: &str, result: &str| serde_json::json!({"notes": [line], "reasons": [{"text": line}], "result": result, "job": {"command": "a\nb"}});
         let mut value = with("a\nb", "a\nb");
         escape_response(&mut value, "");
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn control_characters_are_shown_as_codes() {
+    fn control_characters_are_escaped() {
         assert_eq!(one_line("a\x1b[2Jb\r\n\u{202e}c\u{9b}"), "a\\u{1b}[2Jb\\r\\n\\u{202e}c\\u{9b}");
         assert_eq!(lines("a\n\tb\x07"), "a\n\tb\\u{7}");
         assert!(matches!(lines("café 東京 👩‍🔬\n"), Cow::Borrowed(_)));

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closed_reader_is_noticed_without_writing() {
+    fn closed_pipe_is_detected_without_writing() {
         let (reader, writer) = io::pipe().unwrap();
         let watch = std::thread::spawn(move || wait_until_closed(&writer));
         drop(reader);

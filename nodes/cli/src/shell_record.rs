@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_survives_in_properties() {
+    fn shell_record_round_trips_through_properties() {
         let environment = Some(UnusedEnvironment { path: "/lab".into(), suggestion: "active".into() });
         for record in [ShellRecord::default(), ShellRecord { environment, ..build_record() }] {
             assert_eq!(ShellRecord::from_properties(&record.to_properties().into_iter().collect()), record);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_gets_the_remedy_for_the_path_that_its_log_names() {
+    fn failure_hint_covers_the_missing_path_named_in_the_log() {
         for (log, remedy) in [
             ("No such file or directory: 'data/train.csv'", "`--include data`"),
             ("no directory '/srv/runs/7/wd/data'", "`--include data`"),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_remedy_covers_the_neighbours_of_a_missing_file() {
+    fn failure_hint_includes_siblings_of_a_missing_file() {
         let missing = ["images/*", "tables/test.csv", "tables/train.csv"].map(str::to_owned).into();
         let record = ShellRecord { environment: None, missing };
         for (log, remedy) in [
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_that_a_log_does_not_name_are_only_a_possible_cause() {
+    fn paths_absent_from_the_log_are_reported_as_a_possible_cause() {
         let lines =
             build_record().explain_failure("torch/utils/data/loader.py\n logits = f(data)\n metadata/x");
         assert_eq!(lines.len(), 2);

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_are_cleaned_and_cut_to_the_terminal() {
+    fn cells_are_escaped_and_truncated_to_the_terminal_width() {
         let row = || ["brisk_pelican_0f3k9tq2vx".to_owned(), "x".repeat(10_000), "a\nb\x1b[2J".to_owned()];
         let shown = table_within(["NAME", "COMMAND", "POOL"], [row()], Some(80));
         let lines: Vec<&str> = shown.lines().collect();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_left_out_and_names_stay_whole() {
+    fn narrow_table_hides_columns_instead_of_truncating_names() {
         let name = "n".repeat(50);
         let experiment = "e".repeat(40);
         let row =

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_is_printed_once_until_it_changes() {
+    fn wait_reason_is_printed_again_only_when_it_changes() {
         let mut reported = ReportedReason::default();
         let mut next = |state: &str, reason: &str, starts_in, waited| {
             reported.next(

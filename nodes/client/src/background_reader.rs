@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_arrives_whole_with_its_end_or_error() {
+    fn background_reader_delivers_all_bytes_then_eof_or_error() {
         let whole: Vec<u8> = (0..100_000_u32).map(|at| (at % 251) as u8).collect();
         let mut received = Vec::new();
         for chunk in read_in_background(io::Cursor::new(whole.clone())) {

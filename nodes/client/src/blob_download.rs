@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn another_controller_continues_a_download() {
+    fn interrupted_download_resumes_on_another_controller() {
         let rest = "HTTP/1.1 206 Partial Content\r\ncontent-length: 5\r\n\r\nworld";
         let (text, request) = read_from(rest);
         assert_eq!(text.unwrap(), "helloworld");
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found_in_a_resumed_download() {
+    fn resumed_download_detects_corruption() {
         let (text, _) = read_from("HTTP/1.1 206 Partial Content\r\ncontent-length: 5\r\n\r\nw0rld");
         assert_eq!(text.unwrap_err().kind(), io::ErrorKind::InvalidData);
     }

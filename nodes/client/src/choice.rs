@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_is_stronger_than_the_variable_of_the_other() {
+    fn server_and_context_flags_override_each_others_env_vars() {
         let choose = |variables: &[&str]| {
             let is_variable = |name: &str, _: &str| variables.contains(&name);
             apply_precedence(Some("http://h:1"), Some("lab"), is_variable).ok()

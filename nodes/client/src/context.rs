@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn contexts_are_found_by_any_server_and_the_last_is_current() {
+    fn context_is_found_by_any_server_url_and_last_written_is_current() {
         let folder = tempfile::tempdir().unwrap();
         let contexts = Contexts(folder.path().join("a/contexts"));
         assert!(contexts.current().unwrap().is_none());
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_server_gives_way_to_the_last_one_that_answers() {
+    fn stopped_server_is_replaced_by_the_newest_reachable_context() {
         let folder = tempfile::tempdir().unwrap();
         let contexts = Contexts(folder.path().to_owned());
         let [old, dead, recent, stopped] = ["http://h:1", "http://h:2", "http://h:3", "http://h:4"];
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_on_other_machines_has_a_name_and_a_ca_and_can_be_forgotten() {
+    fn remote_context_stores_name_and_ca_and_can_be_deleted() {
         let folder = tempfile::tempdir().unwrap();
         let contexts = Contexts(folder.path().to_owned());
         let named = Some("lab".to_owned());
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewed_ca_replaces_only_the_known_one() {
+    fn replace_ca_updates_only_the_expected_fingerprint() {
         let folder = tempfile::tempdir().unwrap();
         let contexts = Contexts(folder.path().to_owned());
         let known = Context { fingerprint: Some([1; 32]), ..context(&["https://h:1"]) };
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_context_is_reported() {
+    fn corrupt_context_file_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let contexts = Contexts(folder.path().to_owned());
         let path = contexts.write(&context(&["http://h"])).unwrap();

@@ -22,7 +22,7 @@ mod tests {
     use tidegate_transport::tls::Fingerprint;
 
     #[test]
-    fn fingerprints_are_read_as_they_are_printed() {
+    fn fingerprints_round_trip_through_text() {
         let bytes: [u8; 32] = std::array::from_fn(|at| at as u8 * 7);
         let plain = Fingerprint(bytes).to_string();
         let pairs: Vec<&str> = (0..32).map(|at| &plain[2 * at..2 * at + 2]).collect();

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shown_attempt_is_recognised_by_the_count() {
+    fn attempt_count_decides_whether_the_log_is_of_the_same_attempt() {
         for (before, now, same) in
             [(0, 0, true), (0, 1, true), (1, 1, true), (1, 2, false), (3, 3, true), (0, 2, false)]
         {

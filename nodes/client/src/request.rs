@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_keeps_its_idempotency_key_and_a_read_has_none() {
+    fn writes_keep_their_idempotency_key_and_reads_have_none() {
         let query = [("a", "x&y".to_owned()), ("b", "2".to_owned())];
         let change = ApiRequest::new(Method::POST, "/runs", &query);
         let heads =
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_can_be_sent_again_and_its_read_error_is_kept() {
+    fn request_body_can_be_resent_and_keeps_its_read_error() {
         let sent = RequestBody::json(&serde_json::json!({"a": 1})).unwrap();
         for _ in 0..2 {
             assert_eq!(io::read_to_string(sent.open().unwrap()).unwrap(), "{\"a\":1}");
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_is_shorter_than_announced_fails() {
+    fn body_shorter_than_its_content_length_fails() {
         let mut source = RequestBody::bytes(5, || Ok(Box::new(Cursor::new("abc")))).open().unwrap();
         assert_eq!(io::read_to_string(&mut source).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
         assert!(source.failure().is_some());

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_follows_each_round_of_servers() {
+    fn retry_pauses_after_each_round_of_servers() {
         let mut retry = RetryState::new(3, RETRY_TIMEOUT, false);
         let pauses: Vec<RetryStep> = (0..7).map(|_| retry.on_failure_at(ms(100), false)).collect();
         let try_next = |pause| RetryStep::TryNext { pause: ms(pause), notify: false };
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_user_is_notified_once_and_retries_end() {
+    fn retry_notifies_once_and_eventually_gives_up() {
         let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
         let notified = |retry: &mut RetryState, at| {
             matches!(retry.on_failure_at(ms(at), false), RetryStep::TryNext { notify: true, .. })
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_connections_are_reported_at_once_and_end_the_request_soon() {
+    fn refused_connections_notify_immediately_and_give_up_early() {
         let steps = |were_running| {
             let mut retry = RetryState::new(2, RETRY_TIMEOUT, were_running);
             let mut at = |at| match retry.on_failure_at(at, true) {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn without_retries_every_server_is_asked_once() {
+    fn each_server_is_tried_once_when_retries_are_disabled() {
         let mut retry = RetryState::new(3, Duration::ZERO, false);
         assert!(matches!(retry.on_failure_at(ms(1), false), RetryStep::TryNext { .. }));
         assert!(matches!(retry.on_failure_at(ms(2), false), RetryStep::TryNext { .. }));
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn all_servers_are_asked_even_after_the_timeout() {
+    fn all_servers_are_tried_even_after_the_timeout() {
         let mut retry = RetryState::new(3, RETRY_TIMEOUT, false);
         for _ in 0..2 {
             let step = retry.on_failure_at(2 * RETRY_TIMEOUT, false);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_timeout_counts_from_the_last_progress() {
+    fn retry_timeout_restarts_on_progress() {
         let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
         let started_at = retry.since;
         retry.record_upload(100, started_at + ms(100));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_timeout_grows_with_each_round() {
+    fn response_timeout_grows_with_each_round() {
         assert_eq!(RetryState::new(1, RETRY_TIMEOUT, false).response_timeout(), None);
         assert_eq!(RetryState::new(1, RETRY_TIMEOUT, false).upload_timeout(), None);
         let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);

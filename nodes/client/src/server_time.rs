@@ -27,7 +27,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn dates_of_http_are_read() {
+    fn http_dates_are_parsed() {
         let date = parse("Sun, 06 Nov 1994 08:49:37 GMT").unwrap();
         assert_eq!(date, SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_777));
         assert_eq!(parse("yesterday"), None);

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_command_knows_the_other_controllers_and_begins_with_the_one_that_answered() {
+    fn learned_controllers_and_last_responder_persist_across_commands() {
         let folder = tempfile::tempdir().unwrap();
         let next = || Servers::parse("https://a:1").unwrap().with_memory(folder.path().join("known"), true);
         let first = next();
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_take_turns_and_two_threads_switch_once() {
+    fn servers_rotate_and_concurrent_failovers_advance_only_once() {
         let servers = Servers::parse("a:1,b:2,c:3").unwrap();
         let mut tried = Vec::new();
         for _ in 0..4 {

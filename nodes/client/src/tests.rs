@@ -140,7 +140,7 @@ fn client(servers: &[&str]) -> Client {
 }
 
 #[test]
-fn a_change_is_sent_to_the_next_server_with_the_same_key() {
+fn write_fails_over_with_the_same_idempotency_key() {
     let (busy, at_busy) = server(ServerBehaviour::Busy);
     let (broken, at_broken) = server(ServerBehaviour::BreakOff);
     let (good, at_good) = server(ServerBehaviour::Respond("7"));
@@ -159,7 +159,7 @@ fn a_change_is_sent_to_the_next_server_with_the_same_key() {
 }
 
 #[test]
-fn the_only_server_is_asked_once_more_if_it_closes_without_an_answer() {
+fn single_server_is_retried_once_if_it_closes_without_a_response() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = client(&[&format!("http://{}", listener.local_addr().unwrap())]);
     let serving = std::thread::spawn(move || {
@@ -175,7 +175,7 @@ fn the_only_server_is_asked_once_more_if_it_closes_without_an_answer() {
 }
 
 #[test]
-fn a_proxy_whose_controller_is_down_is_replaced_by_the_next_server() {
+fn client_fails_over_from_a_proxy_whose_controller_is_down() {
     let (good, _at_good) = server(ServerBehaviour::Respond("7"));
     for status in ["502 Bad Gateway", "503 Service Unavailable", "504 Gateway Timeout"] {
         let (proxy, _at_proxy) = server(ServerBehaviour::WebPage(status));
@@ -189,7 +189,7 @@ fn a_proxy_whose_controller_is_down_is_replaced_by_the_next_server() {
 }
 
 #[test]
-fn a_hanging_server_is_replaced_by_the_next() {
+fn client_fails_over_from_a_hanging_server() {
     let (hangs, _at_hangs) = server(ServerBehaviour::Hang);
     let (good, _at_good) = server(ServerBehaviour::Respond("[1]"));
     let got: Vec<u32> = client(&[&hangs, &good]).get("/x", &[]).unwrap();
@@ -197,7 +197,7 @@ fn a_hanging_server_is_replaced_by_the_next() {
 }
 
 #[test]
-fn an_upload_is_repeated_from_its_first_byte() {
+fn retried_upload_restarts_from_the_first_byte() {
     let (busy, at_busy) = server(ServerBehaviour::Busy);
     let (good, at_good) = server(ServerBehaviour::Respond(""));
     let open = || Ok(OpenedBody { bytes: Box::new(Cursor::new("content")), offset: None });
@@ -206,7 +206,7 @@ fn an_upload_is_repeated_from_its_first_byte() {
 }
 
 #[test]
-fn retries_end_and_final_errors_are_returned_at_once() {
+fn retries_time_out_and_permanent_errors_return_immediately() {
     let failure = client(&[&nowhere(), &nowhere()]).without_retries().get::<u32>("/x", &[]).unwrap_err();
     assert!(matches!(failure, ClientError::Unreachable { .. }));
     assert!(failure.to_string().contains("no controller answers at http://"), "{failure}");
@@ -239,7 +239,7 @@ fn retries_end_and_final_errors_are_returned_at_once() {
 }
 
 #[test]
-fn servers_that_do_not_run_end_a_command_soon() {
+fn request_fails_fast_when_no_server_is_running() {
     let since = Instant::now();
     let dead = client(&[&nowhere(), &nowhere(), &nowhere()]);
     let failure = dead.get::<u32>("/x", &[]).unwrap_err();
@@ -256,7 +256,7 @@ fn servers_that_do_not_run_end_a_command_soon() {
 }
 
 #[test]
-fn an_upload_moves_on_from_a_full_disk() {
+fn upload_fails_over_from_a_server_with_a_full_disk() {
     let (full, _at_full) = server(ServerBehaviour::NoSpace);
     let (good, _at_good) = server(ServerBehaviour::Respond(""));
     let open = || Ok(OpenedBody { bytes: Box::new(Cursor::new("content")), offset: None });
@@ -269,14 +269,14 @@ fn an_upload_moves_on_from_a_full_disk() {
 }
 
 #[test]
-fn an_earlier_release_lists_runs_without_details() {
+fn run_list_retries_without_details_on_an_older_server() {
     let (earlier, _came) = server(ServerBehaviour::WithoutDetails);
     let which = RunSelection { details: true, ..Default::default() };
     assert!(client(&[&earlier]).runs(&which, 1, None).unwrap().items.is_empty());
 }
 
 #[test]
-fn an_answer_of_another_program_is_reported() {
+fn response_from_a_non_tidegate_server_is_reported() {
     let (stranger, _came) = server(ServerBehaviour::Respond("<html>"));
     let failure = client(&[&stranger]).get::<u32>("/x", &[]).unwrap_err();
     assert!(
@@ -287,7 +287,7 @@ fn an_answer_of_another_program_is_reported() {
 }
 
 #[test]
-fn servers_with_https_are_used_like_others() {
+fn https_servers_work_like_http_servers() {
     let ca = ClusterCa::create("c1").unwrap();
     let trusting = |servers: &[&str]| {
         let servers: Vec<String> = servers.iter().map(|server| with_https(server, &ca)).collect();
@@ -306,7 +306,7 @@ fn servers_with_https_are_used_like_others() {
 }
 
 #[test]
-fn a_server_of_another_cluster_ends_the_request_at_once() {
+fn server_of_another_cluster_fails_the_request_immediately() {
     let [ours, other] = [(); 2].map(|()| ClusterCa::create("c1").unwrap());
     let (good, received) = server(ServerBehaviour::Respond("7"));
     let [one, two] = [(); 2].map(|()| with_https(&good, &other));

@@ -343,7 +343,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_vm_that_is_deleted_between_the_two_lists_is_not_live() {
+    fn failed_vm_deleted_between_two_listings_is_not_live() {
         let vm = |state: &str| json!({"properties": {"provisioningState": state}});
         assert_eq!(state(&vm("Failed"), None), None);
         assert_eq!(state(&vm("Failed"), Some(&json!([]))), Some(VmState::Leftover));

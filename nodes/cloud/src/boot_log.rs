@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_output_of_the_last_step_is_found_between_boot_and_shutdown() {
+    fn boot_log_excerpt_has_the_output_of_the_last_step() {
         let excerpt = |console: &str| boot_log_excerpt(&plain(console));
         let units = "[\u{1b}[0;32m  OK  \u{1b}[0m] Stopped cron.service.\r\n".repeat(99);
         for prefix in ["", "[   12.345678] cloud-init[567]: "] {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn long_output_does_not_push_out_the_step() {
+    fn boot_log_excerpt_keeps_the_step_name_despite_long_output() {
         let output = format!("{}\n", "é".repeat(5000)).repeat(20);
         let excerpt = boot_log_excerpt(&format!("tidegate: starting setup\n{output}"));
         assert!(excerpt.starts_with("tidegate: starting setup\né") && excerpt.chars().count() < MAX_CHARS);

@@ -138,14 +138,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_ends_at_the_next_heading() {
+    fn credentials_profile_ends_at_the_next_section_header() {
         let file = "[default]\r\nregion = a\r\n[profile lab]\r\nAWS_ACCESS_KEY_ID = x=y\r\n\r\n[lab2]\r\nregion=b\r\n";
         assert_eq!(section(file, "lab"), [("aws_access_key_id".to_owned(), "x=y".to_owned())]);
         assert_eq!(section(file, "none"), []);
     }
 
     #[test]
-    fn keys_that_all_can_read_are_refused_without_being_shown() {
+    fn world_readable_keys_are_rejected_without_being_printed() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), "hunter2").unwrap();
         assert!(!from_file(file.path()).unwrap_err().message.contains("hunter2"));

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_an_image_tells_its_glibc() {
+    fn glibc_version_is_inferred_from_the_image_name() {
         for (name, glibc) in [
             ("microsoft-dsvm:ubuntu-hpc:2204:22.04.2024041701", Some(35)),
             ("Canonical:ubuntu-24_04-lts:server:24.04.202604120", Some(39)),
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     #[cfg(target_env = "gnu")]
-    fn a_program_tells_the_glibc_that_it_needs() {
+    fn required_glibc_version_is_read_from_the_executable() {
         assert!(
             read_required_version(&std::env::current_exe().unwrap())
                 .is_some_and(|glibc| (17..99).contains(&glibc))

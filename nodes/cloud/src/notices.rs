@@ -115,7 +115,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_an_event_that_ends_this_vm_is_a_notice() {
+    fn only_events_that_terminate_this_vm_are_eviction_notices() {
         let end = |kind: &str, vm: &str, time: &str| {
             let event = json!({"EventType": kind, "Resources": [vm], "NotBefore": time});
             azure_end(&json!({"Events": [event]}), "ours").map(|end| end.map(OffsetDateTime::unix_timestamp))

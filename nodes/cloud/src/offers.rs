@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_replaces_all_prices_or_is_refused_by_its_line() {
+    fn price_file_replaces_all_prices_and_errors_name_the_line() {
         let size = VmSize {
             name: "m5.large".into(),
             family: "f".into(),

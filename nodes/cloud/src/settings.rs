@@ -368,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_account_is_refused_by_the_key_that_is_wrong() {
+    fn invalid_account_settings_error_names_the_key() {
         let check = |name: &str, text: &str| toml::from_str::<AccountSettings>(text).unwrap().check(name);
         let ec2 = "kind = 'ec2'\nregion = 'us-east-1'\ncredentials = 'machine'\n";
         check("aws", ec2).unwrap();

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_on_kubernetes_may_have_a_long_prefix_but_no_empty_part() {
+    fn kubernetes_tag_key_allows_a_long_prefix_but_no_empty_part() {
         let account: AccountSettings = toml::from_str("kind = 'kubernetes'").unwrap();
         let accepts = |key: &str| account.check_tags(&[(key.to_owned(), "x".to_owned())].into()).is_ok();
         assert!(accepts("team"));

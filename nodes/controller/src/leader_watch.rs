@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waiting_for_a_leader_ends_in_time() {
+    async fn waiting_for_a_leader_times_out() {
         let (_sender, mut leader_watch) = leader_watch(leadership(None, false));
         let started = Instant::now();
         leader_watch.current();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_leader_is_tried_at_once_and_a_long_answer_restarts_the_time_out() {
+    async fn a_new_leader_is_tried_immediately_and_a_slow_response_resets_the_timeout() {
         let (sender, mut leader_watch) = leader_watch(leadership(None, false));
         sender.send_replace(leadership(Some(2), false));
         let started = Instant::now();

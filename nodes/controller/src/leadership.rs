@@ -62,7 +62,7 @@ mod tests {
         Leadership { own: ControllerId(1), leader: Some(ControllerId(1)), leading: true, term: 1 };
 
     #[tokio::test(start_paused = true)]
-    async fn an_abandoned_transfer_is_started_again() {
+    async fn an_abandoned_leadership_transfer_is_restarted() {
         let (sender, leadership) = watch::channel(LEADING);
         let attempts = Cell::new(0);
         let succeed_at_third_attempt = || {
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_transfer_fails_if_the_successor_never_catches_up() {
+    async fn a_leadership_transfer_fails_if_the_successor_never_catches_up() {
         let (_sender, leadership) = watch::channel(LEADING);
         assert!(!transfer(leadership, || {}).await);
     }

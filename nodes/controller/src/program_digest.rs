@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_read_once() {
+    fn the_program_digest_is_computed_only_once() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("program");
         assert!(compute_program_digest(&path).is_err());

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_rises_with_the_machine_version_and_never_falls() {
+    fn the_format_version_follows_the_state_machine_version_and_never_decreases() {
         let folder = tempfile::tempdir().unwrap();
         let mut format = Format::open(folder.path()).unwrap();
         format.raise_to(version::FIRST).unwrap();

@@ -173,7 +173,7 @@ mod tests {
     use tidegate_scheduler::time::Millis;
 
     #[tokio::test]
-    async fn the_reasons_of_the_core_get_the_words_of_this_crate() -> Result<(), BoxError> {
+    async fn core_messages_are_reworded_in_the_terms_of_the_embedded_api() -> Result<(), BoxError> {
         let pool = || WorkPool::new("default", 1).preemption(Preemption::Bands);
         let hangs = |(): (), _| std::future::pending::<Result<(), BoxError>>();
         let scheduler = Scheduler::in_memory().function("hangs", hangs).pool(pool()).start().await?;

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[actix_web::test]
-    async fn a_byte_a_second_is_too_slow_and_a_slow_line_is_not() {
+    async fn a_body_at_one_byte_per_second_times_out_but_a_slow_link_does_not() {
         tokio::time::pause();
         let started = Instant::now();
         let last =

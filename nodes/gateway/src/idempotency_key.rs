@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_keeps_its_key_or_gets_one() {
+    fn a_write_request_keeps_its_idempotency_key_or_gets_a_new_one() {
         let mut given = headers(&["mine"]);
         ensure(&Method::POST, &mut given).unwrap();
         assert_eq!(read(&given).unwrap(), Some(IdempotencyKey::of(b"mine")));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_keys_are_refused() {
+    fn invalid_idempotency_keys_are_refused() {
         for wrong in [&["a", "b"][..], &[""], &["a b"], &["a\tb"], &["x".repeat(256).as_str()]] {
             assert_eq!(ensure(&Method::PUT, &mut headers(wrong)).unwrap_err().status, 400, "{wrong:?}");
         }
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_always_gives_the_same_run_names() {
+    fn an_idempotency_key_always_yields_the_same_run_names() {
         let one = IdempotencyKey::of(b"one");
         let two = IdempotencyKey::of(b"two");
         assert_eq!(one.run_name(0), IdempotencyKey::of(b"one").run_name(0));

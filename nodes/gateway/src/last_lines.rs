@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn last_lines_are_those_of_tail() {
+    fn last_lines_match_the_output_of_tail() {
         let log = b"one\ntwo\n\nfour";
         let found = |lines, end| String::from_utf8_lossy(last(log, lines, end)).into_owned();
         assert_eq!(

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_come_back_from_their_text() {
+    fn log_positions_round_trip_through_text() {
         let mut position = OutputPosition::default();
         assert_eq!(position.to_string(), "-,-");
         position.set(LogStream::Stderr, (Fence(u64::MAX), 7));

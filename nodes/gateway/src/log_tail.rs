@@ -404,7 +404,7 @@ mod tests {
     use tidegate_store::Digest;
 
     #[test]
-    fn a_stored_log_continues_at_the_exact_byte() {
+    fn a_stored_log_resumes_at_the_exact_byte() {
         let complete = StoredLog { digest: Digest::of(b""), kept: 100, written: 100 };
         assert_eq!([0, 40, 100, 120].map(|sent| resume_at(&complete, sent)), [0, 40, 100, 100]);
         // Only 30 of 100 bytes are kept, so the position is counted from the end.

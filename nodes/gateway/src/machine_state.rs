@@ -42,7 +42,7 @@ mod tests {
     use tidegate_scheduler::ids::ContentId;
 
     #[test]
-    fn a_state_says_what_to_do() {
+    fn an_unusable_machines_state_includes_the_cause_and_the_remedy() {
         let machine = MachineNode {
             name: "gpu1".into(),
             key: ContentId([0; 32]),

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn arrays_are_not_taken_for_objects() {
+    fn json_arrays_are_not_accepted_as_objects() {
         let error = read::<WorkspaceLimits>(&json!([7, 9])).unwrap_err();
         assert!(error.contains("sequence, expected struct WorkspaceLimits"), "{error}");
         for allowance in [json!([1, 2, 3, 4]), json!({"nominal": 1, "budget": [5, "day"]})] {
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_read_as_plain_serde_reads_them() {
+    fn objects_deserialize_as_with_plain_serde() {
         let quota = json!({"limit": null, "allowance": {"nominal": 1, "weight": 2, "budget": {"vcpu_hours": 5, "period": "day"}}});
         assert_eq!(
             read::<QuotaPut>(&quota),

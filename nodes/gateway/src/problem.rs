@@ -547,7 +547,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_has_its_kind_key_and_remedy() {
+    fn a_problem_document_has_a_type_a_key_and_a_hint() {
         let problem = ApiError::from(Refusal::UnknownPool("big".into()));
         assert_eq!((problem.status, problem.word()), (404, "unknown-pool"));
         assert!(problem.detail.contains("tidegate pool apply"), "{problem}");

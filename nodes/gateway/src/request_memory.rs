@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[actix_web::test]
-    async fn a_long_answer_counts_until_it_is_read() {
+    async fn a_large_response_counts_against_the_memory_budget_until_it_is_read() {
         tokio::time::pause();
         let respond =
             |bytes| count_response(ShareHolder::Anonymous, HttpResponse::Ok().body(vec![0_u8; bytes]));

@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_loopback_has_plain_http() {
+    fn plain_http_is_served_only_on_loopback() {
         for (listen, https_on_loopback, local) in [
             ("127.0.0.1:1", false, "http://127.0.0.1:1"),
             ("127.0.0.1:1", true, "https://127.0.0.1:1"),

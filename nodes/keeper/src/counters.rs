@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cgroups_of_both_versions_count_without_earlier_runs_and_the_page_cache() {
+    fn cgroup_usage_excludes_earlier_runs_and_the_page_cache() {
         let v2 = "anon 4000\nfile 900000\nshmem 100\nfile_mapped 300\nanon_thp 0\n";
         let v1 = "cache 900000\nrss 1\ntotal_rss 4000\ntotal_shmem 300\ntotal_mapped_file 100\n";
         for (memory, file, cpu) in [

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_earliest_deadline_comes_first_and_a_cancelled_one_never() {
+    fn deadlines_fire_in_order_unless_cancelled() {
         let deadlines = Deadlines::default();
         let (soon, sooner) = (after(2), after(1));
         deadlines.arm(soon, 1, DeadlineKind::Kill);

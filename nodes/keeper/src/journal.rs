@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn appended_records_are_read_again() {
+    fn journal_records_round_trip() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("j");
         let mut journal = Journal::open(&path).unwrap().journal;
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_record_is_cut_off_and_writing_goes_on() {
+    fn incomplete_journal_record_is_truncated_and_appending_continues() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("j");
         let mut journal = Journal::open(&path).unwrap().journal;

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_reported_only_once_it_is_written() {
+    fn exit_is_reported_only_after_it_is_written_to_the_journal() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("j");
         let (mut ledger, _) = load(&path);

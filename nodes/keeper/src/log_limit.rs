@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn start_and_end_stay_and_the_middle_takes_no_space() {
+    fn log_limit_keeps_head_and_tail_and_frees_the_middle() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         let mut request = crate::tests::request(1, &["true"], folder.path());
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_at_its_limit_is_not_cut() {
+    fn log_exactly_at_its_limit_is_not_truncated() {
         let folder = tempfile::tempdir().unwrap();
         let mut request = crate::tests::request(1, &["true"], folder.path());
         request.log_limit_bytes = 8192;

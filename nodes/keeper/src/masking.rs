@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_possible_beginning_of_a_secret_is_delayed() {
+    fn masking_buffers_only_a_possible_secret_prefix() {
         let mut mask = mask(&["hunter2"]);
         assert_eq!(mask.pass(b"\r50% hun"), b"\r50% ");
         assert_eq!(mask.pass(b"dred"), b"hundred");

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_read() {
+    fn current_process_is_read_from_procfs() {
         let own = process(std::process::id() as i32).unwrap();
         assert_eq!(own.parent, rustix::process::getppid().unwrap().as_raw_nonzero().get());
         assert!(!own.zombie);
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_whose_name_is_cut_within_a_character_is_read() {
+    fn process_name_truncated_mid_character_is_parsed() {
         // Rename a thread instead of the whole process: `/proc` has the same files for both.
         let read_renamed = || {
             fs::write("/proc/thread-self/comm", b"train_\xc3").unwrap();

@@ -326,7 +326,7 @@ mod tests {
     use crate::tests::request;
 
     #[test]
-    fn a_request_without_a_lease_is_sent_as_in_the_first_release() {
+    fn start_request_without_a_lease_keeps_the_first_release_encoding() {
         let plain = request(1, &["true"], "/".as_ref());
         let leased = StartRequest { is_leased: true, ..plain.clone() };
         // The first byte of a MessagePack array is 0x90 plus the number of fields.

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_ends_at_its_first_command_that_fails() {
+    fn strict_script_stops_at_the_first_failing_command() {
         for (script, code, failed) in [
             ("echo one\nls /nonexistent\necho two", 2, "ls /nonexistent"),
             ("echo one; f() { false; echo two; }; f", 1, "false"),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_follows_with_its_own_words_and_variables() {
+    fn script_does_not_change_the_following_commands_args_or_variables() {
         let (output, state) =
             run("text=changed; cd /; set -- x", &["sh", "-c", "echo \"$text $1\"; pwd", "sh", "a  b"]);
         let here = std::env::current_dir().unwrap();
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_or_a_huge_file_in_place_of_the_outcome_is_not_read_to_its_end() {
+    fn outcome_file_replaced_by_a_fifo_or_huge_file_is_not_read_fully() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("outcome");
         let outcome = ScriptOutcome::new(path.clone());

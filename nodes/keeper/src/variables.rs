@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replaced_value_keeps_its_place_and_is_neither_sent_nor_given_to_the_command() {
+    fn overwritten_variable_keeps_its_position_and_hides_its_old_value() {
         let mut all = CommandVariables::from_iter([("Ä", "old"), ("ÄB", "")]);
         all.set("C", "old");
         all.set("C", "x=y");

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_difference_is_refused_and_told() {
+    fn large_clock_skew_is_rejected_with_its_size() {
         let now = SystemTime::now();
         for small in [now, now + Duration::from_secs(600), now - Duration::from_secs(600)] {
             assert!(compare(now, small, drop).is_ok());

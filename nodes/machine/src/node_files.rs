@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_replaced_only_when_it_is_due_and_local_settings_stay() {
+    fn certificate_is_replaced_only_when_due_and_local_settings_are_kept() {
         let temp = tempfile::tempdir().unwrap();
         let folder = MachineFolder::choose(Some(temp.path())).unwrap();
         let ca = ClusterCa::create("sea").unwrap();
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn known_urls_stay_as_the_last_resort() {
+    fn previous_controller_urls_are_kept_as_a_fallback() {
         let text = |urls: &[&str]| urls.iter().map(|&url| url.to_owned()).collect::<Vec<_>>();
         let now = text(&["https://b:1", "http://127.0.0.1:1"]);
         assert_eq!(servers(&now, &text(&["https://a:1", "https://b:1"])), ["https://b:1", "https://a:1"]);

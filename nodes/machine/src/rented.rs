@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vm_without_a_metadata_service_raises_its_notice_with_a_file() {
+    fn vm_without_a_metadata_service_reads_eviction_notices_from_a_file() {
         let directory = tempfile::tempdir().unwrap();
         let settings = r#"{"power_off": ["true"], "idle_after_s": 1, "busy_after_s": 1, "notices": null}"#;
         fs::write(directory.path().join("vm.json"), settings).unwrap();

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_unit_names_this_program() {
+    fn systemd_unit_runs_the_current_executable() {
         let unit = SystemdUnit::WORKER.text().unwrap();
         let program = std::env::current_exe().unwrap();
         assert!(unit.contains(&format!("ExecStart={} worker run\n", program.display())), "{unit}");
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn subordinate_ids_are_given_once_and_overlap_no_others() {
+    fn subordinate_id_ranges_are_allocated_once_and_do_not_overlap() {
         assert_eq!(new_range("", 999).unwrap(), "100000-165535");
         assert_eq!(new_range("b:300000:10\n\na:100000:65536\n", 999).unwrap(), "300010-365545");
         assert_eq!([new_range("tidegate:1:2", 999), new_range("999:1:2", 999)], [None, None]);

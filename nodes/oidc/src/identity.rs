@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_stands_in_for_a_name_without_latin_characters() {
+    fn the_email_address_replaces_a_name_without_latin_characters() {
         let choose = |name: &str, address: &str| choose_name(Some(name.to_owned()), Some(address.to_owned()));
         assert_eq!(choose("李明2", "li.ming@example.org").as_deref(), Some("li.ming@example.org"));
         assert_eq!(choose("José", "jg@example.org").as_deref(), Some("José"));

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_whole_or_not_at_all() {
+    fn file_is_replaced_atomically() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("peers.toml");
         write(&path, "old", SHARED, Durability::Unsynced).unwrap();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn drafts_differ_and_name_their_target() {
+    fn draft_file_names_are_unique_and_include_the_target_name() {
         let [one, other] = [(); 2].map(|()| DraftFile::beside(Path::new("/nowhere/peers.toml")));
         assert_ne!(one.path(), other.path());
         assert_eq!(target_of_draft(one.path().file_name().unwrap().to_str().unwrap()), Some("peers.toml"));

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exchange_reads_each_stream_up_to_its_limit() {
+    fn command_output_is_capped_per_stream() {
         let mut shell = Command::new("sh");
         shell.args(["-c", "cat; printf error >&2"]);
         let output = exchange_up_to(&mut shell, b"input".to_vec(), Duration::from_secs(60), 3).unwrap();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exchange_with_a_hanging_command_times_out() {
+    fn hanging_command_times_out() {
         let mut hanging = Command::new("tail");
         hanging.args(["-f", "/dev/null"]);
         let error = exchange_up_to(&mut hanging, Vec::new(), Duration::ZERO, 3).unwrap_err();

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_with_quick_exits() {
+    fn restart_backoff_grows_after_quick_exits() {
         let [first_pause, longest_pause, stable_after] = [250, 5000, 10_000].map(Duration::from_millis);
         let policy = RestartPolicy { stable_after, immediate: 1, first_pause, longest_pause };
         let mut restarts = Restarts::default();

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_is_not_executable_does_not_hide_a_program() {
+    fn path_search_skips_files_that_are_not_executable() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("sh"), "").unwrap();
         let path = std::env::join_paths([folder.path(), Path::new("/bin")]).unwrap();

@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_counted_and_hides_no_refusal_of_a_user() {
+    fn a_flood_of_refusals_is_summarized_and_does_not_hide_other_users() {
         let log = AccessLog::default();
         for number in 0..1000 {
             log.record_refusal(None, &format!("address {number}"), None, "GET /");
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recent_use_is_not_reported_again() {
+    fn a_recent_token_use_is_not_reported_again() {
         let log = AccessLog::default();
         log.record_use("ann", ContentId([1; 32]), Some(wall()));
         log.record_use("ben", ContentId([2; 32]), Some(WallMicros(1)));

@@ -79,7 +79,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_copy_has_only_the_secrets_that_its_recipient_may_use() {
+    fn a_job_copy_has_only_the_secrets_that_its_recipient_may_use() {
         let variables = json!({"TIDEGATE_SHELL": "address", "INDEX": "https://ann:sesame@index.invalid/"});
         let pipeline = json!({"jobs": {"step": {"environment_variables": variables}}});
         for (recipient, policy, has_password) in [

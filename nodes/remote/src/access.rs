@@ -102,7 +102,7 @@ mod tests {
 
     /// Only the pure check is called: nothing is resolved or dialled.
     #[test]
-    fn link_local_addresses_never_pass_whatever_the_list_says() {
+    fn link_local_addresses_are_blocked_regardless_of_the_allowlist() {
         let hosts = HostList::parse(&["store.example", "0.0.0.0/0", "::/0", "169.254.0.0/16"]).unwrap();
         let check = |resolved: &[&str]| {
             filter_allowed(&hosts, "store.example", resolved.iter().map(|at| at.parse().unwrap()))

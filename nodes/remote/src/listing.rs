@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_cannot_be_files_are_refused_by_name() {
+    fn invalid_file_names_are_rejected_and_named_in_the_error() {
         let check = |paths: &[&str]| {
             let entries =
                 paths.iter().map(|path| ListedFile { path: (*path).to_owned(), ..ListedFile::default() });

@@ -264,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_whose_record_cannot_be_read_counts_as_unsent() {
+    fn cached_file_with_an_unreadable_record_counts_as_not_uploaded() {
         let directory = tempfile::tempdir().unwrap();
         let cache = directory.path();
         fs::create_dir(cache.join("vfs")).unwrap();

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agents_come_from_where_clients_come_from() {
+    fn the_address_for_agents_is_derived_from_the_http_address() {
         let address = |http: &str| agents_address(http.parse().unwrap()).to_string();
         assert_eq!(address("127.0.0.1:8770"), "127.0.0.1:0");
         assert_eq!(address("10.0.0.1:8770"), "10.0.0.1:8771");

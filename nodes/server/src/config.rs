@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_may_say_what_this_machine_offers() {
+    fn the_config_file_can_override_this_machines_resources() {
         let machine = Machine { cores: 8, memory_mib: 32_000, gpus: 20 };
         let offered = |text: &str| {
             let mut config = load(text).unwrap();

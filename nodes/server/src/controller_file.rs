@@ -191,7 +191,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_controller_file_takes_the_keys_of_a_server() {
+    fn a_controller_file_accepts_the_keys_of_a_server_config() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("controller.toml");
         fs::write(

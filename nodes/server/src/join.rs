@@ -105,7 +105,7 @@ mod tests {
     use tidegate_controller::create_cluster;
 
     #[test]
-    fn a_bundle_is_used_once_and_only_on_its_own_folder() {
+    fn a_join_bundle_is_used_once_and_only_for_its_own_data_directory() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         let bundles = create_cluster("sea", &["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()]).unwrap();

@@ -132,13 +132,13 @@ mod tests {
     const MACHINE: Resources = Resources { vcpu: 8, memory_mib: 32_000, gpu_milli: 2000 };
 
     #[test]
-    fn the_pool_is_added_only_beside_an_unchanged_default_pool() {
+    fn the_machine_pool_is_added_only_if_the_default_pool_is_unchanged() {
         assert_eq!(next_step(&MACHINE, None, true), MachinePoolStep::Create);
         assert_eq!(next_step(&MACHINE, None, false), MachinePoolStep::Keep);
     }
 
     #[test]
-    fn the_pool_follows_the_machine_once_it_is_unused() {
+    fn the_machine_pool_is_replaced_after_a_hardware_change_once_it_is_unused() {
         let step = |capacity, is_used| {
             let pool = ExistingMachinePool { capacity, has_machine_size: true, is_used };
             next_step(&MACHINE, Some(pool), false)
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_pool_is_deleted_before_it_is_created() {
+    fn a_replaced_pool_is_deleted_before_it_is_recreated() {
         let requests = |machine| {
             let sent = RefCell::new(Vec::new());
             let send = |request: &'static str| -> Result<(), &'static str> {
@@ -172,14 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_of_another_size_stays() {
+    fn a_pool_with_another_vm_size_is_not_replaced() {
         let capacity = Resources { gpu_milli: 0, ..MACHINE };
         let pool = ExistingMachinePool { capacity, has_machine_size: false, is_used: false };
         assert_eq!(next_step(&MACHINE, Some(pool), true), MachinePoolStep::Keep);
     }
 
     #[test]
-    fn amounts_are_short() {
+    fn resource_amounts_are_formatted_compactly() {
         assert_eq!(amounts(8, 63_898, 2.0), "8 vCPU, 62.4 GiB, 2 GPUs");
         assert_eq!(amounts(1, 1024, 0.0), "1 vCPU, 1.0 GiB");
     }

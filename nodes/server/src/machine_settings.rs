@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_keeps_its_own_programs() {
+    fn cluster_settings_do_not_override_a_machines_own_program_paths() {
         let sent = serde_json::to_value(MachinePreparation::of(
             &toml::from_str("outside = false\npreparation.conda = true\n").unwrap(),
         ));

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_make_nothing_until_the_file_says_so() {
+    fn environment_preparation_is_off_unless_the_config_enables_it() {
         assert_eq!(read("").preparation(), PreparationSettings::default());
         let config = read(
             "outside = false\n[mirrors]\n\"https://h/\" = \"/srv/\"\n\"https://d/\" = \"./data/\"\n\
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_is_told_what_the_machine_lacks() {
+    fn programs_missing_from_the_machine_are_reported() {
         let notes = |text: &str, programs: &[&str]| {
             read(text).notes_about_programs(|program| programs.contains(&program)).join("\n")
         };
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_without_a_path_is_searched_in_path() {
+    fn a_bare_program_name_is_looked_up_in_path() {
         let config = read("workers.uv = \"uv\"\n[preparation]\ncontainer_program = \"docker\"\n");
         assert_eq!(config.preparation().container_program, Some("docker".into()));
         assert_eq!(config.workers.uv, Some("uv".into()));

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_made_once_and_private() {
+    fn the_token_file_is_created_once_and_is_private() {
         let folder = tempfile::tempdir().unwrap();
         let token = load_or_make(folder.path()).unwrap();
         assert_eq!(token.len(), LENGTH);

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_launcher_precedes_the_worker() {
+    fn the_launcher_is_prepended_to_the_worker_command() {
         let program = std::env::current_exe().unwrap();
         let plain = worker_program(program.clone(), &WorkerSettings::default());
         assert_eq!(plain, (program.clone(), ["worker", "run", "--config"].map(OsString::from).to_vec()));

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn azures_names_are_found_in_all_their_forms() {
+    fn azure_curated_environments_are_found_by_all_name_forms() {
         for (written, name) in [
             ("azureml:AzureML-sklearn-1.5@latest", "sklearn-1.5"),
             ("azureml:AzureML-sklearn-1.0-ubuntu20.04-py38-cpu:12", "sklearn-1.0"),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_others_are_not_azures() {
+    fn other_environment_names_do_not_match_azure_environments() {
         for written in [
             "azureml:sklearn-1.5:1",
             "azureml:AzureML-minimal-ubuntu@latest",
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn each_entry_is_found_by_its_own_name() {
+    fn each_azure_environment_is_found_by_its_own_name() {
         for environment in ENVIRONMENTS {
             let written = format!("azureml:AzureML-{}:1", environment.name);
             assert_eq!(find_environment(&written), Some(environment.name));

@@ -106,7 +106,7 @@ fn team_concurrency_and_dependencies_are_read() {
 }
 
 #[test]
-fn required_labels_reach_the_scheduler() {
+fn required_labels_are_passed_to_the_scheduler() {
     let job = job("tidegate: {require: {gpu: A100, rack: 7}}");
     let labels = [("gpu", "A100"), ("rack", "7")].map(|(name, value)| (name.to_owned(), value.to_owned()));
     assert_eq!(job.tidegate.for_core().require, labels.into());
@@ -145,7 +145,7 @@ fn expected_time_defaults_to_the_timeout() {
 }
 
 #[test]
-fn a_run_without_pool_is_serverless_by_compute_size_or_tier() {
+fn compute_size_or_tier_makes_a_run_without_a_pool_serverless() {
     for (rest, tier) in [
         ("", None),
         ("compute: serverless", Some(Tier::Dedicated)),
@@ -160,7 +160,7 @@ fn a_run_without_pool_is_serverless_by_compute_size_or_tier() {
 }
 
 #[test]
-fn gpus_are_whole_or_a_fraction_of_one() {
+fn gpu_count_is_an_integer_or_a_fraction_below_one() {
     for (written, milli) in [("0", 0), ("2", 2000), ("1.0", 1000), ("0.5", 500), ("0.001", 1), ("0.999", 999)]
     {
         let job = job(&format!("resources: {{gpus: {written}}}"));

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_size_has_the_digest_of_the_whole() {
+    fn chunked_hashing_matches_one_shot_hashing_for_every_size() {
         let content = b"thirteen byte".repeat(400_000);
         for size in [0, 1, FIRST_CHUNK, FIRST_CHUNK + 1, MAX_DATA, MAX_DATA + 1, content.len()] {
             let expected = (Digest::of(&content[..size]), size as u64);

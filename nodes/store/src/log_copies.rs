@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_chunk_adds_only_what_is_new() {
+    fn a_repeated_log_chunk_appends_only_new_bytes() {
         let folder = tempfile::tempdir().unwrap();
         let copies = copies(folder.path(), StoreOptions::default());
         let ends = [(0, ""), (0, "ab"), (0, ""), (1, "bcd"), (0, "a")]
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_past_its_limit_keeps_its_start_and_its_end() {
+    fn a_log_copy_over_its_size_limit_keeps_its_start_and_its_end() {
         let folder = tempfile::tempdir().unwrap();
         let copies = copies(folder.path(), StoreOptions::default());
         for (offset, c) in (0..).zip('a'..='z') {
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_no_chunk() {
+    fn log_chunks_are_not_stored_on_a_full_disk() {
         let folder = tempfile::tempdir().unwrap();
         let copies =
             copies(folder.path(), StoreOptions { keep_free: u64::MAX / 2, ..StoreOptions::default() });

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_are_thinned_and_forgotten_and_a_damaged_file_is_replaced() {
+    fn samples_are_downsampled_and_pruned_and_a_damaged_file_is_replaced() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("series.db");
         std::fs::write(&path, [7; 4096]).unwrap();

@@ -158,7 +158,7 @@ mod tests {
     use tidegate_planner::Micros;
 
     #[test]
-    fn the_warm_up_begins_with_the_jobs_and_hides_few_of_them_and_no_team() {
+    fn warm_up_starts_at_the_first_job_and_excludes_few_jobs_and_no_team() {
         const DAY: u64 = 24 * 3600;
         let describe = |more: usize, team: Option<&str>| {
             let job =

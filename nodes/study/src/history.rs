@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_that_is_rented_in_both_tiers_has_both_prices() {
+    fn size_rented_in_both_tiers_has_both_prices() {
         let pools = [make_rented_pool("dedicated", 0.1), make_rented_pool("low_priority", 0.03)];
         let sizes = collect_priced_sizes(&pools, &Sizes::new(None).unwrap());
         assert_eq!(sizes.len(), 1);

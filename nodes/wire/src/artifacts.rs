@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_releases_read_artifacts_that_have_an_order() {
+    fn earlier_releases_can_read_artifacts_with_a_log_order_field() {
         let log = Some(StoredLog { digest: Digest::of(b"4 4\n"), kept: 4, written: 4 });
         let earlier = Artifacts { stdout: log.clone(), ..Artifacts::default() };
         let now = Artifacts { order: log, disk_was_full: true, ..earlier.clone() };
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn observed_inputs_come_after_the_values_that_earlier_releases_read() {
+    fn observed_inputs_are_encoded_after_the_fields_that_earlier_releases_read() {
         let input = ObservedInput { name: "rows".to_owned(), fingerprint: None, check: InputCheck::Changed };
         let artifacts = Artifacts { inputs: vec![input], ..Artifacts::default() };
         assert_eq!(Artifacts::decode(&artifacts.encode()).unwrap(), artifacts);

@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_travels_as_the_text_that_older_releases_know() {
+    fn a_refusal_is_encoded_as_the_text_that_older_releases_expect() {
         let sent = rmp_serde::to_vec(&BulkRefusal::DiskFull("over quota".into())).unwrap();
         assert_eq!(rmp_serde::from_slice::<String>(&sent).unwrap(), "no space left: over quota");
         let read = |text: &str| rmp_serde::from_slice(&rmp_serde::to_vec(text).unwrap()).unwrap();
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn every_message_decodes_to_itself() {
+    fn every_message_round_trips() {
         let digest = Digest::of(b"x");
         for request in [
             BulkRequest::HasBlobs { digests: vec![digest; MAX_DIGESTS] },

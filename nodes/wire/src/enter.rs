@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_decodes_to_itself_and_a_long_one_is_refused() {
+    fn an_exec_order_round_trips_and_an_oversized_one_is_refused() {
         for command in [
             EnterCommand::Shell,
             EnterCommand::Program(vec!["ls".into(), "-l".into()]),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_decode_to_themselves() {
+    fn messages_round_trip() {
         let data = || BlobData(vec![200; CHUNK_BYTES]);
         let size = TerminalSize { rows: 1, columns: u16::MAX };
         for message in [

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn controllers_read_both_payloads() {
+    fn controllers_decode_the_hello_of_both_local_nodes_and_machines() {
         let read = |payload: &[u8]| rmp_serde::from_slice::<MachineHello>(payload);
         let local = rmp_serde::to_vec(&NodeHello { node: 7 }).unwrap();
         assert_eq!(read(&local).unwrap(), MachineHello { node: 7, ..MachineHello::default() });

@@ -112,7 +112,7 @@ mod tests {
     use crate::artifacts::Artifacts;
 
     #[test]
-    fn recorded_kinds_do_not_depend_on_wording_or_order() {
+    fn recorded_note_kinds_do_not_depend_on_wording_or_order() {
         let notes = [Note::detail("the image `kept` is not used"), Note::incomplete("the outputs are lost")];
         let mut artifacts = Artifacts::default();
         let texts = notes.clone().map(|note| artifacts.note_kinds.record(note));

@@ -19,7 +19,7 @@ fn headers(count: usize, bytes: usize) -> Vec<HttpHeader> {
 }
 
 #[test]
-fn every_message_decodes_to_itself() {
+fn every_message_round_trips() {
     let digest = Digest::of(b"x");
     let message = BlobData(vec![200; MAX_SNAPSHOT_MESSAGE]);
     let http = |headers| {

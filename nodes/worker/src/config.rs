@@ -271,7 +271,7 @@ mod tests {
     const REQUIRED: &str = "node = 7\nfolder = \"/n\"\ncluster = \"c\"\ncontroller_file = \"/c\"\nidentity = \"id.pem\"\nca = \"/ca\"\n";
 
     #[test]
-    fn the_required_keys_are_enough_and_a_written_file_is_read_again() {
+    fn minimal_config_is_valid_and_round_trips() {
         let text = format!(
             "{REQUIRED}capacity = {{ vcpu = 4, memory_mib = 1024 }}\n[environments]\nsk = {{ packages = [\"numpy\"] }}\npy = {{ venv = \"/v\" }}\n"
         );
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_file_and_the_line() {
+    fn config_error_names_the_file_and_the_line() {
         let unknown =
             load(&format!("{REQUIRED}capacity = {{ vcpu = 4, memory_mib = 1024 }}\nlog_limit = 3\n"))
                 .unwrap_err();

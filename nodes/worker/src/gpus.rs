@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_that_name_no_gpus_see_the_free_ones() {
+    fn runs_that_request_no_gpus_see_the_free_ones() {
         let temp = tempfile::tempdir().unwrap();
         let attempt = |name: &str| {
             let folder = temp.path().join(name);
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_a_pool_with_gpus_hides_them_from_runs_that_name_none() {
+    fn gpu_pool_node_hides_gpus_from_runs_that_request_none() {
         let gpus = |offered| NodeGpus { offered, present: 2, ..NodeGpus::default() };
         let visible = |offered| gpus(offered).visible(Devices::default(), false, Path::new("/"));
         assert_eq!(visible(2), VisibleGpus::Own(Vec::new()));

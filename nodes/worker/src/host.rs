@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_names_its_boot_and_its_host() {
+    fn machine_hello_includes_the_boot_id_and_host_name() {
         let MachineHello { node, boot, host } = hello(7);
         assert_eq!((node, boot.as_str()), (7, hello(8).boot.as_str()));
         assert!(boot.len() > 36 && !host.is_empty(), "{boot} {host}");

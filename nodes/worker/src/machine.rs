@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn gpus_have_a_model_if_all_are_of_one() {
+    fn gpu_model_is_reported_only_if_all_gpus_match() {
         let a100 = "GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-1)\n  MIG 1g.5gb  Device 0: (UUID: MIG-1)\n";
         let second = "GPU 1: NVIDIA A100-SXM4-40GB (UUID: GPU-2)\n";
         assert_eq!(gpu_model(&format!("{a100}{second}")).as_deref(), Some("NVIDIA A100-SXM4-40GB"));
@@ -188,13 +188,13 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_cores_and_memory() {
+    fn cores_and_memory_of_this_machine_are_detected() {
         let machine = Machine::find();
         assert!(machine.cores > 0 && machine.memory_mib > 0, "{machine:?}");
     }
 
     #[test]
-    fn memory_is_that_of_the_machine_or_of_the_tightest_cgroup() {
+    fn memory_is_the_minimum_of_machine_memory_and_cgroup_limits() {
         const MEMINFO: (&str, &str) = ("proc/meminfo", "MemTotal:        8388608 kB\nMemFree:  1 kB\n");
         let mib = |more: &[(&str, &str)]| {
             let root = root_with(&[&[MEMINFO], more].concat());
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_of_a_gpu_counts_as_one() {
+    fn mig_slice_counts_as_one_gpu() {
         let text = "GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-1)\n  MIG 3g.20gb     Device  0: (UUID: MIG-1)\n  \
                     MIG 3g.20gb     Device  1: (UUID: MIG-2)\n\
                     GPU 1: NVIDIA A100-SXM4-40GB (UUID: GPU-2)\n";

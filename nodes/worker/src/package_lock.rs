@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_program_that_holds_a_lock_is_found() {
+    fn process_holding_a_package_lock_is_found() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let file = fs::File::create(&path).unwrap();

@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_agent_that_ends_without_a_result_has_failed() {
+    async fn agent_that_exits_without_a_result_counts_as_failed() {
         let (exit, exited) = oneshot::channel();
         drop(exit);
         let error = await_agent_result(exited).await.unwrap_err();

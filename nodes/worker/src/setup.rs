@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_that_fails_is_reported_with_the_end_of_its_log() {
+    fn failed_setup_command_is_reported_with_its_log_tail() {
         let folder = tempfile::tempdir().unwrap();
         let run = |command: &str| set_up(folder.path(), command);
         let Setup::Failed(why) = run("seq 9; echo no network >&2; exit 3") else { panic!("it must fail") };

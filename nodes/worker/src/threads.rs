@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_job_is_done_before_the_threads_end_even_after_a_panic() {
+    fn thread_pool_finishes_all_jobs_on_drop_even_after_a_panic() {
         let threads = FileThreads::new(2).unwrap();
         let done = Arc::new(AtomicUsize::new(0));
         for number in 0..100 {

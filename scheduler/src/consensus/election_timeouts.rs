@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_members_wait_equally_long_in_a_term() {
+    fn election_timeouts_differ_between_members_in_each_term() {
         for voters in [vec![1], vec![1, 2, 3], vec![2, 5, 9, 10, 44]] {
             for term in 0..20 {
                 let mut waits: Vec<usize> =

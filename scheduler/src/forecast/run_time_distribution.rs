@@ -129,7 +129,7 @@ mod tests {
     /// Six runs ended after 1, 1, 2, 4, 4 and 5 minutes; two have been running for 3 and 6. By hand: 1/4 ends after
     /// one minute, 1/8 after two; of the rest 2 of 4 after four, and 1 of 2 after five.
     #[test]
-    fn the_distribution_matches_the_definition() {
+    fn the_run_time_distribution_matches_a_worked_example() {
         let ended = [(1, 2), (2, 1), (4, 2), (5, 1)].map(|(span, count)| (minutes(span), count));
         let found = RunTimeDistribution::from(ended.to_vec(), vec![minutes(6), minutes(3)], (6, 6))
             .expect("six have ended");
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_run_takes_longer_than_it_has_so_far() {
+    fn a_sampled_duration_exceeds_the_elapsed_time() {
         let ended = vec![(minutes(1), 9), (minutes(10), 1)];
         let found = RunTimeDistribution::from(ended.clone(), Vec::new(), (10, 10)).expect("ten have ended");
         assert_eq!(found.draw_duration(Millis(0), |_| 0), minutes(1));
@@ -154,7 +154,7 @@ mod tests {
     /// A thousand of a million ended runs are remembered, which all took ten minutes, and ten thousand runs are
     /// somewhere in their ten minutes: the next run should take ten minutes too.
     #[test]
-    fn many_running_runs_do_not_make_ended_ones_rare() {
+    fn many_running_runs_do_not_skew_the_run_time_distribution() {
         let running = (0..10_000).map(|at| Millis(at * 60)).collect();
         let found = RunTimeDistribution::from(vec![(minutes(10), 1000)], running, (1000, 1_000_000))
             .expect("some have ended");

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn many_changes_come_in_several_answers() {
+    fn many_attempt_changes_are_split_across_several_responses() {
         let mut observed = ObservedAttempts::default();
         for fence in 0..10_000 {
             observed.change(Fence(fence), |attempt| attempt.progress = progress(0, "epoch 7"));

@@ -26,7 +26,7 @@ fn mix() -> TaskMix {
 }
 
 #[test]
-fn fragments_match_the_worked_example() {
+fn gpu_fragmentation_matches_the_worked_example() {
     let rule = FragmentationAware::new(mix());
     let node = make_capacity(&[1000, 500], 8);
     let half = shape(GpuNeed::Share(500), 2);
@@ -63,7 +63,7 @@ fn free_gpus_that_a_task_cannot_use_are_fragments() {
 }
 
 #[test]
-fn typical_tasks_are_the_most_frequent_95_of_100() {
+fn the_typical_mix_keeps_the_most_frequent_95_percent_of_tasks() {
     let counts = [(4, 3), (1, 90), (2, 4), (3, 3)].map(|(cpu, count)| (shape(GpuNeed::Whole(1), cpu), count));
     let kept = [(1, 90), (2, 4), (3, 3)].map(|(cpu, count)| (shape(GpuNeed::Whole(1), cpu), count));
     assert_eq!(
@@ -121,7 +121,7 @@ fn without_typical_tasks_the_fullest_node_is_chosen() {
 }
 
 #[test]
-fn shapes_beyond_the_cache_size_are_placed_too() {
+fn task_shapes_beyond_the_cache_size_are_still_placed() {
     let mut capacities = CapacityIndex::new(FragmentationAware::new(TaskMix::typical([])));
     for node in 0..4 {
         capacities.put(NodeId(node), make_capacity(&[1000], 1000 + 100 * node));
@@ -173,7 +173,7 @@ fn fragments_by_definition(counts: &[(TaskShape, u64)], free: &FreeCapacity) -> 
 
 proptest! {
     #[test]
-    fn fragments_match_the_definition(
+    fn gpu_fragmentation_matches_a_naive_computation(
         counts in prop::collection::vec((any_shape(), 1u64..9), 0..9),
         free in any_capacity(),
     ) {

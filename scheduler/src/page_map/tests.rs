@@ -31,7 +31,7 @@ proptest! {
 
     /// The map behaves like a `BTreeMap`, and later changes do not reach its forks.
     #[test]
-    fn behaves_like_a_btree_map_and_forks_do_not_change(steps in steps()) {
+    fn page_map_behaves_like_a_btree_map_and_forks_are_isolated(steps in steps()) {
         let mut map = PageMap::default();
         let mut model = BTreeMap::new();
         let mut forks = Vec::new();
@@ -67,7 +67,7 @@ proptest! {
 }
 
 #[test]
-fn growing_keys_leave_full_pages() {
+fn ascending_inserts_fill_pages_completely() {
     let mut map = PageMap::default();
     for key in 0..6400u16 {
         map.insert(key, ());

@@ -171,7 +171,7 @@ mod tests {
     use crate::job::Elasticity;
 
     #[test]
-    fn the_smallest_worthwhile_size_is_the_one_that_a_search_finds() {
+    fn the_minimum_growth_size_matches_a_brute_force_search() {
         for (min, max, step) in [(1, 8, 1), (2, 16, 2), (4, 64, 12), (2, 200, 1)] {
             let mut range = Elasticity::new(max);
             range.step = step;

@@ -63,7 +63,7 @@ mod tests {
 
     /// Ten hours of work within twenty hours; a change of VMs takes a quarter of an hour.
     #[test]
-    fn work_is_spread_evenly() {
+    fn a_deadline_expects_uniform_progress() {
         let deadline = Deadline { work: hours(10.0), span: hours(20.0), change: hours(0.25) };
         assert_eq!(deadline.behind_after(hours(2.75)), hours(5.5));
         assert!(!deadline.is_behind(hours(2.75), hours(5.5)) && deadline.is_behind(hours(2.75), hours(5.6)));

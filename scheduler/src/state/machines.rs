@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_is_as_many_nodes_as_fit() {
+    fn a_machine_is_split_into_as_many_nodes_as_fit() {
         let offers = |vcpu, memory_mib, gpus: u32| Resources { vcpu, memory_mib, gpu_milli: 1000 * gpus };
         let node = offers(8, 32_768, 1);
         assert_eq!(nodes_on(&offers(8, 32_768, 1), &node), 1);

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_under_another_key_is_refused_and_changes_nothing() {
+    fn a_secret_encrypted_with_another_key_is_refused() {
         let mut secrets = Secrets::default();
         secrets.set("lab", "token", b"key", b"one", WallMicros(1)).unwrap();
         let before = secrets.clone();

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_one_run_leaves_the_others() {
+    fn changing_one_runs_settings_does_not_affect_other_runs() {
         let mut before = SettingsOfRuns::default();
         for (run, owner) in [(3, "ann"), (4, "ann"), (5, "ann"), (6, "ben")] {
             before.add(RunId(run), &owned_by(owner));

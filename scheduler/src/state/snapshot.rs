@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_of_later_releases_are_distinguished_from_damaged_ones() {
+    fn snapshots_of_later_releases_are_distinguished_from_corrupt_ones() {
         let state = State { version: 7, ..State::new() };
         let image = state.encode();
         assert_eq!(

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn recent_durations_count_more_and_few_are_stored() {
+    fn the_duration_history_is_bounded_and_favours_recent_durations() {
         let mut spans = Durations::default();
         for _ in 0..5000 {
             spans.add(Millis::seconds(10));

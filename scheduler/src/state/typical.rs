@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn packing_gets_new_counts_only_when_their_sum_has_doubled() {
+    fn the_typical_mix_is_updated_only_when_the_total_count_doubles() {
         let mut typical = Typical::default();
         let changes: Vec<u32> = (1..=40).filter(|_| typical.count(&gpus(500), 1)).collect();
         assert_eq!(changes, [1, 2, 4, 8, 16, 32]);
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rarest_need_is_forgotten_first() {
+    fn the_rarest_resource_request_is_evicted_first() {
         let mut typical = Typical::default();
         typical.count(&gpus(1000), 5);
         for milli in 1..200 {

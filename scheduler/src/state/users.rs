@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_owner_stays() {
+    fn the_last_owner_cannot_be_removed_or_demoted() {
         let mut users = Users::default();
         let wall = WallMicros(1);
         let revoke = UserChange::RevokeServerToken { token: ContentId([9; 32]) };
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unix_user_outlives_its_user_and_cannot_be_an_option() {
+    fn unix_user_mappings_are_validated_and_survive_user_removal() {
         let mut users = Users::default();
         let wall = WallMicros(1);
         let set = |name: &str, unix_user: Option<&str>| UserChange::SetUnixUser {

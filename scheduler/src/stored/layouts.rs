@@ -104,7 +104,7 @@ mod tests {
     use crate::time::{Millis, WallMicros};
 
     #[test]
-    fn later_fields_are_read_back_whichever_of_them_is_empty() {
+    fn optional_state_fields_round_trip_in_every_combination() {
         let first = State::new().encode().len();
         for filled in 0..64_u8 {
             let mut state = State::new();
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_is_sent_without_the_last_fields_that_are_empty() {
+    fn an_assignment_is_encoded_without_trailing_empty_fields() {
         let assignment = |is_leased, unix_user: Option<&str>| Assignment {
             fence: Fence(1),
             slot: Slot { run: RunId(2), element: 0 },

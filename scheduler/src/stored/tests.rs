@@ -66,7 +66,7 @@ fn unknown_fields_are_skipped() {
 }
 
 #[test]
-fn unknown_variants_are_refused_by_name() {
+fn an_unknown_variant_error_names_the_variant() {
     let new = New { name: "a".into(), ways: vec![NewWay::Unheard], labels: BTreeMap::new(), share: 0.0 };
     let refused = read::<Old>(&write(&new)).unwrap_err().to_string();
     assert!(
@@ -76,7 +76,7 @@ fn unknown_variants_are_refused_by_name() {
 }
 
 #[test]
-fn a_value_of_another_form_is_refused_with_its_position() {
+fn a_type_mismatch_error_reports_the_byte_position() {
     let refused = read::<Old>(&write(&("a", 7))).unwrap_err().to_string();
     assert_eq!(refused, "invalid type: integer `7`, expected a sequence, at byte 3");
 }
@@ -98,7 +98,7 @@ fn entry() -> Entry {
 }
 
 #[test]
-fn the_size_of_a_value_is_that_of_its_bytes() {
+fn the_computed_size_equals_the_encoded_length() {
     let state = State::founded(&[1, 2, 300]);
     let mut scratch = Vec::new();
     assert_eq!(encoded_size(&entry(), &mut scratch), write(&entry()).len());
@@ -106,7 +106,7 @@ fn the_size_of_a_value_is_that_of_its_bytes() {
 }
 
 #[test]
-fn data_from_rmp_serde_reads_the_same() {
+fn data_written_by_rmp_serde_decodes_to_the_same_value() {
     let entry = entry();
     assert_eq!(read::<Entry>(&rmp_serde::to_vec(&entry).unwrap()).unwrap(), entry);
     assert_eq!(
@@ -144,7 +144,7 @@ fn later_entry(commands: &[u8], more: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn an_entry_of_a_later_release_is_read_or_refused_by_name() {
+fn a_later_releases_entry_decodes_or_fails_naming_the_unknown_variant() {
     let remove = write(&Command::Client {
         key: None,
         command: ClientCommand::RemoveController { id: ControllerId(3) },
@@ -159,7 +159,7 @@ fn an_entry_of_a_later_release_is_read_or_refused_by_name() {
 }
 
 #[test]
-fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
+fn snapshots_of_older_and_newer_releases_can_be_decoded() {
     let mut state = State::founded(&[1]);
     let mut settings = JobSettings::default();
     settings.owner = Some("ann".into());

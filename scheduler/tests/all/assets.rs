@@ -82,7 +82,7 @@ fn versions_are_numbered_unless_the_latest_has_the_same_definition() {
 }
 
 #[test]
-fn the_highest_version_number_is_not_given_twice() {
+fn automatic_version_numbers_do_not_overflow() {
     let state = &mut State::new();
     add(state, Some(&u64::MAX.to_string()), "a");
     assert!(matches!(execute(state, put(None, "b")), Err(Refusal::TooMuch { .. })));
@@ -90,7 +90,7 @@ fn the_highest_version_number_is_not_given_twice() {
 }
 
 #[test]
-fn a_version_never_gets_another_definition() {
+fn the_definition_of_an_asset_version_is_immutable() {
     let state = &mut State::new();
     add(state, Some("1"), "a");
     let before = state.assets().clone();
@@ -100,7 +100,7 @@ fn a_version_never_gets_another_definition() {
 }
 
 #[test]
-fn the_last_version_takes_the_asset_with_it() {
+fn deleting_the_last_version_deletes_the_asset() {
     let state = &mut State::new();
     assert_eq!([add(state, None, "a"), add(state, None, "b")], ["1", "2"]);
     for wrong in ["3", LATEST] {
@@ -113,7 +113,7 @@ fn the_last_version_takes_the_asset_with_it() {
 }
 
 #[test]
-fn versions_definitions_and_labels_are_limited() {
+fn asset_versions_definitions_and_labels_have_limits() {
     let state = &mut State::new();
     let large = "x".repeat(KIND.max_definition_bytes as usize + 1);
     assert!(matches!(execute(state, put(None, &large)), Err(Refusal::TooMuch { .. })));
@@ -127,7 +127,7 @@ fn versions_definitions_and_labels_are_limited() {
 }
 
 #[test]
-fn labels_and_versions_follow_a_new_name() {
+fn renaming_an_asset_keeps_its_labels_and_versions() {
     let state = &mut State::new();
     add(state, None, "a");
     for change in
@@ -146,7 +146,7 @@ fn labels_and_versions_follow_a_new_name() {
 }
 
 #[test]
-fn a_change_is_refused_unless_the_asset_is_as_expected() {
+fn a_conditional_asset_change_fails_on_a_revision_mismatch() {
     let state = &mut State::new();
     let revision = |state: &State| ExpectedAsset::Revision(get(state, "torch").unwrap().revision());
     let put_if = |state: &mut State, expected, definition| {
@@ -163,7 +163,7 @@ fn a_change_is_refused_unless_the_asset_is_as_expected() {
 }
 
 #[test]
-fn every_change_needs_the_role_of_its_kind_and_is_audited() {
+fn asset_changes_require_the_role_for_their_kind_and_are_audited() {
     let state = &mut State::new();
     let mut audit = |user: &str, change| {
         let command =
@@ -202,7 +202,7 @@ fn of_version_2() -> (Vec<Entry>, &'static [u8]) {
 }
 
 #[test]
-fn a_log_of_version_2_leads_to_the_bytes_that_its_release_wrote() {
+fn replaying_a_version_2_log_reproduces_that_releases_snapshot() {
     let (log, image) = of_version_2();
     let mut state = State::founded(&[1]);
     for entry in &log {
@@ -231,7 +231,7 @@ fn environments_of_version_2_become_assets() {
 }
 
 #[test]
-fn a_registry_keeps_assets_without_versions_and_limits_their_bytes() {
+fn a_registry_allows_assets_without_versions_and_limits_total_size() {
     let state = &mut State::new();
     let key = AssetKey::new("lab", AssetKind::MODEL, "my model");
     let mut change = |change| {

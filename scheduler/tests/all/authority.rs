@@ -40,7 +40,7 @@ fn apply(state: &mut State, command: Command) -> Option<Result<Outcome, Refusal>
 }
 
 #[test]
-fn a_renewal_ends_by_itself_when_all_members_have_new_certificates_but_not_before_a_week() {
+fn a_ca_renewal_ends_after_a_week_once_all_certificates_are_renewed() {
     let mut state = State::founded(&[1, 2]);
     let client = |command| Command::Client { key: None, command };
     apply(&mut state, client(ClientCommand::ApplyPool(Box::new(pool("main", 4, 0, 2)))));
@@ -73,7 +73,7 @@ fn a_renewal_ends_by_itself_when_all_members_have_new_certificates_but_not_befor
 }
 
 #[test]
-fn the_leader_ends_a_renewal_that_is_over() {
+fn the_leader_ends_a_completed_ca_renewal() {
     let mut cluster = ManualCluster::new();
     assert_eq!(cluster.execute(renew(b"key")), DONE);
     let (peer, card) = card_with_new_authority(1);
@@ -88,7 +88,7 @@ fn the_leader_ends_a_renewal_that_is_over() {
 }
 
 #[test]
-fn an_operator_can_end_a_renewal_once_the_connected_controllers_can_go_on() {
+fn an_operator_can_end_a_ca_renewal_once_connected_controllers_are_renewed() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 1, 1));
     let end = || ClientCommand::EndAuthorityRenewal { id: NEW };
@@ -109,7 +109,7 @@ fn an_operator_can_end_a_renewal_once_the_connected_controllers_can_go_on() {
 }
 
 #[test]
-fn secrets_stay_readable_with_either_authority() {
+fn secrets_stay_readable_with_the_old_and_the_new_ca() {
     let mut cluster = ManualCluster::new();
     assert_eq!(cluster.execute(set_secret(b"key")), DONE);
     assert_eq!(cluster.execute(renew(b"other")), Err(Refusal::OtherSecretsKey), "it was made a moment ago");

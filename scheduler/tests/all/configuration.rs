@@ -22,7 +22,7 @@ fn set(key: &str, value: u64) -> ClientCommand {
 }
 
 #[test]
-fn an_edit_of_a_file_changes_the_cluster_and_an_old_value_does_not() {
+fn a_config_file_edit_is_applied_but_a_stale_value_is_not() {
     let mut state = State::founded(&[1, 2]);
     // Applies a command, and lists each value with the controller whose file has set it. `c0` stands for a client.
     let mut after = |command| {
@@ -54,7 +54,7 @@ fn be_silent(cluster: &mut ManualCluster, seconds: u64) {
 }
 
 #[test]
-fn a_lower_lost_after_waits_for_the_longer_leases() {
+fn lowering_lost_after_waits_for_existing_leases_to_expire() {
     for restarts in [false, true] {
         let mut cluster = lab();
         cluster.execute(file(1, &[(LOST_AFTER, 100)])).unwrap();
@@ -77,7 +77,7 @@ fn a_lower_lost_after_waits_for_the_longer_leases() {
 }
 
 #[test]
-fn changed_limits_hold_without_a_restart() {
+fn changed_limits_take_effect_without_a_restart() {
     let mut cluster = ManualCluster::new();
     cluster.execute(file(1, &[])).unwrap();
     cluster.apply_pool(pool("main", 4, 0, 1));
@@ -95,7 +95,7 @@ fn changed_limits_hold_without_a_restart() {
 }
 
 #[test]
-fn the_audit_log_has_what_an_edit_of_a_file_changes() {
+fn the_audit_log_records_changes_from_config_file_edits() {
     let mut cluster = ManualCluster::new();
     cluster.execute(file(1, &[("a", 1), ("b", 1), ("c", 1)])).unwrap();
     cluster.execute(file(1, &[("a", 2), ("c", 1)])).unwrap();

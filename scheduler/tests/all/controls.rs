@@ -88,7 +88,7 @@ fn a_held_run_starts_only_after_its_release() {
 }
 
 #[test]
-fn a_hold_stops_no_element_that_runs() {
+fn a_hold_does_not_stop_running_elements() {
     let mut cluster = cluster(1, &[]);
     cluster.submit(run("array", 6, vcpu(1)));
     assert_eq!(cluster.execute(hold("array", true)), DONE);
@@ -115,7 +115,7 @@ fn a_higher_priority_moves_a_queued_run_ahead() {
 }
 
 #[test]
-fn settings_are_changed_together_or_not_at_all() {
+fn run_settings_are_changed_atomically() {
     let mut cluster = cluster(1, &[]);
     cluster.submit(run("array", 6, vcpu(2)));
     let team = RunSetting::Team(Some("nlp".into()));
@@ -173,7 +173,7 @@ fn large_changes_are_spread_over_several_entries() {
 }
 
 #[test]
-fn only_an_ended_run_that_no_run_needs_is_deleted() {
+fn a_run_can_be_deleted_only_once_it_has_ended_and_no_run_needs_it() {
     let mut cluster = cluster(1, &[("clean", vcpu(1))]);
     let after = vec![After { run: "clean".into(), on: DependsOn::Completed }];
     let scheduling = Scheduling { after, ..Scheduling::default() };
@@ -244,7 +244,7 @@ fn a_drained_pool_requests_no_node_until_it_is_resumed() {
 }
 
 #[test]
-fn a_node_that_was_drained_alone_is_not_resumed_with_its_pool() {
+fn an_individually_drained_node_is_not_resumed_with_its_pool() {
     let mut cluster = cluster(1, &[("first", vcpu(1))]);
     for command in [drain_node(1), drain_pool(true), drain_pool(false)] {
         assert_eq!(cluster.execute(command), DONE);
@@ -326,7 +326,7 @@ fn runs_start_again_after_the_drain_of_a_cluster_ends() {
 }
 
 #[test]
-fn forced_drains_of_the_cluster_use_up_no_try() {
+fn a_forced_cluster_drain_does_not_use_up_retries() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.submit(run("long", 1, Need::WholeNode));

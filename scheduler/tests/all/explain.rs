@@ -102,7 +102,7 @@ fn gang(members: u32, topology: Topology, submit: Submit) -> Submit {
 }
 
 #[test]
-fn explain_names_a_full_pool_at_max_instances() {
+fn explain_reports_a_full_pool_at_max_instances() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 2));
@@ -125,7 +125,7 @@ fn gpu_size() -> VmSize {
 }
 
 #[test]
-fn explain_names_quota_used_by_runs_ahead() {
+fn explain_reports_quota_used_by_runs_ahead() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 9));
@@ -139,7 +139,7 @@ fn explain_names_quota_used_by_runs_ahead() {
 }
 
 #[test]
-fn explain_names_missing_quota_of_workspace_and_region() {
+fn explain_reports_missing_workspace_and_region_quota() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 1));
@@ -154,7 +154,7 @@ fn explain_names_missing_quota_of_workspace_and_region() {
 }
 
 #[test]
-fn explain_names_the_missing_node_of_a_gang() {
+fn explain_reports_the_missing_node_of_a_gang() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         let mut settings = pool("main", 4, 4, 4);
@@ -168,7 +168,7 @@ fn explain_names_the_missing_node_of_a_gang() {
 }
 
 #[test]
-fn explain_names_domains_too_small_for_a_gang() {
+fn explain_reports_domains_too_small_for_a_gang() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 3, 3));
@@ -183,7 +183,7 @@ fn explain_names_domains_too_small_for_a_gang() {
 }
 
 #[test]
-fn explain_names_a_reservation_for_an_earlier_run() {
+fn explain_reports_a_reservation_for_an_earlier_run() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 2));
@@ -198,7 +198,7 @@ fn explain_names_a_reservation_for_an_earlier_run() {
 }
 
 #[test]
-fn explain_names_a_provider_without_vms_of_a_family() {
+fn explain_reports_a_provider_without_vms_of_a_family() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.automatic = true;
@@ -230,7 +230,7 @@ fn submit_with_refused_node(cluster: &mut ManualCluster, name: &str) {
 }
 
 #[test]
-fn explain_names_quota_that_a_team_does_not_lend() {
+fn explain_reports_quota_that_a_team_does_not_lend() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         let team = |name: &str| PoolSettings { team: Some(name.into()), ..pool(name, 4, 0, 9) };
@@ -251,7 +251,7 @@ fn explain_names_quota_that_a_team_does_not_lend() {
 
 /// The borrowed nodes are reclaimed: their runs are stopped, which takes at most the grace time.
 #[test]
-fn explain_names_lent_quota_that_is_reclaimed() {
+fn explain_reports_lent_quota_that_is_being_reclaimed() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.execute(limit(Some(8))).unwrap();
@@ -270,7 +270,7 @@ fn explain_names_lent_quota_that_is_reclaimed() {
 
 /// No team has nominal quota. The team with the larger share gives nodes to the other one as its runs end.
 #[test]
-fn explain_names_a_fair_share_drain() {
+fn explain_reports_a_fair_share_drain() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.execute(limit(Some(16))).unwrap();
@@ -287,7 +287,7 @@ fn explain_names_a_fair_share_drain() {
 }
 
 #[test]
-fn explain_names_a_move_to_a_fallback_pool() {
+fn explain_reports_a_move_to_a_fallback_pool() {
     let mut cluster = ManualCluster::new();
     let policy = PoolPolicy { fallbacks: vec!["large".into()], ..PoolPolicy::default() };
     cluster.apply_pool(PoolSettings { policy, ..pool("default", 4, 0, 0) });
@@ -298,7 +298,7 @@ fn explain_names_a_move_to_a_fallback_pool() {
 }
 
 #[test]
-fn explain_names_a_used_up_budget() {
+fn explain_reports_an_exhausted_budget() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 9));
@@ -314,7 +314,7 @@ fn explain_names_a_used_up_budget() {
 }
 
 #[test]
-fn explain_names_a_reached_running_limit() {
+fn explain_reports_a_reached_running_limit() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 9));
@@ -328,7 +328,7 @@ fn explain_names_a_reached_running_limit() {
 }
 
 #[test]
-fn explain_names_an_unfinished_dependency() {
+fn explain_reports_an_unfinished_dependency() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 9));
@@ -342,7 +342,7 @@ fn explain_names_an_unfinished_dependency() {
 }
 
 #[test]
-fn explain_names_an_earlier_preemption() {
+fn explain_reports_an_earlier_preemption() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         let policy = PoolPolicy { preemption: Preemption::Bands, ..PoolPolicy::default() };
@@ -356,7 +356,7 @@ fn explain_names_an_earlier_preemption() {
 }
 
 #[test]
-fn explain_names_too_little_free_capacity_on_a_node() {
+fn explain_reports_too_little_free_capacity_on_a_node() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 8, 0, 1));
@@ -409,7 +409,7 @@ fn a_dry_run_returns_price_and_wait_without_changes() {
 }
 
 #[test]
-fn a_dry_run_names_the_runs_it_would_preempt() {
+fn a_dry_run_lists_the_runs_it_would_preempt() {
     let mut cluster = ManualCluster::new();
     let policy = PoolPolicy { preemption: Preemption::Bands, ..PoolPolicy::default() };
     cluster.apply_pool(PoolSettings { policy, ..pool("main", 4, 0, 1) });
@@ -425,7 +425,7 @@ fn a_dry_run_names_the_runs_it_would_preempt() {
 
 /// The workspace's limit is five running elements. Two run, and the gang needs four, so the other three are reserved for it.
 #[test]
-fn explain_names_a_running_limit_reserved_for_a_gang() {
+fn explain_reports_a_running_limit_reserved_for_a_gang() {
     let setup = || {
         let mut cluster = ManualCluster::new();
         let limits = RunLimits { max_running: Some(5), max_open: None };

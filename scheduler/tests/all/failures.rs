@@ -42,7 +42,7 @@ fn a_retry_goes_to_a_node_on_which_the_run_has_not_failed() {
 }
 
 #[test]
-fn a_node_is_set_aside_while_the_same_work_goes_on_elsewhere() {
+fn a_failing_node_is_quarantined_if_the_same_run_works_elsewhere() {
     let mut cluster = three_nodes(20, 0);
     (0..3).for_each(|_| end_on(&mut cluster, 1, FAILED));
     insta::assert_snapshot!(cluster.layout(), @r#"
@@ -63,7 +63,7 @@ fn a_node_is_set_aside_while_the_same_work_goes_on_elsewhere() {
 }
 
 #[test]
-fn a_bad_node_of_a_busy_pool_uses_up_one_retry_of_three_elements() {
+fn a_bad_node_is_quarantined_after_three_failed_attempts() {
     let mut cluster = three_nodes(9, 1);
     (0..3).for_each(|_| end_on(&mut cluster, 1, FAILED));
     assert!(is_aside(&cluster, 1));
@@ -71,7 +71,7 @@ fn a_bad_node_of_a_busy_pool_uses_up_one_retry_of_three_elements() {
 }
 
 #[test]
-fn a_run_whose_pool_is_gone_is_known_to_a_dry_run() {
+fn a_dry_run_finds_an_existing_run_whose_pool_was_deleted() {
     let mut cluster = three_nodes(1, 0);
     end_on(&mut cluster, 3, FAILED);
     let workspace = "default".into();
@@ -81,7 +81,7 @@ fn a_run_whose_pool_is_gone_is_known_to_a_dry_run() {
 }
 
 #[test]
-fn a_node_returns_when_the_work_fails_elsewhere_too() {
+fn a_quarantine_is_lifted_when_the_run_also_fails_elsewhere() {
     let mut cluster = three_nodes(20, 0);
     (0..3).for_each(|_| end_on(&mut cluster, 1, FAILED));
     assert!(is_aside(&cluster, 1));
@@ -91,7 +91,7 @@ fn a_node_returns_when_the_work_fails_elsewhere_too() {
 }
 
 #[test]
-fn a_flaky_run_sets_no_node_aside() {
+fn a_flaky_run_does_not_quarantine_a_node() {
     let mut cluster = three_nodes(20, 0);
     for end in [FAILED, End::Succeeded, FAILED, FAILED, FAILED] {
         end_on(&mut cluster, 1, end);
@@ -101,7 +101,7 @@ fn a_flaky_run_sets_no_node_aside() {
 }
 
 #[test]
-fn single_runs_set_a_node_aside_once_their_retries_have_succeeded() {
+fn single_runs_quarantine_a_node_once_their_retries_succeed() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 4, 4));
     for name in ["a", "b", "c"] {
@@ -116,7 +116,7 @@ fn single_runs_set_a_node_aside_once_their_retries_have_succeeded() {
 }
 
 #[test]
-fn the_numbers_of_attempts_go_on_after_a_retry_and_runs_behind_it_are_named() {
+fn a_retry_continues_attempt_numbers_and_lists_cancelled_dependents() {
     let mut cluster = three_nodes(1, 1);
     for (name, first) in [("b", "a"), ("c", "b")] {
         let after = vec![After { run: first.into(), on: DependsOn::Completed }];

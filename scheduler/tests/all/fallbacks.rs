@@ -294,7 +294,7 @@ fn cannot_move(pool: &str, obstacle: MoveObstacle) -> Blocker {
 }
 
 #[test]
-fn runs_move_to_part_of_a_node_until_it_is_full() {
+fn runs_move_to_a_partly_used_fallback_node_until_it_is_full() {
     let mut cluster = two_teams();
     cluster.submit(on("vision", "owner", 1));
     cluster.automatic = false;
@@ -324,7 +324,7 @@ fn preempt_a_guest(cluster: &mut ManualCluster) {
 }
 
 #[test]
-fn a_preempted_guest_returns_only_when_its_own_pool_has_room() {
+fn a_preempted_guest_run_returns_home_only_if_there_is_capacity() {
     let mut cluster = two_teams();
     preempt_a_guest(&mut cluster);
     cluster.crash();
@@ -341,7 +341,7 @@ fn a_preempted_guest_returns_only_when_its_own_pool_has_room() {
 }
 
 #[test]
-fn a_preempted_guest_moves_on_to_another_fallback_of_its_own_pool() {
+fn a_preempted_guest_run_moves_to_another_fallback_of_its_home_pool() {
     let mut cluster = two_teams();
     cluster.apply_pool(pool("spot", 4, 0, 1));
     preempt_a_guest(&mut cluster);
@@ -353,7 +353,7 @@ fn a_preempted_guest_moves_on_to_another_fallback_of_its_own_pool() {
 }
 
 #[test]
-fn a_guest_is_charged_to_the_team_of_its_own_pool() {
+fn a_guest_run_is_charged_to_the_team_of_its_home_pool() {
     let mut cluster = two_teams();
     cluster.submit(on("nlp", "guest", 1));
     cluster.advance(Millis::seconds(60));

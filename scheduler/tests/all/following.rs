@@ -28,7 +28,7 @@ fn send_view(follower: &mut Core, leader: &ManualCluster, view: LeaderView) -> b
 }
 
 #[test]
-fn a_follower_shows_what_only_the_leader_observes() {
+fn a_follower_serves_attempt_progress_from_the_leaders_view() {
     let mut leader = ManualCluster::new();
     leader.apply_pool(pool("default", 4, 1, 1));
     leader.submit(run("train", 1, vcpu(1)));
@@ -58,7 +58,7 @@ fn a_follower_shows_what_only_the_leader_observes() {
 }
 
 #[test]
-fn a_follower_uses_what_the_leader_knows_only_with_the_leaders_entries() {
+fn a_follower_ignores_a_leader_view_that_is_ahead_of_its_log() {
     let mut leader = ManualCluster::new();
     leader.apply_pool(pool("default", 4, 1, 1));
     let mut follower = make_follower(&leader);

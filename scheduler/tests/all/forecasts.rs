@@ -106,7 +106,7 @@ fn follow(case: &WaitCase, suggestion: &Suggestion) -> Result<(), String> {
 }
 
 #[test]
-fn explanations_are_true_in_every_case() {
+fn explanations_match_the_actual_outcome_in_every_scenario() {
     let mut reasons = Tally::default();
     let mut advice = Tally::default();
     let mut times = Tally::default();
@@ -139,7 +139,7 @@ fn explanations_are_true_in_every_case() {
 }
 
 #[test]
-fn an_estimate_says_that_it_rests_on_earlier_runs() {
+fn an_estimate_states_that_it_is_based_on_earlier_runs() {
     let make = |cloud: &mut ForecastCloud| {
         cases::history(cloud, &[2; 30]);
         cloud.submit(cases::whole("train"), cases::LONG);

@@ -74,7 +74,7 @@ impl ThreeControllers {
 }
 
 #[test]
-fn a_leader_with_a_full_disk_gives_leadership_to_one_with_space() {
+fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() {
     let mut controllers = ThreeControllers::new();
     let first = controllers.leader();
     let [second, third] = [first % 3 + 1, (first + 1) % 3 + 1];

@@ -149,7 +149,7 @@ fn nodes_of_an_incomplete_gang_are_released_after_the_idle_time() {
 
 /// The provider never has the third node. The other two must not be created again and again.
 #[test]
-fn an_incomplete_gang_requests_nodes_at_growing_intervals() {
+fn an_incomplete_gang_backs_off_between_node_requests() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(PoolSettings {
         idle_time_before_scale_down: Millis::seconds(10),
@@ -191,7 +191,7 @@ fn an_incomplete_gang_requests_nodes_at_growing_intervals() {
 }
 
 #[test]
-fn small_members_share_nodes() {
+fn small_gang_members_share_nodes() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 3));
     cluster.submit(gang("train", 5, vcpu(2)));
@@ -297,7 +297,7 @@ fn a_gang_that_requires_one_domain_starts_only_in_one() {
 }
 
 #[test]
-fn a_gang_does_not_start_across_domains_that_arrive_with_its_start() {
+fn a_planned_gang_start_is_refused_if_its_nodes_turn_out_to_span_domains() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 2, 2));
     cluster.automatic = false;
@@ -425,7 +425,7 @@ fn advance_on_racks(
 /// The provider spreads nodes over two racks. If one of two nodes was replaced, the new one would come to the same rack
 /// again. So the pool requests a third node while it has both.
 #[test]
-fn a_gang_that_requires_one_domain_gets_a_third_node() {
+fn a_single_domain_gang_requests_an_extra_node_if_its_nodes_are_split() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 3));
     cluster.automatic = false;
@@ -467,7 +467,7 @@ fn a_gang_that_requires_one_domain_does_not_wait_for_a_long_run() {
 }
 
 #[test]
-fn a_gang_that_was_cancelled_during_a_restart_runs_once_when_it_is_retried() {
+fn a_gang_cancelled_during_a_restart_runs_once_when_retried() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 2, 2));
     cluster.submit(Submit { retries: 1, ..gang("train", 2, Need::WholeNode) });

@@ -148,7 +148,7 @@ fn steps(obstacle: Obstacle, queued: u64) -> u64 {
 }
 
 #[test]
-fn a_queue_of_forty_times_as_many_unlike_runs_costs_less_than_three_times_the_steps() {
+fn planning_steps_grow_less_than_threefold_for_a_40_times_longer_queue() {
     use Obstacle::{
         ConservativeBackfill, DelayedFallback, FullFallback, Quota, Reservation, RunningLimit, UnknownTimes,
     };
@@ -178,7 +178,7 @@ fn every_run_of_a_long_queue_has_its_exact_position() {
 }
 
 #[test]
-fn a_position_counts_the_turns_of_a_team_with_few_runs_behind_any_queue() {
+fn queue_position_accounts_for_a_small_teams_turns_in_a_long_queue() {
     let mut state = busy_pool(Obstacle::Reservation);
     let of_team = |name: &str, team: &str, count, priority| {
         let scheduling = Scheduling { team: Some(team.into()), ..Scheduling::default() };

@@ -123,7 +123,7 @@ fn a_run_moves_to_a_dedicated_pool_that_gets_free_capacity_later() {
 }
 
 #[test]
-fn a_drill_evicts_a_node_like_the_provider() {
+fn an_eviction_drill_behaves_like_a_provider_eviction() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.submit(run("train", 1, Need::WholeNode));

@@ -16,7 +16,7 @@ fn finish(cluster: &mut ManualCluster, node: u64) {
 }
 
 #[test]
-fn nodes_above_the_quota_take_no_new_run_and_go_when_their_runs_have_ended() {
+fn nodes_over_quota_take_no_new_runs_and_are_released_when_idle() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 3, 3));
     cluster.submit(run("a", 20, vcpu(2)));
@@ -35,7 +35,7 @@ fn nodes_above_the_quota_take_no_new_run_and_go_when_their_runs_have_ended() {
 }
 
 #[test]
-fn a_quota_that_is_raised_again_keeps_its_nodes() {
+fn raising_a_lowered_quota_again_keeps_the_nodes() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.submit(run("a", 2, Need::WholeNode));
@@ -46,7 +46,7 @@ fn a_quota_that_is_raised_again_keeps_its_nodes() {
 }
 
 #[test]
-fn the_nodes_of_a_borrower_go_before_those_of_the_owner() {
+fn a_lowered_quota_releases_a_borrowers_nodes_before_an_owners() {
     let mut cluster = ManualCluster::new();
     let key = QuotaKey { team: Some("owner".into()), ..quota(Some("default")) };
     let allowance = Some(Allowance { nominal: 4, ..Allowance::default() });

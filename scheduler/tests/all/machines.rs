@@ -61,7 +61,7 @@ pub(crate) fn submit(cluster: &mut ManualCluster, name: &str) {
 }
 
 #[test]
-fn a_machine_is_as_many_nodes_as_fit_and_keeps_them() {
+fn a_machine_is_split_into_nodes_that_are_never_released() {
     let mut cluster = ManualCluster::new();
     assert_eq!(cluster.execute(machine("m1", 1, 4, None)), Err(Refusal::BadJoinToken));
     cluster.execute(token(2)).unwrap();
@@ -87,7 +87,7 @@ fn a_machine_is_as_many_nodes_as_fit_and_keeps_them() {
 }
 
 #[test]
-fn a_machine_that_was_away_is_the_same_node_and_stays_drained() {
+fn a_reconnected_machine_keeps_its_node_and_stays_drained() {
     let mut cluster = lab();
     submit(&mut cluster, "train");
     cluster.execute(ClientCommand::DrainNode { node: NodeId(1), reason: "new disks".into() }).unwrap();
@@ -121,7 +121,7 @@ fn a_machine_that_was_away_is_the_same_node_and_stays_drained() {
 }
 
 #[test]
-fn a_machine_that_was_installed_anew_replaces_the_old_one_only_if_that_is_away() {
+fn a_reinstalled_machine_replaces_the_old_one_only_if_that_is_disconnected() {
     let mut cluster = lab();
     submit(&mut cluster, "train");
     let (node, _) = cluster.attempt_of("train");
@@ -143,7 +143,7 @@ fn a_machine_that_was_installed_anew_replaces_the_old_one_only_if_that_is_away()
 }
 
 #[test]
-fn a_revoked_machine_gets_no_run_and_its_run_starts_elsewhere_only_later() {
+fn a_revoked_machines_run_is_requeued_only_after_its_lease_expires() {
     let mut cluster = lab();
     submit(&mut cluster, "train");
     let (node, _) = cluster.attempt_of("train");
@@ -226,7 +226,7 @@ fn a_machine_whose_clock_is_wrong_gets_no_run() {
 }
 
 #[test]
-fn a_machine_that_fails_a_health_check_keeps_its_run_and_gets_no_other() {
+fn an_unhealthy_machine_keeps_its_run_but_gets_no_new_ones() {
     let mut cluster = lab();
     submit(&mut cluster, "train");
     let (node, fence) = cluster.attempt_of("train");
@@ -284,7 +284,7 @@ fn a_drained_machine_stays_drained_when_its_health_check_passes() {
 }
 
 #[test]
-fn runs_on_machines_have_a_lease_unless_they_survive_silence() {
+fn runs_on_machines_have_a_lease_unless_survives_silence_is_set() {
     let mut cluster = lab();
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.submit(Submit { pool: Some("main".into()), ..run("vm", 1, Need::WholeNode) });
@@ -299,7 +299,7 @@ fn runs_on_machines_have_a_lease_unless_they_survive_silence() {
 }
 
 #[test]
-fn no_lease_is_renewed_while_the_runs_of_its_machine_are_being_lost() {
+fn a_lease_is_not_renewed_while_the_machines_loss_is_being_committed() {
     let mut cluster = lab();
     submit(&mut cluster, "train");
     let (node, fence) = cluster.attempt_of("train");
@@ -327,7 +327,7 @@ fn no_lease_is_renewed_while_the_runs_of_its_machine_are_being_lost() {
 }
 
 #[test]
-fn no_other_submission_is_advised_that_would_lack_the_required_labels_too() {
+fn explain_suggests_no_resubmission_if_required_labels_are_missing() {
     let mut cluster = lab();
     let mut settings = JobSettings::default();
     settings.require = [("gpu".to_owned(), "H100".to_owned())].into();
@@ -342,7 +342,7 @@ fn no_other_submission_is_advised_that_would_lack_the_required_labels_too() {
 }
 
 #[test]
-fn a_busy_pool_of_machines_asks_for_no_more_machines() {
+fn a_busy_machine_pool_is_not_reported_as_missing_machines() {
     let mut cluster = lab();
     for name in ["a", "b", "c", "d"] {
         submit(&mut cluster, name);
@@ -354,7 +354,7 @@ fn a_busy_pool_of_machines_asks_for_no_more_machines() {
 }
 
 #[test]
-fn a_token_admits_what_it_was_made_for() {
+fn a_join_token_admits_only_its_intended_role() {
     let mut cluster = ManualCluster::new();
     cluster.execute(token(1)).unwrap();
     let joined = cluster.execute(ClientCommand::JoinController { token: TOKEN });

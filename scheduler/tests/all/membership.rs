@@ -170,7 +170,7 @@ fn a_single_controller_can_be_replaced() {
 }
 
 #[test]
-fn a_successor_votes_and_the_only_controller_goes_once_files_are_copied() {
+fn the_only_controller_is_replaced_only_after_its_files_are_copied() {
     let mut membership = TestMembership::of(&[1]);
     membership.add(true, Some(1)).unwrap();
     membership.connected.insert(2, 500);
@@ -186,7 +186,7 @@ fn a_successor_votes_and_the_only_controller_goes_once_files_are_copied() {
 }
 
 #[test]
-fn a_dead_controller_goes_once_a_majority_of_the_others_has_files_and_history() {
+fn a_dead_controller_is_removed_once_a_majority_has_files_and_history() {
     let mut membership = TestMembership::of(&[1, 2, 3]);
     membership.connected.remove(&3);
     membership.execute(ClientCommand::RemoveController { id: ControllerId(3) }).unwrap();
@@ -210,7 +210,7 @@ fn a_dead_controller_is_swapped_for_its_successor_in_one_change() {
 }
 
 #[test]
-fn a_token_carries_its_replacement() {
+fn a_successor_token_replaces_the_old_controller_only_when_used() {
     let mut membership = TestMembership::of(&[1, 2, 3]);
     membership.connected.remove(&3);
     let id = ContentId([1; 32]);
@@ -228,7 +228,7 @@ fn a_token_carries_its_replacement() {
 }
 
 #[test]
-fn of_two_leaving_voters_the_dead_one_goes_first() {
+fn a_dead_voter_is_removed_before_a_live_one() {
     let mut membership = TestMembership::of(&[1, 2, 3, 4, 5]);
     membership.connected.remove(&5);
     for id in [4, 5].map(ControllerId) {
@@ -238,7 +238,7 @@ fn of_two_leaving_voters_the_dead_one_goes_first() {
 }
 
 #[test]
-fn each_change_of_the_voters_needs_an_inventory_of_its_own() {
+fn each_voter_change_requires_a_fresh_file_inventory() {
     let mut membership = TestMembership::of(&[1, 2, 3]);
     for old in [2, 3] {
         membership.add(true, Some(old)).unwrap();
@@ -263,7 +263,7 @@ fn three_controllers_can_be_replaced_at_the_same_time() {
 }
 
 #[test]
-fn a_controller_stays_while_its_removal_would_cost_the_majority() {
+fn a_controller_is_not_removed_if_that_would_lose_the_quorum() {
     let mut membership = TestMembership::of(&[1, 2, 3]);
     membership.connected.remove(&3);
     membership.execute(ClientCommand::RemoveController { id: ControllerId(2) }).unwrap();
@@ -288,7 +288,7 @@ fn a_learner_is_removed_while_a_leaving_voter_must_stay() {
 }
 
 #[test]
-fn a_leader_that_is_being_replaced_gives_leadership_away() {
+fn a_leader_that_is_being_replaced_transfers_leadership() {
     let mut membership = TestMembership::of(&[1, 2, 3]);
     membership.add(true, Some(1)).unwrap();
     membership.connected.insert(4, 500);

@@ -28,7 +28,7 @@ fn small_runs_go_to_the_fullest_node_where_they_fit() {
 }
 
 #[test]
-fn a_pool_grows_to_its_maximum_for_runs_of_whole_nodes() {
+fn a_pool_grows_to_its_maximum_for_whole_node_runs() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 2));
     cluster.submit(run("a", 1, Need::WholeNode));
@@ -220,7 +220,7 @@ fn submit_spread(cluster: &mut ManualCluster, name: &str, count: u32, grows_pool
 }
 
 #[test]
-fn a_group_spreads_evenly_over_the_nodes_that_the_pool_allows() {
+fn a_spread_group_is_distributed_evenly_over_the_allowed_nodes() {
     for (min, max, grows_pool, expected) in
         [(0, 9, true, &[1, 1, 1, 1][..]), (0, 2, true, &[2, 2]), (0, 1, true, &[4]), (2, 9, false, &[2, 2])]
     {
@@ -235,7 +235,7 @@ fn a_group_spreads_evenly_over_the_nodes_that_the_pool_allows() {
 }
 
 #[test]
-fn a_run_of_a_group_waits_for_the_successor_of_an_evicted_node_and_holds_up_no_other() {
+fn a_spread_run_waits_for_a_replacement_node_without_blocking_others() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 8, 0, 2));
     submit_spread(&mut cluster, "a", 1, true);

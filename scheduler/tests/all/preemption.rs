@@ -230,7 +230,7 @@ fn a_workspace_reclaims_lent_quota() {
 
 /// The workspace owns the quota, and its teams own none: neither has a better claim to it than the other.
 #[test]
-fn a_team_reclaims_the_quota_of_its_workspace_from_other_workspaces_alone() {
+fn a_team_reclaims_workspace_quota_only_from_other_workspaces() {
     let mut cluster = ManualCluster::new();
     for team in ["a", "b"] {
         cluster.apply_pool(PoolSettings { team: Some(team.into()), ..pool(team, 4, 0, 4) });
@@ -286,7 +286,7 @@ fn a_team_reclaims_its_nominal_quota() {
 
 /// `patient` has risen to the next band by waiting. If it were stopped for `late`, it would start before `late` again.
 #[test]
-fn a_promoted_run_is_not_preempted_by_its_new_band() {
+fn a_promoted_run_is_not_preempted_by_runs_of_its_new_band() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool_with_preemption(Preemption::Bands, 1));
     cluster.submit(run_with_priority("first", 75, Need::WholeNode));
@@ -435,7 +435,7 @@ fn capacity_too_small_for_the_first_run_is_freed_for_the_next() {
 
 /// Team b has used the pool for a day. If a run of team a were stopped for it, team a would be first in share order again.
 #[test]
-fn recent_use_counts_before_runs_are_preempted_for_a_team() {
+fn recent_usage_counts_towards_share_based_preemption() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool_with_preemption(Preemption::Shares, 2));
     let of_team = |name: &str, team: &str, count| {

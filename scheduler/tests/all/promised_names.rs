@@ -34,7 +34,7 @@ use tidegate_scheduler::{
 
 /// What a program does with a state: it reads runs, pools, nodes, workspaces and quota.
 #[test]
-fn a_states_readers_have_the_promised_names() {
+fn public_state_accessors_keep_their_stable_names() {
     let state = State::founded(&[1]);
     let fork = state.fork();
     let _quota: &Quota = fork.quota();

@@ -460,7 +460,7 @@ fn a_run_starts_when_its_budget_is_renewed() {
 }
 
 #[test]
-fn the_run_that_ended_first_is_removed_first() {
+fn retention_removes_the_run_that_ended_first() {
     let mut cluster = ManualCluster::with(Limits { retained_runs: 1, ..Limits::default() });
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.submit(run("long", 1, vcpu(1)));

@@ -332,7 +332,7 @@ fn a_pool_can_be_updated_after_a_price_change() {
 }
 
 #[test]
-fn the_newest_card_of_a_controller_overtakes_a_backlog_of_requests() {
+fn a_controllers_newest_card_overtakes_a_request_backlog() {
     let mut cluster = ManualCluster::with(Limits { commands_per_entry: 1, ..Limits::default() });
     let peer = cluster.core.id();
     let stored = |cluster: &ManualCluster| cluster.core.state().controller(peer).unwrap().card.clone();
@@ -390,7 +390,7 @@ fn a_flood_of_requests_is_refused_until_the_backlog_shrinks() {
 }
 
 #[test]
-fn a_run_that_one_entry_cancels_and_deletes_leaves_the_queue() {
+fn a_run_cancelled_and_deleted_in_one_entry_leaves_the_queue() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.submit(run("running", 1, Need::WholeNode));

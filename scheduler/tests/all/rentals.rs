@@ -77,7 +77,7 @@ fn node_count(cluster: &ManualCluster) -> usize {
 }
 
 #[test]
-fn the_parts_of_a_bill_add_up_to_the_time_of_the_vm() {
+fn cost_categories_add_up_to_the_vms_billed_time() {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "half", 1, vcpu(2));
@@ -113,7 +113,7 @@ fn the_parts_of_a_bill_add_up_to_the_time_of_the_vm() {
 }
 
 #[test]
-fn limits_of_the_pool_and_of_the_account_bound_the_vms() {
+fn pool_and_account_spending_limits_cap_the_number_of_vms() {
     let hourly = |vms: u64| SpendingLimits { hourly: Some(vms * PRICE + 1), ..SpendingLimits::default() };
     for (of_account, of_pool, vms, kind) in
         [(3, 2, 2, SpendingKind::Hourly), (3, 9, 3, SpendingKind::Hourly), (9, 9, 4, SpendingKind::Vms)]
@@ -134,7 +134,7 @@ fn limits_of_the_pool_and_of_the_account_bound_the_vms() {
 }
 
 #[test]
-fn once_the_month_is_spent_runs_end_and_no_other_starts() {
+fn an_exhausted_monthly_limit_lets_runs_finish_but_starts_no_more() {
     let mut cluster =
         with_account(SpendingLimits { hourly: Some(PRICE), monthly: Some(60_000), is_cap: false });
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
@@ -152,7 +152,7 @@ fn once_the_month_is_spent_runs_end_and_no_other_starts() {
 }
 
 #[test]
-fn at_a_cap_a_run_gets_notice_and_is_held_and_its_vm_goes_even_if_it_never_stops() {
+fn a_spending_cap_stops_and_holds_runs_and_always_releases_their_vms() {
     for obeys in [true, false] {
         let mut cluster = with_account(SpendingLimits::default());
         let cap = |monthly| RentalTerms {
@@ -183,7 +183,7 @@ fn at_a_cap_a_run_gets_notice_and_is_held_and_its_vm_goes_even_if_it_never_stops
 }
 
 #[test]
-fn a_token_works_for_one_key_and_a_silent_spot_vm_counts_as_evicted() {
+fn a_vm_token_is_bound_to_one_key_and_a_silent_spot_vm_counts_as_evicted() {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);
@@ -205,7 +205,7 @@ fn a_token_works_for_one_key_and_a_silent_spot_vm_counts_as_evicted() {
 }
 
 #[test]
-fn one_vm_tries_a_new_image_and_failed_boots_pause_the_pool_for_longer() {
+fn a_new_image_is_probed_with_one_vm_and_failed_boots_back_off() {
     let mut cluster = with_account(SpendingLimits::default());
     let image = |image: &str| RentalTerms { image: image.into(), ..RentalTerms::default() };
     apply(&mut cluster, "spot", PRICE, image("old")).unwrap();
@@ -229,7 +229,7 @@ fn one_vm_tries_a_new_image_and_failed_boots_pause_the_pool_for_longer() {
 }
 
 #[test]
-fn a_quota_is_the_lower_of_the_clouds_and_the_operators() {
+fn the_lower_of_the_cloud_and_operator_quotas_applies() {
     let mut cluster = with_account(SpendingLimits::default());
     let key =
         QuotaKey { region: "sky".into(), family: None, tier: Tier::Dedicated, workspace: None, team: None };
@@ -247,7 +247,7 @@ fn a_quota_is_the_lower_of_the_clouds_and_the_operators() {
 }
 
 #[test]
-fn a_pool_that_is_made_again_has_spent_what_it_had() {
+fn a_recreated_pool_keeps_its_spending() {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);
@@ -265,7 +265,7 @@ fn a_pool_that_is_made_again_has_spent_what_it_had() {
 }
 
 #[test]
-fn the_vm_of_a_previous_node_is_deleted_and_that_of_a_later_leader_is_not() {
+fn orphaned_vms_are_deleted_but_a_later_leaders_vms_are_kept() {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);
@@ -292,7 +292,7 @@ fn the_vm_of_a_previous_node_is_deleted_and_that_of_a_later_leader_is_not() {
 }
 
 #[test]
-fn a_listing_from_before_a_stock_out_does_not_keep_the_node_from_the_next_zone() {
+fn a_stale_listing_does_not_prevent_a_retry_in_the_next_zone() {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);
@@ -329,7 +329,7 @@ fn a_listing_from_before_a_stock_out_does_not_keep_the_node_from_the_next_zone()
 }
 
 #[test]
-fn a_denial_of_a_new_vm_counts_for_nothing_even_if_it_arrives_after_a_listing() {
+fn a_not_found_response_for_a_new_vm_is_ignored_even_after_a_listing() {
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);

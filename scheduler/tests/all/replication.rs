@@ -248,7 +248,7 @@ fn joining_pair(entries_per_snapshot: u64) -> ControllerPair {
 }
 
 #[test]
-fn a_snapshot_that_travels_while_newer_ones_are_saved_is_enough() {
+fn a_follower_catches_up_from_a_snapshot_superseded_in_transit() {
     let mut pair = joining_pair(10);
     for _ in 0..10 {
         pair.grow_log();

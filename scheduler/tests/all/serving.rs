@@ -41,7 +41,7 @@ fn an_old_instance_stops_after_its_successor_is_ready_unless_there_is_no_surge()
 }
 
 #[test]
-fn an_idle_instance_makes_room_for_its_successor() {
+fn an_idle_old_instance_stops_to_free_capacity_for_its_replacement() {
     let stops = |min, load| {
         let mut facts =
             DeploymentFacts { proven: Some(1), ..deployment(min, 1, 1, &[(1, Ready), (2, Queued)]) };
@@ -54,7 +54,7 @@ fn an_idle_instance_makes_room_for_its_successor() {
 }
 
 #[test]
-fn a_rejected_build_gives_way_and_repeated_failures_slow_down() {
+fn a_rejected_build_is_rolled_back_and_repeated_failures_back_off() {
     let rejected = DeploymentFacts {
         proven: Some(1),
         is_rejected: true,
@@ -68,7 +68,7 @@ fn a_rejected_build_gives_way_and_repeated_failures_slow_down() {
 }
 
 #[test]
-fn a_deployment_that_has_worked_and_is_down_pauses_briefly() {
+fn a_previously_healthy_deployment_that_is_down_backs_off_only_briefly() {
     let starts = |facts| decided(&DeploymentFacts { failures: (99, Millis::seconds(10)), ..facts });
     assert_eq!(starts(deployment(2, 2, 1, &[])), "start 2 of build 2, stop []");
     assert_eq!(starts(deployment(2, 2, 1, &[(2, Ready)])), "start 0 of build 2, stop []");
@@ -213,7 +213,7 @@ impl ServedWorld {
 }
 
 #[test]
-fn instances_stay_within_their_bounds_serve_throughout_and_settle() {
+fn instance_counts_stay_in_bounds_keep_serving_and_converge() {
     for seed in 0..200 {
         let min = seed as u32 % 3;
         let surge = seed as u32 / 3 % 3;

@@ -61,7 +61,7 @@ fn complete(cluster: &mut ManualCluster, name: &str) {
 }
 
 #[test]
-fn what_one_victim_frees_waits_for_the_other_also_after_a_restart() {
+fn a_claim_holds_freed_capacity_until_all_victims_stop_across_a_restart() {
     let mut cluster = create_full_lab();
     cluster.submit(build_job("urgent", HIGH, 2000, None));
     assert_eq!(count_stopping(&cluster), 2);
@@ -79,7 +79,7 @@ fn what_one_victim_frees_waits_for_the_other_also_after_a_restart() {
 }
 
 #[test]
-fn explain_names_the_victims_that_a_run_waits_for() {
+fn explain_lists_the_victims_that_a_run_waits_for() {
     let mut cluster = create_full_lab();
     cluster.submit(build_job("urgent", HIGH, 2000, None));
     let state = cluster.core.state();
@@ -102,7 +102,7 @@ fn a_cancelled_claimant_returns_the_gpus_to_its_victims() {
 }
 
 #[test]
-fn a_more_entitled_run_takes_a_claim_over_and_stops_nothing_more() {
+fn a_higher_ranked_run_takes_over_a_claim_without_more_preemptions() {
     let mut cluster = create_full_lab();
     cluster.submit(build_job("medium", MEDIUM, 2000, None));
     cluster.submit(build_job("high", HIGH, 2000, None));
@@ -116,7 +116,7 @@ fn a_more_entitled_run_takes_a_claim_over_and_stops_nothing_more() {
 }
 
 #[test]
-fn a_gang_keeps_the_free_gpus_that_it_needs_beside_those_of_its_victims() {
+fn a_gangs_claim_covers_free_gpus_as_well_as_its_victims_gpus() {
     let mut cluster = create_lab(2, 2, Preemption::Bands);
     cluster.submit(build_job("low", LOW, 2000, None));
     let mut gang = Submit { count: 2, ..build_job("gang", HIGH, 2000, None) };
@@ -129,7 +129,7 @@ fn a_gang_keeps_the_free_gpus_that_it_needs_beside_those_of_its_victims() {
 }
 
 #[test]
-fn waiting_gives_no_right_to_preempt() {
+fn promotion_by_waiting_gives_no_right_to_preempt() {
     let mut cluster = create_lab(1, 4, Preemption::Bands);
     cluster.submit(build_job("owner", MEDIUM, 4000, None));
     cluster.submit(build_job("guest", LOW, 1000, None));
@@ -139,7 +139,7 @@ fn waiting_gives_no_right_to_preempt() {
 }
 
 #[test]
-fn an_urgent_run_preempts_behind_promoted_runs_and_gets_what_it_frees() {
+fn an_urgent_run_behind_promoted_runs_preempts_and_gets_the_freed_gpus() {
     let mut cluster = create_full_lab();
     for (number, gpu_milli) in [100, 200, 300, 400, 1000, 1000].into_iter().enumerate() {
         cluster.submit(build_job(&format!("old{number}"), LOW, gpu_milli, None));
@@ -182,7 +182,7 @@ fn a_long_run_takes_the_gpus_that_a_reservation_does_not_need() {
 }
 
 #[test]
-fn a_run_without_a_known_start_collects_gpus_after_an_hour_and_leaves_the_rest() {
+fn a_run_with_an_unknown_start_reserves_only_needed_gpus_after_an_hour() {
     let mut cluster = create_lab(1, 4, Preemption::None);
     (1..=4).for_each(|number| cluster.submit(build_job(&format!("small{number}"), MEDIUM, 1000, None)));
     cluster.submit(build_job("first", MEDIUM, 2000, None));

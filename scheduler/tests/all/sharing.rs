@@ -319,7 +319,7 @@ fn a_gang_gets_its_share_although_runs_are_long() {
 
 /// The borrower's runs are protected by `min_run_time`, but end by themselves before that.
 #[test]
-fn an_owner_gets_nodes_whose_runs_end_before_they_can_be_stopped() {
+fn an_owner_gets_its_quota_when_protected_runs_end_by_themselves() {
     let mut cluster = cluster_with_quota(8, &["a", "b"]);
     set_nominal_quota(&mut cluster, "b", 2);
     let policy = PoolPolicy { min_run_time: Millis::seconds(60), ..PoolPolicy::default() };
@@ -367,7 +367,7 @@ fn no_more_nodes_are_drained_than_needed() {
 
 /// With expected times, the node that is free first is drained, even if that takes more than five minutes.
 #[test]
-fn the_node_that_is_free_first_is_drained() {
+fn the_node_that_will_be_free_first_is_drained() {
     let mut cluster = cluster_with_quota(6, &["a", "b"]);
     let lasting = |name: &str, minutes: u64| {
         let scheduling =
@@ -388,7 +388,7 @@ fn the_node_that_is_free_first_is_drained() {
 
 /// The provider has no VM for team b. Team a must not lose nodes for it again and again.
 #[test]
-fn nodes_are_not_drained_again_and_again_for_vms_that_the_provider_lacks() {
+fn nodes_are_not_drained_repeatedly_for_vms_that_are_out_of_stock() {
     let mut cluster = cluster_with_quota(6, &["a", "b"]);
     cluster.submit(team_run("a", 1000));
     cluster.submit(team_run("b", 1));
@@ -470,7 +470,7 @@ fn no_more_runs_are_stopped_than_the_owners_nominal_quota_needs() {
 }
 
 #[test]
-fn unlike_gangs_reclaim_no_more_nodes_than_their_pool_may_have() {
+fn gangs_of_different_sizes_reclaim_at_most_their_pools_maximum() {
     let mut cluster = cluster_with_quota(16, &["a"]);
     cluster.apply_pool(PoolSettings { team: Some("b".into()), ..pool("pool-b", 2, 0, 2) });
     set_nominal_quota(&mut cluster, "b", 12);

@@ -64,7 +64,7 @@ fn failure(cluster: &ManualCluster) -> String {
 }
 
 #[test]
-fn a_gang_is_stalled_when_all_members_are_quiet_and_one_had_advanced() {
+fn a_gang_stalls_when_all_members_are_quiet_after_one_made_progress() {
     let mut cluster = start_training(2, None);
     let members = cluster.running();
     report_all(&mut cluster, &[Silent]);
@@ -79,7 +79,7 @@ fn a_gang_is_stalled_when_all_members_are_quiet_and_one_had_advanced() {
 }
 
 #[test]
-fn a_stalled_gang_restarts_elsewhere_from_its_checkpoint_until_its_restarts_are_used_up() {
+fn a_stalled_gang_restarts_elsewhere_from_its_checkpoint_up_to_its_limit() {
     let mut cluster = start_training(2, after_a_minute(StallAction::Restart));
     let first = cluster.running();
     for (node, fence) in first.clone() {
@@ -116,7 +116,7 @@ fn a_gang_stays_stalled_after_the_only_member_that_printed_has_ended() {
 }
 
 #[test]
-fn a_new_rule_of_the_pool_applies_unless_the_job_has_its_own() {
+fn a_new_pool_stall_rule_applies_unless_the_job_has_its_own() {
     let mut cluster = start_training(1, after_a_minute(StallAction::Report));
     let fail = after_a_minute(StallAction::Fail);
     let rules = Box::new(StallRules { no_progress: fail, idle_gpus: fail });
@@ -133,7 +133,7 @@ fn a_new_rule_of_the_pool_applies_unless_the_job_has_its_own() {
 }
 
 #[test]
-fn a_rule_counts_from_the_end_of_the_last_child_whenever_the_report_arrives() {
+fn a_parents_stall_timer_starts_when_its_last_child_ends() {
     for reported_at in ["before the child", "during the child"] {
         let mut cluster = start_training(1, None);
         let parent = cluster.attempt_of("train");
@@ -181,7 +181,7 @@ fn a_cancel_overrides_a_restart() {
 }
 
 #[test]
-fn an_empty_report_and_one_about_another_node_stay_out_of_the_log() {
+fn empty_stall_reports_and_reports_about_other_nodes_are_not_logged() {
     let mut cluster = start_training(1, None);
     let (node, fence) = cluster.attempt_of("train");
     let applied = cluster.core.state().applied();
@@ -191,7 +191,7 @@ fn an_empty_report_and_one_about_another_node_stay_out_of_the_log() {
 }
 
 #[test]
-fn history_gets_the_stalls_before_and_after_the_last_checkpoint() {
+fn history_records_stalled_time_in_total_and_since_the_last_checkpoint() {
     let mut cluster = start_training(1, None);
     let (node, fence) = cluster.attempt_of("train");
     for content in [ContentId([6; 32]), SAVED] {

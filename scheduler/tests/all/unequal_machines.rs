@@ -134,7 +134,7 @@ fn only_machines_that_can_hold_a_run_are_reserved_for_it() {
 }
 
 #[test]
-fn a_run_that_fits_no_machine_is_told_the_largest_ones() {
+fn a_run_that_fits_no_machine_is_shown_the_largest_machines() {
     let mut cluster = lab();
     cluster.execute(machine(4, amount(128, 0))).unwrap();
     let refused = cluster.execute(ClientCommand::Submit(Box::new(part("both", 100, 1)))).unwrap_err();
@@ -184,7 +184,7 @@ fn a_pool_from_an_earlier_release_keeps_the_size_of_its_first_machine() {
 }
 
 #[test]
-fn at_the_deadline_of_a_drain_a_gang_is_queued_again_without_losing_a_try() {
+fn a_drain_deadline_requeues_a_gang_without_using_a_retry() {
     let mut cluster = lab();
     assert_eq!(place(&mut cluster, gang(part("train", 4, 0), 2)), [2, 3]);
     let stopping =
@@ -212,7 +212,7 @@ fn at_the_deadline_of_a_drain_a_gang_is_queued_again_without_losing_a_try() {
 }
 
 #[test]
-fn a_start_that_an_unhealthy_machine_refuses_costs_no_try() {
+fn a_start_rejected_by_an_unhealthy_machine_uses_no_retry() {
     for (problem, tries) in [
         (Some("its health check failed".to_owned()), Tries { earlier: 1, ..Tries::default() }),
         (None, Tries { system: 1, ..Tries::default() }),

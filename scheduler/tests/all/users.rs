@@ -70,7 +70,7 @@ fn missing_role(result: Result<Outcome, Refusal>) -> Option<AccessRole> {
 }
 
 #[test]
-fn each_role_may_do_what_it_says_and_no_more() {
+fn each_role_grants_exactly_its_permissions() {
     let workspace = || "default".to_owned();
     let drain =
         || ClientCommand::DrainPool { workspace: workspace(), pool: "main".into(), reason: "".into() };
@@ -135,7 +135,7 @@ fn a_contributor_changes_only_its_own_runs() {
 }
 
 #[test]
-fn an_owner_of_a_workspace_cannot_give_more_than_it_has() {
+fn a_workspace_owner_cannot_grant_more_rights_than_it_has() {
     let mut cluster = lab();
     let refused = [
         add("new", 20, Some(AccessRole::Reader), &[]),
@@ -195,7 +195,7 @@ fn each_change_is_in_the_audit_log_once() {
 }
 
 #[test]
-fn the_audit_log_has_workspaces_and_values() {
+fn the_audit_log_records_workspaces_and_values() {
     let mut state = State::new();
     let mut apply = |command| {
         let entry = Entry { now: Millis(1), wall: WallMicros(5), commands: vec![command] };
@@ -252,7 +252,7 @@ fn the_audit_log_has_workspaces_and_values() {
 }
 
 #[test]
-fn use_is_counted_for_the_owner_of_a_run_and_the_team_of_its_pool() {
+fn usage_is_charged_to_the_runs_owner_and_the_pools_team() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(PoolSettings { team: Some("nlp".into()), ..pool("main", 4, 0, 1) });
     assert!(cluster.execute(by("admin", submit("ann", "first"))).is_ok());
@@ -299,7 +299,7 @@ fn an_attempt_executes_as_the_unix_user_of_the_runs_owner() {
 }
 
 #[test]
-fn a_run_keeps_its_unix_user_and_its_usage_when_the_name_is_given_again() {
+fn a_run_keeps_its_unix_user_and_usage_when_its_owners_name_is_reused() {
     let mut cluster = lab();
     assert_eq!(cluster.execute(by("admin", set_unix_user("contributor", Some("ann")))), DONE);
     for (node, name) in [(1, "ended"), (2, "open")] {
@@ -327,7 +327,7 @@ fn a_run_keeps_its_unix_user_and_its_usage_when_the_name_is_given_again() {
 }
 
 #[test]
-fn entry_follows_the_unix_user_with_which_the_attempt_started() {
+fn entering_a_run_is_authorised_by_the_unix_user_it_started_with() {
     let mut cluster = lab();
     assert_eq!(cluster.execute(by("admin", set_unix_user("contributor", Some("ann")))), DONE);
     assert!(cluster.execute(submit("contributor", "before")).is_ok());
@@ -346,7 +346,7 @@ fn entry_follows_the_unix_user_with_which_the_attempt_started() {
 }
 
 #[test]
-fn an_owner_of_a_workspace_gets_no_unix_user() {
+fn a_workspace_owner_cannot_obtain_a_unix_user() {
     let mut cluster = lab();
     assert_eq!(
         missing_role(cluster.execute(by("owner", set_unix_user("owner", Some("root"))))),
@@ -388,7 +388,7 @@ fn an_owner_of_a_workspace_gets_no_unix_user() {
 }
 
 #[test]
-fn use_includes_the_quiet_time_before_a_restart_and_not_a_long_outage() {
+fn usage_includes_quiet_time_before_a_restart_but_not_a_long_outage() {
     for (quiet, outage, min, max) in [(40, 0, 40, 40), (1000, 0, 1000, 1000), (90, 86_400, 90, 150)] {
         let mut cluster = ManualCluster::new();
         cluster.apply_pool(pool("main", 4, 0, 1));

@@ -66,7 +66,7 @@ fn the_machine_version_rises_once_all_controllers_support_it() {
 }
 
 #[test]
-fn an_eviction_with_notice_counts_once_from_the_second_version_on() {
+fn an_eviction_with_notice_counts_once_since_machine_version_2() {
     let evictions = |mut state: State| {
         let node = NodeId(1);
         let settings = Box::new(pool("main", 4, 0, 1));
@@ -83,7 +83,7 @@ fn an_eviction_with_notice_counts_once_from_the_second_version_on() {
 }
 
 #[test]
-fn pools_note_the_end_of_their_last_run_from_the_second_version_on() {
+fn pools_record_their_last_run_end_since_machine_version_2() {
     let mut state = State::founded(&[1]);
     state.apply(1, &Entry { now: Millis(7), wall: WallMicros(0), commands: Vec::new() });
     for command in [
@@ -178,7 +178,7 @@ fn reply_to(command: ClientCommand, supports: u32) -> Option<Result<Outcome, Ref
 }
 
 #[test]
-fn later_commands_are_refused_until_all_controllers_support_them() {
+fn newer_commands_are_refused_until_all_controllers_support_them() {
     let workspace = || "default".to_owned();
     let name = || "x".to_owned();
     let run = Refusal::UnknownRun(name());
@@ -209,7 +209,7 @@ fn later_commands_are_refused_until_all_controllers_support_them() {
 }
 
 #[test]
-fn a_token_expires_only_once_all_controllers_know_of_that() {
+fn token_expiry_is_refused_until_all_controllers_support_it() {
     let name = || "ann".to_owned();
     let token = ContentId([1; 32]);
     let set = |lifetime| UserChange::SetToken { name: name(), token, lifetime };
@@ -289,7 +289,7 @@ fn endings_of_conditional_runs(version: u32) -> [Option<Ending>; 3] {
 }
 
 #[test]
-fn a_cancelled_dependency_counts_as_failed_only_in_the_first_version() {
+fn a_cancelled_dependency_counts_as_failed_only_in_machine_version_1() {
     let [completed, not_needed] = [Ending::Completed, Ending::Canceled].map(Some);
     assert_eq!(endings_of_conditional_runs(JOB_SETTINGS), [completed, not_needed, not_needed]);
     assert_eq!(

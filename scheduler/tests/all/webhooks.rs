@@ -45,7 +45,7 @@ pub(crate) fn collect_notifications(cluster: &mut ManualCluster) -> String {
 }
 
 #[test]
-fn troubles_are_told_once_and_only_to_their_workspace() {
+fn problem_webhooks_fire_once_and_only_for_their_workspace() {
     let mut cluster = with_hooks(ManualCluster::new());
     cluster.apply_pool(pool("main", 4, 0, 1));
     let budget = Some(Budget { vcpu_hours: 1, period: Period::Month });
@@ -65,7 +65,7 @@ fn troubles_are_told_once_and_only_to_their_workspace() {
 }
 
 #[test]
-fn a_node_that_is_set_aside_is_told_and_one_that_is_drained_is_not() {
+fn a_quarantined_node_triggers_a_webhook_but_a_drained_node_does_not() {
     let mut cluster = with_hooks(lab());
     cluster.execute(ClientCommand::DrainNode { node: NodeId(2), reason: "new disks".into() }).unwrap();
     let once = "node.set_aside: m1 | n1 | lab | no GPU\n";
@@ -92,7 +92,7 @@ fn a_node_that_is_set_aside_is_told_and_one_that_is_drained_is_not() {
 }
 
 #[test]
-fn a_message_that_fails_waits_longer_each_time_and_holds_up_no_other() {
+fn a_failed_webhook_delivery_backs_off_without_blocking_others() {
     let mut cluster = with_hooks(ManualCluster::new());
     cluster.apply_pool(pool("main", 4, 0, 1));
     for (name, end) in [("a", End::Exited { code: 3 }), ("b", End::Succeeded)] {

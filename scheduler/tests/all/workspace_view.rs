@@ -8,7 +8,7 @@ use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::time::Millis;
 
 #[test]
-fn a_run_of_another_workspace_is_not_named() {
+fn explain_hides_the_names_of_other_workspaces_runs() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.apply_pool(PoolSettings { workspace: "lab".into(), ..pool("private-pool", 4, 0, 1) });
@@ -28,7 +28,7 @@ fn a_run_of_another_workspace_is_not_named() {
 }
 
 #[test]
-fn a_team_of_another_workspace_is_not_asked_to_lend() {
+fn explain_does_not_suggest_lending_by_another_workspaces_team() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 1));
     cluster.apply_pool(PoolSettings { workspace: "lab".into(), ..pool("theirs", 4, 0, 1) });
@@ -41,7 +41,7 @@ fn a_team_of_another_workspace_is_not_asked_to_lend() {
 }
 
 #[test]
-fn commands_in_a_text_name_the_workspace_where_it_matters() {
+fn commands_in_messages_include_the_workspace_flag_where_needed() {
     let text = "`tidegate pool resume p`, `tidegate submit -- ls -l`, `tidegate resume`, `tidegate run list";
     let fitted = "`tidegate pool resume p --workspace lab`, `tidegate submit --workspace lab -- ls -l`, \
                   `tidegate resume`, `tidegate run list";

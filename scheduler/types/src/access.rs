@@ -310,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_higher_role_counts() {
+    fn the_higher_of_the_cluster_and_workspace_roles_applies() {
         let workspaces = BTreeMap::from([("vision".to_owned(), AccessRole::Operator)]);
         let roles = Roles { cluster: Some(AccessRole::Reader), workspaces };
         assert_eq!(roles.within(Some("vision")), Some(AccessRole::Operator));

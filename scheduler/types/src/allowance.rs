@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn periods_are_those_of_the_calendar() {
+    fn budget_periods_align_with_calendar_days_weeks_and_months() {
         // 2024-02-29 12:00, a Thursday.
         let noon = at(1_709_208_000);
         assert_eq!(Period::Day.around(noon), (at(1_709_164_800), at(1_709_251_200)));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_is_in_the_month_that_begins_before_it() {
+    fn every_day_falls_within_its_month_period() {
         for day in 0..200_000 {
             let (year, month) = year_and_month(day);
             let first = first_day(year, month);

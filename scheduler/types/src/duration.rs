@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_cut_off_rounded_or_put_in_words() {
+    fn durations_are_formatted_truncated_rounded_or_in_words() {
         let seconds = [0.0, 1.44, 59.7, 3900.0, 129_600.0, -61.0];
         assert_eq!(seconds.map(span), ["0.0s", "1.4s", "59s", "1h05m", "1d12h", "0.0s"]);
         assert_eq!(seconds.map(rounded_span), ["0s", "1.4s", "1m00s", "1h05m", "1d12h", "-1m01s"]);

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_known_chip_matches_as_a_whole_and_other_text_as_a_part() {
+    fn known_gpu_chips_match_exactly_and_other_text_as_a_substring() {
         for (reported, memory_mib, accepted, rejected) in [
             (
                 "NVIDIA A100-SXM4-80GB",
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_measured_or_follows_from_the_name() {
+    fn gpu_memory_is_measured_or_derived_from_the_model_name() {
         assert!(has_memory("NVIDIA H100 PCIe", 81_559, 80 << 10));
         assert!(has_memory("NVIDIA L4", 23_034, 24 << 10));
         assert!(!has_memory("NVIDIA A100-SXM4-40GB", 40_960, 48 << 10));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_names_of_sites_become_those_of_the_catalogue() {
+    fn site_specific_gpu_names_map_to_catalogue_names() {
         for (name, expected) in [
             ("h100", "H100"),
             ("nvidia_h100_80gb_hbm3", "H100-80GB"),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn more_memory_can_stand_in_and_a_similar_name_cannot() {
+    fn a_gpu_with_more_memory_is_a_substitute_but_a_similar_name_is_not() {
         assert_eq!(compare("A100-40GB", "A100-80GB"), GpuMatch::Same);
         assert_eq!(compare("A100-80GB", "A100-40GB"), GpuMatch::LessMemory);
         assert_eq!(compare("A10", "A100-40GB"), GpuMatch::Other);

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gpu_model_matches_by_its_name_and_other_labels_exactly() {
+    fn the_gpu_label_matches_by_model_name_and_other_labels_exactly() {
         let machine = labels(&[("gpu", "NVIDIA A100-SXM4-40GB"), ("room", "b12")]);
         assert!(fulfils(&machine, &labels(&[])));
         assert!(fulfils(&machine, &labels(&[("gpu", "a100")])));

@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unmet_dependency_is_to_be_retried_only_if_it_did_not_complete() {
+    fn an_unmet_dependency_error_advises_a_retry_only_if_it_did_not_complete() {
         let text = Refusal::PrerequisiteNotMet { run: "alarm".into(), after: "train".into() }.to_string();
         assert!(
             text.contains("if train failed or was cancelled, retry it first; if it completed,"),
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_only_what_is_lacking() {
+    fn a_refusal_lists_only_the_insufficient_resources() {
         let text = |need: &str, capacity: &str| {
             let need = need.to_owned();
             let capacity = capacity.to_owned();

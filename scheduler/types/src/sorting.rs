@@ -51,7 +51,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_order_is_that_of_the_standard_stable_sort(keys in prop::collection::vec(0..8u8, 0..100)) {
+        fn compact_sort_matches_the_standard_stable_sort(keys in prop::collection::vec(0..8u8, 0..100)) {
             let mut items: Vec<(usize, u8)> = keys.into_iter().enumerate().collect();
             let mut expected = items.clone();
             expected.sort_by_key(|(_, key)| *key);

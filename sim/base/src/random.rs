@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_one_sequence_and_streams_differ() {
+    fn a_seed_is_deterministic_and_its_streams_differ() {
         let draw = |mut random: Random| (0..4).map(|_| random.next_u64()).collect::<Vec<_>>();
         assert_eq!(draw(Random::new(7)), draw(Random::new(7)));
         assert_ne!(draw(Random::new(7)), draw(Random::new(8)));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_stay_in_bounds_and_reach_them() {
+    fn random_draws_stay_within_and_reach_their_bounds() {
         let mut random = Random::new(1);
         let mut seen = [false; 5];
         for _ in 0..1000 {

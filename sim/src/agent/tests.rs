@@ -104,7 +104,7 @@ fn an_earlier_leader_is_ignored() {
 }
 
 #[test]
-fn a_lost_link_stops_only_attempts_that_ask_for_it() {
+fn a_lost_link_stops_only_attempts_with_on_disconnect_stop() {
     let mut agent = agent();
     for (number, way) in [(5, OnDisconnect::Continue), (6, OnDisconnect::Stop)] {
         agent.receive(Micros(0), 1, ToWorker::Start(assignment(number, way)), &mut script);

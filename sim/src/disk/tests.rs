@@ -23,7 +23,7 @@ fn indexes(disk: &mut Disk) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn writes_during_a_sync_go_into_the_next_one() {
+fn writes_during_a_sync_are_batched_into_the_next_sync() {
     let mut disk = disk();
     let mut random = Random::new(1);
     assert!(disk.write(persist(1, vec![entry(1, 1)]), &mut random).is_some_and(|pause| pause >= Micros(100)));
@@ -54,7 +54,7 @@ fn a_later_term_overwrites_entries_and_a_snapshot_restarts_the_log() {
 }
 
 #[test]
-fn a_crash_keeps_or_loses_the_write_under_way() {
+fn a_crash_keeps_or_loses_the_in_flight_write() {
     let mut seen = Vec::new();
     for seed in 0..40 {
         let mut disk = disk();
@@ -75,7 +75,7 @@ fn a_crash_keeps_or_loses_the_write_under_way() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_refused_and_the_good_one_before_it_used() {
+fn a_damaged_snapshot_falls_back_to_the_previous_one() {
     for (flaw, cut_short) in [(SnapshotFlaw::Truncated, true), (SnapshotFlaw::BitFlipped, false)] {
         let mut disk = disk();
         let mut random = Random::new(1);
@@ -114,7 +114,7 @@ fn a_damaged_log_is_refused() {
 }
 
 #[test]
-fn a_misdirected_write_is_found_at_the_next_start() {
+fn a_misdirected_write_is_detected_at_the_next_start() {
     let mut disk = disk();
     let mut random = Random::new(1);
     disk.write(persist(1, vec![entry(1, 1), entry(2, 1)]), &mut random);
@@ -132,7 +132,7 @@ fn a_misdirected_write_is_found_at_the_next_start() {
 }
 
 #[test]
-fn a_snapshot_that_the_log_does_not_reach_restarts_the_log() {
+fn a_snapshot_beyond_the_end_of_the_log_restarts_the_log() {
     for (term, kept) in [(1, 2), (2, 0)] {
         let mut disk = disk();
         let mut random = Random::new(1);

@@ -122,18 +122,18 @@ mod tests {
     }
 
     #[test]
-    fn membership_as_asked_for_is_settled() {
+    fn membership_that_matches_the_request_counts_as_settled() {
         assert_eq!(judged(&group(vec![]), &Members::of(&[1, 2, 3]), &[1, 2]), None);
     }
 
     #[test]
-    fn joint_consensus_that_does_not_end_is_found() {
+    fn joint_consensus_that_never_ends_is_detected() {
         let joint = Members { outgoing: vec![1, 2, 3], ..Members::of(&[1, 2]) };
         assert!(judged(&group(vec![]), &joint, &[1, 2, 3]).is_some());
     }
 
     #[test]
-    fn a_learner_that_should_vote_is_found_once_it_has_caught_up() {
+    fn a_caught_up_learner_that_is_not_promoted_is_detected() {
         let state = group(vec![ClientCommand::AddController { voter: true, replaces: None }]);
         let members = Members { learners: vec![4], ..Members::of(&[1, 2, 3]) };
         assert!(judged(&state, &Members::of(&[1, 2, 3]), &[1, 2, 3]).is_some(), "it is not a member");
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaving_member_is_found_unless_the_others_could_not_decide() {
+    fn a_member_that_is_not_removed_is_detected_unless_quorum_needs_it() {
         let mut state = group(vec![ClientCommand::RemoveController { id: ControllerId(3) }]);
         assert!(judged(&state, &Members::of(&[1, 2, 3]), &[1, 2]).is_some());
         assert_eq!(judged(&state, &Members::of(&[1, 2, 3]), &[1, 3]), None, "1 alone is no majority");

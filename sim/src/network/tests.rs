@@ -105,7 +105,7 @@ fn a_full_queue_drops_messages_on_its_own_path_only() {
 }
 
 #[test]
-fn faults_with_an_effect_are_returned_once() {
+fn faults_that_affected_a_message_are_reported_once() {
     let mut network = network(quality());
     network.block(7, Block { from: side(&[A]), to: side(&[B]) });
     network.slow(8, B, C, 3);

@@ -24,7 +24,7 @@ fn measure(handling: StallHandling, seeds: u64) -> (f64, usize) {
 }
 
 #[test]
-fn the_rules_find_the_bad_node_and_raise_goodput() {
+fn stall_rules_find_the_bad_node_and_raise_goodput() {
     let (without, _) = measure(StallHandling::Unnoticed, 4);
     let (with, found) = measure(StallHandling::Restarted, 4);
     assert!(with > without + 5.0 && found >= 3, "goodput {with}% against {without}%; found in {found} weeks");
@@ -40,7 +40,7 @@ mod soak {
     }
 
     #[test]
-    fn reports_alone_quarantine_no_healthy_node() {
+    fn stall_reports_without_rules_quarantine_no_healthy_node() {
         measure(StallHandling::Unnoticed, 100);
         measure(StallHandling::Reported, 100);
     }

@@ -44,7 +44,7 @@ fn no_two_attempts_of_a_leased_run_overlap() {
 }
 
 #[test]
-fn a_lease_that_names_lost_attempts_is_found() {
+fn renewing_the_lease_of_lost_attempts_is_detected() {
     let overlaps = |seed| {
         let mut cluster = MachineCluster::new(seed);
         cluster.names_lost_attempts = true;

@@ -13,7 +13,7 @@ fn with(mutant: Mutant) -> SimulationOptions {
 }
 
 #[test]
-fn a_wrong_and_a_stuck_cluster_have_their_verdicts() {
+fn safety_and_liveness_bugs_get_different_verdicts() {
     // A seed's scenario changes whenever the simulator does, so use the first seed that yields this verdict.
     let verdict = |mutant, code| {
         let mut verdicts = (1..20).map(|seed| simulate(seed, &with(mutant)).verdict);
@@ -67,7 +67,7 @@ fn assert_found_by(cases: &[(Mutant, &str, u64)], choose_options: fn(u64, Mutant
 }
 
 #[test]
-fn each_bug_of_sharing_is_found_by_its_checker() {
+fn each_sharing_mutant_is_caught_by_its_checker() {
     assert_found_by(
         &[
             (Mutant::IgnoreRunQuota, "run quota is kept", 6),
@@ -85,7 +85,7 @@ fn each_bug_of_sharing_is_found_by_its_checker() {
 }
 
 #[test]
-fn each_bug_of_reservations_and_moves_is_found_by_its_checker() {
+fn each_reservation_and_move_mutant_is_caught_by_its_checker() {
     assert_found_by(
         &[
             (Mutant::ForgetClaim, "S10 freed capacity", 51),
@@ -117,7 +117,7 @@ fn keep_machines(seed: u64, mutant: Mutant) -> SimulationOptions {
 }
 
 #[test]
-fn each_bug_of_gpus_bookings_and_yields_is_found_by_its_checker() {
+fn each_gpu_booking_and_yield_mutant_is_caught_by_its_checker() {
     let cases = [
         (Mutant::UseSickGpu, "GPUs are usable", 4),
         (Mutant::UseExcludedGpu, "GPUs are usable", 2),
@@ -143,7 +143,7 @@ fn each_bug_of_gpus_bookings_and_yields_is_found_by_its_checker() {
 }
 
 #[test]
-fn each_bug_of_elastic_runs_is_found_by_its_checker() {
+fn each_elastic_run_mutant_is_caught_by_its_checker() {
     let cases = [
         (Mutant::KeepBorrowed, "borrowed members are returned", 1),
         (Mutant::BorrowReserved, "S2 placement", 1),
@@ -155,22 +155,22 @@ fn each_bug_of_elastic_runs_is_found_by_its_checker() {
 }
 
 #[test]
-fn the_bugs_of_trees_and_sweeps_are_found() {
+fn run_tree_and_sweep_mutants_are_caught() {
     assert_found(Mutant::StepTwice, 17, tidegate_sim::simulate_trees);
 }
 
 #[test]
-fn the_bugs_of_the_ledger_are_found() {
+fn cost_ledger_mutants_are_caught() {
     assert_found(Mutant::TrustConfirmation, 8, tidegate_sim::simulate_ledger);
 }
 
 #[test]
-fn the_bugs_of_slow_disks_are_found() {
+fn slow_disk_mutants_are_caught() {
     assert_found(Mutant::LeadWithHungDisk, 4, tidegate_sim::simulate_slow_disks);
 }
 
 #[test]
-fn the_bugs_of_rejections_are_found() {
+fn rejection_mutants_are_caught() {
     let has_fault = |seed: &u64| {
         Swarm::draw(*seed, &Default::default()).kinds.contains(&tidegate_sim::FaultKind::Rejects)
     };

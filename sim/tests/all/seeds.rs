@@ -17,19 +17,19 @@ fn a_simulation_lasts_ten_minutes_and_has_200_commands() {
 }
 
 #[test]
-fn a_gang_counts_on_no_released_node_and_a_client_on_no_late_refusal() {
+fn gangs_ignore_released_nodes_and_clients_ignore_late_refusals() {
     for seed in [20_261_600_006, 20_261_601_533, 20_265_000_306] {
         assert_promises_kept(seed);
     }
 }
 
 #[test]
-fn a_fast_clock_does_not_end_the_time_for_which_a_new_vm_is_denied() {
+fn a_fast_clock_does_not_cut_short_a_new_vms_not_found_grace_period() {
     assert_promises_kept(20_261_701_544);
 }
 
 #[test]
-fn nodes_of_unlike_sizes_are_taken_only_if_needed_and_by_the_shares() {
+fn nodes_of_different_sizes_are_taken_only_as_needed_and_by_fair_share() {
     for seed in [20_263_000_867, 20_263_001_538, 20_264_000_571, 20_267_002_955] {
         assert_promises_kept(seed);
     }
@@ -41,7 +41,7 @@ fn clients_reach_controllers_that_join_after_the_faults_have_ended() {
 }
 
 #[test]
-fn a_repeated_submission_may_find_a_later_run_of_its_name() {
+fn a_repeated_submission_may_return_a_later_run_with_the_same_name() {
     assert_promises_kept(20_266_000_643);
 }
 
@@ -61,7 +61,7 @@ fn a_node_whose_drain_takes_too_long_counts_for_its_pool() {
 }
 
 #[test]
-fn trees_of_runs_keep_their_promises() {
+fn run_trees_keep_their_invariants() {
     for seed in 0..40 {
         let verdict = tidegate_sim::simulate_trees(seed);
         assert!(verdict.is_kept(), "seed {seed}: {verdict}");
@@ -69,14 +69,14 @@ fn trees_of_runs_keep_their_promises() {
 }
 
 #[test]
-fn the_ledger_and_the_limits_in_money_keep_their_promises() {
+fn the_cost_ledger_and_spending_limits_keep_their_invariants() {
     let verdicts = (0..30).map(|seed| (seed, tidegate_sim::simulate_ledger(seed)));
     let failed: Vec<_> = verdicts.filter(|(_, verdict)| !verdict.is_kept()).collect();
     assert!(failed.is_empty(), "{failed:?}");
 }
 
 #[test]
-fn slow_disks_keep_their_leader_and_a_hung_one_is_left() {
+fn slow_disks_keep_the_leader_but_a_hung_disk_replaces_it() {
     for seed in 0..40 {
         let verdict = tidegate_sim::simulate_slow_disks(seed);
         assert!(verdict.is_kept(), "seed {seed}: {verdict}");

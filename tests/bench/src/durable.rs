@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sync_counts_only_between_request_and_response() {
+    fn a_sync_counts_only_if_it_lies_between_request_and_response() {
         let responded = |fd, at| TracedCall::Responded { fd, at, text: "HTTP/1.1 201".to_owned() };
         let calls = [
             TracedCall::Received { fd: 1, at: 1.0 },

@@ -73,7 +73,7 @@ def test_a_plain_image_joins_builds_an_environment_and_trains(cluster: Cluster) 
     cluster.run("pool delete plain")
 
 
-def test_the_cause_of_a_failed_setup_outlasts_the_shutdown(cluster: Cluster) -> None:
+def test_a_failed_setup_script_is_reported_after_the_vm_powers_off(cluster: Cluster) -> None:
     cluster.pool("broken", "apt-get install -y rclon")
     failure = cluster.run("provider check guests --vm broken", exit_code=1).split("stopped before it joined")[1]
     assert "E: Unable to locate package rclon | tidegate: the setup script of the pool failed with exit code 100;" in failure

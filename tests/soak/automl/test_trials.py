@@ -112,26 +112,26 @@ def test_forecasts_continue_each_series(trial, learner, max_error):
         model.predict(rows[["shop", "day"]])
 
 
-def test_no_fold_of_a_forecast_sees_its_future():
+def test_forecast_folds_do_not_leak_future_data():
     given = dict(time_column_name="day", time_series_id_column_names="shop", forecast_horizon=7)
     folds = Task(settings("forecasting", forecasting=given), {"training_data": sales()[0]}).folds()
     assert [(len(held), (held.day.min() - learnt.day.max()).days) for learnt, held in folds] == [(14, 1)] * 3
 
 
-def test_a_later_attempt_goes_on_from_the_best_settings(trial, tmp_path):
+def test_a_later_attempt_resumes_from_the_best_settings(trial, tmp_path):
     (tmp_path / "search.json").write_text(json.dumps({"seconds": 60, "step": 17, "config": {"alpha": 0.0123}}))
     logged, _ = trial("regression", "lasso_lars", customers(100))
     assert (logged["step"], logged["alpha"]) == pytest.approx((18, 0.0123))
 
 
-def test_many_rows_are_sampled_at_first_and_all_used_at_last(trial):
+def test_a_large_table_is_sampled_for_the_search_but_the_final_fit_uses_all_rows(trial):
     features, target = datasets.make_classification(60_000, 4, n_redundant=0, random_state=0)
     logged, model = trial("classification", "decision_tree", pandas.DataFrame(features).assign(y=target))
     assert model.get_raw_model().estimator.tree_.n_node_samples[0] == 60_000
     assert (model.predict(features) == target).mean() == pytest.approx(logged["accuracy"], abs=0.05)
 
 
-def test_scores_are_those_of_scikit_learn():
+def test_scores_match_scikit_learn():
     random = numpy.random.default_rng(0)
     rows = pandas.DataFrame({"x": range(90), "y": random.integers(3, size=90), "w": random.uniform(size=90)})
     chances = random.dirichlet([1, 1, 1], 90)
@@ -154,7 +154,7 @@ def test_scores_are_those_of_scikit_learn():
         ("forecasting", {"forecasting": {"time_column_name": "since", "frequency": "W"}}, "target_aggregate_function"),
     ],
 )
-def test_rows_that_cannot_be_learnt_say_what_to_do(task, more, message):
+def test_errors_for_unusable_training_data_suggest_a_fix(task, more, message):
     with pytest.raises((UnusableRows, TableError), match=message):
         Task(settings(task, **more), {"training_data": customers(50)})
 
@@ -171,7 +171,7 @@ def test_semicolons_and_decimal_commas_are_understood(tmp_path):
     assert table(tmp_path, a_csv='a,b\n"1,250","0,5"\n3,"1,25"\n') == {"a": [1250, 3], "b": [0.5, 1.25]}
 
 
-def test_a_model_takes_rows_as_its_file_has_them(trial, tmp_path):
+def test_a_model_accepts_the_number_format_of_its_training_file(trial, tmp_path):
     file = tmp_path / "rows.csv"
     file.write_text("id;size;y\n" + "".join(f"{size};{size}.000,5;{size}\n" for size in range(1, 60)))
     _, model = trial("regression", "elastic_net", file)
@@ -179,7 +179,7 @@ def test_a_model_takes_rows_as_its_file_has_them(trial, tmp_path):
     assert found == pytest.approx([10, 20, 30, 30], abs=0.5)
 
 
-def test_a_deployed_model_reads_one_row_as_it_read_its_table(trial, tmp_path):
+def test_a_deployed_model_parses_a_row_like_its_training_table(trial, tmp_path):
     file = tmp_path / "rows.csv"
     rents = {"02134": 900, "10115": 300, "NA": 0}
     rows = (f"{code};{size}.000,5;{rent + size}\n" for size in range(1, 30) for code, rent in rents.items())
@@ -195,7 +195,7 @@ def test_a_deployed_model_reads_one_row_as_it_read_its_table(trial, tmp_path):
         assert deployed.run([str(file)])[0].tolist() == pytest.approx([300], abs=2)
 
 
-def test_workbooks_and_parquet_keep_their_digits(tmp_path):
+def test_workbooks_and_parquet_files_are_read_without_losing_digits(tmp_path):
     book = openpyxl.Workbook()
     for row in [["Rents"], [], ["zip", "area"], [2134, 1.5], ["10115", "#DIV/0!"]]:
         book.active.append(row)
@@ -206,7 +206,7 @@ def test_workbooks_and_parquet_keep_their_digits(tmp_path):
     assert table(tmp_path) == {"id": [2**60 + 1, "gap"], "zip": ["1", "2"]}
 
 
-def test_an_mltable_is_followed(tmp_path):
+def test_mltable_paths_and_transformations_are_applied(tmp_path):
     steps = "[read_delimited: {header: from_first_file}, convert_column_types: [{columns: zip, column_type: string}], drop_columns: b, skip: 1]"
     found = table(
         tmp_path, a_csv="zip,b\n01,1\n02,2\n", b_csv="03,3\n", MLTable=f"paths: [pattern: '*.csv']\ntransformations: {steps}"
@@ -230,6 +230,6 @@ def test_an_mltable_is_followed(tmp_path):
         ("../a.csv", "", "outside of its folder"),
     ],
 )
-def test_a_wrong_mltable_says_what_to_do(tmp_path, path, steps, message):
+def test_errors_for_an_invalid_mltable_suggest_a_fix(tmp_path, path, steps, message):
     with pytest.raises(TableError, match=message):
         table(tmp_path, a_csv="a;b\n1;x\n", MLTable=f"paths: [file: {path}]\ntransformations: [{steps}]")

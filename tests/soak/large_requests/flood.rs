@@ -177,7 +177,7 @@ fn submit_until(user: &TestCaller, end: Instant) -> Result<[f64; 3]> {
 }
 
 #[test]
-fn one_user_cannot_take_the_server_from_another() -> Result<()> {
+fn a_request_flood_from_one_user_does_not_starve_another_user() -> Result<()> {
     let seconds = env::var("FLOOD_SECONDS").map_or(Ok(120), |seconds| seconds.parse())?;
     let cluster = TestCluster::up()?;
     let server = cluster.server_pid().and_then(Pid::from_raw).context("no server")?;

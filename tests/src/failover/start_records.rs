@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn start_records_belong_to_the_entry_that_decided_them() {
+    fn start_records_are_attributed_to_the_log_entry_that_started_the_run() {
         let home = crate::TestHome::new().unwrap();
         let mut stamps = StartRecords::new(&home.path().join("stamps")).unwrap();
         let write = |index: u64, position: u64, text: &str| {

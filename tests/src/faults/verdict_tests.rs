@@ -22,7 +22,7 @@ fn submission(from: u64, until: u64, acknowledged: bool) -> ClientSubmission {
 }
 
 #[test]
-fn silence_counts_only_while_a_client_waits() {
+fn unavailability_counts_only_while_a_client_is_waiting() {
     assert_eq!(longest_silence(&[]), at(0));
     // No client waits from 2 to 10.
     assert_eq!(longest_silence(&[submission(0, 2, true), submission(10, 11, true)]), at(2));
@@ -35,7 +35,7 @@ fn silence_counts_only_while_a_client_waits() {
 }
 
 #[test]
-fn waiting_ends_with_the_acknowledgement() {
+fn the_wait_time_of_a_submission_ends_at_its_acknowledgement() {
     assert_eq!(submission(3, 8, true).waited(), at(5));
     assert_eq!(submission(3, 8, true).acknowledged(), Some(at(8)));
     assert_eq!(submission(3, 9, false).waited(), at(6));
@@ -56,7 +56,7 @@ fn acknowledged_runs_must_exist_and_be_completed() {
 }
 
 #[test]
-fn wrong_executions_are_found() {
+fn duplicate_and_unrecorded_executions_are_detected() {
     let attempt = |number: u64, state: &str| json!({"attempt": number, "state": state});
     let executed =
         |started: &[u32], ended: &[u32]| Executions { started: started.into(), ended: ended.into() };

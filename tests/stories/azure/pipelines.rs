@@ -48,7 +48,7 @@ fn public_pipelines_run_unchanged() -> Result<()> {
 }
 
 #[test]
-fn a_pipeline_keeps_the_component_that_was_the_latest_at_its_submission() -> Result<()> {
+fn a_pipeline_pins_the_latest_component_version_at_submission() -> Result<()> {
     let cluster = TestCluster::up()?;
     let home = cluster.home();
     let component =
@@ -90,7 +90,7 @@ fn a_pipeline_keeps_the_component_that_was_the_latest_at_its_submission() -> Res
 }
 
 #[test]
-fn what_the_server_refuses_in_a_step_has_the_file_and_line_from_which_it_comes() -> Result<()> {
+fn a_server_error_in_a_step_names_its_source_file_and_line() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("c.yml", "command: x\nenvironment_variables:\n  A: ${{secrets.none}}\n")?;
     for (step, place, expected) in [
@@ -130,7 +130,7 @@ fn what_the_server_refuses_in_a_step_has_the_file_and_line_from_which_it_comes()
 }
 
 #[test]
-fn jobs_read_the_outputs_of_a_pipeline_whose_inner_steps_were_changed() -> Result<()> {
+fn nested_steps_accept_overrides_and_other_jobs_can_read_pipeline_outputs() -> Result<()> {
     let cluster = TestCluster::up()?;
     let maker = "inputs: {whole: '${{name}}'}
 outputs: {m: {type: custom_model, name: m, version: 1}}

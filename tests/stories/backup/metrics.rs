@@ -15,7 +15,7 @@ fn post(caller: &TestCaller, route: &str, body: &Value) -> Result<Value> {
 }
 
 #[test]
-fn answered_points_and_artifacts_survive_a_kill_and_a_restore() -> Result<()> {
+fn acknowledged_metrics_and_artifacts_survive_a_crash_and_a_restore() -> Result<()> {
     let mut cluster = TestCluster::up()?;
     let caller = cluster.caller()?;
     let completed = AtomicU64::new(0);

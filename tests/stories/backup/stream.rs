@@ -68,7 +68,7 @@ fn verify_backup(folder: &Path) -> Result<(u64, Vec<Digest>, u64)> {
 }
 
 #[test]
-fn a_backup_that_breaks_off_leaves_the_last_one_whole() -> Result<()> {
+fn an_interrupted_backup_leaves_the_previous_backup_intact() -> Result<()> {
     let temp = tempfile::tempdir()?;
     let store = BlobStore::open(temp.path().join("store"), StoreOptions::default())?;
     let folder = temp.path().join("backup");

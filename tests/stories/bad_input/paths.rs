@@ -12,7 +12,7 @@ use crate::bad_input::{POOL, assert_contains};
 const WITH_CODE: &str = "command: cat *\ncode: src\nenvironment: azureml:any\ncompute: small\n";
 
 #[test]
-fn broken_links_and_missing_paths_are_refused() -> Result<()> {
+fn broken_symlinks_and_missing_paths_are_refused() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let file = cluster.job(WITH_CODE)?;

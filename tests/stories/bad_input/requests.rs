@@ -82,7 +82,7 @@ fn the_command_line_explains_wrong_and_missing_tokens() -> Result<()> {
 }
 
 #[test]
-fn invalid_requests_are_refused_with_the_reason_and_the_place() -> Result<()> {
+fn errors_for_invalid_requests_give_the_reason_and_the_location() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let caller = cluster.caller()?;
@@ -118,7 +118,7 @@ fn invalid_requests_are_refused_with_the_reason_and_the_place() -> Result<()> {
 }
 
 #[test]
-fn too_large_bodies_and_garbage_do_no_harm() -> Result<()> {
+fn the_server_survives_oversized_bodies_and_malformed_requests() -> Result<()> {
     let cluster = TestCluster::up()?;
     let caller = cluster.caller()?;
     let large = vec![b' '; (1 << 20) + 1];

@@ -32,7 +32,7 @@ fn list_sizes(attempts: &Value) -> Vec<u64> {
 }
 
 #[test]
-fn an_elastic_run_survives_a_loss_grows_and_gives_instances_back() -> Result<()> {
+fn an_elastic_run_survives_a_lost_node_grows_and_shrinks() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.shift_gang_ports(300)?;
     limit_pool(&cluster, 3)?;

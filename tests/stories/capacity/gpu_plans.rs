@@ -41,7 +41,7 @@ fn assert_has(text: &str, parts: &[&str]) {
 }
 
 #[test]
-fn h100_jobs_get_h100s_for_all_their_hours_at_the_price_of_those_hours() -> Result<()> {
+fn h100_jobs_are_planned_on_h100s_and_priced_for_their_full_duration() -> Result<()> {
     let trace = sacct(&[SERVER]);
     let output = plan(&trace, &[BUY])?;
     assert_has(
@@ -60,7 +60,7 @@ fn h100_jobs_get_h100s_for_all_their_hours_at_the_price_of_those_hours() -> Resu
 }
 
 #[test]
-fn each_job_keeps_its_model_or_the_answer_says_that_it_does_not() -> Result<()> {
+fn a_plan_keeps_each_jobs_gpu_model_or_reports_the_substitution() -> Result<()> {
     let trace = sacct(&["cpu=64,gres/gpu:h100=1", "cpu=4,gres/gpu:t4=1", "cpu=4,gres/gpu:l40s=1"]);
     let output = plan(&trace, &[BUY])?;
     assert!(output.starts_with("1 x NC4as_T4_v3 + 1 x g6e.xlarge + 1 x NC40ads_H100_v5,"), "{output}");
@@ -70,7 +70,7 @@ fn each_job_keeps_its_model_or_the_answer_says_that_it_does_not() -> Result<()> 
 }
 
 #[test]
-fn an_answer_says_what_it_lacks_to_choose_the_right_gpus() -> Result<()> {
+fn a_plan_reports_what_is_missing_to_choose_the_right_gpus() -> Result<()> {
     let mixed = sacct(&["cpu=4,gres/gpu:h100=1", "cpu=4,gres/gpu:rtx_3090=1"]);
     assert_has(&plan(&mixed, &[BUY])?, &["10 runs had RTX3090, but get T4"]);
     let untyped = "submit_time,duration,gpus,partition\n0,600,8,gpu-h100\n";
@@ -84,7 +84,7 @@ fn an_answer_says_what_it_lacks_to_choose_the_right_gpus() -> Result<()> {
 }
 
 #[test]
-fn sizes_are_named_by_model_by_cloud_and_as_servers_of_ones_own() -> Result<()> {
+fn sizes_can_be_selected_by_gpu_model_by_cloud_or_as_owned_servers() -> Result<()> {
     let trace = sacct(&[SERVER, SERVER]);
     for [option, size] in [["--sizes", "ec2"], ["--sizes", "ec2:h100"], ["--size", "p5.48xlarge"]] {
         assert_has(&plan(&trace, &[BUY, option, size])?, &["2 x p5.48xlarge, ask for 384 vCPU"]);
@@ -109,7 +109,7 @@ fn a_plan_that_omits_most_jobs_shows_no_price() -> Result<()> {
 }
 
 #[test]
-fn a_scenario_that_ends_before_its_work_is_overloaded_and_has_only_a_least_cost() -> Result<()> {
+fn a_scenario_with_unfinished_work_reports_overload_and_a_minimum_cost() -> Result<()> {
     let jobs = format!("submit_time,duration,cpus\n{}", "0,3600,4\n".repeat(10));
     let scenario = "{workload: {trace: jobs.csv}, length: 3h, pools: [{name: a, size: Standard_D4s_v5, max_instances: 1}]}";
     let output =
@@ -119,7 +119,7 @@ fn a_scenario_that_ends_before_its_work_is_overloaded_and_has_only_a_least_cost(
 }
 
 #[test]
-fn no_point_of_the_curve_beats_the_answer() -> Result<()> {
+fn no_point_on_the_cost_curve_is_cheaper_and_faster_than_the_recommendation() -> Result<()> {
     let row = |job: u64| {
         let gpus = if job.is_multiple_of(13) { 32 } else { 8 };
         format!("{},{},{gpus}\n", job * 3600 + job * 7919 % 3000, 1800 + job * 104_729 % 20_000)

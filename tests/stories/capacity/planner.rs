@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use tidegate_tests::{CommandResult, FolderMachine, TestCluster, TestHome, tidegate_binary};
 
 #[test]
-fn runs_that_still_run_or_wait_are_planned_for_and_named_first() -> Result<()> {
+fn running_and_queued_runs_are_planned_and_reported_as_backlog() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(
         "{name: one, type: amlcompute, size: Standard_D2s_v3, max_instances: 1, tidegate: {team: nlp}}",
@@ -34,7 +34,7 @@ fn runs_that_still_run_or_wait_are_planned_for_and_named_first() -> Result<()> {
 }
 
 #[test]
-fn a_pool_file_is_judged_before_it_is_applied() -> Result<()> {
+fn the_planner_evaluates_a_pool_file_without_applying_it() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply("{name: one, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}")?;
     for run in ["a", "b", "c", "d"] {
@@ -77,7 +77,7 @@ fn this_machine_is_paid_for_and_fixed(cluster: &TestCluster) -> Result<()> {
 }
 
 #[test]
-fn a_lab_is_planned_with_its_real_machines_and_the_models_that_runs_require() -> Result<()> {
+fn a_static_pool_is_planned_with_its_real_machines_and_required_gpu_models() -> Result<()> {
     let cluster = TestCluster::up()?;
     let _servers = [
         FolderMachine::join_with_models(
@@ -109,7 +109,7 @@ fn a_lab_is_planned_with_its_real_machines_and_the_models_that_runs_require() ->
 }
 
 #[test]
-fn reports_say_that_a_plan_is_overloaded_and_never_replace_a_trace() -> Result<()> {
+fn plan_reports_flag_overload_and_never_overwrite_the_trace() -> Result<()> {
     let home = TestHome::new()?;
     let rows: String = (0..72).map(|job| format!("{},3600,4\n", job * 1200)).collect();
     let text = format!("submit_time,duration,cpus\n{rows}");

@@ -16,10 +16,11 @@ fn with_folder() -> Result<(TestCluster, TestHome)> {
 }
 
 #[test]
-fn both_clients_live_through_a_cluster_and_its_jobs() -> Result<()> {
+fn both_batch_ai_sdks_manage_the_lifecycle_of_a_cluster_and_its_jobs() -> Result<()> {
     let (cluster, _folder) = with_folder()?;
     for client in ["batchai2", "batchai7"] {
-        let Some(python) = tool_in(client, "both_clients_live_through_a_cluster_and_its_jobs", "python")?
+        let Some(python) =
+            tool_in(client, "both_batch_ai_sdks_manage_the_lifecycle_of_a_cluster_and_its_jobs", "python")?
         else {
             continue;
         };
@@ -166,8 +167,8 @@ fn no_command_starts_on_a_node_whose_setup_task_fails() -> Result<()> {
 }
 
 #[test]
-fn the_preparation_changes_the_container_of_the_job() -> Result<()> {
-    let Some(podman) = Podman::new("the_preparation_changes_the_container_of_the_job")? else {
+fn job_preparation_runs_in_the_same_container_as_the_job() -> Result<()> {
+    let Some(podman) = Podman::new("job_preparation_runs_in_the_same_container_as_the_job")? else {
         return Ok(());
     };
     podman.make_image("localhost/small:1", "image")?;

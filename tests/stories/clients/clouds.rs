@@ -197,7 +197,7 @@ fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static
 }
 
 #[test]
-fn a_pipeline_costs_what_its_steps_do_and_a_sweep_stops_at_its_limit() -> Result<()> {
+fn pipeline_cost_is_the_sum_of_its_steps_and_a_sweep_stops_at_max_cost() -> Result<()> {
     let Some(cloud) = StandInCloud::start("the cost of a pipeline", "ec2")? else { return Ok(()) };
     let mut cluster = Replicas::create(1)?;
     cluster.configure(&cloud.account())?;
@@ -269,6 +269,6 @@ fn a_restored_cluster_leaves_vms_alone_until_it_takes_over() -> Result<()> {
 }
 
 #[test]
-fn a_pool_on_ec2_leaks_nothing() -> Result<()> {
+fn a_pool_on_ec2_leaks_no_cloud_resources() -> Result<()> {
     life_of_a_pool("ec2", ["m5.large", "c5.large"], ["us-east-1a", "us-east-1b"])
 }

@@ -1,7 +1,7 @@
 //! Runs with several processes on several hosts, which meet at the address of the first one.
 
 mod failures;
-mod meeting;
+mod rendezvous;
 mod slurm;
 
 use std::fs;
@@ -17,8 +17,8 @@ use tidegate_tests::{
 const LOST_AFTER: u64 = 5;
 
 #[test]
-fn ranks_on_several_hosts_meet_and_end_together() -> Result<()> {
-    let test = "ranks_on_several_hosts_meet_and_end_together";
+fn ranks_on_several_hosts_rendezvous_and_end_together() -> Result<()> {
+    let test = "ranks_on_several_hosts_rendezvous_and_end_together";
     let plan = LabPlan {
         controllers: &["c1"],
         workers: &["w1", "w2", "w3"],
@@ -26,8 +26,8 @@ fn ranks_on_several_hosts_meet_and_end_together() -> Result<()> {
         ..LabPlan::default()
     };
     let Some(lab) = Lab::start(test, plan)? else { return Ok(()) };
-    meeting::two_runs_on_the_same_hosts_meet_at_different_ports(&lab)?;
-    meeting::mpi_needs_no_ssh(&lab)?;
+    rendezvous::two_runs_on_the_same_hosts_meet_at_different_ports(&lab)?;
+    rendezvous::mpi_needs_no_ssh(&lab)?;
     lab.check_mpi(&json!({}))?;
     super::batch_ai::ranks_find_their_script_on_each_host(&lab)?;
     failures::the_rank_that_fails_first_is_named_and_all_others_end(&lab)?;

@@ -31,8 +31,8 @@ pub(crate) fn run_script(
 }
 
 #[test]
-fn a_notebook_logs_searches_and_loads_with_both_clients() -> Result<()> {
-    let test = "a_notebook_logs_searches_and_loads_with_both_clients";
+fn both_mlflow_clients_log_search_and_load_from_a_notebook() -> Result<()> {
+    let test = "both_mlflow_clients_log_search_and_load_from_a_notebook";
     let cluster = TestCluster::up()?;
     // Each client has a workspace of its own, and must not see the other's runs.
     CLIENTS

@@ -35,7 +35,7 @@ fn damage(data: &Path) -> Result<()> {
 }
 
 #[test]
-fn a_damaged_byte_is_found_on_every_way_and_storing_the_file_again_repairs_it() -> Result<()> {
+fn a_corrupt_blob_is_detected_by_every_reader_and_repaired_by_storing_it_again() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("write.yml", WRITE)?;
     cluster.home().write("read.yml", READ)?;
@@ -112,7 +112,7 @@ fn a_damaged_copy_is_replaced_from_another_controller() -> Result<()> {
 }
 
 #[test]
-fn an_upload_arrives_although_no_connection_carries_the_whole_file() -> Result<()> {
+fn an_upload_resumes_across_repeatedly_broken_connections() -> Result<()> {
     let cluster = TestCluster::up()?;
     let proxy = TcpListener::bind("127.0.0.1:0")?;
     let url = format!("http://{}", proxy.local_addr()?);
@@ -144,7 +144,7 @@ fn an_upload_arrives_although_no_connection_carries_the_whole_file() -> Result<(
 }
 
 #[test]
-fn a_local_output_is_read_once_and_linked_unless_a_checkpoint_has_it() -> Result<()> {
+fn a_local_output_is_read_once_and_hard_linked_unless_it_is_checkpointed() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster
         .home()
@@ -173,7 +173,7 @@ fn a_local_output_is_read_once_and_linked_unless_a_checkpoint_has_it() -> Result
 }
 
 #[test]
-fn a_lost_file_fails_backups_that_lack_it_until_its_loss_is_acknowledged() -> Result<()> {
+fn backups_fail_on_a_lost_file_until_the_loss_is_acknowledged() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("write.yml", WRITE)?;
     run_stdout(&cluster, "submit write.yml --name write --wait")?;

@@ -133,7 +133,7 @@ fn package(machines: &TestMachines) -> Result<String> {
 }
 
 #[test]
-fn blocks_name_their_machines() -> Result<()> {
+fn code_blocks_are_assigned_to_the_machines_that_they_name() -> Result<()> {
     let page = "# Title\n\n<!-- on a b -->\n```sh\none\ntwo\n```\n\n```output\nx\n```\n<!-- not run: why -->\n```sh\nthree\n```\n";
     let found = blocks(page)?;
     let [block] = found.as_slice() else { panic!("{} blocks", found.len()) };
@@ -144,7 +144,7 @@ fn blocks_name_their_machines() -> Result<()> {
 }
 
 #[test]
-fn readers_copy_the_last_line_of_each_form() -> Result<()> {
+fn placeholder_lines_are_replaced_by_the_last_matching_output_line() -> Result<()> {
     let output = "worker join old\n  worker join new\ncontroller join other\n";
     assert_eq!(
         with_copied_lines("worker join TOKEN\necho A_TOKEN", output)?,

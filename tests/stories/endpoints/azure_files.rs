@@ -26,10 +26,11 @@ fn stand_in(cluster: &TestCluster, folder: &str, keys: &Value) -> Result<()> {
 }
 
 #[test]
-fn public_files_of_endpoints_are_accepted_or_refused_by_name() -> Result<()> {
-    let Some(shared) =
-        find_shared_folder("public_files_of_endpoints_are_accepted_or_refused_by_name", "azureml")
-    else {
+fn public_endpoint_files_are_accepted_or_refused_with_the_missing_feature() -> Result<()> {
+    let Some(shared) = find_shared_folder(
+        "public_endpoint_files_are_accepted_or_refused_with_the_missing_feature",
+        "azureml",
+    ) else {
         return Ok(());
     };
     let cluster = TestCluster::up()?;

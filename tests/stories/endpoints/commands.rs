@@ -65,7 +65,7 @@ impl OpenRequest {
 }
 
 #[test]
-fn the_proxy_passes_on_addresses_redirects_a_callers_leaving_and_websockets() -> Result<()> {
+fn the_proxy_forwards_client_addresses_redirects_disconnects_and_websockets() -> Result<()> {
     let cluster = TestCluster::up()?;
     let key = deploy(&cluster, "chat --concurrency 1 --allow-origin https://Page.example/")?;
     let send = |line, more: &str| OpenRequest::send(&cluster, line, &format!("x-api-key: {key}{more}"), "");
@@ -121,7 +121,7 @@ fn the_proxy_passes_on_addresses_redirects_a_callers_leaving_and_websockets() ->
 }
 
 #[test]
-fn the_shared_address_lists_what_a_key_may_call_and_wakes_the_chosen_model() -> Result<()> {
+fn the_shared_url_lists_the_models_of_a_key_and_wakes_the_requested_one() -> Result<()> {
     let cluster = TestCluster::up()?;
     let key = deploy(&cluster, "chat --idle-time 1s")?;
     run_ok(&cluster, &format!("endpoint apply {}", cluster.job("{name: other}")?))?;
@@ -196,7 +196,7 @@ fn deploying_again_keeps_the_settings_and_a_rollback_undoes_it() -> Result<()> {
 }
 
 #[test]
-fn instances_have_their_own_nodes_and_finish_their_requests_at_an_eviction() -> Result<()> {
+fn instances_run_on_separate_nodes_and_finish_their_requests_when_evicted() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(
         "{name: spot, type: amlcompute, size: Standard_D4s_v3, tier: low_priority, max_instances: 2}",
@@ -224,7 +224,7 @@ fn instances_have_their_own_nodes_and_finish_their_requests_at_an_eviction() -> 
 }
 
 #[test]
-fn failures_of_instances_that_have_served_do_not_add_up() -> Result<()> {
+fn repeated_crashes_of_instances_that_served_do_not_fail_the_deployment() -> Result<()> {
     let cluster = TestCluster::up()?;
     let key = format!("x-api-key: {}", deploy(&cluster, "chat --instances 1")?);
     for _ in 0..3 {
@@ -246,7 +246,7 @@ fn failures_of_instances_that_have_served_do_not_add_up() -> Result<()> {
 }
 
 #[test]
-fn a_local_file_keeps_its_name_for_a_command_and_for_the_script_that_replaces_it() -> Result<()> {
+fn a_local_model_file_keeps_its_name_when_a_script_replaces_the_command() -> Result<()> {
     let cluster = TestCluster::up()?;
     let invoke = || cluster.json(["endpoint", "invoke", "chat", "--body", "{}"]);
     deploy(&cluster, &format!("{} --name chat", cluster.home().write("w.txt", "one")?.display()))?;
@@ -268,7 +268,7 @@ fn a_local_file_keeps_its_name_for_a_command_and_for_the_script_that_replaces_it
 }
 
 #[test]
-fn a_repeated_deletion_spares_a_new_endpoint_of_the_same_name() -> Result<()> {
+fn a_retried_delete_does_not_remove_a_new_endpoint_of_the_same_name() -> Result<()> {
     let cluster = TestCluster::up()?;
     let delete =
         || cluster.caller()?.send_with("DELETE /api/v1/endpoints/chat", &[("Idempotency-Key", "once")], b"");

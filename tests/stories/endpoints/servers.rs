@@ -2,7 +2,7 @@
 
 mod clients;
 
-use super::rig::EndpointCaller;
+use super::fixture::EndpointCaller;
 use anyhow::Result;
 use serde_json::json;
 use tidegate_tests::{TestCluster, wait};
@@ -19,7 +19,7 @@ fn apply(cluster: &TestCluster, keys: &str) -> Result<EndpointCaller> {
 }
 
 #[test]
-fn a_server_with_its_own_name_for_its_only_model_takes_that_of_the_endpoint() -> Result<()> {
+fn the_endpoint_name_is_rewritten_to_the_model_id_of_a_single_model_server() -> Result<()> {
     let cluster = TestCluster::up()?;
     let server = "import http.server, os\nclass Model(http.server.BaseHTTPRequestHandler):\n  \
         def reply(self, body):\n    self.send_response(200); self.end_headers(); self.wfile.write(body)\n  \

@@ -140,7 +140,7 @@ impl Drop for MachineWithDevices {
 }
 
 #[test]
-fn four_runs_share_two_gpus_of_amd() -> Result<()> {
+fn four_runs_share_two_amd_gpus() -> Result<()> {
     let Some(mut machine) = MachineWithDevices::join(TestCluster::options(), "amd")? else { return Ok(()) };
     let output = machine.share("$ROCR_VISIBLE_DEVICES $HIP_VISIBLE_DEVICES $TIDEGATE_DEVICES")?;
     assert_eq!(output, ["0 0 /dev/dri/renderD136", "1 0 /dev/dri/renderD128"]);
@@ -159,7 +159,7 @@ fn four_runs_share_two_fpgas() -> Result<()> {
 }
 
 #[test]
-fn four_runs_share_the_two_slices_of_a_profile() -> Result<()> {
+fn four_runs_share_two_mig_slices() -> Result<()> {
     let Some(machine) = MachineWithDevices::join(TestCluster::options(), "{kind: mig, profile: 3g.20gb}")?
     else {
         return Ok(());

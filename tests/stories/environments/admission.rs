@@ -50,7 +50,7 @@ fn plain_registry() -> Result<String> {
 }
 
 #[test]
-fn a_tag_is_pinned_behind_a_redirect_and_a_build_has_a_dry_run() -> Result<()> {
+fn image_tags_are_pinned_through_redirects_and_builds_support_dry_runs() -> Result<()> {
     let folder = TestHome::new()?;
     let config = folder.write("server.toml", "outside = false\n[preparation]\ncontainers = true\n")?;
     let cluster = TestCluster::options().argument("--config").argument(config).up()?;

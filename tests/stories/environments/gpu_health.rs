@@ -68,7 +68,7 @@ fn an_isolated_run_opens_only_its_own_gpu_also_through_exec_and_srun() -> Result
 }
 
 #[test]
-fn isolated_gpus_of_amd_count_from_zero_in_the_chosen_variable() -> Result<()> {
+fn isolated_amd_gpus_are_numbered_from_zero_in_the_chosen_variable() -> Result<()> {
     let mock = TestHome::new()?;
     let settings = "amd, isolate_gpus: true, gpu_variable: HIP_VISIBLE_DEVICES";
     let Some(machine) = join(&mock, settings)? else { return Ok(()) };
@@ -87,7 +87,7 @@ fn isolated_gpus_of_amd_count_from_zero_in_the_chosen_variable() -> Result<()> {
 }
 
 #[test]
-fn a_sick_gpu_gets_no_run_and_a_run_on_a_foreign_one_is_told() -> Result<()> {
+fn an_unhealthy_gpu_gets_no_run_and_use_of_an_unassigned_gpu_is_reported() -> Result<()> {
     let mock = TestHome::new()?;
     let foreign_pid = std::process::id();
     mock.write("sick", "")?;

@@ -33,7 +33,7 @@ fn submit(cluster: &TestCluster, command: &str, more: &str) -> Result<tidegate_t
 }
 
 #[test]
-fn runs_get_only_the_gpus_of_the_server_and_count_within_their_own() -> Result<()> {
+fn runs_see_only_the_servers_gpus_and_indices_refer_to_their_allocation() -> Result<()> {
     let folder = TestHome::new()?;
     let smi = format!("printf '{LISTING}'");
     let ray = format!("echo \"$@\" > {}/ray", folder.path().display());
@@ -62,9 +62,8 @@ fn runs_get_only_the_gpus_of_the_server_and_count_within_their_own() -> Result<(
 }
 
 #[test]
-fn the_gpus_of_amd_are_counted_and_given_out() -> Result<()> {
-    if !has_programs("the_gpus_of_amd_are_counted_and_given_out", &["unshare", "mount"], "unshare and mount")?
-    {
+fn amd_gpus_are_detected_and_allocated() -> Result<()> {
+    if !has_programs("amd_gpus_are_detected_and_allocated", &["unshare", "mount"], "unshare and mount")? {
         return Ok(());
     }
     let folder = TestHome::new()?;

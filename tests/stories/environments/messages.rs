@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use tidegate_tests::TestCluster;
 
 #[test]
-fn expressions_in_variables_are_filled_in_and_mistakes_are_explained() -> Result<()> {
+fn expressions_in_variables_are_expanded_and_errors_are_explained() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let config = folder.path().join("server.toml");
     std::fs::write(&config, "[preparation]\nconda = true\n")?;

@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use tidegate_tests::TestCluster;
 
-use crate::basics::POOL;
+use crate::runs::POOL;
 
 /// The packages of a run's environment, as its job holds them.
 fn packages(cluster: &TestCluster, run: &str) -> Result<Value> {
@@ -15,7 +15,7 @@ fn packages(cluster: &TestCluster, run: &str) -> Result<Value> {
 }
 
 #[test]
-fn a_registered_environment_is_named_by_jobs_and_never_changes() -> Result<()> {
+fn a_registered_environment_is_immutable_and_usable_by_name() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let list = cluster.home().write("requirements.txt", "numpy==2.1.0\n")?;
@@ -58,7 +58,7 @@ fn a_registered_environment_is_named_by_jobs_and_never_changes() -> Result<()> {
 }
 
 #[test]
-fn a_job_holds_the_content_of_the_files_that_its_environment_names() -> Result<()> {
+fn a_job_embeds_the_files_that_its_environment_references() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let home = cluster.home();
@@ -79,7 +79,7 @@ fn a_job_holds_the_content_of_the_files_that_its_environment_names() -> Result<(
 }
 
 #[test]
-fn typed_packages_are_installed_without_a_setting_or_refused_with_the_remedy() -> Result<()> {
+fn the_environment_option_installs_packages_by_default_or_suggests_a_fix() -> Result<()> {
     let tools = tempfile::tempdir()?;
     let config = tools.path().join("server.toml");
     let uv = tools.path().join("uv");

@@ -19,7 +19,7 @@ with zipfile.ZipFile(project / name, "w") as wheel:
 "#;
 
 #[test]
-fn typed_packages_are_installed_by_venv_and_those_of_a_job_file_are_not() -> Result<()> {
+fn venv_installs_packages_of_the_environment_option_but_not_of_a_job_file() -> Result<()> {
     let cluster = TestCluster::up()?;
     let wheels = tempfile::tempdir()?;
     ensure!(Command::new("python3").args(["-c", MAKE_INDEX]).arg(wheels.path()).status()?.success());
@@ -58,7 +58,7 @@ fn a_run_uses_the_hosts_programs_if_python_lacks_venv() -> Result<()> {
 }
 
 #[test]
-fn a_python_of_another_version_builds_nothing() -> Result<()> {
+fn no_environment_is_built_if_the_python_version_does_not_match() -> Result<()> {
     let cluster = TestCluster::up()?;
     let file = cluster.home().write("conda.yml", "dependencies: [python=3.1]")?.display().to_string();
     let job = cluster.job("command: 'true'")?;

@@ -75,7 +75,7 @@ fn documents(pools: bool) -> Vec<Value> {
 }
 
 #[test]
-fn the_examples_use_every_key_of_jobs() {
+fn the_examples_use_every_job_key() {
     let documents = documents(false);
     let mut missing = Vec::new();
     for (place, _) in JOB_PLACES {
@@ -95,7 +95,7 @@ fn the_examples_use_every_key_of_jobs() {
 }
 
 #[test]
-fn the_examples_use_every_key_of_pools() {
+fn the_examples_use_every_pool_key() {
     let used = collect_keys(&documents(true), "");
     let known = known("type: amlcompute\nname: p\nPROBE: 1\n");
     let missing: Vec<&String> = known

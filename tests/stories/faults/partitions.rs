@@ -38,8 +38,8 @@ fn hosts(replicas: &Replicas) -> Result<&NetworkHosts> {
 }
 
 #[test]
-fn partitions_of_the_leader_lose_or_repeat_no_run() -> Result<()> {
-    let Some(mut replicas) = controllers("partitions_of_the_leader_lose_or_repeat_no_run")? else {
+fn partitions_of_the_leader_neither_lose_nor_repeat_runs() -> Result<()> {
+    let Some(mut replicas) = controllers("partitions_of_the_leader_neither_lose_nor_repeat_runs")? else {
         return Ok(());
     };
     let model = start(&mut replicas)?;

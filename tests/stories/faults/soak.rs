@@ -1,5 +1,5 @@
 //! Faults that take long to test. They run with `make soak`.
 
-mod cut;
+mod leader_partition;
+mod paused_controller;
 mod slow_network;
-mod stopped;

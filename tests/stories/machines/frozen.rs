@@ -30,8 +30,8 @@ fn wait_for_keeper(lab: &Lab, machine: &str, expected: &str) -> Result<()> {
 }
 
 #[test]
-fn runs_outlast_the_only_controller_and_a_replaced_attempt_never_executes_again() -> Result<()> {
-    let test = "runs_outlast_the_only_controller_and_a_replaced_attempt_never_executes_again";
+fn runs_survive_a_controller_outage_and_a_replaced_attempt_never_resumes() -> Result<()> {
+    let test = "runs_survive_a_controller_outage_and_a_replaced_attempt_never_resumes";
     let plan = LabPlan { controllers: &["c1"], workers: &WORKERS, lost_after: 8, ..LabPlan::default() };
     let Some(lab) = Lab::start(test, plan)? else { return Ok(()) };
     // The workers are restarted as root, because these machines have no systemd that could delegate cgroups to them.

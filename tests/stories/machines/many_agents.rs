@@ -19,7 +19,7 @@ fn wait_for_nodes(cluster: &TestCluster, state: &str) -> Result<()> {
 }
 
 #[test]
-fn no_agent_of_100_is_lost_when_the_controller_is_killed() -> Result<()> {
+fn all_100_agents_reconnect_after_the_controller_is_killed() -> Result<()> {
     let mut cluster = TestCluster::up()?;
     let agents = LightAgents::start(JoinedMachines::join(&cluster, "lab", AGENTS)?)?;
     wait_for_nodes(&cluster, "idle")?;

@@ -73,8 +73,12 @@ impl Drop for Prometheus {
 }
 
 #[test]
-fn prometheus_answers_the_dashboard_and_fires_alerts() -> Result<()> {
-    if !has_programs("prometheus_answers_the_dashboard_and_fires_alerts", &["prometheus"], "prometheus")? {
+fn prometheus_serves_the_dashboard_queries_and_fires_alerts() -> Result<()> {
+    if !has_programs(
+        "prometheus_serves_the_dashboard_queries_and_fires_alerts",
+        &["prometheus"],
+        "prometheus",
+    )? {
         return Ok(());
     }
     let mut cluster = Replicas::create(3)?;

@@ -28,7 +28,7 @@ fn request(cluster: &TestCluster, line: &str, headers: &[(&str, &str)], body: &[
 }
 
 #[test]
-fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
+fn portal_pages_need_no_token_and_outputs_are_never_served_as_html() -> Result<()> {
     let cluster = TestCluster::up()?;
     let script = "mkdir -p outputs; echo '<script>alert(1)</script>' | tee outputs/a.html";
     let output = tidegate(&cluster, "submit --name page --wait --", &[script])?;
@@ -84,7 +84,7 @@ fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
 }
 
 #[test]
-fn the_link_names_the_one_controller_that_has_answered() -> Result<()> {
+fn the_ui_link_uses_the_controller_that_responded() -> Result<()> {
     let cluster = TestCluster::up()?;
     let servers = format!("{0},{0}/", cluster.url());
     let link = cluster
@@ -96,7 +96,7 @@ fn the_link_names_the_one_controller_that_has_answered() -> Result<()> {
 }
 
 #[test]
-fn the_run_of_a_restricted_token_counts_for_its_user() -> Result<()> {
+fn a_run_submitted_with_a_restricted_token_is_attributed_to_its_user() -> Result<()> {
     let cluster = TestCluster::up()?;
     tidegate(&cluster, "user create ann --role operator", &[])?;
     let created = cluster.json("user tokens create ci --user ann --role contributor".split(' '))?;

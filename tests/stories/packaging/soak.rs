@@ -8,7 +8,7 @@ use tidegate_tests::{TestHome, tidegate_binary};
 use super::{files_below, output, repository};
 
 #[test]
-fn the_debian_package_has_a_program_that_runs_and_the_libraries_that_it_needs() -> Result<()> {
+fn the_debian_package_has_a_working_binary_and_declares_its_libraries() -> Result<()> {
     if Command::new("dpkg-shlibdeps").arg("--version").output().is_err() {
         tidegate_skip::report_skipped("the_debian_package", "dpkg-shlibdeps is missing");
         return Ok(());

@@ -15,7 +15,7 @@ use tidegate_tests::{CommandResult, TestCluster, TestHome, tidegate_binary, wait
 const RANDOM_NAMES: [&str; 2] = ["nightly-", "shop-blue-"];
 
 #[test]
-fn jobs_keep_their_digests_and_steps_their_marks_for_reuse() -> Result<()> {
+fn job_digests_and_step_cache_keys_are_stable_across_releases() -> Result<()> {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("stories/releases/digests");
     let work = TestHome::new()?;
     let config = work.write("server.toml", fs::read(files.join("server.toml"))?)?;

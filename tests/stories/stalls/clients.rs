@@ -18,8 +18,8 @@ if rank == 2: time.sleep(600)
 time.sleep(600)'"#;
 
 #[test]
-fn the_odd_rank_comes_first_during_a_stall_and_after_the_end() -> Result<()> {
-    let test = "the_odd_rank_comes_first_during_a_stall_and_after_the_end";
+fn run_stacks_lists_the_outlier_rank_first_during_and_after_a_stall() -> Result<()> {
+    let test = "run_stacks_lists_the_outlier_rank_first_during_and_after_a_stall";
     let Some(py_spy) = python_tool(test, "py-spy")? else { return Ok(()) };
     let programs = tempfile::tempdir()?;
     symlink(py_spy, programs.path().join("py-spy"))?;

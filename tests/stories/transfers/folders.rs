@@ -18,7 +18,7 @@ pub(super) fn lab(config: &str) -> Result<DataLab> {
 }
 
 #[test]
-fn a_folder_is_read_and_written_but_no_link_leads_out_of_it() -> Result<()> {
+fn a_folder_datastore_is_read_and_written_but_symlinks_cannot_escape_it() -> Result<()> {
     let lab = lab("")?;
     let allowed = lab.home.path().join("allowed");
     let download = input("share/paths/set", "mode: download");
@@ -100,7 +100,7 @@ fn a_file_that_was_changed_in_the_cache_is_fetched_again() -> Result<()> {
 }
 
 #[test]
-fn a_run_names_the_files_that_changed_below_its_mount() -> Result<()> {
+fn a_run_reports_files_that_changed_in_its_mounted_input() -> Result<()> {
     let lab = lab("")?;
     lab.home.write("allowed/set/deep/b", "old\n")?;
     let change = "echo new > HOME/allowed/set/deep/b";
@@ -113,7 +113,7 @@ fn a_run_names_the_files_that_changed_below_its_mount() -> Result<()> {
 }
 
 #[test]
-fn a_run_that_would_overwrite_a_version_is_told() -> Result<()> {
+fn a_run_that_would_overwrite_a_data_version_gets_a_warning() -> Result<()> {
     let lab = lab("")?;
     let warning = "the output `out` can change the files of data nightly:1";
     let is_warned = |name: &str, path: &str| {
@@ -133,8 +133,12 @@ fn a_run_that_would_overwrite_a_version_is_told() -> Result<()> {
 }
 
 #[test]
-fn pools_and_jobs_have_mounts_and_no_clean_up_crosses_one() -> Result<()> {
-    if !has_programs("pools_and_jobs_have_mounts_and_no_clean_up_crosses_one", &["mount"], "mount")? {
+fn pools_and_jobs_can_define_mounts_and_cleanup_never_deletes_inside_them() -> Result<()> {
+    if !has_programs(
+        "pools_and_jobs_can_define_mounts_and_cleanup_never_deletes_inside_them",
+        &["mount"],
+        "mount",
+    )? {
         return Ok(());
     }
     let mut lab = lab("[datastores.mount_commands.scratch]\nmount = ['mount', '--bind', 'HOME/scratch']\n\

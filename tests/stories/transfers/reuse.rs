@@ -27,7 +27,7 @@ fn explains(lab: &DataLab, name: &str, job: &Value, reason: &str) -> Result<()> 
 }
 
 #[test]
-fn a_step_says_that_its_data_has_changed_or_cannot_be_checked() -> Result<()> {
+fn a_step_is_not_reused_if_its_data_changed_or_cannot_be_checked() -> Result<()> {
     let lab = folders::lab("")?;
     run_stdout(&lab, "data register rows azureml://datastores/share/paths/set")?;
     let set = lab.home.path().join("allowed/set");

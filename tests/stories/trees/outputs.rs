@@ -39,7 +39,7 @@ fn at_address(cluster: &TestCluster, run: &str) -> Result<CommandResult> {
 }
 
 #[test]
-fn every_way_to_an_output_has_the_files_of_all_instances() -> Result<()> {
+fn all_ways_to_read_an_output_include_the_files_of_all_instances() -> Result<()> {
     let cluster = TestCluster::up()?;
     let write = json!({
         "command": "n=$AZUREML_CR_NODE_RANK; cd ${{outputs.o}}; echo $n | tee part$n rows ${{outputs.one}}; echo s > same",
@@ -108,7 +108,7 @@ fn the_output_of_an_array_has_a_directory_for_each_element() -> Result<()> {
 }
 
 #[test]
-fn links_into_inputs_are_stored_as_files_and_the_pipeline_names_the_others() -> Result<()> {
+fn symlinks_into_inputs_are_stored_as_files_and_other_symlinks_are_reported() -> Result<()> {
     let (cluster, shared) = start_with_config("[[datastores.allow]]\nfolders = ['FOLDER']")?;
     std::fs::create_dir(shared.path().join("set"))?;
     std::fs::write(shared.path().join("set/b"), "2")?;
@@ -131,7 +131,7 @@ fn links_into_inputs_are_stored_as_files_and_the_pipeline_names_the_others() -> 
 }
 
 #[test]
-fn links_to_other_files_of_the_run_are_stored_as_files() -> Result<()> {
+fn symlinks_to_other_files_of_the_run_are_stored_as_files() -> Result<()> {
     let cluster = TestCluster::up()?;
     let write = json!({
         "command": "mkdir saved; echo 1 > saved/a; echo 2 > $TMPDIR/b; echo 3 > $TIDEGATE_CHECKPOINT_DIR/c; \
@@ -143,7 +143,7 @@ fn links_to_other_files_of_the_run_are_stored_as_files() -> Result<()> {
 }
 
 #[test]
-fn a_pipeline_fails_if_a_file_that_is_its_output_was_not_written() -> Result<()> {
+fn a_pipeline_fails_if_its_output_file_was_not_written() -> Result<()> {
     let cluster = TestCluster::up()?;
     let mut last = json!({"command": "true", "outputs": {"o": {"type": "uri_file", "path": "${{parent.outputs.report}}"}}});
     submit(&cluster, "p", json!({"jobs": {"last": last}, "outputs": {"report": {"type": "uri_file"}}}))?;
@@ -161,7 +161,7 @@ fn a_pipeline_fails_if_a_file_that_is_its_output_was_not_written() -> Result<()>
 }
 
 #[test]
-fn an_incomplete_output_keeps_no_other_from_being_published() -> Result<()> {
+fn an_incomplete_output_does_not_block_publishing_other_outputs() -> Result<()> {
     let cluster = TestCluster::up()?;
     // Each instance's symlink stays inside its own part of the output `broken`, but in the merged output they escape
     // it.

@@ -23,7 +23,7 @@ def run(paths):
 ";
 
 #[test]
-fn rows_are_whole_and_in_order_after_an_eviction_and_a_killed_leader() -> Result<()> {
+fn output_rows_are_complete_and_ordered_after_an_eviction_and_a_failover() -> Result<()> {
     let mut replicas = Replicas::create(3)?;
     replicas.start_all()?;
     replicas
@@ -72,7 +72,7 @@ fn rows_are_whole_and_in_order_after_an_eviction_and_a_killed_leader() -> Result
 }
 
 #[test]
-fn the_example_runs_and_is_reused() -> Result<()> {
+fn the_parallel_example_runs_and_is_reused() -> Result<()> {
     let cluster = TestCluster::up()?;
     let file = crate::examples::files::folder().join("batch/score.yml").display().to_string();
     for (name, how) in [("a", "all steps completed"), ("b", "all steps were reused")] {
@@ -93,7 +93,7 @@ def run(paths):
 ";
 
 #[test]
-fn a_batch_endpoint_scores_with_what_its_deployment_had_when_it_was_applied() -> Result<()> {
+fn a_batch_endpoint_uses_the_versions_pinned_when_its_deployment_was_applied() -> Result<()> {
     let cluster = TestCluster::up()?;
     let home = cluster.home();
     let run_stdout = |line: &str| anyhow::Ok(run_line(&cluster, line)?.succeeded()?.stdout);

@@ -32,7 +32,7 @@ fn run_project(cluster: &TestCluster, name: &str, script_of_b: &str) -> Result<V
 }
 
 #[test]
-fn a_changed_step_and_those_behind_it_run_and_a_copy_of_the_project_runs_nothing() -> Result<()> {
+fn only_changed_and_downstream_steps_rerun_and_a_copied_project_reuses_all() -> Result<()> {
     let cluster = server()?;
     let from = |run: &str| format!("reused from run {run}");
     assert_eq!(
@@ -67,7 +67,7 @@ fn a_changed_step_and_those_behind_it_run_and_a_copy_of_the_project_runs_nothing
 }
 
 #[test]
-fn the_output_of_a_distributed_step_has_the_files_of_all_instances_also_when_it_is_reused() -> Result<()> {
+fn a_distributed_step_outputs_the_files_of_all_instances_even_when_reused() -> Result<()> {
     let cluster = server()?;
     cluster.apply("{name: two, type: amlcompute, size: Standard_D2s_v3, max_instances: 2}")?;
     let mut shards = step("touch ${{outputs.o}}/r$AZUREML_CR_NODE_RANK", &[]);
@@ -114,7 +114,7 @@ fn a_step_is_not_reused_if_it_wrote_no_file_or_submitted_children() -> Result<()
 }
 
 #[test]
-fn a_step_runs_again_if_a_secret_has_changed_its_outputs_are_gone_or_it_is_asked_to() -> Result<()> {
+fn a_step_reruns_if_a_secret_changed_its_outputs_are_gone_or_it_is_forced() -> Result<()> {
     let cluster = server()?;
     let set_secret = |value: &str| {
         let input = std::fs::File::open(cluster.home().write("secret", value)?)?;

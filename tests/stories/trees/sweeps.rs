@@ -40,7 +40,7 @@ fn assert_result_contains(cluster: &TestCluster, run: &str, expected: &str) -> R
 }
 
 #[test]
-fn poor_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result<()> {
+fn early_stopped_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result<()> {
     let cluster = server()?;
     let mended = cluster.home().path().join("mended");
     let command = format!(
@@ -92,7 +92,7 @@ fn poor_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result<()> {
 }
 
 #[test]
-fn a_sweep_ends_at_its_limits_and_says_which_metrics_were_logged() -> Result<()> {
+fn a_sweep_stops_at_its_limits_and_reports_which_metrics_were_logged() -> Result<()> {
     let cluster = server()?;
     let values: Vec<u32> = (0..50).rev().collect();
     let run = |name: &str, command: &str, limits: Value| {
@@ -135,7 +135,7 @@ fn a_sweep_ends_at_its_limits_and_says_which_metrics_were_logged() -> Result<()>
 }
 
 #[test]
-fn a_trial_that_loses_its_node_goes_on_from_its_checkpoint_and_counts_once() -> Result<()> {
+fn a_trial_that_loses_its_node_resumes_from_its_checkpoint_and_counts_once() -> Result<()> {
     let cluster = server()?;
     // The checkpoint is written under another name and renamed, because a file written in place just before the signal
     // would count as incomplete.
@@ -167,7 +167,7 @@ fn a_trial_that_loses_its_node_goes_on_from_its_checkpoint_and_counts_once() -> 
 }
 
 #[test]
-fn a_later_step_gets_the_output_of_the_best_trial_and_more_trials_repeat_none() -> Result<()> {
+fn a_later_step_gets_the_best_trials_output_and_adding_trials_repeats_none() -> Result<()> {
     let cluster = server()?;
     let trial = json!({
         "command": "cat ${{inputs.data}}/word > ${{outputs.model}}/m && echo ${{inputs.x}} >> ${{outputs.model}}/m && tidegate metric loss=${{inputs.x}}",
@@ -285,7 +285,7 @@ fn the_example_and_public_sweeps_run_unchanged() -> Result<()> {
 }
 
 #[test]
-fn the_end_of_a_sweep_names_a_stopped_trial_that_was_better() -> Result<()> {
+fn a_finished_sweep_reports_a_stopped_trial_that_scored_better() -> Result<()> {
     let cluster = server()?;
     let gate = cluster.home().path().join("gate").display().to_string();
     let command = format!(
@@ -303,7 +303,7 @@ fn the_end_of_a_sweep_names_a_stopped_trial_that_was_better() -> Result<()> {
 }
 
 #[test]
-fn a_sweep_without_a_value_quotes_its_first_failed_trial() -> Result<()> {
+fn a_sweep_without_any_score_shows_the_error_of_its_first_failed_trial() -> Result<()> {
     let cluster = server()?;
     submit(&cluster, "s", &grid("echo column $x is ambiguous >&2; exit 1", &[1, 2]))?;
     wait_for_sweep(&cluster, "s", "Failed")?;

@@ -11,7 +11,7 @@ fn column(list: &Value, key: &str) -> Value {
 }
 
 #[test]
-fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
+fn a_pipeline_is_listed_as_one_row_and_names_its_blocking_step() -> Result<()> {
     let cluster = server()?;
     let mut train = step("true", &["prep"]);
     // With 4 CPUs, the step `train` does not fit on the node while the step `side` runs.

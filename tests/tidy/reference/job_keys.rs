@@ -52,7 +52,7 @@ fn regenerated(paragraph: &str) -> String {
 }
 
 #[test]
-fn the_reference_has_the_keys_of_jobs() {
+fn the_reference_documents_every_job_key() {
     let page = &tree::files("docs/reference/job-files.md")[0].text;
     assert!(page.contains(MARKER), "the page marks no table as generated");
     let paragraphs: Vec<String> = page.split("\n\n").map(regenerated).collect();

@@ -42,7 +42,7 @@ fn rows(source: &str, above: &str, field: &SettingField<'_>) -> String {
 }
 
 #[test]
-fn the_reference_has_every_setting() {
+fn the_reference_documents_every_setting() {
     const HEAD: &str = "| key | default | meaning |\n|---|---|---|\n";
     let folders = ["nodes/server/src", "nodes/cloud/src", "nodes/oidc/src", "nodes/admission/src/data"];
     let files = tree::files(".rs")

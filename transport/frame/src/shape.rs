@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_may_not_claim_more_than_was_sent() {
+    fn a_length_field_may_not_exceed_the_remaining_bytes() {
         for claim in [
             &[0xdd, 0xff, 0xff, 0xff, 0xff][..],
             &[0xdf, 0xff, 0xff, 0xff, 0xff],
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn extensions_are_refused() {
+    fn messagepack_extensions_are_refused() {
         assert_eq!(check(&[0x91, 0xd4, 1, 2]), Err(ShapeError::Marker { marker: 0xd4, at: 1 }));
     }
 }

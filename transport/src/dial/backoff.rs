@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_within_their_bounds_and_repeat_with_the_seed() {
+    fn backoff_grows_within_its_bounds_and_is_deterministic_for_a_seed() {
         let draw = |seed| {
             let mut backoff = Backoff::new(&DialPolicy::new(seed));
             (0..100).map(|_| backoff.pause()).collect::<Vec<_>>()
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_returns_to_the_shortest_pause() {
+    fn a_reset_returns_to_the_shortest_backoff() {
         let mut backoff = Backoff::new(&DialPolicy::new(3));
         for _ in 0..50 {
             backoff.pause();

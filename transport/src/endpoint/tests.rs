@@ -74,7 +74,7 @@ async fn an_oversize_hello_is_refused_before_it_is_read() {
 }
 
 #[tokio::test]
-async fn a_first_message_that_is_no_hello_is_refused() {
+async fn a_first_message_other_than_hello_is_refused() {
     let raw = RawClient::new(config_with_long_handshake());
     let connection = raw.connect().await;
     let (mut send, _recv) = connection.open_bi().await.unwrap();
@@ -119,7 +119,7 @@ async fn streams_of_an_unknown_or_repeated_class_are_refused() {
 }
 
 #[tokio::test]
-async fn with_half_of_the_handshakes_in_use_a_new_peer_proves_its_address_and_connects() {
+async fn a_new_peer_must_validate_its_address_when_half_the_handshake_slots_are_used() {
     let raw = RawClient::new(Config { max_handshakes: 2, ..config_with_long_handshake() });
     let _silent = raw.connect().await;
     let newcomer = raw.ca.issue(PeerRole::Worker, "n", HOUR).unwrap();
@@ -131,7 +131,7 @@ async fn with_half_of_the_handshakes_in_use_a_new_peer_proves_its_address_and_co
 }
 
 #[tokio::test]
-async fn with_all_handshakes_in_use_a_new_peer_is_refused_at_once() {
+async fn a_new_peer_is_refused_immediately_when_all_handshake_slots_are_used() {
     let raw = RawClient::new(Config { max_handshakes: 1, ..config_with_long_handshake() });
     let _silent = raw.connect().await;
     let newcomer = raw.ca.issue(PeerRole::Worker, "n", HOUR).unwrap();
@@ -142,7 +142,7 @@ async fn with_all_handshakes_in_use_a_new_peer_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_dialer_waits_for_a_busy_peer_that_has_answered() {
+async fn a_dialer_waits_for_a_busy_peer_that_has_responded() {
     let config = Config { idle_timeout: HOUR, ..config_with_long_handshake() };
     let raw = RawClient::new(config.clone());
     let EndpointState { shared, tls, .. } = &*raw.server.0;

@@ -104,7 +104,7 @@ mod tests {
     const DAY: Duration = Duration::from_secs(86_400);
 
     #[test]
-    fn only_those_with_the_previous_key_can_read_the_successor() {
+    fn the_successor_ca_can_be_decrypted_only_with_the_previous_key() {
         let old = ClusterCa::create("sea").unwrap();
         let stranger = ClusterCa::create("sea").unwrap();
         let new = old.create_successor().unwrap();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_proof_goes_with_each_certificate_until_the_end() {
+    fn certificates_include_the_cross_signed_ca_until_the_renewal_ends() {
         let old = ClusterCa::create("sea").unwrap();
         let new = old.create_successor().unwrap();
         let machine = MachineKey::generate().unwrap();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_between_the_two_files_leaves_the_new_ca() {
+    fn a_crash_between_writing_key_and_certificate_leaves_the_new_ca() {
         let dir = tempfile::tempdir().unwrap();
         let copy = dir.path().join("ca.pem");
         let old = ClusterCa::create("sea").unwrap();
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_an_older_release_is_read() {
+    fn a_ca_directory_of_an_older_release_can_be_loaded() {
         let dir = tempfile::tempdir().unwrap();
         let ca = ClusterCa::create("sea").unwrap();
         ca.save(dir.path()).unwrap();

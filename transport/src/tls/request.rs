@@ -151,7 +151,7 @@ mod tests {
     const DAY: Duration = Duration::from_secs(86_400);
 
     #[test]
-    fn the_ca_names_the_machine_and_the_key_stays_there() {
+    fn the_ca_sets_the_certificate_name_and_the_private_key_stays_on_the_machine() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("machine.key");
         MachineKey::generate().unwrap().save(&path).unwrap();
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_and_foreign_requests_are_refused() {
+    fn damaged_signing_requests_and_unsupported_key_types_are_refused() {
         let request = MachineKey::generate().unwrap().request("m1").unwrap();
         let long = format!("{request}{}", "\n".repeat(MAX_REQUEST_BYTES));
         assert!(request_key(&long).unwrap_err().to_string().contains("more than the limit"));

@@ -121,7 +121,7 @@ mod tests {
     use crate::tls::ClusterCa;
 
     #[test]
-    fn a_value_can_be_read_only_with_its_key_and_context() {
+    fn a_sealed_value_can_be_opened_only_with_its_key_and_context() {
         let key = SealingKey::generate().unwrap();
         let sealed = key.seal(b"lab/token", b"hunter2").unwrap();
         assert_eq!(key.open(b"lab/token", &sealed).unwrap(), b"hunter2");
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_can_be_passed_on_as_text() {
+    fn a_sealing_key_round_trips_through_text() {
         let key = SealingKey::generate().unwrap();
         assert_eq!(SealingKey::from_text(&key.to_text()).unwrap().0, key.0);
         for wrong in ["", "00", "zz", &"é".repeat(32), &key.to_text()[1..]] {

@@ -12,7 +12,7 @@ fn list(rules: &[&str]) -> HostList {
 }
 
 #[test]
-fn a_host_passes_by_its_address() {
+fn a_host_is_allowed_by_its_ip_address() {
     let hosts = list(&["Hooks.example", "*.flow.example:443", "10.1.0.0/16", "127.0.0.1:9000", "fd12::/16"]);
     for (host, address, verdict) in [
         ("hooks.EXAMPLE.", "203.0.113.5:80", Ok(())),
@@ -37,7 +37,7 @@ fn a_host_passes_by_its_address() {
 }
 
 #[test]
-fn link_local_addresses_pass_no_list() {
+fn link_local_addresses_are_refused_by_every_allowlist() {
     let hosts = list(&["0.0.0.0/0", "::/0", "169.254.0.0/16", "hooks.example"]);
     for address in
         ["169.254.7.7:80", "[fe80::1]:80", "[::ffff:169.254.7.7]:80", "[64:ff9b::a9fe:707]:80", "0.0.0.0:80"]
@@ -58,7 +58,7 @@ impl Resolver for FixedResolver {
 }
 
 #[test]
-fn a_client_gets_only_the_addresses_that_pass() {
+fn the_resolver_returns_only_allowed_addresses() {
     let resolve = |rules, addresses| {
         let uri = Uri::from_static("http://hooks.example/");
         let config = Config::default();

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_definition_is_complete_and_has_no_name() {
+    fn environment_definition_must_be_self_contained_and_drops_its_name() {
         let text = |definition: Value| {
             let read = check_environment(&definition);
             read.map(|definition| String::from_utf8(definition.text).unwrap())

@@ -11,7 +11,7 @@ fn user(name: &str) -> ShareHolder {
 }
 
 #[tokio::test]
-async fn a_user_who_waits_for_more_than_a_share_holds_up_nobody_else() {
+async fn user_waiting_over_their_share_does_not_block_other_users() {
     static BUDGET: SharedBudget = SharedBudget::new("memory", 10, 20);
     let take = |name, amount| BUDGET.take_for(user(name), amount, Duration::ZERO);
     let mut first = take("ann", 1000).await.unwrap();
@@ -29,7 +29,7 @@ async fn a_user_who_waits_for_more_than_a_share_holds_up_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_search_ends_and_frees_its_thread_when_its_caller_leaves() {
+async fn cancelled_search_stops_and_releases_its_thread() {
     static THREADS: SharedBudget = SharedBudget::new("threads", 1, 2);
     let (started, has_started) = oneshot::channel();
     let endless = erase(move || {

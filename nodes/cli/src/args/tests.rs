@@ -18,7 +18,7 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 }
 
 #[test]
-fn frequent_commands_need_no_whole_parser() {
+fn frequent_commands_parse_without_building_the_full_parser() {
     for line in [
         "submit --wait -- true",
         "-o json --workspace lab submit job.yml",
@@ -38,7 +38,7 @@ fn frequent_commands_need_no_whole_parser() {
 }
 
 #[test]
-fn no_alias_of_a_command_is_taken_for_a_verb_of_run() {
+fn top_level_aliases_do_not_collide_with_run_subcommands() {
     let program = program();
     let run = program.find_subcommand("run").unwrap();
     for alias in program.get_subcommands().flat_map(clap::Command::get_all_aliases) {
@@ -47,12 +47,12 @@ fn no_alias_of_a_command_is_taken_for_a_verb_of_run() {
 }
 
 #[test]
-fn the_command_line_is_consistent() {
+fn clap_definition_passes_debug_asserts() {
     program().debug_assert();
 }
 
 #[test]
-fn holds_drains_and_filters_are_accepted() {
+fn hold_drain_and_filter_command_lines_parse() {
     for line in [
         "tidegate run cancel n m",
         "tidegate run cancel --state Queued --state Running --pool p --experiment e --tag a=b --yes",
@@ -83,7 +83,7 @@ fn holds_drains_and_filters_are_accepted() {
 }
 
 #[test]
-fn machines_join_and_leave() {
+fn worker_token_and_join_command_lines_parse() {
     for line in [
         "tidegate worker run --data d",
         "tidegate worker join tdg1.x --name m1 --label disk=fast --label a=b --address h --data d",
@@ -117,7 +117,7 @@ fn machines_join_and_leave() {
 }
 
 #[test]
-fn plans_are_made_for_a_cluster_a_trace_or_a_file() {
+fn plan_command_accepts_a_cluster_trace_or_scenario_file() {
     for line in [
         "tidegate plan --from-cluster 30d",
         "tidegate plan --policy new.yml --against 7d --seeds 5",
@@ -141,7 +141,7 @@ fn plans_are_made_for_a_cluster_a_trace_or_a_file() {
 }
 
 #[test]
-fn clusters_are_named_by_context() {
+fn login_and_context_command_lines_parse() {
     let fingerprint = "0a".repeat(32);
     for line in [
         "tidegate status --context lab",
@@ -302,7 +302,7 @@ fn wrong_command_lines_are_usage_errors() {
 
 /// A script for Slurm takes arguments, so the file decides.
 #[test]
-fn a_job_file_takes_no_command() {
+fn submit_rejects_a_job_file_combined_with_a_command() {
     // Call the subcommand directly, because `Cli::run` would compile every command into the unit tests.
     let cli = parse("tidegate submit a.yml -- true").unwrap();
     let CliCommand::Submit(submit) = cli.command else { panic!("another command was parsed") };
@@ -311,7 +311,7 @@ fn a_job_file_takes_no_command() {
 }
 
 #[test]
-fn the_same_thing_has_the_same_flag_everywhere() {
+fn flag_names_are_consistent_across_commands() {
     for noun in program().get_subcommands() {
         for verb in noun.get_subcommands().chain([noun]) {
             let place = format!("{} {}", noun.get_name(), verb.get_name());
@@ -338,7 +338,7 @@ fn the_same_thing_has_the_same_flag_everywhere() {
 }
 
 #[test]
-fn a_verb_works_without_its_noun_unless_other_nouns_have_it_too() {
+fn run_subcommands_work_at_top_level_unless_ambiguous() {
     for line in
         ["explain n", "-o json wait n", "-ojson --workspace=w logs n", "ls", "whoami", "pool help apply"]
     {
@@ -348,7 +348,7 @@ fn a_verb_works_without_its_noun_unless_other_nouns_have_it_too() {
 }
 
 #[test]
-fn earlier_spellings_mean_what_the_shown_ones_do() {
+fn legacy_flag_aliases_parse_like_the_documented_flags() {
     for (shown, hidden) in [
         ("submit j --time 1h --nodes 2 --spot", "submit j --timeout 1h --num-nodes 2 --use-spot"),
         ("sweep --max-time 90m --no-wait -- x", "sweep --timeout 01:30:00 --detach -- x"),

@@ -289,7 +289,7 @@ mod tests {
     use crate::help::build_documented;
 
     #[test]
-    fn a_guess_is_answered_with_the_command_that_works() {
+    fn mistyped_command_lines_get_a_working_suggestion() {
         let program = build_documented();
         for (typed, wanted) in [
             (
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn the_counterparts_of_other_tools_commands_exist() {
+    fn commands_suggested_for_other_tools_commands_exist() {
         let mut program = build_documented();
         for (_, ours, default_args) in COMMANDS {
             let line = format!("tidegate {ours} {default_args}");

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_log_line_is_the_last_error_or_line() {
+    fn last_log_line_prefers_the_last_error_line() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("c1.log");
         assert!(last_log_line(&path).contains("cannot be read"));

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_is_written_and_wrong_values_are_refused() {
+    fn progress_command_writes_valid_values_and_rejects_invalid_ones() {
         let temp = tempfile::tempdir().unwrap();
         let file = temp.path().join("progress");
         let report = |done: &str, args: &[&str]| {

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_names_a_run_and_perhaps_an_element() {
+    fn ssh_host_parses_to_a_run_and_an_optional_element() {
         let read = |host| parse_host(host).map(|run| (run.name.to_owned(), run.element)).ok();
         assert_eq!(read("tidegate-train.2"), Some(("train.2".to_owned(), None)));
         assert_eq!(read("tidegate-rates+17"), Some(("rates".to_owned(), Some(17))));
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configuration_has_no_token() {
+    fn ssh_config_does_not_contain_the_token() {
         let global = GlobalOptions {
             output: OutputFormat::Table,
             server: None,

@@ -215,13 +215,13 @@ mod tests {
 
     /// A region's own limit is compared with nothing.
     #[test]
-    fn a_limit_without_workspace_is_not_overcommitted() {
+    fn quota_without_a_workspace_gives_no_overcommit_warning() {
         let raised = quota(None, None, 640);
         assert_eq!(sample_names().overcommitment(&raised), None);
     }
 
     #[test]
-    fn quota_for_unknown_names_is_warned_about() {
+    fn quota_with_unknown_names_gives_a_warning() {
         assert_eq!(set("local", "lab", Some("nlp"), 8), "");
         assert_eq!(
             set("local", "lba", None, 8),
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_fallbacks_and_unlimited_regions_are_warned_about() {
+    fn unknown_fallbacks_and_unlimited_regions_give_warnings() {
         assert_eq!(sample_names().about_pool(&pool("main", None)), Vec::<String>::new());
         let pool = PoolView { fallbacks: vec!["man".into()], location: "esatus".into(), ..pool("x", None) };
         assert_eq!(
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_team_is_warned_about_if_there_are_teams() {
+    fn unknown_team_gives_a_warning_only_if_teams_exist() {
         assert_eq!(sample_names().about_team("nlp"), None);
         assert!(
             sample_names().about_team("nlq").is_some_and(|warning| warning.ends_with("existing teams: nlp"))

@@ -56,7 +56,7 @@ fn section(command: &Command) -> String {
 }
 
 #[test]
-fn the_reference_has_every_command() {
+fn the_reference_documents_every_command() {
     let program = build_documented();
     let without_short_forms = crate::args::program();
     let mut index = "\n| Topic | Commands |\n|---|---|\n".to_owned();

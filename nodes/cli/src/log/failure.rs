@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_bars_and_colours_are_left_out() {
+    fn log_excerpt_strips_progress_bars_and_colours() {
         assert_eq!(quote_lines("1%\r99%\r\n\x1b[1;31mKeyError\x1b[0m: x\n\n"), "  | 99%\n  | KeyError: x\n");
         assert_eq!(quote_lines(" \n"), "");
     }

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_lines_of_the_rank_pass() {
+    fn rank_filter_keeps_only_lines_of_the_selected_rank() {
         let log = b"[rank 1] a\n[rank 12] b\ntidegate: x\n\n[rank 1] \n[rank 1] 5%\r[rank 2] 7%\r[rank 1] 9%\r\n[rank 1] [rank 2] c\n";
         for size in 1..=log.len() {
             let mut filter = RankFilter::new(1);

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_retention_is_given_in_days() {
+    fn retention_period_is_printed_in_days() {
         let days = |days: u64| Millis::seconds(days * 86_400);
         let same = describe_retention(RetentionPeriods { runs: days(30), outputs: None });
         assert!(same.contains("logs and outputs for 30 days;"), "{same}");

@@ -13,7 +13,7 @@ fn assert_refused(home: &StoryHome, line: &str, expected: &[&str]) -> CliOutput 
 }
 
 #[test]
-fn a_refusal_says_whether_tidegate_or_only_the_command_lacks_something() {
+fn spec_error_distinguishes_unprintable_from_unsupported_kinds() {
     let home = StoryHome::new();
     home.write("model.yml", "{type: custom_model, name: m, path: .}");
     assert_refused(&home, "spec model.yml", &["`spec` does not print"]);
@@ -22,7 +22,7 @@ fn a_refusal_says_whether_tidegate_or_only_the_command_lacks_something() {
 }
 
 #[test]
-fn wrong_files_are_refused_with_their_line_without_a_server() {
+fn invalid_files_are_rejected_offline_with_a_line_number() {
     let home = StoryHome::new();
     home.write("slip.yml", "command: echo\nenvironment: azureml:e\nexperiment_nme: x\n");
     let done = assert_refused(
@@ -82,7 +82,7 @@ fn spec_prints_the_rest_body() {
 }
 
 #[test]
-fn a_controller_that_joins_checks_its_directory_before_its_token() {
+fn controller_join_checks_the_data_directory_before_the_token() {
     let home = StoryHome::new();
     // Use a dangling symlink to make the directory unusable, because permissions would not stop root.
     std::os::unix::fs::symlink("unmounted", home.path().join("disk")).unwrap();

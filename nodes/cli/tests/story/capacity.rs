@@ -109,7 +109,7 @@ fn a_run_completes_after_a_drill_evicts_its_node() {
 }
 
 #[test]
-fn a_run_moves_to_the_fallback_of_a_pool_without_nodes() {
+fn run_moves_to_a_fallback_pool_if_its_pool_has_no_nodes() {
     let home = StoryHome::new();
     let _up = home.up("");
     let pool = "type: amlcompute\nname: dry\nsize: Standard_D2s_v3\ntidegate: {fallbacks: [default], boot_failure_rate: 1}\n";

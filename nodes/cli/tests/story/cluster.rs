@@ -97,7 +97,7 @@ fn runs_survive_a_killed_leader() {
 }
 
 #[test]
-fn controllers_share_a_context_and_a_token_and_their_count_stays() {
+fn controllers_share_a_context_and_token_and_keep_their_count() {
     let home = StoryHome::new();
     let up = home.up("--controllers 3");
     let context = home.path().join("config/tidegate/contexts");
@@ -207,7 +207,7 @@ fn controllers_stop_with_their_supervisor_and_runs_continue() {
 }
 
 #[test]
-fn a_lost_majority_is_refused_at_start() {
+fn up_refuses_to_start_if_most_controllers_lost_their_data() {
     let home = StoryHome::new();
     let mut up = home.up("--controllers 3");
     up.signal("INT");

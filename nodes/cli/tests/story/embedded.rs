@@ -6,7 +6,7 @@ use tidegate_client::{Client, ClientError, LogAttempts, RunLogReader, RunOutputS
 use tidegate_server::{Server, ServerError, StandaloneOptions};
 
 #[test]
-fn a_program_starts_a_server_and_runs_a_job() {
+fn embedded_server_starts_and_runs_a_job() {
     let home = StoryHome::new();
     let options =
         StandaloneOptions { program: BINARY.into(), ..StandaloneOptions::new(home.path().join("data")) };

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
 #[test]
-fn files_of_up_are_private() {
+fn up_creates_files_with_private_permissions() {
     let home = StoryHome::new();
     let up = home.up("");
     let token = fs::read_to_string(up.data.join("token")).unwrap();
@@ -33,7 +33,7 @@ fn files_of_up_are_private() {
 }
 
 #[test]
-fn sigterm_leaves_waits_for_or_stops_runs_as_its_option_says() {
+fn on_sigterm_option_leaves_waits_for_or_stops_runs() {
     let home = StoryHome::new();
     let mut up = home.up("--on-sigterm leave");
     let gate = home.path().join("gate");
@@ -71,7 +71,7 @@ fn sigterm_leaves_waits_for_or_stops_runs_as_its_option_says() {
 }
 
 #[test]
-fn a_replaced_program_is_reported_when_it_starts_a_node() {
+fn server_logs_a_replaced_binary_when_it_starts_a_node() {
     let home = StoryHome::new();
     home.install_program();
     let up = home.up("");
@@ -82,7 +82,7 @@ fn a_replaced_program_is_reported_when_it_starts_a_node() {
 }
 
 #[test]
-fn local_agents_restart_with_the_replaced_program_and_keep_their_runs() {
+fn local_agents_restart_on_a_replaced_binary_and_keep_their_runs() {
     let home = StoryHome::new();
     home.install_program();
     let mut up = home.up("");
@@ -203,7 +203,7 @@ fn a_folder_or_port_in_use_is_refused() {
 }
 
 #[test]
-fn a_log_line_that_cannot_be_written_causes_no_panic() {
+fn failed_log_write_does_not_panic() {
     let home = StoryHome::new();
     // The unknown log format causes a log line before the command fails on the missing config file.
     let mut up = home.command("up --http 127.0.0.1:0 --config missing.toml");

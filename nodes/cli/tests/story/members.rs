@@ -210,7 +210,7 @@ fn controllers_join_lead_and_leave() {
 }
 
 #[test]
-fn the_token_of_a_user_is_not_saved_beside_a_bundle() {
+fn controller_add_does_not_save_a_user_token_with_the_bundle() {
     let home = StoryHome::new();
     let at = free_addresses(1);
     home.run(&format!("controller init --out b {}", at[0])).ok();
@@ -304,7 +304,7 @@ fn http_get(address: SocketAddr, path: &str) -> String {
 }
 
 #[test]
-fn a_controller_answers_503_while_it_reads_its_log() {
+fn controller_responds_503_while_loading_its_log() {
     let home = StoryHome::new();
     let listen = free_addresses(1)[0];
     let http = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();

@@ -130,7 +130,7 @@ impl BuggyServer {
 }
 
 #[test]
-fn a_loop_that_panics_is_named_and_comes_back_while_the_others_go_on() {
+fn panicking_reconciler_is_reported_and_restarted_while_others_continue() {
     BuggyServer::with_bug_in("pipelines", |server| {
         let home = &server.home;
         let down = server.wait_for_finding("the `pipelines` reconciler is down");
@@ -158,7 +158,7 @@ fn a_loop_that_panics_is_named_and_comes_back_while_the_others_go_on() {
 }
 
 #[test]
-fn a_pipeline_that_causes_panics_holds_up_no_other() {
+fn pipeline_that_panics_the_reconciler_does_not_block_others() {
     BuggyServer::with_bug_in("poisonous", |server| {
         server.home.run("submit job/pipeline.yml --name poisonous").ok();
         assert_eq!(

@@ -103,7 +103,7 @@ fn assert_previous_key_refused(home: &StoryHome, up: &UpProcess<'_>, previous: &
 }
 
 #[test]
-fn the_key_of_the_cluster_is_replaced_under_its_runs() {
+fn cluster_ca_is_rotated_without_interrupting_runs() {
     let home = StoryHome::new();
     home.write("tls.toml", "http.tls = true\nworkers.leave_after = 20\n");
     let up = home.up("--controllers 3 --config tls.toml");

@@ -120,7 +120,7 @@ fn a_run_over_quota_is_explained_and_starts_when_the_limit_is_lifted() {
 
 /// The first runs that the README shows.
 #[test]
-fn the_first_examples_give_no_warning() {
+fn introductory_examples_submit_without_warnings() {
     let home = StoryHome::new();
     let _up = home.up("");
     for example in ["hello.yml", "train/train.yml"] {
@@ -131,7 +131,7 @@ fn the_first_examples_give_no_warning() {
 }
 
 #[test]
-fn slurms_commands_list_only_one_workspace() {
+fn slurm_commands_list_only_one_workspace() {
     let home = StoryHome::new();
     let _up = home.up("");
     home.job("job.yml", "echo", "");
@@ -156,7 +156,7 @@ fn tracked_runs_are_filtered_by_the_state_names_of_other_tools() {
 }
 
 #[test]
-fn a_dry_run_takes_a_file_whose_name_is_not_utf8() {
+fn dry_run_accepts_a_non_utf8_file_name() {
     let home = StoryHome::new();
     let _up = home.up("");
     let file = home.path().join(OsStr::from_bytes(b"\xff.yml"));
@@ -166,7 +166,7 @@ fn a_dry_run_takes_a_file_whose_name_is_not_utf8() {
 }
 
 #[test]
-fn a_sweep_file_is_checked_alike_with_and_without_the_file_option() {
+fn sweep_file_gets_the_same_checks_with_and_without_the_file_flag() {
     let home = StoryHome::new();
     let _up = home.up("");
     let sweep = "\

@@ -3,7 +3,7 @@
 use crate::harness::StoryHome;
 
 #[test]
-fn commands_use_the_server_before_the_one_that_stopped() {
+fn cli_switches_to_the_previous_server_when_the_current_one_stops() {
     let home = StoryHome::new();
     let first = home.up("--data first");
     let mut second = home.up("--data second");

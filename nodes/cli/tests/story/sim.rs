@@ -21,7 +21,7 @@ fn a_seed_replays_identically_in_every_process() {
 }
 
 #[test]
-fn a_sweep_sums_up_all_threads() {
+fn sim_fuzz_aggregates_results_from_all_threads() {
     let home = StoryHome::new();
     let swept = home.run("sim fuzz --seeds 3 --first 6 --threads 2 -o json");
     assert_eq!(swept.code, 0, "{}", swept.err);
@@ -46,7 +46,7 @@ fn a_sweep_sums_up_all_threads() {
 }
 
 #[test]
-fn a_broken_record_is_refused() {
+fn sim_replay_rejects_a_corrupt_record() {
     let home = StoryHome::new();
     home.write("r", "\u{5}\0\0\0hello");
     let broken = home.run("sim replay --record r");

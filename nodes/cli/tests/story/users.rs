@@ -9,7 +9,7 @@ fn run_as(home: &StoryHome, token: &str, line: &str) -> CliOutput {
 }
 
 #[test]
-fn two_people_share_a_server() {
+fn two_users_share_a_server_with_separate_run_ownership() {
     let home = StoryHome::new();
     let _up = home.up("");
     let token = |name: &str| home.run(&format!("user create {name}")).ok().trim().to_owned();
@@ -69,7 +69,7 @@ fn two_people_share_a_server() {
 }
 
 #[test]
-fn a_run_that_fills_its_workspace_keeps_its_results() {
+fn run_that_exceeds_the_workspace_storage_limit_keeps_its_results() {
     let home = StoryHome::new();
     let _up = home.up("");
     home.run("user create ann --role owner").ok();
@@ -91,7 +91,7 @@ fn a_run_that_fills_its_workspace_keeps_its_results() {
 }
 
 #[test]
-fn results_that_may_surprise_are_explained() {
+fn admin_commands_explain_surprising_results() {
     let home = StoryHome::new();
     let _up = home.up("");
     home.run("user create ann --role owner --expires 12h").ok();

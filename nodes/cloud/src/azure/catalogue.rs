@@ -157,7 +157,7 @@ mod tests {
     use super::is_image_id;
 
     #[test]
-    fn only_the_id_of_an_image_is_looked_up() {
+    fn only_well_formed_image_ids_are_accepted() {
         let id = |rest: &str| {
             format!("/subscriptions/1/resourceGroups/lab_(1)/providers/Microsoft.Compute/{rest}")
         };

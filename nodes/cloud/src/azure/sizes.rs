@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_gpus_with_the_default_driver_are_chosen_for_a_run_that_names_no_model() {
+    fn only_gpus_with_the_default_driver_are_chosen_automatically() {
         let find = |name: &str| offer(AZURE_SIZES.find(&format!("Standard_{name}")).unwrap());
         for name in ["NV24s_v3", "ND40rs_v2", "NV36ads_A10_v5", "ND96isr_MI300X_v5"] {
             assert!(!find(name).is_general, "{name}");

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_and_a_shorter_notice_are_set_only_on_request() {
+    fn ephemeral_storage_and_eviction_notice_are_set_only_if_configured() {
         let plain = fill_container("sizes.s = {cpus = 1, memory = '1Gi'}");
         assert_eq!(plain["resources"]["requests"], json!({"cpu": 1, "memory": "1024Mi"}));
         assert_eq!(plain["command"][2], "60");
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_eviction_for_the_pods_own_limit_is_an_overuse() {
+    fn pod_eviction_counts_as_overuse_only_for_its_own_storage_limit() {
         for (message, is_own) in [
             (r#"Usage of EmptyDir volume "tidegate" exceeds the limit "1Gi". "#, true),
             ("Pod ephemeral local storage usage exceeds the total limit of containers 1Gi. ", true),

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_entries_are_dropped_beyond_the_limit_until_they_are_taken() {
+    fn events_over_the_limit_are_dropped_as_whole_log_entries() {
         let mut pending = PendingEvents::default();
         let add = |pending: &mut PendingEvents, index| pending.add(event(index), 4);
         assert_eq!([1, 1, 2, 2].map(|index| add(&mut pending, index)), [false; 4]);

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_newest_logs_are_kept() {
+    fn only_the_newest_boot_logs_are_kept() {
         let directory = tempfile::tempdir().unwrap();
         for node in 1..=102 {
             keep(directory.path(), NodeId(node), "no network");

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_hold_for_the_same_voters_and_a_limited_time() {
+    fn cache_entries_expire_and_apply_only_to_the_same_voters() {
         let cache = MajorityCache::default();
         let now = Instant::now();
         let [a, b] = [b"a", b"b"].map(|bytes| Digest::of(bytes));

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lasting_shortage_is_reported_with_its_first_reason() {
+    fn a_persistent_disk_shortage_is_reported_with_its_first_reason() {
         let shortage = Shortage::default();
         let started = Instant::now();
         let at = |seconds| started + Duration::from_secs(seconds);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_space_offers_leadership_for_a_limited_time() {
+    fn a_leader_without_disk_space_offers_to_step_down_for_a_limited_time() {
         let shortage = Shortage::default();
         let started = Instant::now();
         let at = |seconds| started + Duration::from_secs(seconds);

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_takes_each_step_once_and_says_if_it_has_missed_the_renewal() {
+    fn ca_renewal_steps_apply_once_and_a_missed_renewal_is_an_error() {
         let old = ClusterCa::create("sea").unwrap();
         let new = old.create_successor().unwrap();
         let id = id_of(&new);

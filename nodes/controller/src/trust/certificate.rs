@@ -81,7 +81,7 @@ mod tests {
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
     #[test]
-    fn a_certificate_is_renewed_in_its_second_half_or_after_a_clock_change() {
+    fn a_certificate_is_renewed_after_half_its_lifetime_or_a_clock_change() {
         let made = SystemTime::now();
         let not_after = made + VALID;
         for (now, due) in [
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_keeps_the_certificate_unless_it_is_due() {
+    fn a_restart_keeps_the_certificate_unless_renewal_is_due() {
         let temp = tempfile::tempdir().unwrap();
         let ca = ClusterCa::create("sea").unwrap();
         let open = || Certificate::open(temp.path(), &ca, 3).unwrap().identity().pem().to_owned();

@@ -20,7 +20,7 @@ async fn wait_for_authority(running: &RunningController, wanted: Fingerprint, is
 }
 
 #[test]
-fn a_controller_that_was_away_gets_the_new_authority() {
+fn a_controller_that_was_offline_gets_the_renewed_ca() {
     let temp = tempfile::tempdir().unwrap();
     let addresses = free_addresses(4);
     let texts: Vec<String> = addresses.iter().take(3).map(ToString::to_string).collect();

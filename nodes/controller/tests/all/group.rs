@@ -111,7 +111,7 @@ async fn wait_for_address(running: &RunningController, id: u64) {
 }
 
 #[test]
-fn a_new_cluster_waits_for_its_last_founder_with_a_command_of_a_later_version() {
+fn a_command_of_a_newer_version_waits_until_all_founders_have_started() {
     let temp = tempfile::tempdir().unwrap();
     let addresses = free_addresses(3);
     let bundles =
@@ -136,7 +136,7 @@ fn a_new_cluster_waits_for_its_last_founder_with_a_command_of_a_later_version() 
 /// A joining controller dials before the state contains its address. It must not be taken for a removed one when the
 /// state changes meanwhile.
 #[test]
-fn a_joining_controller_is_not_taken_for_a_removed_one() {
+fn a_joining_controller_is_not_mistaken_for_a_removed_one() {
     let temp = tempfile::tempdir().unwrap();
     let addresses = free_addresses(2);
     actix::System::new().block_on(async {

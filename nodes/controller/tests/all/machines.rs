@@ -118,7 +118,7 @@ fn refusal(reason: CloseReason) -> (CloseCode, String) {
 }
 
 #[test]
-fn a_copy_of_a_connected_machine_is_refused_and_a_reboot_is_not() {
+fn a_clone_of_a_connected_machine_is_refused_but_a_rebooted_one_is_accepted() {
     let folder = tempfile::tempdir().unwrap();
     actix::System::new().block_on(async {
         let running = start(config(folder.path(), Limits::default())).await.unwrap();
@@ -144,7 +144,7 @@ fn a_copy_of_a_connected_machine_is_refused_and_a_reboot_is_not() {
 }
 
 #[test]
-fn a_copy_cannot_leave_while_the_original_is_connected() {
+fn a_cloned_machine_cannot_leave_while_the_original_is_connected() {
     let folder = tempfile::tempdir().unwrap();
     actix::System::new().block_on(async {
         let running = start(config(folder.path(), Limits::default())).await.unwrap();

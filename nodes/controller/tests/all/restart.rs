@@ -63,7 +63,7 @@ fn a_controller_without_its_log_does_not_start() {
 }
 
 #[test]
-fn the_only_controller_does_not_start_without_its_history_until_that_is_given_up() {
+fn a_single_controller_without_history_starts_only_once_the_loss_is_accepted() {
     let folder = tempfile::tempdir().unwrap();
     let begin = || start(config(folder.path(), Limits { entries_per_snapshot: 5, ..Limits::default() }));
     let file = folder.path().join("store/history.db");

@@ -17,7 +17,7 @@ fn a_new_log_is_empty_after_every_start() {
 }
 
 #[test]
-fn several_persists_are_written_as_one_record() {
+fn several_persist_requests_are_written_as_one_record() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, mut log, _) = open(dir.path());
     let persists = [
@@ -36,7 +36,7 @@ fn several_persists_are_written_as_one_record() {
 }
 
 #[test]
-fn a_batch_that_only_moves_commit_waits_for_the_next_write() {
+fn a_commit_index_update_is_deferred_until_the_next_write() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, mut log, _) = open(dir.path());
     fill(&mut log, 1..=2, 1);
@@ -73,7 +73,7 @@ fn conflicting_entries_are_overwritten_across_files() {
 }
 
 #[test]
-fn a_write_that_does_not_continue_the_log_is_refused() {
+fn a_write_that_is_not_contiguous_with_the_log_is_refused() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (_folder, mut log, _) = open(dir.path());
     fill(&mut log, 1..=5, 1);
@@ -203,7 +203,7 @@ fn an_open_log_keeps_its_folder_locked() {
 }
 
 #[test]
-fn random_operations_match_a_plain_list() {
+fn random_log_operations_match_an_in_memory_model() {
     use rand::{Rng, SeedableRng, rngs::StdRng};
     for seed in 0..12 {
         println!("seed {seed}");

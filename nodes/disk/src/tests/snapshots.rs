@@ -46,7 +46,7 @@ fn the_newest_two_snapshots_are_kept() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_replaced_by_the_previous_one() {
+fn loading_falls_back_to_the_previous_snapshot_if_the_newest_is_damaged() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, store) = store(dir.path());
     store.save(&point(1), &image(1)[..]).expect("the snapshot is saved");
@@ -71,7 +71,7 @@ fn a_damaged_snapshot_is_replaced_by_the_previous_one() {
 }
 
 #[test]
-fn a_damaged_snapshot_does_not_count_as_one_of_the_two() {
+fn a_damaged_snapshot_does_not_count_towards_the_two_that_are_kept() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, store) = store(dir.path());
     store.save(&point(1), &image(1)[..]).expect("the snapshot is saved");
@@ -100,7 +100,7 @@ impl io::Read for InterruptedImage {
 }
 
 #[test]
-fn a_snapshot_that_arrives_during_a_save_does_not_break_it() {
+fn receiving_a_snapshot_does_not_break_a_concurrent_save() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (leader_folder, leader) = store(&dir.path().join("leader"));
     leader.save(&point(9), &image(9)[..]).expect("the snapshot is saved");

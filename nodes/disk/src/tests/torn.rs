@@ -13,7 +13,7 @@ fn three_entries(path: &Path) -> (PathBuf, usize, usize) {
 }
 
 #[test]
-fn a_last_record_cut_at_any_byte_is_removed() {
+fn a_last_record_truncated_at_any_byte_is_removed() {
     let source = tempfile::tempdir().expect("a temporary directory");
     let (file, start, end) = three_entries(source.path());
     let name = file.file_name().expect("the file has a name");

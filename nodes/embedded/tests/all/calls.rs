@@ -37,7 +37,7 @@ async fn errors_panics_and_time_limits_are_retried_and_reach_the_caller() -> Tes
 }
 
 #[tokio::test]
-async fn mistakes_are_refused_with_what_to_do() -> Tested {
+async fn api_misuse_is_refused_with_an_actionable_message() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).start().await?;
     assert_error(scheduler.submit(Work::new("ecoh", 1)).await, "no function `ecoh`");
     assert_error(
@@ -65,7 +65,7 @@ async fn mistakes_are_refused_with_what_to_do() -> Tested {
 }
 
 #[tokio::test]
-async fn held_work_waits_for_its_release_and_a_key_adds_it_once() -> Tested {
+async fn held_work_waits_for_release_and_its_key_prevents_duplicates() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).start().await?;
     let mut events = scheduler.events();
     let id = scheduler.submit(echo(7).key("order-7").held()).await?;
@@ -91,7 +91,7 @@ async fn held_work_waits_for_its_release_and_a_key_adds_it_once() -> Tested {
 }
 
 #[tokio::test]
-async fn a_key_that_has_ended_is_never_skipped_in_silence_and_can_run_again() -> Tested {
+async fn ended_work_is_not_silently_skipped_and_can_be_resubmitted_or_retried() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).start().await?;
     let invoice = || scheduler.submit(echo(7).key("invoice").held());
     let id = invoice().await?;
@@ -111,7 +111,7 @@ async fn a_key_that_has_ended_is_never_skipped_in_silence_and_can_run_again() ->
 }
 
 #[tokio::test]
-async fn work_is_cancelled_only_when_its_function_has_ended() -> Tested {
+async fn cancellation_completes_only_after_the_function_has_ended() -> Tested {
     let started = Arc::new(Notify::new());
     let has_ended = Arc::new(AtomicBool::new(false));
     let start_signal = started.clone();
@@ -141,7 +141,7 @@ async fn work_is_cancelled_only_when_its_function_has_ended() -> Tested {
 }
 
 #[tokio::test]
-async fn an_array_has_errors_in_place_and_a_gang_starts_again_as_a_whole() -> Tested {
+async fn arrays_report_errors_per_element_and_gangs_restart_as_a_whole() -> Tested {
     let all = Arc::new(Barrier::new(3));
     let scheduler = Scheduler::in_memory()
         .function("even", |(): (), call: CallContext| async move {
@@ -188,7 +188,7 @@ async fn an_array_has_errors_in_place_and_a_gang_starts_again_as_a_whole() -> Te
 }
 
 #[test]
-fn a_missing_or_ended_runtime_is_an_error() -> Tested {
+fn a_missing_or_shut_down_tokio_runtime_is_an_error() -> Tested {
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     let outside = std::pin::pin!(Scheduler::in_memory().start()).poll(&mut context);
     assert!(matches!(outside, std::task::Poll::Ready(Err(_))), "{outside:?}");

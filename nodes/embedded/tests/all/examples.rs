@@ -12,7 +12,7 @@ mod limit {
     include!("../../examples/limit.rs");
 
     #[test]
-    fn it_runs_and_the_manual_prints_it() -> Result<(), BoxError> {
+    fn the_example_runs_and_matches_the_embedding_guide() -> Result<(), BoxError> {
         let page =
             std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/embedding.md"))?;
         let example = include_str!("../../examples/limit.rs");
@@ -25,7 +25,7 @@ mod own_machines {
     include!("../../examples/own_machines.rs");
 
     #[test]
-    fn it_runs() -> Result<(), BoxError> {
+    fn the_example_runs() -> Result<(), BoxError> {
         main()
     }
 }

@@ -31,7 +31,7 @@ async fn work_results_and_keys_survive_restarts_and_snapshots_stay_bounded() -> 
 }
 
 #[tokio::test]
-async fn shutdowns_use_up_no_tries() -> Tested {
+async fn shutdowns_do_not_consume_retries() -> Tested {
     let folder = tempfile::tempdir()?;
     for start in 0..3 {
         let scheduler = with_functions(Scheduler::at(folder.path())).limit(3).start().await?;
@@ -44,7 +44,7 @@ async fn shutdowns_use_up_no_tries() -> Tested {
 }
 
 #[tokio::test]
-async fn pools_and_quota_that_the_builder_has_dropped_go_once_their_work_has_ended() -> Tested {
+async fn pools_and_quota_removed_from_the_builder_are_deleted_after_their_work_ends() -> Tested {
     let folder = tempfile::tempdir()?;
     let builder = || with_functions(Scheduler::at(folder.path()));
     let scheduler = builder().limit(1).total_vcpu(1).start().await?;
@@ -65,7 +65,7 @@ async fn pools_and_quota_that_the_builder_has_dropped_go_once_their_work_has_end
 }
 
 #[tokio::test]
-async fn work_that_cannot_be_read_waits_for_a_program_that_can() -> Tested {
+async fn work_with_an_undecodable_argument_waits_for_a_compatible_program() -> Tested {
     let folder = tempfile::tempdir()?;
     let builder = || with_functions(Scheduler::at(folder.path())).limit(1);
     let original = || builder().function("greet", |name: String, _| async move { Ok(name) });
@@ -89,7 +89,7 @@ async fn work_that_cannot_be_read_waits_for_a_program_that_can() -> Tested {
 }
 
 #[tokio::test]
-async fn an_unknown_entry_or_a_lost_part_of_the_folder_stops_the_start() -> Tested {
+async fn startup_fails_on_an_unknown_log_entry_or_missing_files() -> Tested {
     let folder = tempfile::tempdir()?;
     let start = || Scheduler::at(folder.path()).start();
     start().await?.shutdown().await?;

@@ -34,7 +34,7 @@ impl ThreeFolders {
 }
 
 #[tokio::test]
-async fn all_replicas_return_on_new_ports_and_a_late_one_gets_results_by_a_snapshot() -> Tested {
+async fn replicas_restart_on_new_ports_and_a_late_one_catches_up_from_a_snapshot() -> Tested {
     let mut folders = ThreeFolders::new(19_000)?;
     let one = folders.start(1).await?;
     let two = folders.start(2).await?;
@@ -66,7 +66,7 @@ async fn all_replicas_return_on_new_ports_and_a_late_one_gets_results_by_a_snaps
 }
 
 #[test]
-fn the_calls_of_a_dead_replica_start_elsewhere_and_one_without_a_majority_stops_its_own() -> Tested {
+fn a_dead_replicas_calls_move_and_a_replica_without_a_majority_stops_its_calls() -> Tested {
     let folders = ThreeFolders { lost_after: Duration::from_secs(3), ..ThreeFolders::new(19_010)? };
     let (started, mut starts) = unbounded_channel();
     let runtime = tokio::runtime::Runtime::new()?;
@@ -107,7 +107,7 @@ fn the_calls_of_a_dead_replica_start_elsewhere_and_one_without_a_majority_stops_
 }
 
 #[tokio::test]
-async fn work_finds_the_one_replica_that_knows_its_function() -> Tested {
+async fn work_runs_on_the_only_replica_that_has_its_function() -> Tested {
     let folders = ThreeFolders::new(19_020)?;
     let one = folders.start(1).await?;
     let _two = folders.start(2).await?;
@@ -121,7 +121,7 @@ async fn work_finds_the_one_replica_that_knows_its_function() -> Tested {
 }
 
 #[tokio::test]
-async fn a_deadlock_over_several_replicas_ends_with_an_error() -> Tested {
+async fn a_deadlock_across_replicas_ends_with_an_error() -> Tested {
     let folders = ThreeFolders::new(19_080)?;
     let one = start_with_nesting(folders.replica(1)).await?;
     let _two = start_with_nesting(folders.replica(2)).await?;
@@ -157,7 +157,7 @@ async fn a_replica_that_has_lost_its_folder_is_refused_and_can_be_replaced() -> 
 }
 
 #[tokio::test]
-async fn wrong_settings_of_replicas_are_refused() -> Tested {
+async fn invalid_replica_settings_are_refused() -> Tested {
     let folders = ThreeFolders::new(19_040)?;
     let with = |peers| folders.replica(1).with_peers(peers).start();
     assert_error(with(ReplicaSet::new(1, addresses(19_040), "password")).await, "openssl rand");
@@ -172,7 +172,7 @@ async fn wrong_settings_of_replicas_are_refused() -> Tested {
 }
 
 #[tokio::test]
-async fn another_secret_is_named_until_it_is_mended() -> Tested {
+async fn a_secret_mismatch_is_reported_until_it_is_fixed() -> Tested {
     let folders = ThreeFolders::new(19_090)?;
     let peers = ReplicaSet::new(2, addresses(folders.port), SECRET.to_uppercase());
     let one = folders.start(1).await?;
@@ -189,7 +189,7 @@ async fn another_secret_is_named_until_it_is_mended() -> Tested {
 }
 
 #[tokio::test]
-async fn only_the_same_secret_opens_a_link() -> Tested {
+async fn replicas_connect_only_with_the_same_secret() -> Tested {
     use tidegate_transport::tls::{ClusterCa, PeerRole};
     use tidegate_transport::{config::Config, endpoint::Endpoint, error::ConnectError};
     let folders = ThreeFolders::new(19_070)?;

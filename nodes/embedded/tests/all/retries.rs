@@ -10,7 +10,7 @@ fn flaky() -> Work {
 }
 
 #[tokio::test]
-async fn a_retry_follows_a_pause_in_which_other_work_runs() -> Tested {
+async fn other_work_runs_during_the_pause_before_a_retry() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).limit(1).start().await?;
     let id = scheduler.submit(flaky()).await?;
     until_explained(&scheduler, &id, "the next one follows in").await;
@@ -23,7 +23,7 @@ async fn a_retry_follows_a_pause_in_which_other_work_runs() -> Tested {
 }
 
 #[tokio::test]
-async fn a_retry_keeps_the_hold_of_its_user() -> Tested {
+async fn retried_work_stays_held_if_the_user_held_it() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).start().await?;
     let id = scheduler.submit(echo(7).held()).await?;
     scheduler.cancel(&id).await?;
@@ -35,7 +35,7 @@ async fn a_retry_keeps_the_hold_of_its_user() -> Tested {
 }
 
 #[tokio::test]
-async fn one_call_of_an_array_pauses_alone() -> Tested {
+async fn the_retry_pause_of_one_array_element_does_not_delay_the_others() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).limit(2).start().await?;
     let id = scheduler.submit(flaky().array(20)).await?;
     until(async || scheduler.status(&id).await.is_ok_and(|status| status.counts.completed >= 19)).await;
@@ -47,7 +47,7 @@ async fn one_call_of_an_array_pauses_alone() -> Tested {
 }
 
 #[tokio::test]
-async fn failures_do_not_lower_the_limit() -> Tested {
+async fn repeated_failures_do_not_permanently_reduce_concurrency() -> Tested {
     let unlucky = |(): (), call: CallContext| async move {
         if call.node == NodeId(1) { Err("unlucky".into()) } else { Ok(()) }
     };

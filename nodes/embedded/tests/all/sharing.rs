@@ -9,7 +9,7 @@ use tidegate_embedded::{
 use tokio::sync::Notify;
 
 #[tokio::test]
-async fn under_a_limit_priority_comes_first_and_then_the_team_that_has_had_least() -> Tested {
+async fn queued_work_starts_by_priority_and_then_by_lowest_team_usage() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).limit(2).start().await?;
     submit_hanging(&scheduler, |work| work.team("busy")).await?;
     let second = submit_hanging(&scheduler, |work| work.team("busy")).await?;
@@ -80,7 +80,7 @@ impl NodeSource for ListedMachines {
 }
 
 #[tokio::test]
-async fn machines_are_made_replaced_and_deleted_by_their_source() -> Tested {
+async fn a_node_source_creates_replaces_and_deletes_machines() -> Tested {
     let machines = ListedMachines::default();
     let pool = || WorkPool::new("default", 1).source(machines.clone());
     let scheduler = with_functions(Scheduler::in_memory())
@@ -103,7 +103,7 @@ async fn machines_are_made_replaced_and_deleted_by_their_source() -> Tested {
 }
 
 #[tokio::test]
-async fn the_error_of_a_source_reaches_the_caller() -> Tested {
+async fn an_error_of_a_node_source_reaches_the_caller() -> Tested {
     let pool = WorkPool::new("broken", 3).source(ListedMachines::default());
     let scheduler = with_functions(Scheduler::in_memory()).pool(pool).start().await?;
     let id = scheduler.submit(echo(1).array(3)).await?;

@@ -6,7 +6,7 @@ use tidegate_embedded::tidegate_scheduler::time::Millis;
 use tidegate_embedded::{Allowance, BoxError, Scheduler, SchedulerBuilder, Work, WorkPool};
 
 #[tokio::test]
-async fn work_that_can_never_start_is_refused_or_ends_its_waits() -> Tested {
+async fn work_that_can_never_start_is_refused_or_fails_its_waiters() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory())
         .limit(2)
         .total_vcpu(3)
@@ -26,7 +26,7 @@ async fn work_that_can_never_start_is_refused_or_ends_its_waits() -> Tested {
 }
 
 #[tokio::test]
-async fn only_a_forecast_simulates_the_queue() -> Tested {
+async fn forecast_estimates_a_start_time_but_explain_does_not() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).limit(1).start().await?;
     let timed =
         |work: Work| work.scheduling(|scheduling| scheduling.expected_time = Some(Millis::seconds(600)));
@@ -62,7 +62,7 @@ pub(crate) async fn start_with_nesting(builder: SchedulerBuilder) -> Result<Sche
 }
 
 #[tokio::test]
-async fn a_function_that_waits_for_work_without_a_place_gets_an_error() -> Tested {
+async fn waiting_for_nested_work_that_can_never_be_placed_is_an_error() -> Tested {
     let scheduler = start_with_nesting(Scheduler::in_memory().limit(2)).await?;
     assert_eq!(run::<u32>(&scheduler, Work::new("nests", (1, "default"))).await?, 1);
     assert_error(run::<u32>(&scheduler, Work::new("nests", (2, "default"))).await, "can never end");

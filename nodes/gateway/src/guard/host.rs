@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn over_https_only_browsers_need_a_known_name() {
+    fn over_https_only_browsers_need_a_known_host_name() {
         let hosts = AllowedHosts::new("0.0.0.0:8770".parse().unwrap(), true, &["tide.example".to_owned()]);
         for host in ["tide.example:8770", "198.51.100.3:8770", "[2001:db8::1]:8770", "localhost"] {
             assert!(hosts.check(Some(host), None, true).is_ok(), "{host}");
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn loopback_and_configured_names_are_accepted() {
+    fn loopback_and_configured_host_names_are_accepted() {
         for host in
             ["127.0.0.1:8770", "localhost:8770", "LOCALHOST", "[::1]:8770", "127.9.9.9", "tide.example:1"]
         {
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_other_sites_are_refused() {
+    fn cross_origin_requests_are_refused() {
         let host = "localhost:8770";
         assert!(hosts().check(Some(host), Some("http://localhost:8770"), false).is_ok());
         for origin in [

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_user_has_a_limit_of_its_own() {
+    fn each_user_has_a_separate_rate_limit() {
         let rates = RequestRates::default();
         let refused = |user, limit| {
             rates.count(user, &CallerCredential::Bearer(None), limit).err().map(|problem| problem.status)

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_and_tickets_expire_and_do_not_stand_for_each_other() {
+    fn session_keys_and_tickets_expire_and_are_not_interchangeable() {
         let of_cluster = || Sessions::new(watch::channel(Arc::new(ClusterCa::create("c").unwrap())).1);
         let sessions = of_cluster();
         let others = of_cluster();

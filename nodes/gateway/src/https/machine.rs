@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_names_loopback_the_address_and_configured_names_once() {
+    fn a_certificate_lists_loopback_listen_address_and_configured_names_once() {
         let names =
             names("192.0.2.7:1".parse().unwrap(), &["tide.example".to_owned(), "localhost".to_owned()]);
         for name in ["127.0.0.1", "::1", "192.0.2.7", "localhost", "tide.example"] {
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn others_get_an_address_that_is_known_to_work() {
+    fn the_advertised_address_is_reachable_from_other_machines() {
         let [one, all] = ["192.0.2.7:1", "0.0.0.0:1"].map(|listen| listen.parse().unwrap());
         let known: IpAddr = "198.51.100.3".parse().unwrap();
         assert_eq!(address_for_others(one, Some(known)), one);

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_its_place_in_the_path_names_the_workspace() {
+    fn the_workspace_is_taken_only_from_its_fixed_path_segment() {
         let path = "/subscriptions/s/resourceGroups/workspaces/providers/P/workspaces/lab/jobs/workspaces/x";
         assert_eq!(workspace(path), Some("lab"));
         assert_eq!(workspace(&format!("/history/v1.0{path}")), Some("lab"));

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_workspace_moves_into_the_query_of_mlflows_paths_only() {
+    fn a_workspace_prefix_becomes_a_query_parameter_only_for_mlflow_paths() {
         for (given, wanted) in [
             ("/mlflow/ml/api/2.0/mlflow/runs/get?run_id=a", "/api/2.0/mlflow/runs/get?run_id=a&workspace=ml"),
             ("/mlflow/ml/ajax-api/2.0/mlflow/x", "/api/2.0/mlflow/x?workspace=ml"),

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_redirects_within_the_server_get_the_prefix_and_only_once() {
+    fn only_redirects_within_the_model_server_get_the_path_prefix_once() {
         for (location, expected) in [
             ("/predict/?a=1", "/serve/w/e/predict/?a=1"),
             ("https://tide:1/predict/", "/serve/w/e/predict/"),

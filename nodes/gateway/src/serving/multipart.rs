@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_model_of_a_form_is_its_whole_field_of_that_name() {
+    fn the_model_is_read_only_from_a_complete_form_field_named_model() {
         let form = b"--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"model\"\r\n\r\n; name=model\r\n\r\nx\r\n\
             --b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nspeech\r\n--b";
         let boundary = parse_boundary("multipart/form-data; boundary=\"b\"").unwrap();

@@ -5,7 +5,7 @@ use crate::users::{create, send};
 use serde_json::{Value, json};
 
 #[test]
-fn only_an_operator_is_told_the_commands_that_change_a_pool() {
+fn only_operators_are_shown_commands_that_change_a_pool() {
     let server = TestGateway::with_pool();
     let contributor = create(&server, "ann", "contributor", &["default"]);
     let operator = create(&server, "olga", "operator", &["default"]);

@@ -46,7 +46,7 @@ fn a_second_definition_adds_a_version_or_replaces_the_first() {
 }
 
 #[test]
-fn every_kind_refuses_a_definition_that_is_no_object() {
+fn every_asset_kind_refuses_a_definition_that_is_not_an_object() {
     let server = TestGateway::start();
     for kind in AssetKind::ALL {
         let reply = server.put(&format!("/{}/scores", kind.plural), &json!({"definition": 1}));

@@ -6,7 +6,7 @@ use tidegate_api::BlockageSubject;
 use tokio::time::Instant;
 
 #[test]
-fn every_controller_shows_a_blockage_on_its_run_until_it_is_over() {
+fn every_controller_warns_about_a_blocked_run_until_it_is_unblocked() {
     let cluster = GatewayCluster::start();
     submit(cluster.any(), "stuck", 1);
     submit(cluster.any(), "fine", 1);

@@ -19,7 +19,7 @@ fn build_booking(gpus: u32, start: &str) -> Value {
 }
 
 #[test]
-fn a_booking_is_applied_once_and_conflicts_are_described_in_the_callers_zone() {
+fn booking_is_idempotent_and_conflicts_are_shown_in_the_callers_time_zone() {
     let server = start_with_gpus();
     let first = build_booking(3, "2099-07-01 09:00");
     assert_eq!(server.post("/bookings/a/dry-run", &first).json()["effect"], "created");
@@ -70,7 +70,7 @@ fn resuming_a_node_ends_only_its_current_maintenance() {
 }
 
 #[test]
-fn a_run_is_deferred_only_until_a_future_time() {
+fn a_run_is_deferred_only_if_its_start_time_is_in_the_future() {
     let server = TestGateway::with_pool();
     let submit = |name: &str, begin: &str| {
         let mut job = job();

@@ -38,7 +38,7 @@ fn a_pool_shows_its_sharing_settings() {
 }
 
 #[test]
-fn a_pool_has_the_stall_rules_of_its_latest_file() {
+fn reapplying_a_pool_file_replaces_its_stall_rules() {
     let server = TestGateway::with_pool();
     let plain = json!({"type": "amlcompute", "max_instances": 0});
     let mut file = plain.clone();
@@ -56,7 +56,7 @@ fn a_pool_has_the_stall_rules_of_its_latest_file() {
 }
 
 #[test]
-fn a_pool_has_the_fallback_delay_of_its_latest_file() {
+fn reapplying_a_pool_file_replaces_its_fallback_delay() {
     let server = TestGateway::with_pool();
     let plain = json!({"type": "amlcompute", "max_instances": 0});
     let mut file = plain.clone();
@@ -135,7 +135,7 @@ fn only_existing_nodes_can_be_evicted() {
 }
 
 #[test]
-fn a_limit_of_a_workspace_names_the_tier_that_stays_unlimited() {
+fn limiting_one_tier_of_a_workspace_warns_that_the_other_is_unlimited() {
     let server = TestGateway::start();
     let warning = |tier: &str, limit: Option<u64>| {
         let set = server.put("/quotas", &json!({"workspace": "lab", "tier": tier, "limit": limit}));

@@ -35,7 +35,7 @@ fn blobs_are_stored_by_their_digests() {
 }
 
 #[test]
-fn a_job_needs_its_folder_tree_and_all_files_stored() {
+fn a_job_is_accepted_only_if_its_folder_tree_and_files_are_stored() {
     let server = TestGateway::with_pool();
     let file = TreeEntry {
         path: "m.py".into(),

@@ -60,7 +60,7 @@ fn input(content: &str) -> Value {
 }
 
 #[test]
-fn an_upload_belongs_to_its_user_until_a_run_names_it() {
+fn an_upload_is_private_to_its_user_until_a_run_references_it() {
     let cluster = GatewayCluster::start();
     let tokens = with_pools(cluster.server(cluster.leader()));
     let at = |id| [0, 1, 2].map(|user| ContentUser(cluster.server(id), &tokens[user]));
@@ -156,7 +156,7 @@ fn passwords_in_urls_are_hidden_and_secrets_are_checked() {
 }
 
 #[test]
-fn a_broken_upload_is_continued_only_by_its_user() {
+fn an_interrupted_upload_can_be_resumed_only_by_its_user() {
     let server = TestGateway::start();
     let [ann, _, bob] = with_pools(&server);
     let content = "weights ".repeat(32_769);

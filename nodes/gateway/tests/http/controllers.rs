@@ -51,7 +51,7 @@ fn repeating_an_invitation_gives_the_same_controller() {
 }
 
 #[test]
-fn a_drain_is_started_and_shown() {
+fn a_cluster_drain_can_be_started_shown_and_canceled() {
     let server = TestGateway::with_pool();
     let started = server.post("/drain", &json!({"force": true}));
     assert_eq!((started.status, started.json()), (202, json!({"draining": true, "nodes": 0})));

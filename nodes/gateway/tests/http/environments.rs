@@ -20,7 +20,7 @@ fn environment_of(server: &TestGateway, run: &str, environment: &str) -> Value {
 }
 
 #[test]
-fn a_run_keeps_the_version_that_it_was_submitted_with() {
+fn a_run_keeps_the_environment_version_that_it_was_submitted_with() {
     let server = TestGateway::with_pool();
     assert_eq!(environment_of(&server, "before", "azureml:py"), "azureml:py", "there is no such environment");
     let versions = [(None, "a"), (None, "a"), (None, "b"), (Some("1"), "a")]
@@ -62,7 +62,7 @@ fn a_run_keeps_the_version_that_it_was_submitted_with() {
 }
 
 #[test]
-fn a_dry_run_says_what_a_put_would_do_and_changes_nothing() {
+fn a_dry_run_reports_the_effect_of_a_put_and_changes_nothing() {
     let server = TestGateway::with_pool();
     let dry_run = |version: Option<&str>, image: &str| {
         server.post("/environments/py/dry-run", &json!({"version": version, "definition": {"image": image}}))
@@ -74,7 +74,7 @@ fn a_dry_run_says_what_a_put_would_do_and_changes_nothing() {
 }
 
 #[test]
-fn the_bodies_of_a_kind_have_its_name_in_openapi() {
+fn openapi_schemas_are_named_after_their_asset_kind() {
     let api = TestGateway::with_pool().get("/~/openapi.json").json();
     let schemas = &api["components"]["schemas"];
     let item = &schemas["Page_EnvironmentView"]["properties"]["items"]["items"];
@@ -86,7 +86,7 @@ fn the_bodies_of_a_kind_have_its_name_in_openapi() {
 }
 
 #[test]
-fn the_folder_of_an_image_must_be_stored() {
+fn the_build_context_of_an_image_must_be_stored() {
     let server = TestGateway::with_pool();
     let kind = TreeKind::File { digest: Digest::of(b"FROM x"), size: 6, executable: false };
     let tree = FolderTree::new(vec![TreeEntry { path: "Dockerfile".into(), kind }]).unwrap().encode();

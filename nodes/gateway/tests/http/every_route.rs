@@ -26,7 +26,7 @@ fn send(server: &TestGateway, method: &str, path: &str, body: &str) -> (u16, Str
 }
 
 #[test]
-fn head_is_answered_like_get_but_without_a_body() {
+fn head_responds_like_get_but_without_a_body() {
     let server = TestGateway::with_pool();
     assert_eq!(server.post("/runs", &json!({"name": "r", "job": job()})).status, 201);
     for (method, path, _) in operations(&server) {

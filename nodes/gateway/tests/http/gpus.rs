@@ -27,7 +27,7 @@ fn build_request(name: &str, compute: &str, tidegate: Value) -> Value {
 }
 
 #[test]
-fn a_drained_gpu_is_named_everywhere_and_is_not_free() {
+fn a_drained_gpu_is_shown_everywhere_and_not_counted_as_free() {
     let server = start_lab();
     let drained = server.post("/nodes/n2/gpus/0/drain", &json!({"reason": "ECC errors"})).json();
     assert_eq!(
@@ -54,7 +54,7 @@ fn a_drained_gpu_is_named_everywhere_and_is_not_free() {
 }
 
 #[test]
-fn gpus_are_listed_in_pages_and_only_to_their_workspace() {
+fn gpu_lists_are_paginated_and_visible_only_in_their_workspace() {
     let server = start_lab();
     let list = |query: &str| {
         let page = server.get(&format!("/gpus?{query}")).json();
@@ -94,7 +94,7 @@ fn a_run_that_no_machine_can_take_is_queued_with_a_warning() {
 }
 
 #[test]
-fn the_requirements_reach_a_copy_of_the_job_but_no_agent() {
+fn gpu_requirements_are_kept_in_job_copies_but_not_sent_to_agents() {
     let server = start_lab();
     let keys = json!({"gpu_memory": "40Gi", "same_gpu_model": true});
     assert_eq!(server.post("/runs", &build_request("r", "lab", keys.clone())).status, 201);
@@ -107,7 +107,7 @@ fn the_requirements_reach_a_copy_of_the_job_but_no_agent() {
 }
 
 #[test]
-fn vms_are_chosen_or_refused_by_the_gpus_of_their_size() {
+fn vm_sizes_are_chosen_or_refused_by_their_gpus() {
     let server = start_lab();
     put_vm_pool(&server, "a100", "Standard_NC24ads_A100_v4");
     put_vm_pool(&server, "t4", "Standard_NC4as_T4_v3");
@@ -140,7 +140,7 @@ fn vms_are_chosen_or_refused_by_the_gpus_of_their_size() {
 }
 
 #[test]
-fn a_pool_keeps_its_keys_for_gpus_and_waits() {
+fn gpu_and_queueing_settings_of_a_pool_round_trip_and_are_validated() {
     let server = TestGateway::start();
     let keys = json!({
         "provider": "static", "yield_after": 7200, "defragment": true, "foreign_gpus": "exclude", "isolate_gpus": true,

@@ -31,7 +31,7 @@ fn authority(server: &TestGateway) -> WebTrust {
 }
 
 #[test]
-fn clients_that_know_the_authority_are_served_with_a_token() {
+fn https_clients_that_trust_the_cluster_ca_are_served_with_a_token() {
     let server = TestGateway::with_https(HttpsConfig::default());
     let fingerprint = server.controller().authority().fingerprint();
     let status = "GET /api/v1/status HTTP/1.1\nHost: gpu1.lab:8770";
@@ -49,7 +49,7 @@ fn clients_that_know_the_authority_are_served_with_a_token() {
 }
 
 #[test]
-fn a_body_of_many_packets_arrives_and_comes_back() {
+fn a_large_body_round_trips_over_https() {
     let server = TestGateway::with_https(HttpsConfig::default());
     let bytes: Vec<u8> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
     let digest = tidegate_store::Digest::of(&bytes);
@@ -76,7 +76,7 @@ fn a_body_of_many_packets_arrives_and_comes_back() {
 }
 
 #[test]
-fn other_authorities_and_plain_http_are_refused() {
+fn other_cas_and_plain_http_are_refused() {
     let server = TestGateway::with_https(HttpsConfig::default());
     let other = ClusterCa::create("test").unwrap();
     for trust in [WebTrust::Authority(other.cert().clone()), WebTrust::Fingerprint(other.fingerprint())] {
@@ -105,7 +105,7 @@ fn nothing_is_served_without_a_token() {
 }
 
 #[test]
-fn ones_own_certificate_is_read_from_its_files_before_the_port_is_served() {
+fn a_custom_certificate_is_loaded_before_the_port_is_served() {
     let folder = tempfile::tempdir().unwrap();
     let [certificate, key] = ["own.pem", "own.key"].map(|name| folder.path().join(name));
     let made = rcgen::generate_simple_self_signed(vec!["tide.example".to_owned()]).unwrap();

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::{fs, path::PathBuf};
 
 #[test]
-fn a_change_with_the_same_key_is_made_once_and_gets_the_same_answer() {
+fn a_repeated_idempotency_key_applies_once_and_returns_the_same_response() {
     let server = TestGateway::with_pool();
     for name in ["a", "b"] {
         assert_eq!(server.post("/runs", &json!({"name": name, "job": job()})).status, 201);
@@ -27,7 +27,7 @@ fn a_change_with_the_same_key_is_made_once_and_gets_the_same_answer() {
 }
 
 #[test]
-fn a_run_without_a_name_is_identified_by_its_key() {
+fn an_unnamed_run_is_identified_by_its_idempotency_key() {
     let server = TestGateway::with_pool();
     let submit = |key: &str, count: u32| server.post_as(key, "/runs", &json!({"job": job(), "count": count}));
     assert_eq!(submit("one", 1).status, 201);
@@ -38,7 +38,7 @@ fn a_run_without_a_name_is_identified_by_its_key() {
 }
 
 #[test]
-fn a_repeated_revocation_gets_the_same_answer() {
+fn a_repeated_revocation_gets_the_same_response() {
     let server = TestGateway::start();
     let admin = UserClient::admin(&server);
     assert_eq!(server.put("/endpoints/a", &json!({"definition": {}})).status, 201);
@@ -53,7 +53,7 @@ fn a_repeated_revocation_gets_the_same_answer() {
 }
 
 #[test]
-fn invalid_keys_are_refused() {
+fn invalid_idempotency_keys_are_refused() {
     let server = TestGateway::start();
     let with = |header: &str| {
         server.raw(&format!(
@@ -101,7 +101,7 @@ fn routes_with_a_key() -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_key_header_is_documented_where_it_is_used() {
+fn the_idempotency_key_header_is_documented_on_routes_that_use_it() {
     let server = TestGateway::start();
     let with_a_key = routes_with_a_key();
     let api = server.get("/~/openapi.json").json();

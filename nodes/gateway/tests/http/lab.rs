@@ -28,7 +28,7 @@ fn submit(server: &TestGateway, token: &str, name: &str, job: Value) -> (u16, St
 }
 
 #[test]
-fn a_run_gets_the_defaults_for_what_its_job_does_not_state() {
+fn a_run_gets_defaults_for_settings_that_its_job_omits() {
     let (server, ann) = start_lab();
     let show = |name: &str, job: Value| {
         let (status, text) = submit(&server, &ann, name, job);
@@ -68,7 +68,7 @@ fn a_run_gets_the_defaults_for_what_its_job_does_not_state() {
 }
 
 #[test]
-fn jobs_and_their_future_steps_are_refused_beyond_a_limit() {
+fn jobs_and_pipeline_steps_that_exceed_a_limit_are_refused_at_submission() {
     let (server, ann) = start_lab();
     let long = json!({"command": "true", "limits": {"timeout": "3d"}});
     let hour = json!({"command": "true", "limits": {"timeout": "1h"}});
@@ -89,7 +89,7 @@ fn jobs_and_their_future_steps_are_refused_beyond_a_limit() {
 }
 
 #[test]
-fn a_pool_keeps_its_rules_and_its_order() {
+fn pool_rules_and_queue_order_survive_reapplying_the_pool() {
     let (server, _) = start_lab();
     let before = server.get("/pools/default").json();
     assert_eq!(before["order"], "people");
@@ -110,7 +110,7 @@ fn a_pool_keeps_its_rules_and_its_order() {
 }
 
 #[test]
-fn the_runs_of_a_member_count_for_the_team_and_its_quota() {
+fn runs_of_a_team_member_count_against_the_teams_quota() {
     let (server, ann) = start_lab();
     let ben = create(&server, "ben", "contributor", &["default"]);
     assert_eq!(
@@ -153,7 +153,7 @@ fn runs_without_a_team_are_shown_once_under_the_team_of_their_pool() {
 }
 
 #[test]
-fn a_quota_warns_of_what_keeps_it_from_its_effect() {
+fn setting_an_ineffective_quota_returns_a_warning() {
     let server = TestGateway::start();
     let mut pool = build_pool(json!({"team": "nlp", "order": "fair"}));
     pool["max_instances"] = 2.into();
@@ -176,7 +176,7 @@ fn a_quota_warns_of_what_keeps_it_from_its_effect() {
 }
 
 #[test]
-fn the_quota_of_a_static_pool_stays_in_the_list_of_vm_quota() {
+fn the_quota_of_a_static_pool_is_listed_with_the_vm_quotas() {
     let server = TestGateway::start();
     server.put("/pools/lab", &json!({"type": "amlcompute", "tidegate": {"provider": "static"}}));
     let quota =

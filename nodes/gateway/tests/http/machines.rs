@@ -80,7 +80,7 @@ fn a_machine_can_be_revoked_by_its_name() {
 }
 
 #[test]
-fn tokens_that_cannot_be_used_are_refused() {
+fn unusable_join_tokens_are_refused() {
     let server = TestGateway::start();
     let key = MachineKey::generate().unwrap();
     for wrong in ["", "s3cret", &write_secret(&[1; 32])] {
@@ -102,7 +102,7 @@ fn tokens_that_cannot_be_used_are_refused() {
 }
 
 #[test]
-fn a_token_for_controllers_gives_a_bundle_and_admits_no_machine() {
+fn a_controller_join_token_yields_a_bundle_and_admits_no_machine() {
     let server = TestGateway::start();
     let key = MachineKey::generate().unwrap();
     let workers = worker_token(&server, 1);
@@ -116,7 +116,7 @@ fn a_token_for_controllers_gives_a_bundle_and_admits_no_machine() {
 }
 
 #[test]
-fn wrong_requests_are_refused_with_the_reason() {
+fn invalid_join_requests_are_refused_with_the_reason() {
     let server = TestGateway::start();
     for (wrong, key) in [
         (json!({"for": "worker"}), "pool"),
@@ -147,7 +147,7 @@ fn wrong_requests_are_refused_with_the_reason() {
 }
 
 #[test]
-fn the_program_is_served_without_a_token_and_with_its_digest() {
+fn the_executable_is_served_without_a_token_and_with_its_digest() {
     let server = TestGateway::start();
     let created = server.post("/tokens", &json!({"for": "worker", "pool": "lab"})).json();
     let url = format!("http://{}", server.address);

@@ -31,7 +31,7 @@ fn names(server: &TestGateway, query: &str) -> String {
 }
 
 #[test]
-fn a_list_and_its_count_agree() {
+fn a_run_list_and_its_count_agree() {
     let server = with_runs();
     for (filter, order, expected) in [
         ("", "", "bdac"),
@@ -81,7 +81,7 @@ fn the_filter_for_a_pool_also_finds_the_runs_of_a_deleted_pool_with_that_name() 
 }
 
 #[test]
-fn many_runs_are_changed_by_name_or_by_a_filter_with_the_expected_number() {
+fn bulk_changes_select_runs_by_name_or_by_filter_with_an_expected_count() {
     let server = with_runs();
     assert_eq!(server.post("/runs:cancel?team=nlp", &json!({"expected": 3})).status, 409);
     for (path, body) in [("/runs:cancel", json!({})), ("/runs:cancel?team=nlp", json!({"names": ["c"]}))] {
@@ -122,7 +122,7 @@ fn changes_and_events_are_filtered_by_workspace() {
 }
 
 #[test]
-fn events_name_elements_by_their_indices() {
+fn events_identify_array_elements_by_their_indices() {
     let server = TestGateway::with_pool();
     let mut job = job();
     job["tidegate"] = json!({"array": "10-13"});

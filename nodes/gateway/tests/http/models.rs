@@ -68,7 +68,7 @@ fn artifacts_and_models_are_listed_and_read_like_outputs() {
 }
 
 #[test]
-fn a_version_keeps_its_bytes_until_it_is_deleted() {
+fn a_model_version_keeps_its_files_until_it_is_deleted() {
     let server = TestGateway::start();
     let (version, file) = log_model(&server);
     let run = version["run_id"].as_str().unwrap().to_owned();
@@ -90,7 +90,7 @@ fn a_version_keeps_its_bytes_until_it_is_deleted() {
 }
 
 #[test]
-fn a_version_keeps_the_code_of_its_run_but_not_the_data() {
+fn a_model_version_keeps_the_code_of_its_run_but_not_the_data() {
     let server = TestGateway::with_pool();
     let kind = TreeKind::File { digest: Digest::of(b"code"), size: 4, executable: false };
     let tree = FolderTree::new(vec![TreeEntry { path: "train.py".into(), kind }]).unwrap().encode();
@@ -120,7 +120,7 @@ fn a_version_keeps_the_code_of_its_run_but_not_the_data() {
 }
 
 #[test]
-fn a_second_user_copies_a_version_whose_run_is_gone() {
+fn another_user_can_copy_a_model_version_whose_run_was_deleted() {
     let server = TestGateway::start();
     let (version, _) = log_model(&server);
     let run = version["run_id"].clone();
@@ -153,7 +153,7 @@ fn a_second_user_copies_a_version_whose_run_is_gone() {
 }
 
 #[test]
-fn a_source_is_absolute_and_agrees_with_the_ids_beside_it() {
+fn a_model_source_must_be_absolute_and_match_the_given_run_and_model_ids() {
     let server = TestGateway::start();
     let (version, _) = log_model(&server);
     call_ok(&server, "POST model-versions/create", version.clone());
@@ -202,7 +202,7 @@ fn a_source_is_absolute_and_agrees_with_the_ids_beside_it() {
 }
 
 #[test]
-fn a_prompt_is_no_model_and_keeps_its_text() {
+fn a_prompt_is_not_treated_as_a_model_and_keeps_its_text() {
     let server = TestGateway::start();
     let prompt = json!({"name": "p", "source": "dummy-source", "tags": [{"key": "mlflow.prompt.is_prompt", "value": "true"}]});
     call_ok(&server, "POST registered-models/create", prompt.clone());
@@ -232,7 +232,7 @@ fn a_prompt_is_no_model_and_keeps_its_text() {
 }
 
 #[test]
-fn another_workspace_gets_neither_the_source_nor_the_files_of_a_version() {
+fn another_workspace_cannot_read_the_source_or_files_of_a_model_version() {
     let server = TestGateway::start();
     let (version, _) = log_model(&server);
     call_ok(&server, "POST model-versions/create", version.clone());
@@ -261,7 +261,7 @@ fn another_workspace_gets_neither_the_source_nor_the_files_of_a_version() {
 }
 
 #[test]
-fn aliases_and_stages_move_and_searches_find_them() {
+fn model_aliases_and_stages_can_be_moved_and_searched() {
     let server = TestGateway::start();
     let change = |line: &str, mut body: Value| {
         body["name"] = "my model".into();
@@ -309,7 +309,7 @@ fn aliases_and_stages_move_and_searches_find_them() {
 }
 
 #[test]
-fn errors_have_the_codes_and_words_of_mlflow() {
+fn registry_errors_match_mlflows_codes_and_messages() {
     let server = TestGateway::start();
     call_ok(&server, "POST registered-models/create", json!({"name": "m"}));
     let invalid = "INVALID_PARAMETER_VALUE";
@@ -367,7 +367,7 @@ fn errors_have_the_codes_and_words_of_mlflow() {
 }
 
 #[test]
-fn each_call_adds_one_version_while_the_leader_changes() {
+fn each_request_adds_exactly_one_model_version_during_leader_changes() {
     let cluster = GatewayCluster::start();
     let leader = cluster.leader();
     let followers = cluster.followers(leader);

@@ -42,7 +42,7 @@ pub(crate) fn make_things(server: &TestGateway, user: &UserClient<'_>) -> Vec<(S
 }
 
 #[test]
-fn a_contributor_changes_only_its_own_things() {
+fn a_contributor_can_change_only_its_own_resources() {
     let server = TestGateway::with_pool();
     let [ann, ben] = ["ann", "ben"].map(|name| UserClient::new(&server, name, "contributor", "default"));
     let changes = make_things(&server, &ann);
@@ -62,7 +62,7 @@ fn a_contributor_changes_only_its_own_things() {
 }
 
 #[test]
-fn a_new_user_with_an_old_name_owns_nothing() {
+fn a_new_user_with_a_deleted_users_name_owns_nothing() {
     let server = TestGateway::with_pool();
     let changes = make_things(&server, &UserClient::new(&server, "sam", "contributor", "default"));
     assert_eq!(server.delete("/users/sam").status, 204);
@@ -79,7 +79,7 @@ fn a_new_user_with_an_old_name_owns_nothing() {
 }
 
 #[test]
-fn a_role_from_another_workspace_takes_no_user_from_its_team() {
+fn granting_a_role_in_another_workspace_gives_no_control_over_the_user() {
     let server = TestGateway::start();
     let [audio, vision] = ["audio", "vision"].map(|name| UserClient::new(&server, name, "owner", name));
     let leaked = UserClient::new(&server, "sam", "contributor", "vision");
@@ -115,7 +115,7 @@ fn an_owner_lists_and_deletes_a_member_who_has_lost_the_last_role() {
 }
 
 #[test]
-fn a_workspace_of_batch_ai_deletes_only_the_pools_that_it_has_made() {
+fn a_batch_ai_workspace_deletes_only_the_pools_that_it_created() {
     let server = TestGateway::start();
     let workspace = "/~/subscriptions/s/resourceGroups/g/providers/Microsoft.BatchAI/workspaces/default";
     let scale = json!({"manual": {"targetNodeCount": 0}});
@@ -131,7 +131,7 @@ fn a_workspace_of_batch_ai_deletes_only_the_pools_that_it_has_made() {
 }
 
 #[test]
-fn a_limited_workspace_cannot_invent_a_region() {
+fn a_workspace_cannot_escape_its_quota_with_a_new_region() {
     let server = TestGateway::start();
     let vic = UserClient::new(&server, "vic", "owner", "default");
     let apply = |region: &str| {
@@ -149,7 +149,7 @@ fn a_limited_workspace_cannot_invent_a_region() {
 }
 
 #[test]
-fn the_only_owner_of_a_workspace_is_led_to_make_another_before_leaving() {
+fn the_last_owner_of_a_workspace_must_add_another_before_leaving() {
     let server = TestGateway::start();
     let vic = UserClient::new(&server, "vic", "owner", "vision");
     let leave = || vic.send("PUT /users/vic/role", &json!({"role": null, "workspace": "vision"})).0;
@@ -162,7 +162,7 @@ fn the_only_owner_of_a_workspace_is_led_to_make_another_before_leaving() {
 }
 
 #[test]
-fn each_client_is_told_its_own_way_to_a_workspace_of_the_user() {
+fn the_hint_for_choosing_a_workspace_is_specific_to_the_client() {
     let server = TestGateway::start();
     let ann = UserClient::new(&server, "ann", "contributor", "vision");
     let (_, problem) = ann.send("PUT /secrets/a", &json!({"value": "first"}));
@@ -174,7 +174,7 @@ fn each_client_is_told_its_own_way_to_a_workspace_of_the_user() {
 }
 
 #[test]
-fn switching_a_schedule_through_azure_never_takes_it_from_its_owner() {
+fn pausing_a_schedule_through_the_azure_api_never_changes_its_owner() {
     let server = TestGateway::with_pool();
     make_things(&server, &UserClient::new(&server, "ann", "contributor", "default"));
     let provider = "/~/subscriptions/s/resourceGroups/g/providers/Microsoft.MachineLearningServices";

@@ -4,7 +4,7 @@ use crate::harness::{TestGateway, job};
 use serde_json::json;
 
 #[test]
-fn a_line_of_the_log_names_the_route_and_the_user_but_not_the_path() {
+fn the_request_log_has_the_route_and_the_user_but_not_the_path() {
     let log = tempfile::NamedTempFile::new().unwrap();
     // The server runs on its own threads, so the subscriber must be installed globally.
     let subscriber = tracing_subscriber::fmt().with_env_filter("tidegate_gateway=debug").with_ansi(false);

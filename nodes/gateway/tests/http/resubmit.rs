@@ -42,7 +42,7 @@ fn resubmitted(server: &TestGateway, changes: &[&str]) -> Value {
 }
 
 #[test]
-fn a_copy_keeps_numbers_elements_and_the_settings_of_the_core() {
+fn resubmission_keeps_exact_numbers_array_size_and_scheduler_settings() {
     let inputs = json!({"seed": 6_687_881_544_318_117_707_i64, "share": 1.0, "rate": 0.1});
     let settings = json!({"keep_files": "1Ki", "on_disconnect": "continue"});
     let job = json!({"command": "true", "inputs": inputs, "tidegate": settings});
@@ -55,7 +55,7 @@ fn a_copy_keeps_numbers_elements_and_the_settings_of_the_core() {
 }
 
 #[test]
-fn the_copy_of_a_pipeline_keeps_its_experiment_but_not_its_name_or_hold() {
+fn a_resubmitted_pipeline_keeps_its_experiment_but_not_its_name_or_hold() {
     let steps = json!({"one": {"command": "echo one"}});
     let job = json!({"type": "pipeline", "name": "first", "jobs": steps, "tidegate": {"hold": true}});
     let server = with_run(&json!({"job": job, "experiment": "wine"}));
@@ -67,7 +67,7 @@ fn the_copy_of_a_pipeline_keeps_its_experiment_but_not_its_name_or_hold() {
 }
 
 #[test]
-fn a_wrong_change_is_refused_with_its_key() {
+fn an_invalid_override_is_refused_with_its_key() {
     let server = with_run(&json!({"name": "first", "job": {"command": "true"}}));
     for (change, key) in
         [("inputs.rat=1", "changes"), ("command", "changes"), ("resources.cpus=many", "job.resources.cpus")]
@@ -77,7 +77,7 @@ fn a_wrong_change_is_refused_with_its_key() {
 }
 
 #[test]
-fn a_password_is_not_copied() {
+fn resubmission_does_not_copy_passwords() {
     let job =
         json!({"command": "true", "environment_variables": {"INDEX": "https://ann:sesame@index.invalid/"}});
     let server = with_run(&json!({"name": "first", "job": job}));
@@ -112,7 +112,7 @@ fn triggering_the_schedule_of_another_user_warns_that_the_shell_is_not_copied() 
 }
 
 #[test]
-fn an_unknown_purpose_is_accepted_with_a_warning() {
+fn an_unknown_job_purpose_is_accepted_with_a_warning() {
     let job = json!({"command": "true", "properties": {"tidegate.purpose": "notebook"}});
     let response = TestGateway::with_pool().post("/runs", &json!({"job": job}));
     assert_eq!(response.status, 201, "{response:?}");
@@ -123,7 +123,7 @@ fn an_unknown_purpose_is_accepted_with_a_warning() {
 }
 
 #[test]
-fn copies_through_azure_lack_the_shell_of_another_user() {
+fn jobs_copied_through_the_azure_api_omit_another_users_shell() {
     let server = with_shell_of_ann();
     for (original, copy, stored) in [
         ("jobs/first", "jobs/second", "/runs/second"),
@@ -140,7 +140,7 @@ fn copies_through_azure_lack_the_shell_of_another_user() {
 }
 
 #[test]
-fn a_schedule_of_a_run_keeps_its_elements_and_the_settings_of_the_core() {
+fn a_schedule_created_from_a_run_keeps_its_array_size_and_scheduler_settings() {
     let job = json!({"command": "true", "tidegate": {"keep_files": "1Ki", "on_disconnect": "continue"}});
     let server = with_run(&json!({"name": "first", "job": job, "count": 3}));
     assert_eq!(server.put("/schedules/again", &schedule_of_first()).status, 201);

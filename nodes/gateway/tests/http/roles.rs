@@ -38,7 +38,7 @@ fn spellings(path: &str) -> (Vec<String>, Vec<String>) {
 }
 
 #[test]
-fn every_route_refuses_every_user_who_lacks_its_role() {
+fn every_route_refuses_users_without_the_required_role() {
     let cluster = GatewayCluster::start();
     let leader = cluster.server(cluster.leader());
     assert_eq!(leader.post("/runs", &json!({"name": "r", "job": job()})).status, 201);
@@ -94,7 +94,7 @@ fn every_route_refuses_every_user_who_lacks_its_role() {
 }
 
 #[test]
-fn a_refusal_does_not_tell_what_another_workspace_has() {
+fn a_refusal_reveals_nothing_about_another_workspace() {
     let server = TestGateway::with_pool();
     let token = create(&server, "guest", "owner", &["other"]);
     let job = json!({"command": "true", "environment_variables": {"K": "${{secrets.key}}"}});

@@ -46,7 +46,7 @@ fn operation_ids_are_unique_and_references_have_schemas() {
 }
 
 #[test]
-fn bodies_of_bytes_are_described_as_binary_data() {
+fn byte_bodies_are_described_as_binary_in_openapi() {
     let document = serde_json::to_value(openapi()).unwrap();
     let blob = &document["paths"]["/api/v1/blobs/{digest}"];
     let folder = &document["paths"]["/api/v1/folders"]["post"];
@@ -66,7 +66,7 @@ fn all_routes_are_listed() {
 }
 
 #[test]
-fn unknown_query_parameters_are_refused_with_the_nearest_known_one() {
+fn unknown_query_parameters_are_refused_with_a_suggestion() {
     let server = TestGateway::start();
     for path in ["/runs", "/runs?experiment=a%26b&limit=3&workspace=default", "/status?workspace=w"] {
         assert_eq!(server.get(path).status, 200, "{path}");

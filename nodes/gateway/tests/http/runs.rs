@@ -10,7 +10,7 @@ fn submit(server: &TestGateway, name: &str, extra: Value) -> crate::harness::Htt
 }
 
 #[test]
-fn a_name_is_an_idempotency_key() {
+fn a_run_name_acts_as_an_idempotency_key() {
     let server = TestGateway::with_pool();
     let first = submit(&server, "one", json!({}));
     assert_eq!((first.status, first.json()["known"].as_bool()), (201, Some(false)));
@@ -117,7 +117,7 @@ fn run_lists_can_be_filtered_and_paged() {
 }
 
 #[test]
-fn a_run_is_shown_in_full() {
+fn run_details_include_state_resources_tags_and_job() {
     let server = TestGateway::with_pool();
     let mut job = job();
     job["tags"] = json!({"a": "1"});
@@ -185,7 +185,7 @@ fn single_elements_can_be_cancelled_and_retried() {
 }
 
 #[test]
-fn waiting_ends_with_the_run_or_the_time_out() {
+fn wait_returns_when_the_run_ends_or_on_timeout() {
     let server = TestGateway::with_pool();
     submit(&server, "one", json!({}));
     assert_eq!(server.get("/runs/one/wait?timeout_s=0").json()["state"], "Queued");

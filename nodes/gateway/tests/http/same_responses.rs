@@ -32,7 +32,7 @@ fn fetch_stable(server: &TestGateway, path: &str) -> (u16, Value) {
 }
 
 #[test]
-fn all_controllers_give_the_same_answers_right_after_a_change_on_one_of_them() {
+fn all_controllers_give_the_same_responses_right_after_a_write() {
     let cluster = GatewayCluster::start();
     cluster.leader();
     let routes = operations(cluster.any()).into_iter().filter(|(method, _, _)| method == "GET");
@@ -64,7 +64,7 @@ fn all_controllers_give_the_same_answers_right_after_a_change_on_one_of_them() {
 }
 
 #[test]
-fn reads_and_changes_go_on_when_the_leader_dies_before_it_answers() {
+fn reads_and_writes_succeed_when_the_leader_dies_before_responding() {
     let cluster = GatewayCluster::start();
     let leader = cluster.leader();
     submit(cluster.any(), "one", 3);

@@ -4,7 +4,7 @@ use crate::harness::{TestGateway, job};
 use serde_json::json;
 
 #[test]
-fn a_secret_is_listed_without_its_value_and_needed_by_name() {
+fn secrets_are_listed_without_values_and_must_exist_for_jobs_that_use_them() {
     let server = TestGateway::with_pool();
     let mut job = job();
     job["environment_variables"] = json!({"TOKEN": "${{secrets.token}}"});

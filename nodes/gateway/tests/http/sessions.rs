@@ -22,7 +22,7 @@ fn status(server: &TestGateway, bearer: &str, method: &str, path: &str) -> u16 {
 }
 
 #[test]
-fn a_session_has_the_present_roles_of_its_user_on_every_controller_until_the_token_changes() {
+fn a_session_has_its_users_current_roles_everywhere_until_the_token_changes() {
     let cluster = GatewayCluster::start();
     let leader = cluster.server(cluster.leader());
     let follower = cluster.followers(cluster.leader())[0];
@@ -48,7 +48,7 @@ fn a_session_has_the_present_roles_of_its_user_on_every_controller_until_the_tok
 }
 
 #[test]
-fn a_read_only_session_is_a_reader_and_no_session_makes_a_lasting_secret() {
+fn read_only_sessions_cannot_write_and_no_session_can_create_credentials() {
     let server = TestGateway::with_pool();
     let reading = session(&server, TOKEN, true);
     let full = session(&server, TOKEN, false);
@@ -72,7 +72,7 @@ fn a_read_only_session_is_a_reader_and_no_session_makes_a_lasting_secret() {
 }
 
 #[test]
-fn a_code_gives_one_session() {
+fn a_session_code_can_be_redeemed_only_once() {
     let server = TestGateway::start();
     let code = json!({"code": create_credential(&server, TOKEN, "/sessions:code", &json!({"read_only": true}), "code")});
     assert_eq!(status(&server, code["code"].as_str().unwrap(), "GET", "/status"), 401);
@@ -83,7 +83,7 @@ fn a_code_gives_one_session() {
 }
 
 #[test]
-fn a_ticket_opens_one_path_for_what_its_user_may_read() {
+fn a_download_ticket_grants_read_access_to_a_single_permitted_path() {
     let server = TestGateway::with_pool();
     assert_eq!(server.post("/runs", &json!({"name": "r", "job": job()})).status, 201);
     let token = create(&server, "ann", "contributor", &["default"]);

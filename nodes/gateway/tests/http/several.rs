@@ -14,7 +14,7 @@ use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer::HttpRequest;
 
 #[test]
-fn every_controller_answers_every_request() {
+fn every_controller_serves_every_request() {
     let cluster = GatewayCluster::start();
     let leader = cluster.leader();
     for (at, follower) in cluster.followers(leader).into_iter().enumerate() {
@@ -113,7 +113,7 @@ fn forwarded_requests_are_never_forwarded_again() {
 }
 
 #[test]
-fn changes_are_made_once_while_the_leader_changes() {
+fn writes_are_applied_exactly_once_during_leader_changes() {
     let mut cluster = GatewayCluster::start();
     let leader = cluster.leader();
     submit(cluster.any(), "many", 10_000);

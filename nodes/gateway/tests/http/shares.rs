@@ -12,7 +12,7 @@ fn many(count: usize, value: &Value) -> Value {
 }
 
 #[test]
-fn a_user_who_has_used_up_every_share_leaves_enough_for_another() {
+fn a_user_who_exhausts_every_budget_does_not_starve_other_users() {
     use budgets::*;
     let server = TestGateway::with_pool();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -33,7 +33,7 @@ fn a_user_who_has_used_up_every_share_leaves_enough_for_another() {
 }
 
 #[test]
-fn bodies_that_never_end_hold_up_only_their_own_user() {
+fn endless_request_bodies_block_only_their_own_user() {
     let server = TestGateway::with_pool();
     let slow = create(&server, "slow", "reader", &["default"]);
     let head = format!(
@@ -91,7 +91,7 @@ mod soak {
     use super::*;
 
     #[test]
-    fn a_search_with_long_values_comes_in_shorter_pages() {
+    fn a_search_with_long_values_returns_shorter_pages() {
         let server = TestGateway::start();
         let params: Value =
             (0..5).map(|key| json!({"key": format!("k{key}"), "value": "\u{1}".repeat(100_000)})).collect();

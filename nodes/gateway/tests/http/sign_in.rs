@@ -122,7 +122,7 @@ fn an_id_token_with_a_wrong_claim_algorithm_or_key_is_refused() {
 }
 
 #[test]
-fn a_code_works_once_and_only_in_its_own_sign_in() {
+fn an_authorization_code_works_once_and_only_in_its_own_sign_in() {
     let rig = SignInRig::start(&json!({}));
     let other = rig.begin(false, &|claims| rig.sign(&claims));
     let own = rig.begin(false, &|claims| rig.sign(&claims));
@@ -144,7 +144,7 @@ fn a_code_works_once_and_only_in_its_own_sign_in() {
 }
 
 #[test]
-fn nothing_is_redirected_to_another_site() {
+fn sign_in_never_redirects_to_another_site() {
     let rig = SignInRig::start(&json!({}));
     let begin = |origin: &str| rig.server.post_openly("/sign-in:begin", &json!({"origin": origin}));
     for origin in [
@@ -169,7 +169,7 @@ fn nothing_is_redirected_to_another_site() {
 }
 
 #[test]
-fn a_person_is_a_subject_and_has_only_what_the_groups_give_now() {
+fn users_are_identified_by_subject_and_get_roles_from_their_current_groups() {
     let rig = SignInRig::start(&json!({"groups_claim": "realm.roles"}));
     let sign_in = |subject: &str, name: &str, group: &str| {
         rig.sign_in(&json!({"sub": subject, "preferred_username": name, "realm": {"roles": group}}))
@@ -185,7 +185,7 @@ fn a_person_is_a_subject_and_has_only_what_the_groups_give_now() {
 }
 
 #[test]
-fn a_browser_gets_only_a_session_and_cannot_sign_the_command_line_out() {
+fn a_browser_gets_only_a_session_and_cannot_sign_out_the_cli() {
     let rig = SignInRig::start(&json!({}));
     let post = |token: &str, path: &str| send(&rig.server, token, "POST", path, &json!({}));
     let key = granted(&rig.finish(&rig.begin(true, &|claims| rig.sign(&claims))), "token");
@@ -201,7 +201,7 @@ fn a_browser_gets_only_a_session_and_cannot_sign_the_command_line_out() {
 }
 
 #[test]
-fn a_sign_in_expires_without_the_issuer_and_returns_with_it() {
+fn a_sign_in_expires_while_the_issuer_fails_and_recovers_with_it() {
     let rig = SignInRig::start(&json!({"lifetime": 2, "renew_after": 1}));
     let token = granted(&rig.sign_in(&json!({})), "token");
     let wait_for_text =
@@ -221,7 +221,7 @@ fn a_sign_in_expires_without_the_issuer_and_returns_with_it() {
 }
 
 #[test]
-fn named_tokens_follow_the_issuer_after_a_sign_out() {
+fn named_tokens_still_follow_group_changes_after_a_sign_out() {
     let rig = SignInRig::start(&json!({"renew_after": 1}));
     let token = granted(&rig.sign_in(&json!({})), "token");
     let created = rig.server.post("/users/ann/tokens", &json!({"name": "ci"})).json();
@@ -241,7 +241,7 @@ fn named_tokens_follow_the_issuer_after_a_sign_out() {
 }
 
 #[test]
-fn a_rate_limit_of_the_issuer_is_not_taken_for_a_refusal() {
+fn an_issuer_rate_limit_is_not_treated_as_a_refusal() {
     let rig = SignInRig::start(&json!({}));
     let request = rig.begin(false, &|claims| rig.sign(&claims));
     rig.issuer.set_response("/token", 429, json!({"error": "access_denied"}));
@@ -251,7 +251,7 @@ fn a_rate_limit_of_the_issuer_is_not_taken_for_a_refusal() {
 }
 
 #[test]
-fn without_an_issuer_nobody_signs_in() {
+fn sign_in_is_unavailable_without_an_issuer() {
     let server = TestGateway::start();
     assert_eq!(server.get("/sign-in").json(), json!({}));
     assert_eq!(server.post_openly("/sign-in:begin", &json!({})).status, 404);
@@ -267,7 +267,7 @@ fn a_portal_url_may_have_a_path_or_the_default_port() {
 }
 
 #[test]
-fn settings_that_cannot_work_are_refused() {
+fn invalid_sign_in_settings_are_refused() {
     let check = |changes: &Value| settings("https://id.example", changes).check();
     check(&json!({})).unwrap();
     for (changes, reason) in [

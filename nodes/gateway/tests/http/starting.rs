@@ -15,7 +15,7 @@ fn send_request(address: SocketAddr, head: &str) -> String {
 }
 
 #[test]
-fn requests_get_an_answer_while_the_controller_starts() {
+fn requests_get_a_response_while_the_controller_starts() {
     let mut socket = GatewaySocket::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.address();
     socket.respond_while_starting().unwrap();

@@ -35,7 +35,7 @@ pub(crate) fn join(server: &TestGateway) {
 }
 
 #[test]
-fn a_pool_of_machines_is_made_changed_and_kept() {
+fn a_static_pool_can_be_created_and_changed_but_keeps_its_node_size() {
     let server = TestGateway::with_pool();
     let unequal = server.put("/pools/any", &pool(json!({"provider": "static"}))).json();
     assert_eq!((&unequal["vcpu"], &unequal["machine_sizes"]), (&json!(0), &json!([])));
@@ -64,7 +64,7 @@ fn a_pool_of_machines_is_made_changed_and_kept() {
 }
 
 #[test]
-fn the_name_of_a_machine_stands_for_its_nodes() {
+fn a_machine_name_selects_all_of_its_nodes() {
     let server = TestGateway::with_pool();
     server.put("/pools/lab", &pool(json!({"provider": "static", "cpus": 8, "memory": "32Gi", "gpus": 1})));
     join(&server);
@@ -82,7 +82,7 @@ fn the_name_of_a_machine_stands_for_its_nodes() {
 }
 
 #[test]
-fn machines_and_their_pools_are_unknown_in_other_workspaces() {
+fn machines_and_their_pools_are_invisible_to_other_workspaces() {
     let server = TestGateway::with_pool();
     server.put("/pools/lab", &pool(json!({"provider": "static", "cpus": 8, "memory": "32Gi", "gpus": 1})));
     join(&server);

@@ -32,7 +32,7 @@ fn each(list: &Value, field: &str) -> Value {
 }
 
 #[test]
-fn errors_have_the_status_and_words_of_mlflow() {
+fn tracking_errors_match_mlflows_statuses_and_messages() {
     let server = TestGateway::start();
     let run = new_run(&server, "a");
     log(&server, &run, "1", &[]);
@@ -80,7 +80,7 @@ fn errors_have_the_status_and_words_of_mlflow() {
 }
 
 #[test]
-fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
+fn tracking_routes_check_the_workspace_role_and_the_run_owner() {
     let server = TestGateway::start();
     let run = new_run(&server, "private");
     let guest = create(&server, "guest", "owner", &["lab"]);
@@ -133,7 +133,7 @@ fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
 }
 
 #[test]
-fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
+fn a_truncated_upload_is_never_listed_and_purging_a_run_frees_its_files_and_models() {
     let server = TestGateway::start();
     let run = new_run(&server, "a");
     let model = json!({"experiment_id": "0", "source_run_id": run, "name": "net"});
@@ -175,7 +175,7 @@ fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
 }
 
 #[test]
-fn jobs_and_other_runs_are_filtered_sorted_and_paged_by_what_they_measured() {
+fn jobs_and_tracked_runs_are_filtered_sorted_and_paged_by_metrics() {
     let server = TestGateway::with_pool();
     for (name, count) in [("silent", 1), ("job", 1), ("array", 3)] {
         submit(&server, name, count);
@@ -217,7 +217,7 @@ fn jobs_and_other_runs_are_filtered_sorted_and_paged_by_what_they_measured() {
 }
 
 #[test]
-fn a_job_may_be_named_like_an_id_and_hides_no_run() {
+fn a_job_named_like_an_mlflow_id_does_not_shadow_that_run() {
     let server = TestGateway::with_pool();
     let names = [new_run(&server, "notebook"), "abcd".repeat(8)];
     for (name, job) in names.iter().zip([Value::Null, names[1].as_str().into()]) {
@@ -229,7 +229,7 @@ fn a_job_may_be_named_like_an_id_and_hides_no_run() {
 }
 
 #[test]
-fn graphql_selects_from_the_answers_of_the_other_routes() {
+fn graphql_selects_fields_from_the_responses_of_the_rest_routes() {
     let server = TestGateway::start();
     let run = new_run(&server, "a");
     log(&server, &run, "1", &[json!(0.5), json!("NaN")]);
@@ -263,7 +263,7 @@ fn graphql_selects_from_the_answers_of_the_other_routes() {
 }
 
 #[test]
-fn thinned_histories_keep_their_extremes_and_long_values_stay_whole() {
+fn downsampled_metrics_keep_their_extremes_and_long_values_are_not_truncated() {
     let server = TestGateway::start();
     let run = new_run(&server, "a");
     let long = "x".repeat(9000);
@@ -286,7 +286,7 @@ fn thinned_histories_keep_their_extremes_and_long_values_stay_whole() {
 }
 
 #[test]
-fn every_answered_point_is_on_all_controllers_while_the_leader_is_lost() {
+fn acknowledged_metric_points_reach_all_controllers_despite_leader_loss() {
     let mut cluster = GatewayCluster::start();
     let lost = cluster.leader();
     let leader = cluster.take(lost);

@@ -50,7 +50,7 @@ impl<'a> UserClient<'a> {
 }
 
 #[test]
-fn a_role_holds_in_the_workspace_that_the_request_names() {
+fn a_role_is_granted_in_the_workspace_that_the_request_names() {
     let server = TestGateway::start();
     let made = server.post("/users?workspace=vision", &json!({"name": "ann", "role": "owner"})).json();
     let granted = server.put("/users/ann/role?workspace=audio", &json!({"role": "reader"})).json();
@@ -61,7 +61,7 @@ fn a_role_holds_in_the_workspace_that_the_request_names() {
 }
 
 #[test]
-fn nothing_is_taken_away_by_an_empty_body_or_a_zero() {
+fn user_changes_with_an_empty_body_or_a_zero_value_are_refused() {
     let server = TestGateway::start();
     assert_eq!(server.post("/users", &json!({"name": "ann", "role": "reader"})).status, 201);
     for (path, key) in [("role", "role"), ("limit", "requests_per_second"), ("unix-user", "unix_user")] {
@@ -76,7 +76,7 @@ fn nothing_is_taken_away_by_an_empty_body_or_a_zero() {
 }
 
 #[test]
-fn each_user_has_keys_of_its_own() {
+fn idempotency_keys_are_scoped_per_user() {
     let server = TestGateway::with_pool();
     let names = ["ann", "ben"].map(|name| {
         let user = UserClient::new(&server, name, "contributor", "default");
@@ -120,7 +120,7 @@ fn a_repeated_request_gets_the_same_token_from_every_controller() {
 }
 
 #[test]
-fn a_token_expires_and_its_user_cannot_prolong_it() {
+fn a_token_expires_and_its_user_cannot_extend_it() {
     let server = TestGateway::start();
     let made = server.post("/users", &json!({"name": "ann", "role": "reader", "ttl_s": 3600})).json();
     let ann = UserClient::of(&server, &made);
@@ -161,7 +161,7 @@ fn an_operator_lists_the_join_tokens_of_its_workspace() {
 }
 
 #[test]
-fn what_executes_as_the_agent_needs_a_role_for_the_cluster() {
+fn pool_settings_that_run_code_as_the_agent_need_a_cluster_role() {
     let server = TestGateway::start();
     let admin = UserClient::admin(&server);
     let ann = UserClient::new(&server, "ann", "owner", "default");
@@ -182,7 +182,7 @@ fn what_executes_as_the_agent_needs_a_role_for_the_cluster() {
 }
 
 #[test]
-fn a_user_of_one_workspace_sees_no_other_and_is_led_to_its_own() {
+fn a_user_of_one_workspace_sees_no_other_and_is_pointed_to_their_own() {
     let server = TestGateway::with_pool();
     assert_eq!(server.put("/workspaces/lab", &json!({"max_open": 5})).status, 200);
     let ann = UserClient::new(&server, "ann", "contributor", "lab");
@@ -195,7 +195,7 @@ fn a_user_of_one_workspace_sees_no_other_and_is_led_to_its_own() {
 }
 
 #[test]
-fn a_contributor_learns_that_a_pool_is_unchanged() {
+fn a_contributor_may_dry_run_a_pool_only_if_it_is_unchanged() {
     let server = TestGateway::start();
     let pool = |max: u32| json!({"type": "amlcompute", "max_instances": max});
     assert_eq!(server.put("/pools/lab", &pool(1)).status, 200);
@@ -205,7 +205,7 @@ fn a_contributor_learns_that_a_pool_is_unchanged() {
 }
 
 #[test]
-fn events_end_with_the_reason_when_their_token_is_replaced() {
+fn an_event_stream_ends_with_the_reason_when_its_token_is_replaced() {
     let server = TestGateway::with_pool();
     assert_eq!(server.post("/runs", &json!({"name": "waits", "job": job()})).status, 201);
     let ann = UserClient::new(&server, "ann", "reader", "default");

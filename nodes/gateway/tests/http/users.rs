@@ -134,7 +134,7 @@ fn changes_of_assets_and_cluster() -> Vec<(&'static str, &'static str, Value, Op
 }
 
 #[test]
-fn each_role_may_make_only_its_own_changes() {
+fn each_write_route_requires_its_minimum_role() {
     let server = TestGateway::with_pool();
     assert_eq!(server.post("/runs", &json!({"name": "theirs", "job": job()})).status, 201);
     let tokens = ROLES.map(|role| create(&server, role, role, &["default"]));
@@ -239,7 +239,7 @@ fn a_run_belongs_to_the_user_of_the_token_and_changes_are_audited() {
 }
 
 #[test]
-fn a_token_ends_at_once_on_every_controller() {
+fn a_replaced_or_deleted_token_is_refused_on_every_controller() {
     let cluster = GatewayCluster::start();
     let leader = cluster.leader();
     let follower = cluster.followers(leader)[0];

@@ -103,11 +103,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_freezer_stops_a_process_lets_it_go_on_and_lets_it_die() {
+    fn each_freezer_can_freeze_thaw_and_kill_a_process() {
         let name = format!("tidegate-freezer-{}", std::process::id());
         let roots: Vec<Freezer> = Freezer::all(&Mounts::read().unwrap(), &name).collect();
         if roots.is_empty() {
-            tidegate_skip::report_skipped("each_freezer_stops_a_process", "no freezer may be used");
+            tidegate_skip::report_skipped(
+                "each_freezer_can_freeze_thaw_and_kill_a_process",
+                "no freezer may be used",
+            );
         }
         for root in roots {
             let freezer = root.below("slot");

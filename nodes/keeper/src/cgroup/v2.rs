@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cgroup_is_used_again_after_its_processes_were_killed() {
+    fn cgroup_is_reusable_after_its_processes_are_killed() {
         let Some(root) = root("again") else {
             return;
         };

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_drivers_libraries_go_where_the_image_looks_for_libraries() {
+    fn driver_libraries_are_mounted_in_the_images_library_directory() {
         let temp = tempfile::tempdir().unwrap();
         let host = temp.path().join("host");
         fs::create_dir(&host).unwrap();

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_finds_its_own_libraries() {
+    fn current_executable_lists_its_shared_libraries() {
         let found = libraries();
         let has = |start: &str| {
             found.iter().any(|path| path.file_name().unwrap().as_bytes().starts_with(start.as_bytes()))

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_ids_but_two_keep_their_place() {
+    fn id_map_swaps_two_ids_and_keeps_the_rest() {
         assert_eq!(format_id_map(0, 1000), "0 1000 1\n1 1 999\n1000 0 1\n1001 1001 4294966294\n");
         assert_eq!(format_id_map(7, 7), "0 0 7\n7 7 1\n8 8 4294967287\n");
         assert_eq!(format_id_map(1, 0), "0 1 1\n1 0 1\n2 2 4294967293\n");

@@ -162,8 +162,8 @@ fn an_ordinary_user_runs_a_command_in_an_image() {
 }
 
 #[test]
-fn root_runs_a_command_of_another_user_who_owns_the_image_there() {
-    let test = "root_runs_a_command_of_another_user_who_owns_the_image_there";
+fn root_runs_a_command_as_another_user_who_owns_the_image_files() {
+    let test = "root_runs_a_command_as_another_user_who_owns_the_image_files";
     let Some((user, rights)) = nobody(test) else { return };
     let place = TestImage::make();
     place.give_to(&user, &place.work);
@@ -178,8 +178,8 @@ fn isolate_mounts() {
 }
 
 #[test]
-fn a_container_has_the_machines_nccl_settings_before_its_own() {
-    if !tidegate_skip::is_root("a_container_has_the_machines_nccl_settings_before_its_own") {
+fn host_nccl_settings_are_prepended_to_those_of_the_image() {
+    if !tidegate_skip::is_root("host_nccl_settings_are_prepended_to_those_of_the_image") {
         return;
     }
     let place = TestImage::make();
@@ -200,8 +200,8 @@ fn a_container_has_the_machines_nccl_settings_before_its_own() {
 }
 
 #[test]
-fn an_ordinary_users_run_without_an_image_receives_later_mounts() {
-    let test = "an_ordinary_users_run_without_an_image_receives_later_mounts";
+fn unprivileged_run_without_an_image_sees_later_host_mounts() {
+    let test = "unprivileged_run_without_an_image_sees_later_host_mounts";
     let Some((user, rights)) = nobody(test) else { return };
     let place = TestImage::make();
     place.give_to(&user, &place.temp.path().join("run"));
@@ -220,8 +220,8 @@ fn an_ordinary_users_run_without_an_image_receives_later_mounts() {
 }
 
 #[test]
-fn a_command_that_cannot_start_says_why() {
-    if !tidegate_skip::is_root("a_command_that_cannot_start_says_why") {
+fn container_command_that_cannot_start_reports_the_reason() {
+    if !tidegate_skip::is_root("container_command_that_cannot_start_reports_the_reason") {
         return;
     }
     let place = TestImage::make();

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_written_read_and_renamed() {
+    fn sftp_writes_reads_and_renames_a_file() {
         let temp = tempfile::tempdir().unwrap();
         let path = |name: &str| temp.path().join(name).into_os_string().into_encoded_bytes();
         // Open the file for reading and writing, and create it, with no attributes.
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_listed_to_its_end() {
+    fn sftp_lists_a_directory_until_eof() {
         let temp = tempfile::tempdir().unwrap();
         (0..250).for_each(|at| std::fs::write(temp.path().join(format!("file-{at}")), "x").unwrap());
         let folder = temp.path().as_os_str().as_encoded_bytes();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_requests_are_refused() {
+    fn sftp_rejects_invalid_requests() {
         assert!(serve_on(&[0xff_u8; 8][..], Vec::new()).is_err());
         let found =
             collect_responses(&[Message::new(99).u32(1), Message::new(3).u32(2), Message::new(5).u32(3)])

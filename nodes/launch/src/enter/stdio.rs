@@ -188,12 +188,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_gets_its_input_and_both_outputs_are_kept_apart() {
+    async fn command_receives_stdin_and_keeps_stdout_and_stderr_separate() {
         assert_eq!(run("cat; echo no >&2", None, b"yes").await, ["yes", "no\n"]);
     }
 
     #[tokio::test]
-    async fn a_terminal_has_a_size_and_ends_its_input() {
+    async fn terminal_has_the_requested_size_and_delivers_eof() {
         let size = TerminalSize { rows: 7, columns: 31 };
         let printed = run("stty size; tty | cut -c 1-9; cat", Some(size), b"word\n").await;
         // The word appears twice: the terminal echoes it, and `cat` prints it.
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn output_ends_with_the_command_although_a_process_keeps_it_open() {
+    async fn output_ends_when_the_command_exits_even_if_a_child_holds_it_open() {
         assert_eq!(run("sleep 30 & echo done", None, b"").await, ["done\n", ""]);
     }
 }

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_entered_with_its_variables_and_only_while_it_runs() {
+    fn entering_a_run_inherits_its_variables_and_fails_after_it_ends() {
         let (mut run, entry) = attempt("read line");
         let entered = Surroundings::enter(&entry).unwrap();
         assert!(entered.variables.contains(&("MODEL".into(), "a b".into())), "{entered:?}");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_no_run_is_not_entered() {
+    fn entering_a_process_that_is_not_a_run_fails() {
         let (mut run, entry) = attempt("read line");
         let error = Surroundings::enter(&EnterRequest { keeper: 1, ..entry }).unwrap_err();
         assert!(matches!(error, SurroundingsError::Ended), "{error}");

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_repeated_message_is_refused() {
+    async fn replayed_message_is_rejected() {
         let key = Arc::new(SealingKey::generate().unwrap());
         let (one, mut two) = pair().await;
         let hub = async {

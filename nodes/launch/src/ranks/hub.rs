@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_failure_is_blamed_once_all_others_have_answered() {
+    fn first_failure_is_blamed_once_all_other_instances_have_responded() {
         let (mut hub, now) = (running_hub(), Instant::now());
         hub.on_message(1, ToHub::Failed(failure(1)), now);
         assert_eq!(hub.take_messages(), [(2, FromHub::Check)]);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn the_failure_of_a_rank_explains_that_of_its_launcher() {
+    fn rank_failure_is_blamed_rather_than_the_resulting_launcher_failure() {
         let (mut hub, now) = (running_hub(), Instant::now());
         hub.on_message(0, ToHub::Failed(Failure { may_follow: true, ..failure(0) }), now);
         hub.on_message(2, ToHub::Failed(failure(2)), now);
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn instances_that_have_succeeded_may_leave() {
+    fn successful_instances_may_disconnect() {
         let mut hub = running_hub();
         hub.on_message(2, ToHub::Done, Instant::now());
         hub.on_leave(2);
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_cannot_reach_the_port_ends_the_run_before_it_begins() {
+    fn unreachable_rank_0_port_fails_the_run_before_it_starts() {
         let mut hub = Hub::new(2);
         hub.on_come(0, "a".to_owned());
         hub.on_come(1, "b".to_owned());
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn late_instances_begin_at_once_if_the_others_did_not_wait() {
+    fn late_instances_start_at_once_if_the_others_have_started() {
         let mut hub = Hub::new(2);
         hub.on_come(0, "a".to_owned());
         assert_eq!(hub.absent(), [1]);

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn nccl_gets_no_name_that_also_selects_another_interface() {
+    fn nccl_interface_name_never_matches_another_interface() {
         let all = || ["eth1", "eth10"].into_iter().map(str::to_owned);
         assert_eq!([select_for_nccl("eth1", all()), select_for_nccl("eth10", all())], ["=eth1", "eth10"]);
     }

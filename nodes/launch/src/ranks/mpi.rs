@@ -251,7 +251,7 @@ mod tests {
     use crate::ranks::tests::plan;
 
     #[test]
-    fn ranks_get_their_interface_by_name_unless_the_job_chooses() {
+    fn mpi_interface_is_set_by_name_unless_the_job_overrides_it() {
         let mut plan = plan("true", 2);
         plan.addresses = vec!["127.0.0.1".to_owned(); 2];
         let included = |started: &[(&str, &str)]| {
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_mpirun_is_told_with_advice() {
+    fn missing_mpirun_error_includes_advice() {
         let mut shell = std::process::Command::new("/bin/sh");
         let ended = shell.args(["-c", MPIRUN]).env("PATH", "/nowhere").output().unwrap();
         let stderr = String::from_utf8(ended.stderr).unwrap();
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn each_instance_has_a_host_of_its_own() {
+    fn each_instance_gets_a_distinct_mpi_host() {
         let mut plan = plan("true", 2);
         plan.addresses = vec!["10.0.0.4".to_owned(); 300];
         let hosts = host_file(&plan);

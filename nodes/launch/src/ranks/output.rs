@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_line_has_its_rank_however_the_output_is_cut() {
+    fn output_lines_are_prefixed_with_their_rank_for_any_chunking() {
         let text = b"one\ntwo\r\n 5%\r10%\r\n\nlast";
         let expected =
             "[rank 3] one\n[rank 3] two\r\n[rank 3]  5%\r[rank 3] 10%\r\n[rank 3] \n[rank 3] last\n";
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_needs_little_memory() {
+    fn unterminated_line_uses_bounded_memory() {
         let mut lines = RankLines::new(0);
         let printed: usize = (0..40).map(|_| lines.add(&[b'x'; 64 << 10]).len()).sum();
         assert!(printed > 2 * LINE_MAX_BYTES && lines.unfinished.len() <= LINE_MAX_BYTES);

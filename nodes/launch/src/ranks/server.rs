@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_that_refuses_the_hub_itself_is_another_hosts() {
+    async fn hub_detects_an_address_that_points_to_another_host() {
         let hub = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = hub.local_addr().unwrap().port();
         assert_eq!(leads_elsewhere("127.0.0.1", port).await, None);

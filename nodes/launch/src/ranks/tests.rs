@@ -24,7 +24,7 @@ pub(super) fn plan(command: &str, per_instance: u32) -> RanksPlan {
 }
 
 #[tokio::test]
-async fn ranks_of_one_instance_know_their_number_and_end_together() {
+async fn ranks_of_one_instance_get_their_rank_number_and_exit_together() {
     let temp = tempfile::tempdir().unwrap();
     let files = RanksFiles::new(temp.path());
     let place = temp.path().display();
@@ -67,7 +67,7 @@ async fn only_the_instance_whose_rank_failed_first_ends_with_an_error() {
 }
 
 #[tokio::test]
-async fn instances_with_different_keys_do_not_meet() {
+async fn instances_with_different_keys_cannot_connect() {
     let temps = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let files = [&temps[0], &temps[1]].map(|temp| RanksFiles::new(temp.path()));
     let [first, _] = pair("true");

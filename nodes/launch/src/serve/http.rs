@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_kind_of_body_ends_where_it_should() {
+    async fn each_http_body_framing_ends_at_the_right_byte() {
         for (method, response, body, is_kept) in [
             ("GET", CHUNKED, "ab0123\r\n6789", false),
             ("GET", "HTTP/1.1 103 Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nabc", "ab", true),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_is_cut_off_or_malformed_is_an_error() {
+    async fn truncated_or_malformed_response_is_an_error() {
         for end in 0..CHUNKED.len() {
             assert!(read("GET", &CHUNKED.as_bytes()[..end]).await.is_err(), "{end}");
         }

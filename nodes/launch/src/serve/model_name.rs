@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_model_of_a_request_is_renamed() {
+    fn only_the_model_field_of_a_request_is_rewritten() {
         assert_eq!(
             rename("/v1/chat", "", r#"{"a": {"model": "chat"}, "model" : "chat", "n": 1.50}"#),
             r#"/v1/chat {"a": {"model": "chat"}, "model" : "/m/\"a\"", "n": 1.50}"#

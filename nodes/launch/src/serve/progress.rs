@@ -103,7 +103,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(20);
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_is_stuck_only_if_it_ignores_all_slots_and_answers_no_other_request() {
+    async fn server_is_stuck_only_if_all_slots_time_out_without_any_response() {
         let progress = ServerProgress::new(2);
         let _first = progress.begin();
         advance(LIMIT * 2).await;
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn new_requests_do_not_excuse_a_frozen_server_and_a_slow_caller_does_not_accuse_it() {
+    async fn stuck_server_detection_ignores_new_requests_and_slow_callers() {
         let progress = ServerProgress::new(1);
         assert!(!progress.is_busy(LIMIT));
         let first = progress.begin();

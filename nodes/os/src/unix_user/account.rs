@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_account_is_that_of_a_login_and_an_unknown_one_is_named() {
+    fn account_lookup_matches_a_login_and_reports_unknown_users() {
         let accounts = Accounts::new(None);
         assert!(accounts.find(None).unwrap().is_none());
         let unknown = accounts.find(Some("no-such-user")).unwrap_err().to_string();

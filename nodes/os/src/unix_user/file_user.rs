@@ -93,8 +93,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_has_no_rights_of_root_while_it_acts_as_another_user() {
-        let test = "a_thread_has_no_rights_of_root_while_it_acts_as_another_user";
+    fn thread_drops_root_permissions_while_acting_as_another_user() {
+        let test = "thread_drops_root_permissions_while_acting_as_another_user";
         let Some(nobody) = tidegate_skip::is_root(test).then(FileUser::nobody) else { return };
         let temp = tempfile::tempdir().unwrap();
         fs::set_permissions(temp.path(), fs::Permissions::from_mode(0o711)).unwrap();

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_systems_own_list_of_limits_is_understood() {
+    fn resource_limits_are_parsed_from_procfs() {
         let limits = parse_limits(&fs::read_to_string("/proc/self/limits").unwrap()).unwrap();
         assert_eq!(limits.len(), 16);
         for (number, resource) in

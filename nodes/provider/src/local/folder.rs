@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn records_can_be_read_back_and_are_private() {
+    fn node_records_round_trip_and_are_private() {
         let (_root, folder) = folder();
         assert!(!folder.is_prepared());
         assert_eq!(folder.pid_record(), None);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_eviction_notice_is_cut() {
+    fn huge_eviction_notice_is_clamped() {
         let (_root, folder) = folder();
         fs::write(folder.path.join("evict"), format!("{} all", u64::MAX)).unwrap();
         assert_eq!(folder.take_eviction_order(), Some((LONGEST_NOTICE, true)));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn the_logs_last_lines_are_quoted_and_a_long_log_is_renamed() {
+    fn log_tail_returns_the_last_lines_and_a_large_log_is_rotated() {
         let (_root, folder) = folder();
         assert!(folder.log_tail().starts_with("(worker.log cannot be read"));
         let mut log = folder.open_log().unwrap();

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nodes_processes_are_the_marked_ones_and_their_descendants() {
+    fn node_processes_are_those_with_its_marker_and_their_descendants() {
         let process = |pid, parent, session, node: Option<&str>, run_of: Option<&str>, groups: &str| {
             let id = ProcessId { pid, started: 1 };
             let stat = ProcessStat { id, parent, session, ended: false };

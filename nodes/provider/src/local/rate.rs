@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_expected_share_of_nodes_is_hit_in_time() {
+    fn eviction_rate_evicts_the_expected_fraction_of_nodes() {
         let hit = |rate: EvictionRate, within: u64| {
             let draws = (0..1000).map(|n| f64::from(n) / 1000.0);
             draws.filter(|drawn| rate.after(*drawn).is_some_and(|at| at.as_secs() < within)).count()

@@ -48,7 +48,7 @@ fn a_node_starts_after_its_boot_delay() {
 }
 
 #[test]
-fn the_configured_number_of_boots_fails() {
+fn configured_number_of_boot_failures_is_injected() {
     let mut rig = Rig::new(LEAVES_ON_REQUEST);
     let wanted: Vec<_> = (1..=3).map(|node| order(node, r#"{"kind":"local","boot_failures":2}"#)).collect();
     let now = Instant::now();

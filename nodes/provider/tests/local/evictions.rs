@@ -82,7 +82,7 @@ fn low_priority_nodes_are_evicted_at_their_pools_rate_and_dedicated_ones_stay() 
 }
 
 #[test]
-fn a_pool_eviction_hits_all_nodes_at_once() {
+fn pool_eviction_evicts_all_nodes_at_once() {
     let mut rig = Rig::new(LEAVES_ON_REQUEST);
     let wanted =
         low_priority(1..=4, r#""eviction_rate":"100%/h","pool_eviction_share":1,"eviction_notice_s":5"#);
@@ -99,7 +99,7 @@ fn a_pool_eviction_hits_all_nodes_at_once() {
 }
 
 #[test]
-fn orders_beyond_the_stock_are_refused_and_nodes_are_spread_over_racks() {
+fn orders_beyond_capacity_are_refused_and_nodes_are_spread_over_racks() {
     let mut rig = Rig::new(LEAVES_ON_REQUEST);
     let wanted = low_priority(1..=4, r#""stock":3,"domains":2"#);
     rig.reconcile(&wanted, Instant::now());

@@ -74,7 +74,7 @@ fn after_the_grace_period_the_agent_is_killed_and_the_keeper_stops_the_runs() {
 }
 
 #[test]
-fn a_keeper_that_does_not_end_is_killed_with_its_runs() {
+fn keeper_that_does_not_exit_is_killed_with_its_runs() {
     let (mut rig, processes) = start_node_with_run("");
     let [agent, keeper, run] = processes;
     let now = Instant::now();

@@ -72,7 +72,7 @@ fn an_agent_started_by_a_launcher_gets_its_node_number_and_is_found_again() {
 }
 
 #[test]
-fn the_next_provider_keeps_running_agents_and_restarts_dead_ones() {
+fn restarted_provider_adopts_running_agents_and_restarts_dead_ones() {
     let mut rig = Rig::new(LEAVES_ON_REQUEST);
     let wanted = orders([1, 2, 3, 4]);
     rig.until(&wanted, "all agents to start", |rig| (1..=4).all(|node| rig.pid(node).is_some()));

@@ -58,7 +58,7 @@ mod tests {
     use tidegate_scheduler::asset::AssetKind;
 
     #[tokio::test(start_paused = true)]
-    async fn a_line_that_arrives_during_a_write_waits_for_the_next_interval() {
+    async fn a_sample_that_arrives_during_a_write_waits_for_the_next_interval() {
         let every = Duration::from_secs(60);
         let data = AssetKey::new("default", AssetKind::DATA, "requests");
         let buffers = SampleBuffers::default();

@@ -32,7 +32,7 @@ fn warnings(monitor: &LoopMonitor) -> Vec<String> {
 }
 
 #[test]
-fn a_loop_that_panics_or_returns_is_restarted_with_growing_pauses() {
+fn a_loop_that_panics_or_returns_is_restarted_with_backoff() {
     actix::System::new().block_on(async {
         tokio::time::pause();
         let started = Instant::now();
@@ -65,7 +65,7 @@ fn a_loop_that_panics_or_returns_is_restarted_with_growing_pauses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minute_of_failures_is_a_warning_until_a_try_succeeds() {
+async fn a_minute_of_failures_raises_a_warning_until_a_retry_succeeds() {
     let monitor = monitor();
     let mut reconciliation = Reconciliation::new(&monitor, run("train"));
     for _ in 0..2 {
@@ -83,7 +83,7 @@ async fn a_minute_of_failures_is_a_warning_until_a_try_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_try_that_hangs_is_a_warning_until_the_work_is_given_up() {
+async fn a_hanging_attempt_raises_a_warning_until_the_work_is_abandoned() {
     let monitor = monitor();
     let mut reconciliation = Reconciliation::new(&monitor, run("train"));
     assert!(timeout(HALF_A_MINUTE * 2, reconciliation.attempt::<()>(Box::pin(pending()))).await.is_err());
@@ -93,7 +93,7 @@ async fn a_try_that_hangs_is_a_warning_until_the_work_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_whose_reconciliation_panics_is_tried_less_and_less_often() {
+async fn a_run_whose_reconciliation_panics_is_retried_with_backoff() {
     let monitor = monitor();
     let mut reconciliation = Reconciliation::new(&monitor, run("train"));
     for _ in 0..60 {
@@ -107,7 +107,7 @@ async fn a_run_whose_reconciliation_panics_is_tried_less_and_less_often() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rounds_keep_the_warnings_of_what_they_still_try() {
+async fn warnings_are_kept_only_for_subjects_that_are_still_retried() {
     let monitor = monitor();
     let mut rounds = ReconcileRounds::new(&monitor);
     for names in [["stays", "goes"], ["stays", "comes"]] {

@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_instance_and_attempt_must_have_seen_the_present_files() {
+    fn a_result_is_fresh_only_if_all_instances_and_attempts_saw_the_current_files() {
         let seen = |files: &str, check| ObservedInput {
             name: "rows".to_owned(),
             fingerprint: Some(files.to_owned()),

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_references_stay() {
+    fn user_names_and_secret_references_are_not_masked() {
         let text =
             "ssh://git@h wasbs://box@h http://h:80/a@b http://u:${{ secrets.a }}@h https://${TOKEN}@h é://";
         assert_eq!(hide_passwords(text), text);

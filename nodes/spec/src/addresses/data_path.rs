@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kind_is_recognised_by_the_form() {
+    fn data_paths_are_classified_as_local_uri_or_blob() {
         let hex = "0".repeat(64);
         for local in ["src", "./src", "../x", "/abs", "file:x.yml", "C:\\data", "a b", "tree/sha256-1"] {
             assert_eq!(DataPath::parse(local), DataPath::Local(local.to_owned()));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn relative_paths_start_at_the_files_folder() {
+    fn relative_paths_resolve_against_the_job_files_folder() {
         let folder = Path::new("/jobs/a");
         let resolved = |text: &str| DataPath::parse(text).resolve(folder);
         assert_eq!(resolved("src"), Some(PathBuf::from("/jobs/a/src")));

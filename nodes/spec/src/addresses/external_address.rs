@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_beginning_decides_and_the_rest_is_refused() {
+    fn longest_mirror_prefix_wins_and_unmirrored_addresses_are_refused() {
         let mirrors = [
             ("https://h/", "/srv"),
             ("https://h/data/", "/data/"),

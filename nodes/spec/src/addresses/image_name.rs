@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_get_their_registry_and_tag() {
+    fn image_names_get_a_default_registry_and_tag() {
         for (image, expected) in [
             ("python", "docker.io/library/python:latest"),
             ("python:3.11-slim", "docker.io/library/python:3.11-slim"),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_from_outside_needs_a_local_one_if_nothing_outside_may_be_asked() {
+    fn external_image_needs_a_mirror_when_outside_access_is_off() {
         let mirrors =
             [("docker.io/library/", "localhost:5000/library/"), ("docker.io/library/r:4.3", "lab:5000/r:1")];
         let mirrors = mirrors.map(|(key, local)| (key.to_owned(), local.to_owned())).into();

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_of_an_image_is_uploaded_too() {
+    fn image_build_context_is_uploaded() {
         let folder = tempfile::tempdir().unwrap();
         let text = "command: x\nenvironment: {build: {path: image, dockerfile_path: Dockerfile}}\n";
         let mut job = job(text, folder.path());

@@ -123,7 +123,7 @@ mod tests {
     use crate::CommandJob;
 
     #[test]
-    fn references_to_secrets_are_filled_in_and_other_expressions_stay() {
+    fn secret_references_are_substituted_and_other_expressions_are_kept() {
         let value = |name: &str| (name != "gone").then(|| format!("<{name}>"));
         for (text, filled) in [
             ("${{secrets.token}}", "<token>"),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_names_its_secrets() {
+    fn job_lists_the_secrets_it_references() {
         let job = serde_json::json!({"command": "x", "environment_variables":
             {"A": "${{secrets.one}}", "B": 1, "C": "${{secrets.two}}${{secrets.one}}"}});
         let names: Vec<String> = CommandJob::from_json(&job).unwrap().secrets().into_iter().collect();

@@ -381,7 +381,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_of_the_whole_document_names_no_key() {
+    fn document_level_error_has_no_key() {
         let mut error = SpecError::at_key("a", SpecProblem::Contradiction { what: "refused".to_owned() });
         assert_eq!(error.to_string(), "a: refused");
         error.0.location.key = Some(String::new());

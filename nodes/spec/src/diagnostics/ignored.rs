@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_without_effect_are_named_with_their_line() {
+    fn ignored_keys_are_reported_with_their_line() {
         let text = "command: x\nenvironment:\n  build: {path: .}\n  datastore: d\n  inference_config:\n    \
                     liveness_route: &r {port: 1, path: /}\n    scoring_route: *r\n    readiness_route: *r\n  \
                     auto_delete_setting: {condition: created_greater_than, value: 1d}\n";
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compute_instance_is_a_pool_of_one_node() {
+    fn compute_instance_becomes_a_single_node_pool() {
         let text = "type: computeinstance\nname: c\nidle_time_before_shutdown_minutes: 30\nenable_sso: no\n\
                     ssh_settings: {ssh_key_value: k}\n";
         let Ok(Document::Pool(pool)) = read_str(text, "f", "/") else { panic!("no pool") };
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_in_another_file_has_the_line_of_the_reference() {
+    fn warning_in_an_included_file_points_at_the_referencing_line() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("env.yml"), "image: i\nconda_file: conda.yml\n").unwrap();
         let job = folder.path().join("job.yml");

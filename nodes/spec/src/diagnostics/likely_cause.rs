@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_recognised() {
+    fn script_passed_as_a_job_file_is_detected() {
         let python = "import os\n\ndef main():\n    print(f\"{os.name}: x\", {\"a\": 1})\nmain()\n";
         let error = message("src/train.py", python);
         assert!(
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn special_spaces_are_reported_at_their_line() {
+    fn non_ascii_spaces_are_reported_at_their_line() {
         for (text, place) in [
             ("command:\u{a0}echo\nenvironment: azureml:e\n", "f.yml:1:9: "),
             ("command: echo\ncompute:\u{a0}x\n", "f.yml:2:9: "),

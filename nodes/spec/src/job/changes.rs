@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_in_another_spelling_leaves_the_other_changes_as_typed() {
+    fn coercing_one_change_to_a_number_keeps_other_changes_as_text() {
         let job = serde_json::json!({"command": "echo ${{inputs.python}}", "inputs": {"python": 3}});
         let changes = ["resources.gpus=0.50", "inputs.python=3.10", "tags.commit=6063e25"].map(str::to_owned);
         let job = serde_json::json!(CommandJob::from_json(&job).unwrap().with_changes(&changes).unwrap());

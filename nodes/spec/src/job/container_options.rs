@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_of_docker_that_have_a_meaning_here_are_accepted() {
+    fn supported_docker_arguments_are_accepted() {
         let all = [
             "--ipc=host",
             "--shm-size",
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_shared_memory_is_read_as_docker_reads_it() {
+    fn shm_size_is_parsed_as_in_docker() {
         for (text, expected) in
             [("2g", 2 << 30), ("512M", 512 << 20), ("1.5gb", 3 << 29), ("4096", 4096), ("1GiB", 1 << 30)]
         {

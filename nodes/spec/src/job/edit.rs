@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_edit_that_a_node_could_not_read_is_refused_and_changes_nothing() {
+    fn invalid_job_edit_is_refused_and_leaves_the_job_unchanged() {
         let table = json!({"type": "mltable", "path": "models:/m/1", "mode": "eval_mount"});
         let original = CommandJob::from_json(&json!({"command": "x", "inputs": {"table": table}})).unwrap();
         let mut job = original.clone();

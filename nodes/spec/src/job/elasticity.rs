@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_begins_at_the_instance_count() {
+    fn elastic_range_starts_at_the_instance_count() {
         let job =
             read_job("resources: {max_instance_count: 7}\ntidegate: {instance_step: 3, restart_time: 5s}");
         let range = job.elasticity().unwrap();
@@ -96,14 +96,14 @@ mod tests {
     }
 
     #[test]
-    fn a_maximum_below_the_count_only_gets_a_warning() {
+    fn max_instance_count_below_instance_count_only_warns() {
         let job = read_job("resources: {instance_count: 4, max_instance_count: 2}");
         assert!(job.elasticity().is_none() && find_unsupported(&job).is_empty());
         assert!(ignored(&job)[0].to_string().starts_with("f.yml:2:32: resources.max_instance_count: "));
     }
 
     #[test]
-    fn impossible_ranges_are_refused_at_their_key() {
+    fn invalid_elastic_ranges_are_refused_at_their_key() {
         for (max, other, expected) in [
             (10_001, "", "f.yml:2:13: resources.max_instance_count: a run can have at most"),
             (4, "tidegate: {instance_step: 2}", "f.yml:3:12: tidegate.instance_step: steps of 2"),

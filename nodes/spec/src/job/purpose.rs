@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_purpose_adds_only_a_property_to_the_stored_job() {
+    fn setting_a_purpose_only_adds_a_job_property() {
         let plain = CommandJob::from_json(&json!({"command": "true"})).unwrap();
         assert_eq!(plain.purpose(), Ok(None));
         for (purpose, name) in RunPurpose::ALL.into_iter().zip(["batch", "interactive", "endpoint"]) {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn notebooks_and_placeholders_wait_for_people() {
+    fn jupyter_and_sleep_commands_count_as_interactive() {
         for command in [
             "sleep 8h",
             "pip install x && sleep infinity",
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn installing_a_notebook_server_does_not_make_a_training_interactive() {
+    fn installing_jupyter_does_not_make_a_job_interactive() {
         assert!(!waits_for_people("pip install jupyter notebook && python train.py"));
         assert!(!waits_for_people("apt-get install -y \\\n jupyter-notebook\npython train.py"));
         assert!(waits_for_people("pip install jupyter notebook && jupyter notebook"));

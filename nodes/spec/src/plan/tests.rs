@@ -16,7 +16,7 @@ variations:
 ";
 
 #[test]
-fn a_variation_changes_only_what_it_names() {
+fn variation_overrides_only_the_keys_it_sets() {
     let file = read_plan_str(FILE, "plan.yml").unwrap();
     let (name, more) = &file.variations[0];
     assert_eq!((name.as_str(), more.pools.len(), more.quotas.len()), ("more", 2, 2));
@@ -30,7 +30,7 @@ fn a_variation_changes_only_what_it_names() {
 }
 
 #[test]
-fn errors_found_later_name_the_line_of_the_variation() {
+fn late_validation_errors_point_at_the_variations_line() {
     let file = read_plan_str(FILE, "plan.yml").unwrap();
     let error = file.variations[0].1.error("pools[1].max_instances", "is too many").to_string();
     assert_eq!(error, "plan.yml:11:25: pools[1].max_instances: is too many");
@@ -39,7 +39,7 @@ fn errors_found_later_name_the_line_of_the_variation() {
 }
 
 #[test]
-fn quotas_and_prices_are_merged_however_they_are_spelled() {
+fn quotas_and_prices_merge_across_alternative_spellings() {
     let file = "\
 workload: {trace: jobs.csv}
 pools: [{name: cpu, size: s, max_instances: 8}]
@@ -59,7 +59,7 @@ variations:
 }
 
 #[test]
-fn a_price_with_a_dollar_sign_keeps_that_of_the_other_tier() {
+fn shorthand_price_override_keeps_the_low_priority_price() {
     let prices = "    prices: {s: $3}\nprices: {s: {dedicated: 2, low_priority: 1}}\n";
     let file = read_plan_str(&format!("{FILE}{prices}"), "plan.yml").unwrap();
     let price = &file.variations[0].1.prices[0].1;
@@ -67,7 +67,7 @@ fn a_price_with_a_dollar_sign_keeps_that_of_the_other_tier() {
 }
 
 #[test]
-fn a_variation_with_an_empty_list_of_quotas_has_none() {
+fn variation_with_an_empty_quota_list_clears_the_quotas() {
     let file = read_plan_str(&format!("{FILE}  - {{name: unlimited, quotas: []}}\n"), "plan.yml").unwrap();
     assert_eq!(file.scenario.quotas.len(), 2);
     assert!(file.variations[1].1.quotas.is_empty());

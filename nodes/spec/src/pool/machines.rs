@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_of_machines_says_what_a_node_offers() {
+    fn static_pool_file_declares_its_node_size() {
         let pool =
             read("tidegate: {provider: static, cpus: 8, memory: 32Gi, gpus: 1, setup: make, conda: yes, team: nlp}")
                 .unwrap();
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_without_effect_are_refused_by_key() {
+    fn inapplicable_pool_settings_are_refused_at_their_key() {
         let refused = |text: &str| {
             let errors = read(text).map_or_else(|error| vec![error], |pool| find_unsupported_in_pool(&pool));
             errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn utf_16_is_read() {
+    fn utf_16_files_are_decoded() {
         let text = "name: café\n";
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_of_windows_has_rules() {
+    fn every_windows_time_zone_name_resolves() {
         assert!(windows_zones().count() > 130);
         for (name, _) in windows_zones() {
             let zone = Zone::from_name(name).unwrap_or_else(|| panic!("{name}"));

@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_small_tensor_gets_an_example() {
+    fn example_request_is_generated_only_for_small_tensors() {
         assert_eq!(example_for_shape(&[-1, 2]), Some(json!({"inputs": [[0.0, 0.0]]})));
         for shape in [&[100, 100][..], &[0, 100_000], &[1; 100]] {
             assert_eq!(example_for_shape(shape), None);
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_model_with_several_tensors_gets_no_example() {
+    fn multi_tensor_model_gets_no_example_request() {
         let inputs = ["ids", "mask"].map(|name| json!({"name": name, "tensor-spec": {"shape": [-1, 2]}}));
         let manifest = format!("signature:\n  inputs: '{}'", json!(inputs));
         assert_eq!(example_request(&|name| (name == MANIFEST).then(|| manifest.clone())), None);

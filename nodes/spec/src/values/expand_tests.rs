@@ -102,7 +102,7 @@ fn deprecated_single_braces_are_converted() {
 
 /// A search to the end of the text from each brace would run into the time limit of tests.
 #[test]
-fn long_texts_full_of_braces_are_scanned_once() {
+fn texts_with_many_braces_are_scanned_in_a_single_pass() {
     let unclosed = "{inputs.".repeat(500_000);
     assert_eq!(double_braces(&unclosed).len(), unclosed.len());
     let optional = "${{name}}".repeat(200_000) + "]]";
@@ -112,7 +112,7 @@ fn long_texts_full_of_braces_are_scanned_once() {
 }
 
 #[test]
-fn a_name_with_spaces_in_its_braces_is_filled_in_literal_inputs() {
+fn name_expression_with_spaces_is_expanded_in_literal_inputs() {
     let written = json!({"command": "x", "inputs": {"a": "${{ name }} ${{name}} ${{ names }}"}});
     let filled = "one one ${{ names }}";
     let mut job = crate::CommandJob::from_json(&written).unwrap();
@@ -124,14 +124,14 @@ fn a_name_with_spaces_in_its_braces_is_filled_in_literal_inputs() {
 }
 
 #[test]
-fn the_macros_of_a_schedule_may_have_spaces_in_their_braces() {
+fn schedule_macros_allow_spaces_inside_braces() {
     let run = crate::ScheduledRun { schedule: "nightly", name: "one", trigger_time: "noon" };
     let job = run.job(&json!({"display_name": "${{ name }} at ${{ creation_context.trigger_time }}"}));
     assert_eq!(job["display_name"], "one at noon");
 }
 
 #[test]
-fn expressions_in_the_path_of_an_output_lose_their_spaces() {
+fn output_path_expressions_are_normalized_without_spaces() {
     let path = "azureml://datastores/lab/paths/a b/${{ name }}/${{ output_name }}";
     let job =
         crate::CommandJob::from_json(&json!({"command": "x", "outputs": {"o": {"path": path}}})).unwrap();

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn floats_are_spelled_as_python_does() {
+    fn floats_are_formatted_as_in_python() {
         for (number, text) in [
             (0.1, "0.1"),
             (1.0, "1.0"),
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn json_keeps_the_type() {
+    fn literals_keep_their_type_through_json() {
         for (json, literal) in [
             ("1", Literal::Int(1)),
             ("1.0", Literal::Float(1.0)),

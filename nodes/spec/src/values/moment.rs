@@ -30,7 +30,7 @@ mod tests {
     use super::{parse_moment, parse_start};
 
     #[test]
-    fn a_date_means_the_end_or_the_start_of_that_day() {
+    fn bare_date_parses_to_the_start_or_end_of_the_day() {
         assert_eq!(parse_moment("1970-01-01"), Some(86_400_000_000));
         assert_eq!(parse_start("1970-01-02"), Some(86_400_000_000));
         assert_eq!(parse_start("1970-01-01T00:00:01.5+00:00"), Some(1_500_000));
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_counts_without_seconds_or_offset_too() {
+    fn timestamps_parse_without_seconds_or_utc_offset() {
         for text in ["1970-01-01T01:00:00", "1970-01-01T01:00", "1970-01-01T03:00+02:00"] {
             assert_eq!(parse_start(text), Some(3_600_000_000), "{text}");
             assert_eq!(parse_moment(text), Some(3_600_000_000), "{text}");

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_read_in_every_unit() {
+    fn memory_sizes_parse_in_every_unit() {
         for (text, bytes) in [
             ("4Gi", 4 << 30),
             ("512MiB", 512 << 20),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_amounts_are_refused() {
+    fn invalid_memory_sizes_are_refused() {
         for text in
             ["", "512", "Gi", "-1Gi", "1..5Gi", ".5Gi", "1.Gi", "1e3Mi", "0Gi", "1Zi", "99999999999999Ti"]
         {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_round_trip_as_text() {
+    fn memory_sizes_round_trip_as_text() {
         for bytes in [1, 1023, 1024, 1 << 20, 3 << 29, 1_000_000_000] {
             let size = MemorySize(bytes);
             assert_eq!(size.to_string().parse(), Ok(size));

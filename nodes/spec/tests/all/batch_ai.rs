@@ -12,7 +12,7 @@ fn job(mut properties: Value) -> Value {
 }
 
 #[test]
-fn toolkits_have_their_launch_lines() {
+fn batch_ai_toolkits_translate_to_launch_commands() {
     for (toolkit, settings, line) in [
         (
             "cntk",
@@ -49,7 +49,7 @@ fn toolkits_have_their_launch_lines() {
 }
 
 #[test]
-fn secrets_leave_the_job() {
+fn batch_ai_credentials_are_moved_out_of_the_job_into_secrets() {
     let blobs = json!({"accountName": "a", "containerName": "c", "relativeMountPath": "b", "credentials": {"accountKey": "sesame1"}});
     let registry = json!({"serverUrl": "https://lab.example", "image": "i:1", "credentials": {"username": "u", "password": "sesame2"}});
     let request = job(json!({
@@ -74,7 +74,7 @@ fn secrets_leave_the_job() {
 }
 
 #[test]
-fn what_cannot_work_is_refused_at_its_key() {
+fn unsupported_batch_ai_settings_are_refused_at_their_key() {
     let setup = |task| json!({"properties": {"nodeSetup": {"setupTask": task}}});
     for (file, expected) in [
         (job(json!({})), "properties: a job has exactly one of"),
@@ -95,7 +95,7 @@ fn what_cannot_work_is_refused_at_its_key() {
 }
 
 #[test]
-fn a_retired_size_is_replaced_with_a_warning() {
+fn retired_vm_size_is_replaced_with_a_warning() {
     for (size, now) in [
         ("STANDARD_NC6", "Standard_NC6s_v3"),
         ("Standard_NC24rs_v2", "Standard_NC24s_v3"),
@@ -107,7 +107,7 @@ fn a_retired_size_is_replaced_with_a_warning() {
 }
 
 #[test]
-fn a_file_with_another_value_does_not_replace_the_secret_of_a_waiting_job() {
+fn edited_file_does_not_overwrite_the_secret_of_a_queued_job() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let write = |value: &str| {
         let keys =

@@ -19,7 +19,7 @@ fn build_keys<'a>(start: &'a str, duration: &'a str) -> BookingTimeKeys<'a> {
 }
 
 #[test]
-fn times_are_read_in_the_zone() {
+fn booking_times_are_parsed_in_the_given_time_zone() {
     let (zone, now) = start_in_berlin();
     for (text, utc) in [
         ("friday 09:00", "2027-03-19T08:00"),
@@ -48,7 +48,7 @@ fn times_are_read_in_the_zone() {
 }
 
 #[test]
-fn unusable_times_are_rejected_with_the_reason() {
+fn invalid_booking_times_are_rejected_with_a_reason() {
     let (zone, now) = start_in_berlin();
     let weekly = |keys| BookingTimeKeys { is_weekly: true, ..keys };
     for (keys, reason) in [
@@ -111,7 +111,7 @@ fn a_booking_that_has_started_can_be_extended() {
 }
 
 #[test]
-fn a_file_keeps_times_that_yaml_reads_as_numbers() {
+fn booking_file_preserves_times_that_yaml_parses_as_numbers() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "type: booking\nname: b\nstart: 14:00\nend: 17:00\n").unwrap();
     let keys = serde_json::json!({"start": "14:00", "end": "17:00"});
@@ -119,7 +119,7 @@ fn a_file_keeps_times_that_yaml_reads_as_numbers() {
 }
 
 #[test]
-fn the_formats_of_slurm_give_the_same_earliest_start() {
+fn slurm_begin_formats_resolve_to_the_same_start_time() {
     let read_begin = |value: &str| {
         let script = format!("#!/bin/sh\n#SBATCH --begin={value}\ntrue\n");
         let Document::Command(job) = read_str(&script, "job.sh", ".").unwrap() else {

@@ -13,7 +13,7 @@ fn warned_keys(document: &PipelineDocument) -> Vec<String> {
 }
 
 #[test]
-fn a_value_that_loses_its_text_keeps_its_meaning_and_gets_a_warning() {
+fn yaml_scalar_that_differs_from_its_source_text_gives_a_warning() {
     let warn = |written: &str| {
         let text = format!("command: x\ninputs: {{a: &v {written}}}\nenvironment_variables: {{B: *v}}\n");
         Vec::from_iter(
@@ -37,7 +37,7 @@ fn a_value_that_loses_its_text_keeps_its_meaning_and_gets_a_warning() {
 }
 
 #[test]
-fn a_string_input_keeps_its_text_unless_another_use_has_no_such_type() {
+fn string_input_keeps_its_source_text_unless_also_used_as_a_non_string() {
     let mut document = read_pipeline(
         "inputs: {only: 1.10, shared: 2.10}
 jobs:

@@ -23,7 +23,7 @@ fn refused(text: &str) -> SpecError {
 const HEAD: &str = "command: echo\nenvironment: azureml:sklearn@latest\n";
 
 #[test]
-fn messages_for_invalid_jobs() {
+fn invalid_jobs_give_the_expected_error_messages() {
     let cases = [
         ("unknown key", "enviroment_variables: {A: b}\n"),
         ("unknown key without a similar one", "frobnicate: 1\n"),
@@ -72,7 +72,7 @@ fn messages_for_invalid_jobs() {
 }
 
 #[test]
-fn messages_for_invalid_documents() {
+fn invalid_documents_give_the_expected_error_messages() {
     let cases = [
         ("no command", "environment: azureml:e\ncode: src\n"),
         ("a reference without its prefix", "command: echo\nenvironment: sklearn:1\n"),
@@ -114,7 +114,7 @@ fn errors_name_the_environment_file() {
 }
 
 #[test]
-fn messages_for_unreadable_files() {
+fn unreadable_files_give_the_expected_error_messages() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("job.yml");
     assert!(matches!(read_file(&path).unwrap_err().problem(), SpecProblem::Unreadable { .. }));
@@ -130,7 +130,7 @@ fn messages_for_unreadable_files() {
 }
 
 #[test]
-fn messages_do_not_contain_secrets() {
+fn error_messages_do_not_contain_secrets() {
     let error = refused("type: amlcompute\nname: p\nssh_settings: {admin_password: 7331}\n");
     assert_eq!(error.place().line, Some(3));
     for text in [report(&error), format!("{error:?}")] {

@@ -97,7 +97,7 @@ fn compare_job(row: &ExampleFile, mut wanted: Value, mut got: Value) {
 }
 
 #[test]
-fn command_jobs_give_the_azure_ml_clients_rest_body() {
+fn command_job_rest_body_matches_the_azure_ml_client() {
     let Some(azureml) = shared() else { return };
     let mut compared = 0;
     for row in rows(&azureml).iter().filter(|row| row.kind == "job.command" && row.accepted) {
@@ -113,7 +113,7 @@ fn command_jobs_give_the_azure_ml_clients_rest_body() {
 }
 
 #[test]
-fn sweeps_give_the_azure_ml_clients_rest_body() {
+fn sweep_rest_body_matches_the_azure_ml_client() {
     let Some(azureml) = shared() else { return };
     let rows: Vec<_> = rows(&azureml).into_iter().filter(|row| row.kind == "job.sweep").collect();
     assert!(!rows.is_empty());
@@ -155,7 +155,7 @@ fn assert_round_trip(job: &CommandJob) {
 }
 
 #[test]
-fn pools_give_the_azure_ml_clients_rest_body() {
+fn pool_rest_body_matches_the_azure_ml_client() {
     let Some(azureml) = shared() else { return };
     let mut compared = 0;
     for row in rows(&azureml).iter().filter(|row| row.kind == "compute.amlcompute" && row.accepted) {
@@ -171,7 +171,7 @@ fn pools_give_the_azure_ml_clients_rest_body() {
 }
 
 #[test]
-fn schedules_give_the_azure_ml_clients_rest_body() {
+fn schedule_rest_body_matches_the_azure_ml_client() {
     let Some(azureml) = shared() else { return };
     let mut compared = 0;
     for row in rows(&azureml).iter().filter(|row| row.kind == "schedule" && row.accepted) {
@@ -189,7 +189,7 @@ fn schedules_give_the_azure_ml_clients_rest_body() {
 }
 
 #[test]
-fn automl_for_tables_is_accepted_and_other_tasks_are_refused_by_name() {
+fn tabular_automl_is_accepted_and_other_tasks_are_refused_by_name() {
     let Some(azureml) = shared() else { return };
     let mut rows = rows(&azureml);
     rows.retain(|row| row.kind == "job.automl" && row.accepted);
@@ -220,7 +220,7 @@ fn spark_jobs_components_and_steps_are_accepted() {
 }
 
 #[test]
-fn files_of_other_kinds_are_refused_with_their_kind() {
+fn unsupported_file_kinds_are_named_in_the_error() {
     let Some(azureml) = shared() else { return };
     let mut wrong = Vec::new();
     let is_read = |kind: &str| {

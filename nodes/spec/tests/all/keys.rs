@@ -42,14 +42,14 @@ fn names(map: &Value) -> String {
 }
 
 #[test]
-fn the_stored_form_keeps_its_order_and_has_no_absent_keys() {
+fn stored_job_keeps_key_order_and_omits_unset_keys() {
     assert_eq!(stored(&full_job()), full_job().to_string());
     let empty = json!({"command": "", "tags": {}, "tidegate": {"retries": 0, "after": []}});
     assert_eq!(stored(&empty), r#"{"command":"","environment":"azureml:tidegate-host"}"#);
 }
 
 #[test]
-fn released_keys_and_unknown_ones_count_for_reuse_as_they_did() {
+fn step_reuse_depends_on_the_released_keys_and_on_unknown_keys() {
     let mut job = full_job();
     job["tidegate"]["of_a_later_release"] = json!(1);
     JOB_KEYS.remove_from(&mut job, |key| key.effect != KeyEffect::Result);
@@ -69,7 +69,7 @@ fn released_keys_and_unknown_ones_count_for_reuse_as_they_did() {
 }
 
 #[test]
-fn exactly_the_keys_that_change_nothing_are_left_out_of_the_stored_job() {
+fn stored_job_omits_exactly_the_keys_marked_as_unstored() {
     let mut job = CommandJob::from_json(&full_job()).unwrap();
     job.clear_unstored_keys();
     let mut expected = full_job();

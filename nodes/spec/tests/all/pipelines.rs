@@ -48,7 +48,7 @@ fn compile(text: &str) -> Result<CompiledPipeline, SpecError> {
 }
 
 #[test]
-fn the_case_of_a_mode_does_not_change_how_a_table_is_read() {
+fn mltable_input_mode_is_case_insensitive() {
     let parallel = "type: parallel\ninput_data: ${{inputs.rows}}\ntask: {code: ., entry_script: s.py}\n\
                     inputs: {rows: {type: mltable, path: t, mode: MODE}}\n";
     let automl = "type: automl\ntask: regression\ntarget_column_name: price\n\
@@ -61,7 +61,7 @@ fn the_case_of_a_mode_does_not_change_how_a_table_is_read() {
 }
 
 #[test]
-fn steps_get_their_order_values_and_holes() {
+fn compiled_steps_are_ordered_and_have_their_inputs_bound() {
     let compiled = compile(
         "type: pipeline
 settings: {default_compute: azureml:small, continue_on_step_failure: false}
@@ -106,7 +106,7 @@ jobs:
 }
 
 #[test]
-fn a_stored_plan_has_the_array_of_shards_last_and_reads_back() {
+fn stored_plan_puts_the_shard_array_key_last_and_round_trips() {
     let compiled = compile(
         "type: parallel
 inputs: {files: {type: uri_folder, path: parts}}
@@ -123,7 +123,7 @@ task: {type: run_function, code: parts, entry_script: score.py}
 }
 
 #[test]
-fn steps_inherit_defaults_and_wait_for_those_that_they_name() {
+fn steps_inherit_defaults_and_wait_for_their_dependencies() {
     let compiled = compile(
         "settings:
   default_step: {environment_variables: {A: all, B: all}, limits: {timeout: 9}}
@@ -148,7 +148,7 @@ jobs:
 }
 
 #[test]
-fn each_refusal_has_its_file_its_line_and_the_way_out() {
+fn pipeline_errors_give_the_file_line_and_remedy() {
     let train = |inputs: &str| format!("  b:\n    component: parts/train.yml\n    inputs: {{{inputs}}}");
     let data = "data: {path: d}";
     let many: String = (0..STEP_LIMIT).map(|number| format!("  s{number}: {{command: x}}\n")).collect();
@@ -217,7 +217,7 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
 }
 
 #[test]
-fn an_array_is_refused_as_a_trial_and_as_the_writer_of_one_file() {
+fn array_is_refused_as_a_sweep_trial_or_with_a_single_output_file() {
     let refusal =
         |step: &str| compile(&format!("type: pipeline\njobs:\n  a: {step}\n")).unwrap_err().to_string();
     let error = refusal(
@@ -233,7 +233,7 @@ fn an_array_is_refused_as_a_trial_and_as_the_writer_of_one_file() {
 }
 
 #[test]
-fn a_registered_component_that_names_itself_is_refused() {
+fn self_referencing_registered_component_is_refused() {
     let step = json!({"component": "azureml:itself"});
     let jobs: serde_json::Map<String, Value> = (0..50).map(|at| (format!("s{at}"), step.clone())).collect();
     let pipeline = json!({"jobs": jobs});
@@ -250,7 +250,7 @@ fn parallel(keys: &str) -> String {
 }
 
 #[test]
-fn the_faults_of_a_parallel_step_have_their_lines() {
+fn parallel_step_errors_have_line_numbers() {
     for (step, place, expected) in [
         ("  b: {type: parallel}".to_owned(), "p.yml:4", "task"),
         (parallel("mini_batch_size: 5 cows"), "p.yml:6", "a number of files such as 10"),
@@ -280,7 +280,7 @@ fn a_value_outside_an_enum_is_a_warning() {
 }
 
 #[test]
-fn a_deployment_of_an_earlier_job_is_refused_by_name() {
+fn batch_deployment_of_an_existing_job_is_refused_as_unsupported() {
     let keys = json!({"type": "pipeline", "job_definition": "azureml:earlier"});
     assert!(tidegate_spec::BatchDeploymentFile::from_json(&keys).unwrap_err().is_unsupported());
 }

@@ -52,17 +52,17 @@ fn line() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+    fn reader_does_not_panic_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         fuzz_read(&bytes);
     }
 
     #[test]
-    fn any_text_is_read_or_refused(text in "\\PC{0,200}") {
+    fn reader_does_not_panic_on_arbitrary_text(text in "\\PC{0,200}") {
         fuzz_read(text.as_bytes());
     }
 
     #[test]
-    fn anything_like_a_job_is_read_or_refused(lines in prop::collection::vec(line(), 0..12)) {
+    fn reader_does_not_panic_on_job_like_documents(lines in prop::collection::vec(line(), 0..12)) {
         fuzz_read(lines.concat().as_bytes());
     }
 

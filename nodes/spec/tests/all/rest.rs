@@ -12,7 +12,7 @@ fn job(part: &str) -> Value {
 }
 
 #[test]
-fn literals_are_text_in_pythons_spelling() {
+fn rest_body_formats_literals_as_python_strings() {
     for (written, text) in [
         ("1", "1"),
         ("1.0", "1.0"),
@@ -39,7 +39,7 @@ fn literals_are_text_in_pythons_spelling() {
 }
 
 #[test]
-fn rest_bodies_of_data_and_resources() {
+fn rest_body_includes_data_and_resources() {
     check_rest_bodies([
         ("inputs: {a: {path: d}}", "inputs", json!({"a": {"uri": "d", "jobInputType": "uri_folder"}})),
         (
@@ -97,7 +97,7 @@ fn rest_bodies_of_data_and_resources() {
 }
 
 #[test]
-fn rest_bodies_of_other_job_settings() {
+fn rest_body_includes_other_job_settings() {
     check_rest_bodies([
         ("distribution: {type: PyTorch}", "distribution", json!({"distributionType": "PyTorch"})),
         (
@@ -197,7 +197,7 @@ fn an_inline_environment_is_named_by_its_content() {
 }
 
 #[test]
-fn a_pool_has_azure_mls_defaults() {
+fn pool_rest_body_has_azure_ml_defaults() {
     let pool = |part: &str| body(&format!("name: p\ntype: AmlCompute\n{part}\n"));
     let vms = |part: &str| pool(part)["properties"]["properties"].take();
     assert_eq!(vms("")["vmSize"], "STANDARD_DS3_V2");

@@ -21,7 +21,7 @@ fn keys(kind: RestKind, properties: Value) -> Value {
 }
 
 #[test]
-fn a_sweep_step_keeps_its_settings_and_an_argument_that_is_none() {
+fn rest_sweep_step_keeps_its_settings_and_null_pipeline_input() {
     let step = json!({
         "type": "sweep", "trial": {"componentId": "fit:1"}, "early_termination": {"policy_type": "MedianStopping"},
         "inputs": {"aB": {"value": "${{parent.inputs.none}}", "job_input_type": "literal"}}, "queue_settings": {"priority": 3},
@@ -35,7 +35,7 @@ fn a_sweep_step_keeps_its_settings_and_an_argument_that_is_none() {
 }
 
 #[test]
-fn choices_may_hold_distributions() {
+fn sweep_choices_may_contain_nested_distributions() {
     let space = json!({"a": ["choice", [[{"b": ["qnormal", [0, 1, 2]]}, "uniform"]]]});
     let read = keys(RestKind::Job, json!({"jobType": "Sweep", "searchSpace": space}));
     let values = json!([{"b": {"type": "qnormal", "mu": 0, "sigma": 1, "q": 2}}, "uniform"]);
@@ -54,7 +54,7 @@ fn deployments_keep_their_times_and_models() {
 }
 
 #[test]
-fn a_field_without_a_counterpart_is_named() {
+fn unsupported_rest_field_is_reported_by_name() {
     let read = |job: Value| read_rest(RestKind::Job, &json!({"properties": job}), &mut |_| None);
     let error = read(json!({"jobType": "Command", "resources": {"fpgas": 1}})).unwrap_err();
     assert_eq!(error.place().key.as_deref(), Some("properties.resources.fpgas"));
@@ -64,7 +64,7 @@ fn a_field_without_a_counterpart_is_named() {
 }
 
 #[test]
-fn an_answer_has_no_credential() {
+fn rest_response_omits_datastore_credentials() {
     let store = json!({"type": "azure_blob", "credentials": {"account_key": "hunter2"}});
     let response = write_rest(RestKind::Datastore, &store, WORKSPACE);
     assert_eq!(response["properties"]["credentials"], json!({"credentialsType": "AccountKey"}));

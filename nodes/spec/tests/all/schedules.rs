@@ -18,7 +18,7 @@ fn every(interval: u32, frequency: &str, start: &str, pattern: Value) -> Value {
 }
 
 #[test]
-fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
+fn triggers_fire_at_documented_times_across_dst_changes() {
     let spring = "2027-03-27T23:45:00Z";
     let autumn = "2027-10-30T23:45:00Z";
     let berlin = "W. Europe Standard Time";
@@ -85,7 +85,7 @@ fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
 }
 
 #[test]
-fn only_the_last_time_of_an_outage_gets_a_run_and_none_from_before_a_change() {
+fn schedule_catches_up_only_the_last_time_missed_since_its_change() {
     let trigger = Trigger::from_json(&every(1, "hour", "2020-01-01", json!({}))).unwrap();
     let since = at("2027-05-01T10:20:00Z");
     let decide =
@@ -101,7 +101,7 @@ fn only_the_last_time_of_an_outage_gets_a_run_and_none_from_before_a_change() {
 }
 
 #[test]
-fn a_file_overrides_its_job_and_its_faults_have_their_lines() {
+fn schedule_file_overrides_its_job_and_reports_error_lines() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("job.yml"), "command: x\ninputs: {a: 1, b: 2}\n").unwrap();
     let read = |expression: &str, rest: &str| {

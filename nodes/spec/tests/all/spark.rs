@@ -14,7 +14,7 @@ fn job(keys: &str) -> Result<Value, SpecError> {
 }
 
 #[test]
-fn a_job_becomes_spark_submit_on_a_gang_of_the_size_of_its_executors() {
+fn spark_job_becomes_spark_submit_on_a_gang_sized_for_its_executors() {
     let keys = "entry: {class_name: a.Main}\njars: [it's.jar, b.jar]\narchives: ['c.zip#c']\n\
         args: \"--in ${{inputs.x}}\\n--fast\"\ninputs: {x: {path: ./x, mode: direct}}\n\
         conf: {spark.executor.instances: 3, spark.executor.cores: 2, spark.executor.memory: 5g, spark.key: '${{secrets.k}}'}\n";
@@ -34,7 +34,7 @@ fn a_job_becomes_spark_submit_on_a_gang_of_the_size_of_its_executors() {
 }
 
 #[test]
-fn mistakes_are_refused_at_their_line() {
+fn invalid_spark_jobs_are_refused_at_their_line() {
     for (line, expected) in [
         ("conf: {spark.executor.memory: 1.5g}", "such as 1500m"),
         ("conf: {spark.executor.instances: 0}", "from 1"),
@@ -54,14 +54,14 @@ fn mistakes_are_refused_at_their_line() {
 }
 
 #[test]
-fn a_file_that_the_code_lacks_is_refused() {
+fn spark_file_missing_from_the_code_folder_is_refused() {
     let text = "{type: spark, code: src, entry: {file: lib.rs}, archives: ['job.rs#a', no.zip]}";
     let message = read_str(text, "j.yml", env!("CARGO_MANIFEST_DIR")).unwrap_err().to_string();
     assert!(message.contains("archives[1]: there is no `no.zip`"), "{message}");
 }
 
 #[test]
-fn a_step_overrides_the_settings_of_its_component_one_by_one() {
+fn spark_step_overrides_component_settings_key_by_key() {
     let text = "jobs:
   a:
     conf: {spark.executor.instances: '${{inputs.n}}'}

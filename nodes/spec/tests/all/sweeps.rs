@@ -29,7 +29,7 @@ fn points(sampling: &str, x: &str, trials: u32, loss: fn(&Value) -> Option<f64>)
 }
 
 #[test]
-fn each_distribution_has_its_quartiles() {
+fn sampled_distributions_have_the_expected_quartiles() {
     for (x, quartiles) in [
         ("{type: uniform, min_value: -1, max_value: 3}", [0.0, 2.0]),
         ("{type: loguniform, min_value: -1, max_value: 3}", [1.0, 7.389]),
@@ -63,7 +63,7 @@ fn each_distribution_has_its_quartiles() {
 }
 
 #[test]
-fn each_sampler_gives_each_point_of_a_finite_space_once() {
+fn samplers_visit_each_point_of_a_finite_space_once() {
     let x = "{type: choice, values: [a, [1], {n: {type: randint, upper: 9}}, {r: {type: quniform, min_value: 0.1, max_value: 0.3, q: 0.1}}]}";
     let grid = points("grid", x, 99, |_| None);
     assert_eq!(json!([&grid[..3], &grid[12..]]), json!([["a", [1], {"n": 0}], [{"r": 0.2}, {"r": 0.3}]]));
@@ -74,7 +74,7 @@ fn each_sampler_gives_each_point_of_a_finite_space_once() {
 }
 
 #[test]
-fn a_seed_decides_the_points_and_the_bayesian_sampler_learns() {
+fn seeded_sampling_is_deterministic_and_bayesian_sampling_converges() {
     let x = "{type: uniform, min_value: 0, max_value: 1}";
     let seeded = |seed: u32, trials| points(&format!("{{type: random, seed: {seed}}}"), x, trials, |_| None);
     assert!(seeded(1, 9)[..4] == seeded(1, 4) && seeded(1, 4) != seeded(2, 4));
@@ -85,7 +85,7 @@ fn a_seed_decides_the_points_and_the_bayesian_sampler_learns() {
 }
 
 #[test]
-fn a_mistake_has_its_line_and_says_what_to_do() {
+fn sweep_errors_give_the_line_and_a_remedy() {
     let one = "search_space: {x: {values: [1]}}";
     let real = "search_space: {x: {type: uniform, min_value: 0, max_value: 1}}";
     for (keys, line, expected) in [

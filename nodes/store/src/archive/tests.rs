@@ -117,7 +117,7 @@ fn a_zip_file_gives_the_same_folder() {
 }
 
 #[test]
-fn nothing_outside_of_the_folder_can_be_named() {
+fn archive_entries_outside_the_folder_are_refused() {
     let refused = |entries: &[TarEntry<'_>], reason: &str| {
         let error = read(&build_tar(entries)).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
@@ -134,7 +134,7 @@ fn nothing_outside_of_the_folder_can_be_named() {
 }
 
 #[test]
-fn other_and_incomplete_files_are_refused() {
+fn unknown_formats_and_truncated_archives_are_refused() {
     assert!(matches!(read(b""), Err(ArchiveError::Unknown(_))));
     assert!(matches!(read(&[b'x'; 2000]), Err(ArchiveError::Unknown(_))));
     let tar = build_tar(&[file("a", &[1; 2000])]);
@@ -146,7 +146,7 @@ fn other_and_incomplete_files_are_refused() {
 }
 
 #[test]
-fn a_tar_file_that_is_cut_never_gives_another_folder() {
+fn a_truncated_tar_file_never_yields_a_different_folder() {
     let tar = sample();
     let whole = read(&sample()).unwrap();
     for at in 0..tar.len() {
@@ -155,7 +155,7 @@ fn a_tar_file_that_is_cut_never_gives_another_folder() {
 }
 
 #[test]
-fn a_damaged_tar_gz_file_never_gives_another_folder() {
+fn a_corrupt_tar_gz_file_never_yields_a_different_folder() {
     let tar = sample();
     let whole = read(&sample()).unwrap();
     let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
@@ -173,14 +173,14 @@ fn a_damaged_tar_gz_file_never_gives_another_folder() {
 }
 
 #[test]
-fn refusals_of_other_formats_are_readable() {
+fn errors_for_unsupported_formats_are_readable() {
     let sparse = [(EntryType::XHeader, "x", "", 0o644, &b"22 GNU.sparse.major=1\n"[..]), file("a", b"map")];
     assert!(read(&build_tar(&sparse)).unwrap_err().to_string().contains("--format=gnu"));
     assert!(read(&[0xfd; 2000]).unwrap_err().to_string().is_ascii());
 }
 
 #[test]
-fn a_zip_file_with_a_password_or_bzip2_is_not_called_damaged() {
+fn an_encrypted_or_bzip2_zip_file_is_not_reported_as_damaged() {
     let mut zip = zip::ZipWriter::new(Cursor::new(Vec::new()));
     zip.start_file("a", zip::write::SimpleFileOptions::default()).unwrap();
     let zip = zip.finish().unwrap().into_inner();
@@ -193,7 +193,7 @@ fn a_zip_file_with_a_password_or_bzip2_is_not_called_damaged() {
 }
 
 #[test]
-fn size_limits_hold_for_compressed_files_and_headers() {
+fn size_limits_apply_to_compressed_files_and_headers() {
     let zeros = vec![0; 2 << 20];
     for large in [
         build_tar(&[file("a", &[1; LIMIT as usize]), file("b", b"1")]),

@@ -249,7 +249,7 @@ fn old_blobs(store: &BlobStore) -> [Digest; 2] {
 }
 
 #[test]
-fn storing_or_holding_a_blob_updates_its_time() {
+fn storing_or_holding_a_blob_updates_its_timestamp() {
     let folder = TempDir::new().unwrap();
     let store = open(&folder);
     let hour = Duration::from_secs(3600);
@@ -303,7 +303,7 @@ fn digests_after_lists_every_blob_once_in_order() {
 }
 
 #[test]
-fn a_sweep_removes_all_other_blobs() {
+fn a_sweep_removes_all_unreferenced_blobs() {
     let folder = TempDir::new().unwrap();
     let store = open(&folder);
     let small = store.put_many((0..2500_u32).map(|i| i.to_le_bytes().to_vec()).collect()).unwrap();
@@ -366,7 +366,7 @@ fn a_newer_format_is_refused() {
 }
 
 #[test]
-fn a_store_is_open_once_and_private_to_its_user() {
+fn a_store_is_locked_while_open_and_private_to_its_user() {
     let folder = TempDir::new().unwrap();
     let store = open(&folder);
     let again = BlobStore::open(store.folder(), StoreOptions::default());
@@ -382,7 +382,7 @@ fn a_store_is_open_once_and_private_to_its_user() {
 }
 
 #[test]
-fn writes_leave_keep_free_bytes() {
+fn writes_leave_the_configured_free_space() {
     let folder = TempDir::new().unwrap();
     let options = StoreOptions { keep_free: 1 << 60, ..StoreOptions::default() };
     let store = BlobStore::open(folder.path().join("store"), options).unwrap();

@@ -33,7 +33,7 @@ fn overwrite(path: &Path) {
 }
 
 #[test]
-fn a_broken_transfer_continues_also_after_a_restart() {
+fn an_interrupted_transfer_resumes_even_after_a_restart() {
     let temp = TempDir::new().unwrap();
     let (bytes, part) = content();
     let store = open(&temp, "store");
@@ -50,7 +50,7 @@ fn a_broken_transfer_continues_also_after_a_restart() {
 }
 
 #[test]
-fn a_transfer_overtakes_one_that_hangs_and_both_succeed() {
+fn a_second_transfer_overtakes_a_stalled_one_and_both_succeed() {
     let temp = TempDir::new().unwrap();
     let (bytes, part) = content();
     let store = open(&temp, "store");
@@ -65,7 +65,7 @@ fn a_transfer_overtakes_one_that_hangs_and_both_succeed() {
 }
 
 #[test]
-fn wrong_and_abandoned_parts_are_dropped() {
+fn invalid_and_abandoned_partial_blobs_are_dropped() {
     let temp = TempDir::new().unwrap();
     let (bytes, part) = content();
     let store = open(&temp, "store");
@@ -84,7 +84,7 @@ fn wrong_and_abandoned_parts_are_dropped() {
 }
 
 #[test]
-fn shrinking_drops_a_part_unless_it_is_arriving() {
+fn shrinking_drops_a_partial_blob_unless_its_transfer_is_active() {
     let temp = TempDir::new().unwrap();
     let (bytes, part) = content();
     let cache = open(&temp, "cache");
@@ -99,7 +99,7 @@ fn shrinking_drops_a_part_unless_it_is_arriving() {
 }
 
 #[test]
-fn a_file_is_linked_only_if_nothing_can_change_it() {
+fn a_file_is_hard_linked_only_if_nothing_can_change_it() {
     let temp = TempDir::new().unwrap();
     let (bytes, part) = content();
     let store = open(&temp, "store");
@@ -128,7 +128,7 @@ fn a_file_is_linked_only_if_nothing_can_change_it() {
 }
 
 #[test]
-fn a_write_to_an_input_reaches_neither_the_store_nor_the_next_run() {
+fn writing_to_an_input_affects_neither_the_store_nor_the_next_run() {
     let temp = TempDir::new().unwrap();
     let store = open(&temp, "store");
     let cache = open(&temp, "cache");

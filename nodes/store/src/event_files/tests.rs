@@ -23,7 +23,7 @@ fn a_file_that_grows_byte_by_byte_gives_each_record_once() {
 }
 
 #[test]
-fn each_damaged_byte_is_noticed() {
+fn corruption_of_any_byte_is_detected() {
     for at in 0..REAL.len() {
         let mut bytes = REAL.to_vec();
         bytes[at] ^= 0x40;

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_attempt_gets_the_longest_log_and_no_result() {
+    fn a_late_report_gives_a_lost_attempt_the_longest_log_but_no_result() {
         let mut attempt = AttemptRow {
             fence: Fence(1),
             index: 1,

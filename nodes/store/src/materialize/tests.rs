@@ -85,7 +85,7 @@ fn mode_of_a_new_file(folder: &Path) -> u32 {
 }
 
 #[test]
-fn nothing_is_written_through_a_link() {
+fn nothing_is_written_through_a_symlink() {
     let MaterializeFixture { store, dest, _folder } = fixture();
     let outside = TempDir::new().unwrap();
     let tree = FolderTree::new(vec![entry("a", TreeKind::Dir), file(&store, "a/file", b"x", false)]).unwrap();

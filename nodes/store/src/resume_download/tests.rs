@@ -43,7 +43,7 @@ fn tree_of(content: &[u8]) -> FolderTree {
 }
 
 #[test]
-fn an_interrupted_download_is_resumed_and_has_no_final_name_before() {
+fn an_interrupted_download_resumes_and_gets_its_final_name_only_when_complete() {
     let temp = TempDir::new().unwrap();
     let dest = temp.path().join("new");
     let content: Vec<u8> = (0..300_000_u32).map(|at| (at % 251) as u8).collect();

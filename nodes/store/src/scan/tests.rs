@@ -53,7 +53,7 @@ fn files_folders_and_links_are_read() {
 }
 
 #[test]
-fn the_digest_depends_on_content_alone() {
+fn the_tree_digest_depends_only_on_content() {
     let make = || {
         let folder = TempDir::new().unwrap();
         for i in 0..50 {
@@ -136,7 +136,7 @@ fn the_error_for_a_large_folder_lists_its_largest_files() {
 }
 
 #[test]
-fn links_that_leave_an_output_folder_are_left_out() {
+fn symlinks_that_leave_an_output_folder_are_omitted() {
     let folder = TempDir::new().unwrap();
     write(&folder, "a/file", "x");
     symlink("../../outside", folder.path().join("a/out")).unwrap();
@@ -152,7 +152,7 @@ fn links_that_leave_an_output_folder_are_left_out() {
 }
 
 #[test]
-fn links_that_leave_a_submitted_folder_are_replaced_with_their_targets() {
+fn symlinks_that_leave_a_submitted_folder_are_replaced_with_their_targets() {
     let folder = TempDir::new().unwrap();
     let elsewhere = TempDir::new().unwrap();
     let store = TempDir::new().unwrap();
@@ -361,7 +361,7 @@ fn a_comment_in_an_ignore_file_need_not_be_utf8() {
 }
 
 #[test]
-fn a_linked_download_is_kept_if_the_command_names_it() {
+fn a_symlinked_download_is_included_only_if_the_command_uses_it() {
     let folder = TempDir::new().unwrap();
     let download = TempDir::new().unwrap();
     write(&download, "model.pt", "weights");

@@ -82,7 +82,7 @@ fn entries_must_be_sorted_unique_and_in_folders() {
 }
 
 #[test]
-fn links_that_leave_the_tree_are_refused() {
+fn symlinks_that_leave_the_tree_are_refused() {
     let base = [dir("p"), dir("p/q"), file("p/q/f", 1)];
     for (links, culprit) in [
         (vec![link("l", "/etc/passwd")], "l"),
@@ -123,7 +123,7 @@ fn links_inside_the_tree_are_allowed() {
 }
 
 #[test]
-fn links_that_take_too_long_to_follow_are_refused() {
+fn symlinks_that_are_too_expensive_to_resolve_are_refused() {
     let target = vec!["n".repeat(200); 20].join("/");
     let links = |count: usize| (0..count).map(|i| link(&format!("{i:05}"), &target)).collect();
     FolderTree::new(links(100)).unwrap();
@@ -166,7 +166,7 @@ proptest! {
 }
 
 #[test]
-fn a_file_is_found_by_its_whole_name() {
+fn lookup_matches_only_the_full_file_name() {
     let tree = FolderTree::new(vec![file("oldMLmodel", 1), dir("model"), file("model/MLmodel", 1)]).unwrap();
     assert_eq!(tree.directory_with("MLmodel"), Some("model/"));
     assert_eq!(tree.directory_with("oldMLmodel"), Some(""));

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_and_a_directory_of_one_name_are_both_kept() {
+    fn a_file_and_a_directory_with_the_same_name_are_both_kept() {
         assert_eq!(
             build_union(&["a=0 b b/x=0", "a a.txt=1 a/d a/d/x=1 b=1"]),
             tree("a=0 a.instance-1 a.instance-1/d a.instance-1/d/x=1 a.txt=1 b b/x=0 b.instance-1=1")
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_displaced_file_gets_a_free_name_that_is_not_too_long() {
+    fn a_conflicting_file_gets_an_unused_name_within_the_length_limit() {
         assert_eq!(
             build_union(&["a=0", "a=1", "a.instance-1=2"]),
             tree("a=0 a.instance-1=2 a.instance-1.2=1")

@@ -104,7 +104,7 @@ fn logs_do_not_displace_the_previous_checkpoint() {
 }
 
 #[test]
-fn half_a_step_is_not_used_even_if_the_program_has_deleted_the_whole_one() {
+fn an_incomplete_step_is_skipped_even_if_the_program_deleted_the_complete_one() {
     let whole = "step-9/a@10 step-9/trainer_state.json@11";
     let beside = format!("{whole} step-10/a@20");
     for half in [&[beside.as_str()][..], &["step-9/trainer_state.json@11", "", "step-10/a@20"]] {
@@ -134,7 +134,7 @@ fn steps_that_always_look_incomplete_are_used() {
 }
 
 #[test]
-fn a_declaration_overrides_the_guesses() {
+fn a_declared_checkpoint_overrides_the_heuristics() {
     let records = first(&[&["config@1", "declared:config@1 step-1/a.distcp@10", "b:b@20 config@1"]]);
     assert_eq!(found(&records, 0)[0], "config@1 step-1/a.distcp@10");
 }
@@ -146,7 +146,7 @@ fn the_last_snapshot_without_a_save_in_progress_is_always_kept() {
 }
 
 #[test]
-fn neither_a_database_nor_the_parts_of_a_save_displace_the_previous_checkpoint() {
+fn database_writes_and_partial_saves_do_not_displace_the_previous_checkpoint() {
     let records = first(&[&["a@10 x.db@11", "a@20 x.db@21", "a@20 x.db@22", "a@20 x.db@23"]]);
     assert_eq!(found(&records, 0), ["a@20 x.db@23", "a@10 x.db@11"]);
     let records = first(&[&["1000/a@10", "2000/a@20", "2000/a@20 2000/b@21"]]);
@@ -154,7 +154,7 @@ fn neither_a_database_nor_the_parts_of_a_save_displace_the_previous_checkpoint()
 }
 
 #[test]
-fn a_run_goes_back_once_and_returns_if_that_does_not_help() {
+fn a_failed_resume_falls_back_once_and_then_returns_to_the_latest_checkpoint() {
     let can_go_back = |records: &Records| attempt(records, &[&[FAILS]])[&0].can_go_back();
     let saved = first(&[&["a@10", "a@20"]]);
     assert!(can_go_back(&saved) && !can_go_back(&first(&[&["a@10", "settled:a@20"]])));
@@ -170,7 +170,7 @@ fn a_run_goes_back_once_and_returns_if_that_does_not_help() {
 }
 
 #[test]
-fn all_instances_go_back_together_unless_one_has_saved() {
+fn all_instances_fall_back_together_unless_one_has_saved() {
     let saved = first(&[&["state@10", "state@20"], &["state@11", "state@21"]]);
     let failed = attempt(&saved, &[&[FAILS], &[]]);
     assert_eq!([found(&failed, 0), found(&failed, 1)], [["state@10"], ["state@11"]]);
@@ -180,13 +180,13 @@ fn all_instances_go_back_together_unless_one_has_saved() {
 }
 
 #[test]
-fn a_file_that_only_one_step_has_costs_no_later_steps() {
+fn an_extra_file_in_one_step_does_not_make_later_steps_incomplete() {
     let records = first(&[&["step-1/a@10 step-1/extra@11", "step-2/a@20", "step-3/a@30"]]);
     assert_eq!(found(&records, 0)[0], "step-3/a@30");
 }
 
 #[test]
-fn instances_get_the_step_that_all_have_stored() {
+fn instances_resume_from_the_step_that_all_have_stored() {
     let model: &[&str] = &["step-1/model@10", "step-2/model@20", "step-3/model@30"];
     let behind = first(&[model, &["step-1/rng@11 step-2/rng@21"]]);
     let ahead = first(&[&model[..2], &["step-1/rng@11 step-2/rng@21 step-3/rng@29"]]);
@@ -197,7 +197,7 @@ fn instances_get_the_step_that_all_have_stored() {
 }
 
 #[test]
-fn shards_that_are_overwritten_come_from_one_save() {
+fn overwritten_shards_are_all_taken_from_the_same_save() {
     let records = first(&[&["shard0@10", "shard0@20", "shard0@30"], &["shard1@11", "shard1@21"]]);
     assert_eq!(found(&records, 1), ["shard0@20 shard1@21", "shard0@10 shard1@11"]);
     let again = attempt(&records, &[&["shard0@50 shard1@21"], &[]]);
@@ -205,7 +205,7 @@ fn shards_that_are_overwritten_come_from_one_save() {
 }
 
 #[test]
-fn inherited_copies_neither_win_nor_come_back() {
+fn inherited_files_neither_override_newer_ones_nor_undo_deletions() {
     let records = first(&[&["best-1@10 last@11"], &[]]);
     let again = attempt(&records, &[&["best-2@20 last@21"], &["best-1@10 last@11 one.log@22"]]);
     assert_eq!(found(&again, 1)[0], "best-2@20 last@21 one.log@22");
@@ -219,7 +219,7 @@ fn an_instance_keeps_its_own_version_of_a_path_and_its_own_outputs() {
 }
 
 #[test]
-fn a_record_cannot_name_content_that_its_tree_lacks() {
+fn a_checkpoint_record_cannot_reference_content_missing_from_its_tree() {
     let (tree, blobs) = first(&[&["secret@1"]])[&0].encode(0).unwrap();
     let rest = tree.entries().iter().filter(|entry| entry.path != "secret").cloned().collect();
     let decoded = CheckpointRecord::decode(&FolderTree::new(rest).unwrap(), Some(&blobs[0]), OTHER_RUN);
@@ -234,7 +234,7 @@ fn save_with_three() -> Records {
 }
 
 #[test]
-fn a_smaller_run_keeps_the_contents_of_departed_ranks_until_it_deletes_them() {
+fn a_shrunk_run_keeps_the_files_of_departed_ranks_until_it_deletes_them() {
     let of_departed = Digest::of(b"step-1/a2@10");
     let is_kept = |records: &Records| records[&0].encode(0).unwrap().0.contents().contains(&of_departed);
     let both = format!("{STEP_OF_THREE} step-2/a0@20");
@@ -247,7 +247,7 @@ fn a_smaller_run_keeps_the_contents_of_departed_ranks_until_it_deletes_them() {
 }
 
 #[test]
-fn a_step_needs_the_ranks_of_its_own_size() {
+fn a_step_is_complete_only_with_all_ranks_that_the_run_had_at_the_time() {
     let with_second = |rank: u32| format!("{STEP_OF_THREE} step-2/a{rank}@20");
     let [zero, one, two] = [0, 1, 2].map(with_second);
     let shrunk = resize(&save_with_three(), &[&[&zero], &[&one]]);
@@ -264,7 +264,7 @@ fn a_run_in_which_only_the_first_rank_saves_can_grow() {
 }
 
 #[test]
-fn overwritten_shards_follow_the_size() {
+fn overwritten_shards_stay_consistent_when_the_run_is_resized() {
     let old = "c/.metadata@10 c/0.distcp@10 c/1.distcp@10 c/2.distcp@10";
     let three =
         resize(&Records::new(), &[&["c/.metadata@10 c/0.distcp@10"], &["c/1.distcp@10"], &["c/2.distcp@10"]]);
@@ -280,7 +280,7 @@ fn overwritten_shards_follow_the_size() {
 }
 
 #[test]
-fn any_rank_replaces_a_file_of_another_size() {
+fn after_a_resize_any_rank_can_replace_an_inherited_file() {
     let three = resize(&Records::new(), &[&["a@10"], &["b@10"], &["c@10"]]);
     let two = resize(&three, &[&["a@10 b@20 c@10"], &["a@10 b@10 c@20"]]);
     for rank in 0..3 {

@@ -78,7 +78,7 @@ fn find_offset(file: &Path, text: &str) -> u64 {
 }
 
 #[test]
-fn a_flipped_bit_in_any_page_is_found_and_gives_no_wrong_value() {
+fn a_flipped_bit_in_any_page_is_detected_and_never_returns_wrong_data() {
     let (temp, events) = (TempDir::new().unwrap(), make_events(40));
     let file = DamageFixture::fill(temp.path(), &events).file;
     let intact = fs::read(&file).unwrap();
@@ -99,7 +99,7 @@ fn a_flipped_bit_in_any_page_is_found_and_gives_no_wrong_value() {
 }
 
 #[test]
-fn another_program_may_read_the_file_and_move_its_write_ahead_log() {
+fn another_program_may_read_the_database_and_checkpoint_its_wal() {
     let (temp, events) = (TempDir::new().unwrap(), make_events(40));
     let running = DamageFixture::fill(temp.path(), &events);
     // Copy the database and its write-ahead log while they are open, which is what a crash would leave.
@@ -131,7 +131,7 @@ fn a_copy_for_a_backup_has_checksums_too() {
 }
 
 #[test]
-fn a_damaged_file_is_kept_and_its_replacement_is_filled_by_a_copy() {
+fn a_damaged_database_is_set_aside_and_its_replacement_is_filled_by_a_copy() {
     let (temp, other, events) = (TempDir::new().unwrap(), TempDir::new().unwrap(), make_events(40));
     let source = DamageFixture::fill(other.path(), &events);
     let file = DamageFixture::fill(temp.path(), &events).file;
@@ -176,7 +176,7 @@ fn only_old_entries_of_the_audit_log_are_pruned() {
 }
 
 #[test]
-fn making_space_for_a_download_keeps_its_own_part() {
+fn freeing_space_for_a_download_keeps_its_own_partial_blob() {
     let temp = TempDir::new().unwrap();
     let cache = DamageFixture::open(temp.path()).unwrap().blobs;
     let parts = [1, 2].map(|byte| BlobPart::of(tidegate_store::Digest::of(&[byte]), 1 << 20));

@@ -12,7 +12,7 @@ fn write(folder: &Path, path: &str, text: &str) {
 }
 
 #[test]
-fn exclude_files_are_read_directly_with_a_warning() {
+fn git_exclude_files_are_read_directly_with_a_warning_if_git_fails() {
     let temp = tempfile::tempdir().unwrap();
     // These repositories have no `HEAD`, so the `git` command rejects them.
     write(temp.path(), "main/.git/info/exclude", "private.csv\n*.tmp\n");

@@ -22,7 +22,7 @@ fn read_with(from: &str, to: &str) -> Result<ReadFile, String> {
 }
 
 #[test]
-fn wrong_files_are_refused_with_the_line_and_a_remedy() {
+fn invalid_scenario_files_are_refused_with_the_line_and_a_remedy() {
     let pool = "max_instances: 8";
     let trace = "trace: jobs.csv";
     for (from, to, line, remedy) in [
@@ -79,7 +79,7 @@ fn wrong_files_are_refused_with_the_line_and_a_remedy() {
 }
 
 #[test]
-fn a_variation_keeps_what_it_does_not_name() {
+fn variation_inherits_the_keys_it_does_not_set() {
     let more = "max_instances: 8\nvariations:\n  - {name: more, pools: [{name: cpu, max_instances: 12}]}";
     let read = read_with("max_instances: 8", more).unwrap_or_else(|error| panic!("{error}"));
     let [today, more] = read.cases.as_slice() else { panic!("two cases") };
@@ -89,7 +89,7 @@ fn a_variation_keeps_what_it_does_not_name() {
 }
 
 #[test]
-fn a_range_is_read_and_a_wrong_one_is_refused_with_a_remedy() {
+fn valid_range_parses_and_invalid_range_is_refused_with_a_remedy() {
     let read =
         |keys: &str| read_with("max_instances: 8", &format!("max_instances: 8\nelastic: [{{{keys}}}]"));
     let cases = read("instances: 1, max_instances: 7, instance_step: 3, restart_time: 30s").unwrap().cases;
@@ -109,7 +109,7 @@ fn a_range_is_read_and_a_wrong_one_is_refused_with_a_remedy() {
 }
 
 #[test]
-fn columns_are_a_map_a_list_or_a_text() {
+fn trace_columns_accept_a_map_list_or_string() {
     for columns in ["{duration: 'duration:min'}", "'duration=duration:min'", "[submit, 'duration:min', cpus]"]
     {
         let read = read_with("trace: jobs.csv", &format!("trace: jobs.csv\n  columns: {columns}"));
@@ -119,7 +119,7 @@ fn columns_are_a_map_a_list_or_a_text() {
 }
 
 #[test]
-fn a_price_file_may_name_each_size_of_the_plan() {
+fn price_file_may_price_custom_sizes_of_the_scenario() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("plan.yml");
     let prices = folder.path().join("prices.yml");
@@ -137,7 +137,7 @@ const NODES: &str = "size: Standard_D4s_v5\n    max_instances: 8";
 const MACHINES: &str = "machines: [{name: big, size: 'own:A100:8', count: 2}, {size: 'own:A100:8:64:1Ti'}]";
 
 #[test]
-fn a_pool_lists_its_machines_and_a_booking_names_them() {
+fn scenario_pool_lists_machines_that_bookings_can_reference() {
     let booking = "bookings: [{name: friday, pool: cpu, machines: big, from: 3d, lasts: 4h}]";
     let text =
         format!("{MACHINES}\n    yield_after: 2h\n{booking}\nvariations: [{{name: none, bookings: []}}]");
@@ -152,7 +152,7 @@ fn a_pool_lists_its_machines_and_a_booking_names_them() {
 }
 
 #[test]
-fn wrong_machines_and_bookings_are_refused_with_the_line_and_a_remedy() {
+fn invalid_machines_and_bookings_are_refused_with_the_line_and_a_remedy() {
     let book = |keys: &str| format!("\nbookings: [{{name: b, pool: cpu, from: 1d, lasts: 1h, {keys}}}]");
     for (text, line, remedy) in [
         (format!("{MACHINES}\n    max_instances: 8"), 6, "has exactly those"),

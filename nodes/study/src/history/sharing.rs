@@ -180,7 +180,7 @@ mod tests {
     use tidegate_scheduler::time::Millis;
 
     #[test]
-    fn a_quota_is_taken_or_named_as_left_out() {
+    fn cluster_quotas_are_imported_or_reported_as_skipped() {
         let pools = [make_rented_pool("dedicated", 0.1), make_rented_pool("low_priority", 0.1)];
         let quotas = [
             json!({ "unit": "gpus", "each_user": true, "allowance": { "borrowing_limit": 4 } }),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_of_a_pool_are_read_from_its_view() {
+    fn pool_options_are_parsed_from_the_api_pool_view() {
         let mut pool = make_rented_pool("dedicated", 0.1);
         assert!(read_options(&pool).unwrap().is_empty());
         pool.tidegate = json!({ "stock": 3, "fallback_after": 60, "limits": { "time": 3600 }, "classes": { "debug": {} } });

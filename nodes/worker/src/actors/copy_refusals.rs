@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_dials_rarely_and_a_machine_after_a_reboot_does_not() {
+    fn cloned_machine_backs_off_but_a_rebooted_one_redials_quickly() {
         let mut refusals = CopyRefusals::default();
         let started = Instant::now();
         let at = |seconds| started + Duration::from_secs(seconds);

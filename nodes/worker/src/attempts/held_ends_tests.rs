@@ -21,7 +21,7 @@ fn take_delivered(bench: &mut AttemptsBench) -> Vec<u64> {
 }
 
 #[test]
-fn an_end_is_sent_at_once_unless_the_cpus_have_enough_to_start() {
+fn results_are_batched_only_while_enough_attempts_are_queued() {
     assert!(with_waiting(8).mark_finished(1, End::Succeeded, 0).contains("deliver"));
     let mut busy = with_waiting(9);
     for fence in 1..=2 {
@@ -32,7 +32,7 @@ fn an_end_is_sent_at_once_unless_the_cpus_have_enough_to_start() {
 }
 
 #[test]
-fn a_new_leader_gets_a_held_end_once() {
+fn new_leader_receives_a_delayed_result_exactly_once() {
     let mut busy = with_waiting(9);
     busy.mark_finished(1, End::Succeeded, 0);
     busy.attempts.on_controller(busy.now, LinkId(9), ToWorker::Attach { term: 9 });
@@ -41,7 +41,7 @@ fn a_new_leader_gets_a_held_end_once() {
 }
 
 #[test]
-fn a_busy_node_reports_only_phases_that_last() {
+fn busy_node_does_not_report_short_lived_phases() {
     let is_phase = |action: &Action| matches!(action, Action::Send(FromWorker::Phase { .. }));
     let mut busy = with_waiting(9);
     busy.attempts.on_report_phases(busy.now);

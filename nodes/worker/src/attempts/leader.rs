@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_may_ask_again_in_the_same_or_a_later_term() {
+    fn leader_may_reattach_in_the_same_or_a_later_term() {
         let mut leader = AgentsLeader::default();
         assert_eq!(leader.on_attach(ONE, 0), LeaderClaim::Follow);
         assert_eq!(leader.on_attach(ONE, 0), LeaderClaim::Again);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_whose_link_was_lost_is_followed_on_its_next_link() {
+    fn leader_is_followed_again_after_it_reconnects() {
         let mut leader = AgentsLeader::default();
         leader.on_attach(ONE, 4);
         assert!(leader.on_lost(ONE));
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loss_of_another_link_changes_nothing() {
+    fn losing_a_followers_link_keeps_the_current_leader() {
         let mut leader = AgentsLeader::default();
         assert!(!leader.on_lost(ONE));
         leader.on_attach(TWO, 1);

@@ -48,7 +48,7 @@ fn a_leased_attempt_begins_once_the_leader_has_granted_a_lease() {
 }
 
 #[test]
-fn an_attempt_does_not_begin_under_the_rest_of_an_old_lease() {
+fn attempt_does_not_start_under_a_nearly_expired_lease() {
     for (second, expected) in [(1, "prepare 1; tell soon"), (41, "say Renew { sent: 41000ms }")] {
         let mut bench = AttemptsBench::new();
         renew(&mut bench, 0, 60);
@@ -58,7 +58,7 @@ fn an_attempt_does_not_begin_under_the_rest_of_an_old_lease() {
 }
 
 #[test]
-fn attempts_end_before_their_lease_and_as_late_as_possible() {
+fn attempts_are_stopped_as_late_as_possible_before_the_lease_expires() {
     for (lost_after, stop, grace) in [(60, 42_000, 15_000), (5, 3500, 1250)] {
         let mut bench = start_leased_attempt(leased(1, 20), lost_after);
         bench.detach();
@@ -74,7 +74,7 @@ fn attempts_end_before_their_lease_and_as_late_as_possible() {
 }
 
 #[test]
-fn only_answered_requests_renew_the_lease() {
+fn only_responses_to_renewal_requests_renew_the_lease() {
     let mut bench = start_leased_attempt(leased(1, 20), 60);
     assert_eq!(bench.after(10), "say Renew { sent: 10000ms }");
     assert_eq!(renew(&mut bench, 10, 60), LEASE.replace("57000", "67000"));
@@ -86,7 +86,7 @@ fn only_answered_requests_renew_the_lease() {
 }
 
 #[test]
-fn a_stop_after_a_lost_connection_ends_with_the_lease() {
+fn grace_period_after_a_disconnect_is_capped_by_the_lease() {
     let stops = Assignment { on_disconnect: OnDisconnect::Stop, ..leased(1, 100) };
     let mut bench = start_leased_attempt(stops, 60);
     bench.detach();
@@ -94,7 +94,7 @@ fn a_stop_after_a_lost_connection_ends_with_the_lease() {
 }
 
 #[test]
-fn each_keeper_gets_the_lease_and_a_new_agent_asks_for_one() {
+fn lease_is_sent_to_each_keeper_and_requested_by_a_new_agent() {
     let mut bench = AttemptsBench::alone();
     let found = AttemptRecord { assignment: leased(1, 20), ..record(1) };
     bench.attempts.on_recovered(bench.now, vec![(Fence(1), RecoveredAttempt::Prepared(Box::new(found)))]);
@@ -116,7 +116,7 @@ fn named(assignment: Assignment, keeper_freezes: bool) -> (AttemptsBench, String
 }
 
 #[test]
-fn only_a_named_attempt_is_left_to_a_keeper_that_can_freeze() {
+fn only_attempts_listed_as_valid_are_frozen_instead_of_stopped() {
     let (mut bench, order) = named(leased(1, 20), true);
     assert!(order.contains("fences: [1]"), "{order}");
     assert_eq!(check(&mut bench, 100_000), "");
@@ -131,7 +131,7 @@ fn only_a_named_attempt_is_left_to_a_keeper_that_can_freeze() {
 }
 
 #[test]
-fn a_gang_that_fails_soon_after_a_thaw_has_failed_by_the_system() {
+fn gang_failure_soon_after_a_thaw_counts_as_a_system_failure() {
     let gang = Some(tidegate_types::message::Rendezvous { addresses: Vec::new(), port: 1 });
     for (gang, thawed_for_ms, is_excused) in
         [(gang.clone(), 5000, true), (gang, 9_000_000, false), (None, 5000, false)]
@@ -150,7 +150,7 @@ fn a_gang_that_fails_soon_after_a_thaw_has_failed_by_the_system() {
 }
 
 #[test]
-fn runs_of_a_machine_that_leaves_get_a_notice() {
+fn runs_get_a_notice_when_their_machine_leaves_the_cluster() {
     let mut bench = start_leased_attempt(leased(1, 20), 60);
     assert_eq!(bench.receive(ToWorker::Leave), "notify 1 Leaving 20000; leave keeping=false");
 }

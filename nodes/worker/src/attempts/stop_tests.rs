@@ -27,7 +27,7 @@ fn an_eviction_notifies_all_running_attempts_and_shortens_their_grace() {
 }
 
 #[test]
-fn a_machine_that_was_removed_leaves_once() {
+fn removed_machine_leaves_the_cluster_only_once() {
     let mut bench = AttemptsBench::new();
     bench.run(1);
     bench.attempts.on_removed_from_cluster();
@@ -59,7 +59,7 @@ fn a_command_that_ends_after_its_notice_counts_as_stopped() {
 }
 
 #[test]
-fn each_leader_is_told_of_a_checkpoint_until_it_is_acknowledged() {
+fn checkpoint_is_reported_to_each_leader_until_acknowledged() {
     let mut bench = AttemptsBench::new();
     bench.run(1);
     let [first, second] = [1, 2].map(|byte| ContentId([byte; 32]));

@@ -295,7 +295,7 @@ fn an_attempt_that_is_assigned_twice_starts_once() {
 }
 
 #[test]
-fn attempts_are_prepared_in_order_and_few_at_once() {
+fn attempts_are_prepared_in_order_with_limited_concurrency() {
     let mut bench = AttemptsBench::new();
     let actions: Vec<String> = [5, 3, 4, 1].map(|fence| bench.start(fence)).into();
     assert_eq!(actions, ["prepare 5; tell soon", "prepare 3", "", ""]);
@@ -335,7 +335,7 @@ fn the_keeper_stops_a_running_attempt() {
 }
 
 #[test]
-fn an_end_is_sent_on_every_connection_until_it_is_acknowledged() {
+fn result_is_resent_on_every_connection_until_acknowledged() {
     let mut bench = AttemptsBench::new();
     for fence in [1, 2] {
         bench.run(fence);
@@ -355,7 +355,7 @@ fn an_end_is_sent_on_every_connection_until_it_is_acknowledged() {
 }
 
 #[test]
-fn a_keeper_and_an_agent_that_reconnect_catch_up_with_each_other() {
+fn agent_and_keeper_reconcile_their_state_after_reconnecting() {
     let mut bench = AttemptsBench::new();
     for fence in [1, 2, 3, 4, 5] {
         bench.run(fence);
@@ -417,7 +417,7 @@ fn a_restarted_agent_takes_over_the_attempts_on_disk() {
 }
 
 #[test]
-fn an_attempt_that_an_earlier_agent_never_started_starts_anew_if_assigned_again() {
+fn recovered_unstarted_attempt_starts_from_scratch_when_reassigned() {
     let mut bench = AttemptsBench::alone();
     let found = [1, 2, 3].map(|fence| (Fence(fence), RecoveredAttempt::Prepared(Box::new(record(fence)))));
     bench.attempts.on_recovered(bench.now, found.into());
@@ -436,7 +436,7 @@ fn an_attempt_that_an_earlier_agent_never_started_starts_anew_if_assigned_again(
 }
 
 #[test]
-fn silence_stops_only_attempts_with_on_disconnect_stop() {
+fn leader_timeout_stops_only_attempts_with_on_disconnect_stop() {
     let mut bench = AttemptsBench::new();
     bench.run(1);
     bench.start_with(2, OnDisconnect::Stop);
@@ -452,7 +452,7 @@ fn silence_stops_only_attempts_with_on_disconnect_stop() {
 }
 
 #[test]
-fn the_time_before_a_link_timed_out_counts_as_silence() {
+fn time_until_a_link_times_out_counts_toward_the_leader_timeout() {
     let mut bench = AttemptsBench::new();
     bench.start_with(1, OnDisconnect::Stop);
     bench.mark_prepared(1);
@@ -478,7 +478,7 @@ fn a_node_without_a_leader_leaves_once_nothing_runs() {
 }
 
 #[test]
-fn attempts_that_ran_while_the_disk_was_full_say_so() {
+fn attempts_that_ran_while_the_disk_was_full_get_a_note() {
     let mut bench = AttemptsBench::new();
     bench.run(1);
     bench.attempts.on_disk_full();
@@ -488,7 +488,7 @@ fn attempts_that_ran_while_the_disk_was_full_say_so() {
 }
 
 #[test]
-fn each_exit_becomes_the_right_end() {
+fn command_exits_are_classified_correctly() {
     let oom = |outcome| Exit { oom_killed: true, ..exit(1, outcome, Cause::Natural) };
     let cases = [
         (exit(1, CommandOutcome::Code(0), Cause::Natural), "exit code 0"),
@@ -549,7 +549,7 @@ fn a_phase_that_changed_between_two_leaders_is_reported_once() {
 }
 
 #[test]
-fn only_the_silence_of_the_leader_counts() {
+fn only_the_leaders_link_affects_the_leader_timeout() {
     let mut bench = AttemptsBench::new();
     bench.start_with(1, OnDisconnect::Stop);
     bench.mark_prepared(1);

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_tensors_that_lacks_its_end_is_not_whole() {
+    fn truncated_tensor_file_is_detected_as_incomplete() {
         let header = br#"{"w":{"data_offsets":[0,40]}}"#;
         let tensors = [&(header.len() as u64).to_le_bytes()[..], header, &[0; 40]].concat();
         let zip = [&b"PK\x03\x04 tensors PK\x05\x06"[..], &[0; 18]].concat();

@@ -84,7 +84,7 @@ mod tests {
     use crate::checkpoint::listing::StampKind;
 
     #[test]
-    fn files_that_are_written_together_are_one_save() {
+    fn files_written_together_count_as_one_save() {
         let mut timer = SaveTimer::default();
         let mut saved = FileStamps::new();
         for (path, started, ended) in

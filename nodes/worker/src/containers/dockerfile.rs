@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_names_of_images_change() {
+    fn dockerfile_rewrite_changes_only_image_names() {
         // `@` marks an image name, and is replaced by the local registry in the expected output.
         for text in [
             "FROM --platform=linux/amd64 @amd64:3 AS base\nRUN echo from x\nfrom Base\nFROM scratch",
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_have_their_defaults_and_unused_stages_are_not_fetched() {
+    fn dockerfile_args_use_their_defaults_and_unused_stages_are_not_fetched() {
         let text = "ARG V=\"3\" KIND=cpu E=\nARG TAG=${E:-${V}}${V:+-slim}${E+x}\nFROM cuda:$V AS gpu\n\
                     FROM python:${TAG} AS cpu\nARG V=4\nFROM --platform=linux/mips a:$V AS other\n\
                     FROM ${KIND}\nARG V\nCOPY --from=uv:$V / /\nCOPY --from=other / /";
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_that_cannot_be_used_is_refused_with_its_line() {
+    fn unusable_image_is_rejected_with_its_line_number() {
         for (text, expected) in [
             ("FROM a\nCOPY --from=quay.io/x / /", "line 2 of the Dockerfile: `quay.io/x:latest` is outside"),
             ("ARG V\nFROM python:$V", "line 2 of the Dockerfile: `python:$V` gives no name"),

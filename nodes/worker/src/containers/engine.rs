@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_podman_and_docker_say_about_an_image_is_understood() {
+    fn podman_and_docker_inspect_output_is_parsed() {
         let facts = |text: &str| serde_json::from_str::<Vec<ImageFacts>>(text).unwrap().remove(0);
         let podman = facts(
             r#"[{"Id":"ab","Digest":"sha256:cd","RepoDigests":["r/x@sha256:ef"],"Architecture":"amd64","Config":{"Env":["PATH=/bin","A=b=c"]}}]"#,
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_error_of_a_step_stays_short_however_long_its_lines_are() {
+    async fn engine_error_message_is_truncated_for_long_lines() {
         let temp = tempfile::tempdir().unwrap();
         let log = PreparationLog::new(temp.path().join("log"));
         let engine = ImageEngine { program: "sh".into() };

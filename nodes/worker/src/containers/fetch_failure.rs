@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_fetch_says_what_to_do() {
+    fn image_pull_errors_include_advice() {
         let name = ImageName::parse("r.io/x:1");
         let why = |printed: &str, had_login| explain(&name, "podman", printed, had_login, Path::new("/"));
         let refused = "Error: unauthorized: authentication required";

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn sh_is_used_where_bash_is_missing_and_an_image_without_both_is_named() {
+    fn image_shell_falls_back_to_sh_and_a_missing_shell_is_reported() {
         let temp = tempfile::tempdir().unwrap();
         let image = image(temp.path());
         let End::CannotStart { reason } = image.command_line("x").unwrap_err() else { panic!() };
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn an_environment_comes_before_the_image_on_its_path() {
+    fn environment_precedes_the_image_in_path() {
         let mut chosen = ChosenEnvironment::default();
         chosen.venv = Some("/envs/e".into());
         let all = image(Path::new("/none")).variables(|path| chosen.variables(path), None);

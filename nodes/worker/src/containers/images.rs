@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_image_from_outside_is_refused_before_anything_is_asked() {
+    async fn external_image_is_rejected_before_the_engine_is_called() {
         let temp = tempfile::tempdir().unwrap();
         let mut settings = PreparationSettings::default();
         settings.outside.allowed = false;

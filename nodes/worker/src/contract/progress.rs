@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn written_progress_is_read_but_no_link_folder_or_pipe() {
+    fn progress_is_read_only_from_a_regular_file() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("progress");
         assert_eq!(read(&path), None);

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_through_a_link_is_noticed_and_a_replaced_link_is_not() {
+    fn write_through_a_link_is_detected_but_replacing_the_link_is_not() {
         let cache = tempfile::tempdir().unwrap();
         let view = tempfile::tempdir().unwrap();
         let mut listing = RemoteListing::default();

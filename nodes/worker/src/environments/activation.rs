@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_of_an_activation_are_kept_without_those_of_the_shell() {
+    fn conda_activation_variables_are_captured_without_shell_variables() {
         let temp = tempfile::tempdir().unwrap();
         let environment = temp.path().join("env");
         let scripts = environment.join("etc/conda/activate.d");

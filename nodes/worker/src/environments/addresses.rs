@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_in_a_text_are_replaced_or_refused() {
+    fn urls_in_text_are_rewritten_or_rejected() {
         let mirrors = [("https://h/whl/", "/srv/whl"), ("https://g/", "http://local/g")];
         let mirrors = mirrors.map(|(key, local)| (key.to_owned(), local.to_owned())).into();
         let outside = OutsideAccess { allowed: false, mirrors };

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_packages_of_conda_needs_no_conda() {
+    fn conda_file_with_only_pip_packages_does_not_need_conda() {
         let file = read(
             r#"{"name":"e","dependencies":["python=3.10","pip=20.3.4",{"pip":["numpy>1 # for x","-r more.txt"]}],"variables":{"A":1}}"#,
         );
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_of_conda_are_understood() {
+    fn conda_version_specs_are_parsed() {
         for (package, expected) in [
             ("pip", Some("")),
             ("pip 20.1", Some("==20.1")),

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_that_is_not_set_up_gets_the_indexes_of_the_other() {
+    fn pip_and_uv_inherit_each_others_indexes_if_unconfigured() {
         let temp = tempfile::tempdir().unwrap();
         let (pip, uv) = (temp.path().join("pip.conf"), temp.path().join("uv.toml"));
         fs::write(&pip, "[global]\n# note\nextra_index_url =\n  http://a\n  http://b\ntimeout: 5\n").unwrap();

@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_second_run_waits_and_an_interrupted_build_is_repeated() {
+    async fn concurrent_run_waits_for_a_build_and_an_interrupted_build_is_retried() {
         let temp = tempfile::tempdir().unwrap();
         fs::create_dir(temp.path().join("made")).unwrap();
         fs::write(temp.path().join("made/remains"), "of a cut build").unwrap();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_build_that_fails_ends_the_runs_that_wait_for_it_and_later_ones_try_again() {
+    async fn failed_build_fails_the_waiting_runs_and_later_runs_retry() {
         let temp = tempfile::tempdir().unwrap();
         let (builds, results) = make_twice(temp.path(), true).await;
         assert_eq!(builds, 1);
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_whose_mark_vanishes_during_the_listing_is_skipped() {
+    fn folder_whose_marker_is_deleted_during_listing_is_skipped() {
         let temp = tempfile::tempdir().unwrap();
         let folder = temp.path().join("made");
         fs::create_dir(&folder).unwrap();

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_drivers_version_of_cuda_is_found() {
+    fn cuda_version_of_the_driver_is_detected() {
         let text = "| NVIDIA-SMI 550.54.15   Driver Version: 550.54.15   CUDA Version: 12.4     |\n";
         assert_eq!(cuda_version(text), Some("12.4"));
         assert_eq!(cuda_version("| KMD Version: 610.43.02    CUDA UMD Version: 13.3 |"), Some("13.3"));

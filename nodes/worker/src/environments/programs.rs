@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_network_errors_are_tried_again() {
+    async fn only_network_errors_are_retried() {
         let temp = tempfile::tempdir().unwrap();
         let (result, log) = run(temp.path(), "echo try; echo no package x >&2; exit 3").await;
         let Err(BuildError::Refused { step, last_lines }) = result else { panic!("{result:?}") };
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_password_reaches_neither_the_log_nor_the_error() {
+    async fn passwords_are_redacted_from_logs_and_errors() {
         let temp = tempfile::tempdir().unwrap();
         let (result, log) = run(temp.path(), "printf 'no http://u:hunter2@h/' >&2; exit 1").await;
         let Err(BuildError::Refused { last_lines, .. }) = result else { panic!("{result:?}") };

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_that_do_not_concern_dependencies_are_removed() {
+    fn urls_unrelated_to_dependencies_are_removed_from_pyproject() {
         let text = "[project]\nname = \"x\"\ndependencies = [\"numpy\"]\n[project.urls]\nHome = \"https://x\"\n\
                     [tool.other]\nsite = \"https://y\"\n";
         let kept = for_uv(text, false).unwrap();

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn environments_keep_their_folders_in_later_releases() {
+    fn environment_cache_key_is_stable_across_releases() {
         let recipe = Recipe::of(Described::Packages { python: None, requirements: vec!["numpy".to_owned()] });
         assert_eq!(recipe.key(), "20eb2fe5192db90d");
         assert_ne!(Recipe { image: Some("/images/1/root".into()), ..recipe.clone() }.key(), recipe.key());

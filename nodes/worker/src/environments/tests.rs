@@ -66,7 +66,7 @@ fn described(environment: &str) -> EnvironmentRef {
 }
 
 #[tokio::test]
-async fn an_environment_that_is_not_mapped_is_the_host_with_a_note() {
+async fn unmapped_environment_falls_back_to_the_host_with_a_note() {
     let chosen = TestNode::new(|_, _| {}).choose(&wanted("sk:1")).await.unwrap();
     assert_eq!(chosen.venv, None);
     let note = chosen.note.unwrap();
@@ -91,7 +91,7 @@ async fn an_existing_virtual_environment_is_used_and_a_missing_one_refused() {
 }
 
 #[tokio::test]
-async fn an_error_without_uv_says_what_to_do() {
+async fn missing_uv_error_includes_advice() {
     let node = TestNode::new(|_, config| {
         config.uv = Some("/no/such/uv".into());
         config
@@ -106,7 +106,7 @@ async fn an_error_without_uv_says_what_to_do() {
 const CONDA: &str = r#"echo "cuda=$CONDA_OVERRIDE_CUDA $*"; shift 4; mkdir -p "$1/bin" "$1/conda-meta""#;
 
 #[tokio::test]
-async fn packages_of_conda_are_installed_from_their_channels_and_not_on_the_host() {
+async fn conda_packages_are_installed_from_their_channels_and_not_on_the_host() {
     let node = TestNode::with_conda(CONDA);
     let described = with_packages(r#"{"name":"e","dependencies":["r-base=4.3"],"variables":{"R_SEED":7}}"#);
     let chosen = node.choose(&described).await.unwrap();
@@ -133,7 +133,7 @@ async fn packages_of_conda_are_installed_from_their_channels_and_not_on_the_host
 }
 
 #[tokio::test]
-async fn the_default_channel_follows_those_of_the_file() {
+async fn default_channel_is_appended_after_the_conda_files_channels() {
     let mut node = TestNode::with_conda(CONDA);
     node.all.settings.outside.mirrors.insert("conda-forge".to_owned(), "file:///srv/conda".to_owned());
     for (channels, expected) in [
@@ -150,7 +150,7 @@ async fn the_default_channel_follows_those_of_the_file() {
 }
 
 #[tokio::test]
-async fn nodes_with_gpus_have_environments_of_their_own() {
+async fn conda_environment_is_cached_per_cuda_version() {
     let mut node = TestNode::with_conda(CONDA);
     node.all.cuda = OnceCell::new_with(Some(String::new()));
     let described = with_packages(r#"{"dependencies":["pytorch"]}"#);
@@ -162,7 +162,7 @@ async fn nodes_with_gpus_have_environments_of_their_own() {
 }
 
 #[tokio::test]
-async fn what_a_node_cannot_provide_is_refused_with_what_to_do() {
+async fn unsupported_environment_is_rejected_with_advice() {
     let node = TestNode::with_conda("echo the following packages do not exist: nosuch; exit 1");
     for (environment, expected) in [
         (
@@ -186,7 +186,7 @@ async fn what_a_node_cannot_provide_is_refused_with_what_to_do() {
 }
 
 #[tokio::test]
-async fn the_limit_deletes_what_is_unused_and_keeps_what_a_run_uses() {
+async fn size_limit_evicts_only_unused_environments() {
     let mut node = TestNode::with_conda(&format!("{CONDA}; head -c 100000 /dev/zero > $1/bin/file"));
     let [old, used, new] =
         ["a", "b", "c"].map(|name| with_packages(&format!(r#"{{"dependencies":["{name}"]}}"#)));
@@ -207,12 +207,9 @@ async fn the_limit_deletes_what_is_unused_and_keeps_what_a_run_uses() {
 }
 
 #[tokio::test]
-async fn packages_are_installed_with_the_rights_of_the_runs_user() {
+async fn packages_are_installed_as_the_runs_user() {
     if !rustix::process::geteuid().is_root() {
-        tidegate_skip::report_skipped(
-            "packages_are_installed_with_the_rights_of_the_runs_user",
-            "needs root",
-        );
+        tidegate_skip::report_skipped("packages_are_installed_as_the_runs_user", "needs root");
         return;
     }
     let account = tidegate_os::unix_user::Accounts::new(None).find(Some("daemon")).unwrap().unwrap();

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn builds_get_the_settings_of_the_machine_and_none_of_the_agents_secrets() {
+    fn builds_inherit_machine_settings_but_no_agent_secrets() {
         let all = [
             ("PATH", "/bin"),
             ("TIDEGATE_TOKEN", "secret"),

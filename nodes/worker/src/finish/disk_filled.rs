@@ -133,7 +133,7 @@ mod tests {
     };
 
     #[test]
-    fn a_run_that_filled_the_disk_fails_with_the_ends_of_its_logs() {
+    fn run_that_fills_the_disk_fails_and_keeps_its_log_tails() {
         let temp = tempfile::tempdir().unwrap();
         let node = WorkerFolder::open(temp.path()).unwrap();
         let folder = node.attempt(Fence(1));

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_stored_whole_and_an_empty_one_not_at_all() {
+    fn logs_are_stored_in_full_and_empty_logs_are_skipped() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("log");
         assert_eq!(collect_stored(&path, None), None);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_past_its_limit_keeps_its_start_and_its_end() {
+    fn oversized_log_keeps_its_head_and_tail() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("log");
         let content: Vec<u8> = (0..1 << 20).map(|at: u32| b'a' + (at % 26) as u8).collect();
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_place_of_a_log_is_not_followed() {
+    fn log_replaced_by_a_symlink_is_not_followed() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("log");
         std::fs::write(temp.path().join("secret"), "s").unwrap();

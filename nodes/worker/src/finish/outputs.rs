@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_are_one_tree_and_notes_name_what_is_left_out() {
+    fn outputs_are_stored_as_one_tree_with_notes_for_skipped_files() {
         let temp = tempfile::tempdir().unwrap();
         let folder = folder(temp.path());
         let outputs = folder.work().join("outputs");

@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn files_near_the_top_are_kept_first() {
+    fn shallow_files_are_kept_before_deep_ones() {
         let (mut collector, mut contents) = (TreeCollector::default(), UploadContents::default());
         let temp = tempfile::tempdir().unwrap();
         fs::create_dir(temp.path().join("cache")).unwrap();

@@ -101,9 +101,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_reaches_its_own_run_and_nothing_else() {
+    fn unix_user_can_access_only_its_own_run_folder() {
         let Some(nobody) =
-            tidegate_skip::is_root("a_user_reaches_its_own_run_and_nothing_else").then(FileUser::nobody)
+            tidegate_skip::is_root("unix_user_can_access_only_its_own_run_folder").then(FileUser::nobody)
         else {
             return;
         };

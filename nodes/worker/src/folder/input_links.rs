@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_lies_in_an_input_is_copied() {
+    fn only_symlink_targets_inside_an_input_are_copied() {
         let script = "ln -s other inputs; ln -s . mounted/d/cycle; ln -s $PWD/other mounted/d/out; ln -s $PWD/mounted/d $PWD/inputs/b named/o";
         let (temp, done) = replace_after_script(script, 0);
         done.unwrap();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_the_run_are_copied_and_links_within_the_output_stay() {
+    fn symlinks_to_run_files_are_copied_but_those_within_the_output_are_kept() {
         let script = "mkdir -p wd/saved wd/outputs wd/logs tmp checkpoint named/other
             for file in wd/saved/a tmp/b checkpoint/c named/other/d named/o/own wd/logs/e; do echo $file > $file; done
             ln -s /gone/checkpoint/c checkpoint/last; ln -s ../logs/e ../saved wd/outputs
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_does_not_fit_is_an_error_and_leaves_nothing() {
+    fn copy_without_enough_space_fails_and_leaves_no_partial_file() {
         let (temp, done) = replace_after_script("ln -s $PWD/mounted/d named/o", u64::MAX);
         let message = done.unwrap_err().to_string();
         assert!(message.contains("`named/o/d`") && message.contains("does not fit"), "{message}");

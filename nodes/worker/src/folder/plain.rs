@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_below_one_with_spaces_has_a_plain_path() {
+    fn path_with_spaces_gets_a_shell_safe_alias() {
         let temp = tempfile::tempdir().unwrap();
         let root = temp.path().canonicalize().unwrap();
         let node = root.join("My (own) data/nodes/7");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_file_names_keep_their_extension() {
+    fn sanitized_file_names_keep_their_extension() {
         assert_eq!(plain_name("my table (1).csv.gz"), "my_table__1_.csv.gz");
         assert_eq!(plain_name("größe-1.2.csv"), "größe-1.2.csv");
     }

@@ -123,7 +123,7 @@ mod tests {
     use crate::folder::WorkerFolder;
 
     #[test]
-    fn a_write_to_a_shared_file_is_found_even_if_the_run_has_deleted_it() {
+    fn write_to_a_shared_input_is_detected_even_after_deletion() {
         let temp = tempfile::tempdir().unwrap();
         let folder = WorkerFolder::open(temp.path()).unwrap().attempt(Fence(1));
         let place = folder.input("rows");

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_agent_does_not_take_the_old_record_of_a_spare_folder_for_that_of_its_attempt() {
+    fn recovery_ignores_the_stale_record_in_a_reused_folder() {
         let temp = tempfile::tempdir().unwrap();
         let node = WorkerFolder::open(temp.path()).unwrap();
         node.release(&make_used_folder(&node, 1, "")).unwrap();
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unchanged_folder_is_used_again() {
+    fn unchanged_attempt_folder_is_reused() {
         let temp = tempfile::tempdir().unwrap();
         let node = WorkerFolder::open(temp.path()).unwrap();
         let first = make_used_folder(&node, 1_000_000, "output of the first run");
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_of_an_acknowledged_attempt_goes_straight_to_the_next_one() {
+    fn acknowledged_attempts_folder_is_reused_directly_by_the_next_attempt() {
         let temp = tempfile::tempdir().unwrap();
         let node = WorkerFolder::open(temp.path()).unwrap();
         let first = make_offered_folder(&node, 1);
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offered_folder_stays_if_it_has_a_reader_or_a_new_file() {
+    fn folder_with_a_log_reader_or_a_new_file_is_not_reused() {
         type Touch = fn(&AttemptFolder) -> io::Result<()>;
         let touches: [Touch; 2] =
             [|folder| folder.open_log(&folder.stdout()).map(drop), |folder| fs::write(folder.stacks(), "")];
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_of_a_batch_script_is_used_again_without_the_files_of_its_launcher() {
+    fn batch_script_folder_is_reused_without_its_launcher_files() {
         let temp = tempfile::tempdir().unwrap();
         let node = WorkerFolder::open(temp.path()).unwrap();
         let first = make_used_folder(&node, 1, "");
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_folder_is_deleted() {
+    fn changed_attempt_folder_is_deleted_instead_of_reused() {
         type Touch = fn(&AttemptFolder) -> io::Result<()>;
         let touches: [(&str, Touch); 12] = [
             ("a file in the working directory", |folder| fs::write(folder.work().join("x"), "")),

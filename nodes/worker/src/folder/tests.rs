@@ -88,7 +88,7 @@ fn records_and_reports_are_recovered_and_incomplete_folders_deleted() {
 }
 
 #[test]
-fn an_attempts_folder_is_deleted_whatever_its_run_left() {
+fn attempt_folder_is_deleted_regardless_of_its_contents() {
     let temp = tempfile::tempdir().unwrap();
     let node = WorkerFolder::open(temp.path()).unwrap();
     let folder = node.attempt(Fence(1));
@@ -109,7 +109,7 @@ fn an_attempts_folder_is_deleted_whatever_its_run_left() {
 }
 
 #[test]
-fn the_incarnation_is_drawn_once_and_clearing_deletes_the_folder() {
+fn incarnation_number_persists_and_clear_deletes_the_node_folder() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path().join("node");
     let node = WorkerFolder::open(&root).unwrap();

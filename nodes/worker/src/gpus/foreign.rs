@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_counts_at_once_and_a_desktop_never() {
+    fn foreign_gpu_process_is_detected_at_once_but_desktop_use_is_ignored() {
         assert_eq!(follow(&[(0, 600, false); 3]), "...");
         assert_eq!(
             follow(&[(9000, 0, true), (0, 0, true), (9000, 0, true), (0, 0, true), (0, 0, true)]),
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn unexplained_memory_counts_only_if_it_lasts_and_no_run_can_own_it() {
+    fn unattributed_gpu_memory_is_foreign_only_if_persistent_and_no_run_holds_the_gpu() {
         let (idle, full, run) = ((0, 0, false), (0, 9000, false), (0, 9000, true));
         assert_eq!(follow(&[full, idle, full, full]), "...F");
         assert_eq!(follow(&[idle, run, run, full, full, idle]), "......");
@@ -177,14 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn an_amount_near_the_threshold_does_not_flap_and_does_not_stick() {
+    fn foreign_gpu_use_near_the_threshold_neither_flaps_nor_sticks() {
         let (above, below) = ((1100, 0, false), (900, 0, false));
         assert_eq!(follow(&[above, below, below, above, below, below]), "FFFFFF");
         assert!(follow(&[&[above], &[below; 40][..]].concat()).ends_with('.'));
     }
 
     #[test]
-    fn memory_is_attributed_to_our_processes_to_strangers_or_to_nobody() {
+    fn gpu_memory_is_classified_as_own_foreign_or_unattributed() {
         let own = std::process::id().cast_signed();
         let parent = std::os::unix::process::parent_id().cast_signed();
         let found = GpuOccupancy::attribute(7000, &[(own, 4000), (parent, 2000), (i32::MAX, 900)], None);

@@ -120,7 +120,7 @@ fn check_health(check: &GpuCheck) -> Vec<String> {
 }
 
 #[test]
-fn only_current_faults_count() {
+fn only_current_gpu_faults_are_reported() {
     let parse = |text: &str| parse_details(text).remove(0);
     let sound = parse(DETAILS);
     assert_eq!(
@@ -144,7 +144,7 @@ fn only_current_faults_count() {
 }
 
 #[test]
-fn a_lost_gpu_keeps_its_place_in_the_listing() {
+fn lost_gpu_keeps_its_index_in_the_listing() {
     let find_lost = |text: String| parse_listing(&text).iter().map(|gpu| gpu.is_lost).collect::<Vec<_>>();
     assert_eq!(
         find_lost(format_listing(&[(0, 'a')]) + LOST + &format_listing(&[(2, 'c')])),
@@ -155,7 +155,7 @@ fn a_lost_gpu_keeps_its_place_in_the_listing() {
 }
 
 #[test]
-fn a_part_of_a_machine_reports_its_own_gpus_by_its_own_numbers() {
+fn node_sharing_a_machine_reports_only_its_gpus_with_local_indices() {
     assert_eq!(parse_links(TOPOLOGY), [(0, 1), (1, 0), (2, 3), (3, 2)]);
     let driver = MockDriver::new(&format_listing(&[(0, 'a'), (1, 'b'), (2, 'c'), (3, 'd')]));
     driver.write("topo", TOPOLOGY);
@@ -175,7 +175,7 @@ fn a_part_of_a_machine_reports_its_own_gpus_by_its_own_numbers() {
 }
 
 #[test]
-fn a_gpu_that_vanishes_stops_only_itself_on_a_machine_but_all_of_a_vm() {
+fn lost_gpu_disables_only_itself_on_a_machine_but_a_whole_rented_vm() {
     let driver = MockDriver::new(&format_listing(&[(0, 'a'), (1, 'b')]));
     check_health(&driver.start_agent(&[0, 1], 2, GpuCheckScope::Machine));
     // After a reboot, the driver no longer counts the first GPU.
@@ -191,7 +191,7 @@ fn a_gpu_that_vanishes_stops_only_itself_on_a_machine_but_all_of_a_vm() {
 }
 
 #[test]
-fn cuda_is_tried_on_each_gpu_once_it_fails_on_all() {
+fn cuda_is_tested_per_gpu_after_the_combined_test_fails() {
     let driver = MockDriver::new(&format_listing(&[(0, 'a'), (1, 'b')]));
     let check = driver.start_agent(&[0, 1], 2, GpuCheckScope::Machine);
     driver.write(
@@ -209,7 +209,7 @@ fn cuda_is_tried_on_each_gpu_once_it_fails_on_all() {
 }
 
 #[test]
-fn the_gpus_are_those_that_the_driver_lists() {
+fn gpu_inventory_matches_the_drivers_listing() {
     let check = |listing: &str| {
         MockDriver::new(listing).start_agent(&[0, 1], 2, GpuCheckScope::Machine).find_problem()
     };
@@ -221,7 +221,7 @@ fn the_gpus_are_those_that_the_driver_lists() {
 }
 
 #[test]
-fn without_the_drivers_program_the_device_files_are_opened() {
+fn gpu_check_opens_the_device_files_if_nvidia_smi_is_missing() {
     let driver = MockDriver::new("");
     let check = |wanted| {
         let mut check = driver.start_agent(&[0], wanted, GpuCheckScope::Machine);
@@ -238,7 +238,7 @@ fn without_the_drivers_program_the_device_files_are_opened() {
 }
 
 #[test]
-fn a_run_is_refused_if_the_file_of_its_gpu_is_not_its_own_or_unknown() {
+fn gpu_isolation_rejects_mig_slices_and_unknown_device_files() {
     let slices = "GPU 2: A100 (UUID: GPU-c)\n  MIG 3g.20gb     Device  0: (UUID: MIG-c0)\n";
     let driver = MockDriver::new(&(format_listing(&[(0, 'a'), (1, 'b')]) + slices));
     driver.write("-q", DETAILS);
@@ -253,7 +253,7 @@ fn a_run_is_refused_if_the_file_of_its_gpu_is_not_its_own_or_unknown() {
 }
 
 #[test]
-fn a_call_has_limited_time_and_a_limited_answer() {
+fn gpu_probe_limits_its_duration_and_output_size() {
     let list = |script: &str, time_limit| {
         let command = ["sh", "-c", script].map(str::to_owned).into();
         GpuProbe { command, time_limit, ..GpuProbe::default() }.list()

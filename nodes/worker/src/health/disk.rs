@@ -100,14 +100,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_twentieth_of_the_disk_must_be_free() {
+    fn five_percent_of_the_disk_must_be_free() {
         assert_eq!(min_free_bytes(100 << 30, 16 << 20), 5 << 30);
         assert_eq!(min_free_bytes(4 << 40, 16 << 20), MAX_KEPT_BYTES);
         assert_eq!(min_free_bytes(100 << 20, 16 << 20), 16 << 20);
     }
 
     #[test]
-    fn a_disk_without_enough_space_is_a_problem() {
+    fn low_disk_space_is_reported_as_a_health_problem() {
         let folder = tempfile::tempdir().unwrap();
         let check = |keep_free| DiskCheck::new(folder.path().to_owned(), keep_free).find_problem();
         let problem = check(1 << 60).expect("no disk is that large");

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_parsed_once_and_checked_against_its_id() {
+    fn job_body_is_parsed_once_and_verified_against_its_id() {
         let mut bodies = JobCache::default();
         let (id, bytes) = body("true");
         bodies.put(id, &bytes);
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_bodies_are_dropped_when_there_are_too_many() {
+    fn job_body_cache_evicts_the_oldest_entries() {
         let mut bodies = JobCache::default();
         let ids: Vec<ContentId> = (0..3)
             .map(|number| {

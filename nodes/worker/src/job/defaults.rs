@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thread_counts_follow_the_run_and_the_machine() {
+    fn default_thread_counts_depend_on_the_run_and_the_machine() {
         let threads = |vcpu, cores, processes| {
             let found = variables(vcpu, cores, processes).find(|(name, _)| *name == "MKL_NUM_THREADS");
             found.map(|(_, value)| value)

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_a_shell_may_read_differently_go_to_the_shell() {
+    fn commands_with_shell_syntax_run_in_a_shell() {
         for command in [
             "",
             " \n",
@@ -206,9 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn every_word_of_this_machines_bash_is_known() {
+    fn all_bash_builtins_and_keywords_are_recognised() {
         let Ok(output) = Command::new("bash").args(["-c", "compgen -b; compgen -k"]).output() else {
-            tidegate_skip::report_skipped("every_word_of_this_machines_bash_is_known", "there is no bash");
+            tidegate_skip::report_skipped(
+                "all_bash_builtins_and_keywords_are_recognised",
+                "there is no bash",
+            );
             return;
         };
         let listed = String::from_utf8(output.stdout).unwrap();

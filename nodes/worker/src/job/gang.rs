@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_get_the_first_address_and_tensorflow_gets_all() {
+    fn gang_members_get_the_master_address_and_tensorflow_gets_all_addresses() {
         let gang = Rendezvous {
             addresses: ["10.0.0.4", "10.0.0.5", "10.0.0.4"].map(Into::into).into(),
             port: 20_005,

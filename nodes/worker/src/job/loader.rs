@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_that_the_system_refuses_are_recognized() {
+    fn programs_that_the_kernel_cannot_execute_are_detected() {
         assert_eq!(of(b"#!/bin/sh\n"), Loading::Works);
         assert_eq!(of(b"#! /bin/sh -e\n"), Loading::Works);
         assert_eq!(of(b"echo hello\n"), Loading::Unclear);
@@ -229,10 +229,13 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_loader_is_named() {
+    fn missing_dynamic_loader_is_named_in_the_error() {
         let mut own = fs::read("/bin/true").unwrap();
         let Some(Some(name)) = loader(&own) else {
-            return tidegate_skip::report_skipped("a_missing_loader_is_named", "/bin/true needs no loader");
+            return tidegate_skip::report_skipped(
+                "missing_dynamic_loader_is_named_in_the_error",
+                "/bin/true needs no loader",
+            );
         };
         let at = own.windows(name.len()).position(|part| part == name.as_bytes()).unwrap();
         own[at + name.len() - 1] = b'?';

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn only_members_that_the_first_release_can_run_may_start_alone() {
+    fn only_gangs_supported_by_the_first_release_may_start_without_a_hub() {
         let may = |distribution, joined| plan(distribution, 2, joined).unwrap().may_start_alone;
         assert!(may("", false) && may(r#","distribution":{"type":"tensorflow"}"#, false));
         assert!(!may("", true) && !may(r#","distribution":{"type":"mpi"}"#, false));

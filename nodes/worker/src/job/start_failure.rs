@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_are_found_among_the_words_of_a_shell_command() {
+    fn program_names_are_extracted_from_a_shell_command() {
         let temp = tempfile::tempdir().unwrap();
         let script = temp.path().join("run.sh");
         fs::write(&script, "#!/bin/sh\r\n").unwrap();

@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn one_stated_thread_count_rules_the_numeric_libraries() {
+    fn explicit_thread_count_applies_to_all_numeric_libraries() {
         let set = all(
             r#"{"command":"x","environment":"azureml:e","environment_variables":{"OMP_NUM_THREADS":5}}"#,
             1,
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_instance_gets_the_rendezvous_variables_that_its_command_expands() {
+    fn single_instance_gets_the_rendezvous_variables_that_its_command_uses() {
         let body = r#"{"command":"torchrun --nnodes $WORLD_SIZE ${MASTER_ADDR} ${NODE_RANK:-3}","environment":"azureml:e"}"#;
         let set = all(body, 1);
         assert_eq!([&set["WORLD_SIZE"], &set["MASTER_ADDR"]], ["1", "127.0.0.1"]);
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gang_member_is_no_array_element_and_sees_only_its_own_gpus() {
+    fn gang_member_is_not_an_array_element_and_sees_only_its_own_gpus() {
         let body = r#"{"command":"x","environment":"azureml:e","distribution":{"type":"pytorch"}}"#;
         let member = build_variables(body, 2, |assignment| {
             let addresses = vec!["10.0.0.4".to_owned(), "10.0.0.5".to_owned()];

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_replaced_only_by_addresses_that_can_be_dialed() {
+    fn controller_file_is_replaced_only_with_dialable_addresses() {
         let temp = tempfile::tempdir().unwrap();
         let file = temp.path().join("controllers");
         let write = |addresses: &[&str]| {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_an_error_drops_no_address_and_the_error_names_the_line() {
+    fn invalid_controller_file_keeps_the_addresses_and_reports_the_line() {
         let (dial, drop, problem) = change("127.0.0.1:1\nlocalhost\n127.0.0.1:3\nx", &[1, 2]);
         assert_eq!((dial, drop), (vec![3], vec![]));
         assert!(problem.contains("controllers line 2: \"localhost\""), "{problem}");

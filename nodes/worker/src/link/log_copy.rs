@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_copied_from_its_third_second_until_its_logs_are_stored() {
+    fn logs_are_copied_from_two_seconds_after_start_until_they_are_stored() {
         let mut logs = BTreeMap::new();
         let mut selected = |now, attempts: &[(u64, Option<u64>)]| {
             let attempts = attempts.iter().map(|(fence, at)| (Fence(*fence), at.map(WallMicros))).collect();
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_middle_of_a_log_past_its_limit_is_skipped() {
+    fn log_copy_skips_the_middle_of_an_oversized_log() {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"0123456789").unwrap();
         let chunk = |end, limit| read_chunk(&file, end, limit).unwrap();

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_read_from_an_offset_and_a_text_replaces_its_hole() {
+    fn log_is_read_from_an_offset_with_a_placeholder_for_its_hole() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("log");
         let mut file = File::create(&path).unwrap();

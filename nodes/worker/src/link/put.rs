@@ -289,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_blobs_are_sent_together_as_far_as_they_fit() {
+    fn small_blobs_are_batched_up_to_the_size_limit() {
         let mut contents = UploadContents::default();
         let sizes = [200 << 10, 50 << 10, 10 << 10, 0, 256 << 10];
         let digests: Vec<Digest> = sizes
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_a_file_are_resumed_at_any_byte() {
+    fn file_upload_resumes_at_any_offset() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "0123456789").unwrap();
         let parts = [

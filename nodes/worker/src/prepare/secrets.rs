@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_filled_in_but_not_where_an_input_names_one() {
+    fn secrets_are_substituted_except_in_values_of_inputs() {
         let secrets = SecretValues([("token".to_owned(), SecretText("hunter2".to_owned()))].into());
         assert!(!format!("{secrets:?}").contains("hunter2"));
         let job = serde_json::json!({"command": "x", "environment_variables":

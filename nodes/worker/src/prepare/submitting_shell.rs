@@ -114,7 +114,7 @@ mod tests {
     use crate::folder::assignment;
 
     #[test]
-    fn another_run_with_the_same_address_does_not_get_recent_variables() {
+    fn cached_shell_variables_are_not_shared_between_runs() {
         let job = serde_json::json!({
             "command": "x", "environment": "azureml:e", "environment_variables": {TIDEGATE_SHELL: "address"}
         });

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metrics_come_back_from_the_spool_exact_to_the_last_bit() {
+    fn spooled_metrics_round_trip_without_precision_loss() {
         let temp = tempfile::tempdir().unwrap();
         let mut spool = Spool::open(temp.path().join("spool"));
         let metrics: Vec<Value> = (1..1000).map(|step| json!({"value": 1.0 / f64::from(step)})).collect();

@@ -202,19 +202,19 @@ mod tests {
     }
 
     #[test]
-    fn a_training_that_spins_stalls_after_the_least_time() {
+    fn busy_looping_run_stalls_after_the_minimum_timeout() {
         assert_eq!(alarms(&[(10, PRINTS), (600, SPINS)]), [40]);
         assert_eq!(alarms(&[(1, PaceReading { has_reported: true, ..SPINS }), (600, SPINS)]), [31]);
     }
 
     #[test]
-    fn evaluations_may_take_ten_times_the_longest_pause() {
+    fn stall_timeout_grows_to_ten_times_the_longest_pause() {
         let epochs = [(10, PRINTS), (20, SPINS), (10, PRINTS), (100, SPINS), (10, PRINTS), (2000, SPINS)];
         assert_eq!(alarms(&epochs), [150 + 1000]);
     }
 
     #[test]
-    fn a_first_evaluation_beyond_the_least_time_is_an_alarm_only_if_it_reads_nothing() {
+    fn long_first_evaluation_is_a_stall_only_if_it_reads_nothing() {
         assert_eq!(alarms(&[(10, PRINTS), (45, SPINS)].repeat(3)), [40]);
         assert!(
             alarms(&[(10, PRINTS), (45, PaceReading { read_bytes: 2 << 20, ..SPINS })].repeat(3)).is_empty()
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_prints_only_at_its_start_stalls_only_if_it_does_not_compute() {
+    fn program_that_prints_only_at_startup_stalls_only_if_idle() {
         assert!(alarms(&[(600, SLEEPS)]).is_empty());
         assert!(alarms(&[(2, PRINTS), (600, SPINS)]).is_empty());
         assert!(
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_download_and_a_wait_for_the_cluster_are_no_stall() {
+    fn slow_downloads_and_waits_for_the_cluster_are_not_stalls() {
         for waits in
             [PaceReading { written_bytes: 20_000, ..SLEEPS }, PaceReading { uses_cluster: true, ..SLEEPS }]
         {
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_instance_makes_its_gang_wait_for_its_own_pauses() {
+    fn only_the_first_instances_pauses_extend_the_stall_timeout() {
         for (instance, expected) in [(Some(0), None), (Some(1), Some(StallKind::Silent))] {
             let mut pace = CommandPace { instance, ..CommandPace::default() };
             for reading in [PRINTS, PaceReading { millis: 3_600_000, ..SPINS }].repeat(4) {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_that_prints_only_at_its_start_may_wait_for_silent_workers() {
+    fn idle_driver_that_prints_only_at_startup_counts_only_as_silent() {
         let mut pace = CommandPace { instance: Some(0), ..CommandPace::default() };
         for reading in [PRINTS, PRINTS, PRINTS, PaceReading { millis: 3_600_000, ..SLEEPS }] {
             pace.add(&reading, Some(Millis::seconds(1800)));
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_attempt_may_take_ten_times_the_earlier_startup() {
+    fn retry_may_take_ten_times_the_previous_startup_time() {
         let stall_after = Some(Millis::seconds(1800));
         let reports = PaceReading { has_reported: true, ..SPINS };
         let mut first = CommandPace::default();

@@ -22,14 +22,14 @@ mod tests {
     }
 
     #[test]
-    fn a_declared_purpose_overrides_the_command() {
+    fn declared_run_purpose_overrides_the_one_inferred_from_the_command() {
         assert_eq!(resolve_purpose(&build_job("./serve", Some("endpoint"))), RunPurpose::Endpoint);
         assert_eq!(resolve_purpose(&build_job("./repl", Some("interactive"))), RunPurpose::Interactive);
         assert_eq!(resolve_purpose(&build_job("sleep 8h", Some("batch"))), RunPurpose::Batch);
     }
 
     #[test]
-    fn an_instance_is_recognised_by_the_tag_of_its_endpoint() {
+    fn deployment_instance_is_recognised_by_its_endpoint_tag() {
         let mut job = build_job("./serve", None);
         job.set_tag("tidegate.endpoint", "shop");
         assert_eq!(resolve_purpose(&job), RunPurpose::Endpoint);

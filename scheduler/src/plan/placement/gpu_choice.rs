@@ -87,7 +87,7 @@ mod tests {
     proptest! {
         /// The oracle tries every subset. GPUs are linked in pairs, as bridges link PCIe cards.
         #[test]
-        fn no_subset_has_fewer_foreign_gpus_and_a_linked_pair_is_found(
+        fn gpu_choice_minimises_foreign_gpus_and_prefers_linked_pairs(
             gpus in prop::collection::vec((any::<bool>(), any::<bool>()), 8),
             count in 1usize..5,
         ) {

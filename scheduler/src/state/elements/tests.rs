@@ -33,7 +33,7 @@ fn pick(elements: &Elements, which: usize) -> Option<u32> {
 proptest! {
     /// After any changes the compact form equals a plain list of states.
     #[test]
-    fn compact_form_equals_a_plain_list(count in 1..12u32, steps in prop::collection::vec(step(), 0..80)) {
+    fn compact_element_states_match_a_plain_list(count in 1..12u32, steps in prop::collection::vec(step(), 0..80)) {
         let mut elements = Elements::new(count);
         let mut model: Vec<ElementState> = vec![ElementState::Waiting(Tries::default()); count as usize];
         for (n, step) in steps.into_iter().enumerate() {
@@ -104,7 +104,7 @@ proptest! {
 }
 
 #[test]
-fn a_million_elements_need_no_memory_each() {
+fn a_million_elements_use_no_per_element_memory() {
     let mut elements = Elements::new(1_000_000);
     assert!(elements.place(0, Fence(1)).is_some());
     elements.end(0, Ending::Completed);

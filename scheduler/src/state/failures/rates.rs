@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_count_only_if_they_are_rare_elsewhere() {
+    fn failures_count_against_a_node_only_if_they_are_rare_elsewhere() {
         for (nth, kind, is_bad) in [(101, Failed, true), (3, Failed, false), (3, Stalled, true)] {
             let mut pool = pool_failing_every(nth);
             for run in 0..8 {
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn the_runs_of_two_owners_count_only_once_they_have_succeeded_elsewhere() {
+    fn failures_from_only_two_owners_count_once_the_runs_succeed_elsewhere() {
         let mut pool = pool_failing_every(101);
         (0..30).for_each(|run| add(&mut pool, run, run % 2, &[1], Failed));
         assert!(!is_blamed(&pool, 1));
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_also_fails_elsewhere_does_not_count() {
+    fn a_run_that_also_fails_elsewhere_does_not_count_against_a_node() {
         let mut pool = pool_failing_every(101);
         (0..8).for_each(|run| add(&mut pool, run, run % 4, &[1], Failed));
         assert!(is_blamed(&pool, 1));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn one_run_counts_once() {
+    fn repeated_failures_of_one_run_count_once() {
         let mut pool = pool_failing_every(101);
         (0..30).for_each(|_| add(&mut pool, 7, 0, &[1], Failed));
         add(&mut pool, 7, 0, &[2], Succeeded);
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_not_blamed_for_its_neighbour_in_gangs() {
+    fn a_node_is_not_blamed_for_a_bad_node_in_the_same_gangs() {
         let mut pool = pool_failing_every(101);
         (0..8).for_each(|run| add(&mut pool, run, run % 4, &[1, 2], Stalled));
         assert!(!is_blamed(&pool, 1) && !is_blamed(&pool, 2));

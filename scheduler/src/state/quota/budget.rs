@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_back_renews_no_budget() {
+    fn setting_the_clock_back_does_not_renew_a_budget() {
         let mut spent = BudgetUse::default();
         spent.set_rate(&BUDGET, hour(36), 5);
         let back = Now { wall: hour(3).wall, ..hour(37) };

@@ -128,7 +128,7 @@ mod tests {
 
     /// One GPU for one half-life of a week makes 121.18638 GPU-hours: half of 168 h / ln 2.
     #[test]
-    fn one_half_life_of_constant_use() {
+    fn constant_usage_for_one_half_life_gives_the_expected_value() {
         let mut gpu = DecayingUse::default();
         gpu.set_rate(Millis(0), 1, 0);
         let hours = |ms: u64| ms as f64 / 3.6e6;
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn use_does_not_depend_on_how_often_it_is_updated() {
+    fn decayed_usage_does_not_depend_on_the_update_frequency() {
         let mut rough = DecayingUse::default();
         rough.set_rate(Millis(0), 700, 0);
         let mut fine = rough;
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_counts_at_once_and_decays_to_nothing() {
+    fn a_grant_is_charged_immediately_and_decays_to_zero() {
         let mut history = DecayingUse::default();
         history.set_rate(Millis(5), 8, 8);
         assert_eq!(history.value(Millis(5)), 8 * 60_000);

@@ -42,7 +42,7 @@ fn available(quota: &Quota) -> [i64; 3] {
 }
 
 #[test]
-fn lending_and_borrowing_as_in_the_worked_example() {
+fn lending_and_borrowing_match_the_worked_example() {
     let mut quota = worked_example();
     assert_eq!(available(&quota), [13, 14, 14]);
     quota.grant(&account("B", None), 14, NOW);
@@ -59,7 +59,7 @@ fn lending_and_borrowing_as_in_the_worked_example() {
 }
 
 #[test]
-fn accounts_that_block_a_grant_are_named() {
+fn accounts_that_block_a_grant_are_reported() {
     let mut quota = worked_example();
     quota.grant(&account("B", None), 14, NOW);
     let why = |quota: &Quota, workspace, vcpu| {
@@ -94,7 +94,7 @@ fn free_quota_is_split_by_weight_on_each_level() {
 }
 
 #[test]
-fn recent_borrowers_come_later() {
+fn recent_borrowers_rank_lower_in_fair_share_order() {
     let mut quota = Quota::default();
     quota.set(&key(None, None), Some(Allowance::limited(10)), NOW);
     quota.grant(&account("A", None), 10, NOW);
@@ -132,7 +132,7 @@ fn all_teams_of_a_workspace_with_a_lower_share_come_first() {
 }
 
 #[test]
-fn a_tier_may_have_one_limit_across_families_too() {
+fn a_tier_can_have_a_limit_across_all_vm_families() {
     let spot =
         |family: &str| Account { tier: Tier::LowPriority, family: family.into(), ..account("A", None) };
     let mut quota = Quota::default();
@@ -159,7 +159,7 @@ fn the_budget_of_a_region_does_not_limit_vcpu() {
 }
 
 #[test]
-fn a_budget_that_is_used_up_grants_nothing_until_the_next_period() {
+fn an_exhausted_budget_grants_nothing_until_the_next_period() {
     let mut quota = Quota::default();
     let budget = Budget { vcpu_hours: 8, period: Period::Day };
     quota.set(&key(Some("A"), None), Some(Allowance { budget: Some(budget), ..Allowance::default() }), NOW);
@@ -233,7 +233,7 @@ proptest! {
     /// Sums that are kept step by step equal those that are recomputed, and a grant fits exactly if
     /// nothing blocks it.
     #[test]
-    fn sums_are_consistent_after_any_changes(steps in prop::collection::vec(step(), 1..60)) {
+    fn quota_sums_stay_consistent_after_random_changes(steps in prop::collection::vec(step(), 1..60)) {
         let scopes = scopes();
         let account_of = |at: usize| account(scopes[at].0.unwrap_or_default(), scopes[at].1);
         let mut quota = Quota::default();

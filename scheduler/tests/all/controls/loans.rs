@@ -55,7 +55,7 @@ fn attempt(cluster: &ManualCluster, name: &str) -> Attempt {
 }
 
 #[test]
-fn children_fill_the_place_of_their_parent_and_no_more() {
+fn children_borrow_at_most_their_parents_resources() {
     let mut cluster = one_node(4, 0);
     cluster.submit(run("driver", 1, Need::WholeNode));
     cluster.submit(run("earlier", 1, vcpu(1)));
@@ -84,7 +84,7 @@ fn a_large_child_starts_once_all_parents_on_the_node_wait() {
 }
 
 #[test]
-fn a_recursion_goes_down_one_branch_at_a_time_also_at_the_limit_of_its_workspace() {
+fn recursive_children_start_one_branch_at_a_time_at_the_workspace_limit() {
     let mut cluster = one_node(1, 0);
     let limits = RunLimits { max_running: Some(1), ..RunLimits::default() };
     cluster.execute(ClientCommand::SetWorkspace { workspace: "default".into(), limits }).unwrap();
@@ -139,7 +139,7 @@ fn is_call_deadlocked(cluster: &ManualCluster) -> bool {
 }
 
 #[test]
-fn a_child_in_another_pool_is_deadlocked_if_only_waiting_runs_fill_the_limit_of_the_workspace() {
+fn a_child_deadlocks_if_waiting_parents_fill_the_workspace_limit() {
     let mut cluster = one_node(2, 0);
     let set_limit = |cluster: &mut ManualCluster, max: u32| {
         let limits = RunLimits { max_running: Some(max), ..RunLimits::default() };
@@ -158,7 +158,7 @@ fn a_child_in_another_pool_is_deadlocked_if_only_waiting_runs_fill_the_limit_of_
 }
 
 #[test]
-fn a_child_of_another_family_is_deadlocked_if_its_parent_holds_the_quota_of_all_families() {
+fn a_child_deadlocks_if_its_parent_holds_the_cross_family_quota() {
     let mut cluster = one_node(2, 0);
     let key = QuotaKey { family: None, ..quota(None) };
     cluster.execute(ClientCommand::SetQuota { key, allowance: Some(Allowance::limited(2)) }).unwrap();
@@ -171,7 +171,7 @@ fn a_child_of_another_family_is_deadlocked_if_its_parent_holds_the_quota_of_all_
 }
 
 #[test]
-fn runs_below_a_child_that_has_left_its_node_borrow_from_the_run_above() {
+fn grandchildren_borrow_from_the_grandparent_once_the_parent_exits() {
     let mut cluster = one_node(1, 0);
     cluster.submit(run("driver", 1, vcpu(1)));
     submit_below(&mut cluster, "driver", run("call", 1, vcpu(1)));

@@ -42,7 +42,7 @@ fn family(vcpus: u32) -> ManualCluster {
 }
 
 #[test]
-fn priority_and_team_pass_down_unless_a_child_has_its_own() {
+fn children_inherit_priority_and_team_unless_they_set_their_own() {
     let mut cluster = family(1);
     let mut own = job("own", Some("top"));
     own.settings.tree.has_own_priority = true;
@@ -69,7 +69,7 @@ fn priority_and_team_pass_down_unless_a_child_has_its_own() {
 }
 
 #[test]
-fn a_child_is_refused_if_it_is_another_users_or_would_never_end() {
+fn a_child_is_refused_for_another_users_parent_or_a_dependency_cycle() {
     let mut cluster = family(4);
     let mut behind = job("behind", None);
     behind.submit.scheduling.after = vec![After { run: "top".into(), on: DependsOn::Ended }];
@@ -92,7 +92,7 @@ fn a_child_is_refused_if_it_is_another_users_or_would_never_end() {
 }
 
 #[test]
-fn a_failed_command_cancels_its_children_and_a_retry_leaves_completed_ones() {
+fn a_failed_parent_cancels_its_children_and_a_retry_skips_completed_ones() {
     let mut cluster = family(4);
     submit(&mut cluster, job("done", Some("top"))).unwrap();
     end(&mut cluster, "done", End::Succeeded);
@@ -112,7 +112,7 @@ fn a_failed_command_cancels_its_children_and_a_retry_leaves_completed_ones() {
 }
 
 #[test]
-fn a_tree_is_kept_and_forgotten_as_a_whole() {
+fn a_run_tree_is_retained_and_removed_as_a_whole() {
     let mut cluster = family(4);
     let keep = |until| ClientCommand::Keep { workspace: "default".into(), run: "low".into(), until };
     end(&mut cluster, "low", End::Succeeded);
@@ -131,7 +131,7 @@ fn a_tree_is_kept_and_forgotten_as_a_whole() {
 }
 
 #[test]
-fn the_limit_on_open_runs_stops_no_accepted_pipeline() {
+fn the_open_run_limit_does_not_block_steps_of_an_accepted_pipeline() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 1));
     let limits = RunLimits { max_open: Some(1), max_running: None };

@@ -9,7 +9,7 @@ use tidegate_scheduler::resources::{Need, Tier};
 use tidegate_scheduler::time::Millis;
 
 #[test]
-fn a_dry_run_names_the_fallback_when_the_next_try_of_an_empty_pool_is_due() {
+fn a_dry_run_predicts_the_fallback_when_an_out_of_stock_pool_retries() {
     let mut cloud = ForecastCloud::new();
     let policy = PoolPolicy { fallbacks: vec!["main".into()], ..PoolPolicy::default() };
     cloud.pool(fast("main", 4));
@@ -35,7 +35,7 @@ fn a_dry_run_names_the_fallback_when_the_next_try_of_an_empty_pool_is_due() {
 }
 
 #[test]
-fn a_dry_run_on_a_new_cluster_tells_the_boot_time_that_the_provider_states() {
+fn a_dry_run_on_a_new_cluster_uses_the_providers_boot_time() {
     let mut cloud = ForecastCloud::new();
     cloud.pool(fast("main", 1));
     let preview = cloud.dry_run(&whole("mine"));
@@ -47,7 +47,7 @@ fn a_dry_run_on_a_new_cluster_tells_the_boot_time_that_the_provider_states() {
 
 /// The suggested commands of a dry run end with the submission, or nothing would start.
 #[test]
-fn suggestions_of_a_dry_run_submit_the_run() {
+fn dry_run_suggestions_end_with_a_submit_command() {
     let mut cloud = ForecastCloud::new();
     cloud.pool(fast("main", 1));
     cloud.submit(whole("busy"), 300);
@@ -60,7 +60,7 @@ fn suggestions_of_a_dry_run_submit_the_run() {
 }
 
 #[test]
-fn an_array_that_may_run_no_more_elements_does_not_wait_for_nodes() {
+fn an_array_at_its_element_limit_is_not_reported_as_waiting_for_nodes() {
     let mut cloud = ForecastCloud::new();
     cloud.pool(fast("main", 4));
     let scheduling = Scheduling { max_concurrent: Some(1), ..Scheduling::default() };
@@ -71,7 +71,7 @@ fn an_array_that_may_run_no_more_elements_does_not_wait_for_nodes() {
 }
 
 #[test]
-fn pools_made_for_runs_without_a_pool_are_deleted_once_their_runs_are() {
+fn serverless_pools_are_deleted_once_their_runs_are_removed() {
     let mut cloud = ForecastCloud::new();
     let size = fast("main", 1).size;
     let serverless =

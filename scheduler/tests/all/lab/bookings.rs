@@ -68,7 +68,7 @@ fn advance_to(cluster: &mut ManualCluster, seconds: u64) {
 }
 
 #[test]
-fn before_maintenance_runs_start_that_end_in_time_or_may_be_stopped() {
+fn only_short_or_stoppable_runs_start_before_maintenance() {
     let mut cluster = create_lab(&[(4, A100)]);
     put(&mut cluster, build_maintenance("fans", 100, 200)).unwrap();
     submit(&mut cluster, with_time(build_job("long", "ann", 1), 150));
@@ -91,7 +91,7 @@ fn before_maintenance_runs_start_that_end_in_time_or_may_be_stopped() {
 }
 
 #[test]
-fn a_run_with_a_checkpoint_borrows_what_the_holder_leaves_idle() {
+fn a_run_with_a_checkpoint_borrows_idle_booked_resources() {
     let mut cluster = create_lab(&[(2, A100)]);
     submit(&mut cluster, build_job("saves", "ben", 1));
     submit(&mut cluster, build_job("never-saves", "ben", 1));
@@ -108,7 +108,7 @@ fn a_run_with_a_checkpoint_borrows_what_the_holder_leaves_idle() {
 }
 
 #[test]
-fn holders_pass_their_quota_and_get_all_loans_back_at_once() {
+fn a_booking_holder_bypasses_quota_and_stops_all_borrowers_at_once() {
     let mut cluster = create_lab(&[(4, A100), (4, A100)]);
     let limit = Allowance { borrowing_limit: Some(0), ..Allowance::default() };
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::User("ann".into()), limit);
@@ -128,7 +128,7 @@ fn holders_pass_their_quota_and_get_all_loans_back_at_once() {
 }
 
 #[test]
-fn a_booking_by_number_takes_idle_gpus_and_moves_when_one_fails() {
+fn a_gpu_count_booking_takes_idle_gpus_and_replaces_failed_ones() {
     let mut cluster = create_lab(&[(2, A100), (2, A100), (2, A100)]);
     submit(&mut cluster, build_job("long", "ben", 2));
     put(&mut cluster, build_class("class", 2, 30, 100)).unwrap();
@@ -144,7 +144,7 @@ fn a_booking_by_number_takes_idle_gpus_and_moves_when_one_fails() {
 }
 
 #[test]
-fn a_holder_starts_although_another_booking_follows() {
+fn a_booking_holder_starts_although_another_booking_follows() {
     let mut cluster = create_lab(&[(2, A100)]);
     put(&mut cluster, build_class("class", 2, 0, 50)).unwrap();
     put(&mut cluster, build_maintenance("fans", 50, 100)).unwrap();
@@ -157,7 +157,7 @@ fn a_holder_starts_although_another_booking_follows() {
 }
 
 #[test]
-fn conflicts_and_the_past_are_refused_but_an_unchanged_booking_is_not() {
+fn conflicting_or_past_bookings_are_refused_unless_unchanged() {
     let mut cluster = create_lab(&[(4, A100), (4, A100)]);
     let find_conflict = |result| match result {
         Err(Refusal::BookingConflict { others, at, .. }) => (others, at),
@@ -183,7 +183,7 @@ fn conflicts_and_the_past_are_refused_but_an_unchanged_booking_is_not() {
 }
 
 #[test]
-fn a_run_waits_for_its_earliest_start_and_gains_no_rank_by_it() {
+fn a_deferred_run_is_queued_only_from_its_earliest_start() {
     let mut cluster = create_lab(&[(1, A100)]);
     let deferred = |name, begin| {
         let mut job = build_job(name, "ann", 1);

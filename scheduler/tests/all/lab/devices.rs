@@ -28,7 +28,7 @@ fn break_first(records: &mut [GpuRecord]) {
 }
 
 #[test]
-fn a_sick_or_drained_gpu_gets_no_run_and_the_others_go_on() {
+fn an_unhealthy_or_drained_gpu_is_skipped_and_the_others_stay_usable() {
     let mut cluster = create_lab(&[(4, A100)]);
     report_gpus(&mut cluster, 1, &[A100; 4], break_first);
     let set_drain = |device, reason: Option<&str>| ClientCommand::SetGpuDrain {
@@ -52,7 +52,7 @@ fn a_sick_or_drained_gpu_gets_no_run_and_the_others_go_on() {
 }
 
 #[test]
-fn only_a_changed_report_enters_the_log() {
+fn only_a_changed_gpu_report_is_written_to_the_log() {
     let mut cluster = create_lab(&[(2, A100)]);
     report_gpus(&mut cluster, 1, &[A100; 2], break_first);
     let applied = cluster.core.state().applied();
@@ -61,7 +61,7 @@ fn only_a_changed_report_enters_the_log() {
 }
 
 #[test]
-fn a_foreign_gpu_is_taken_last_in_the_whole_pool_unless_it_is_excluded() {
+fn a_gpu_in_foreign_use_is_chosen_last_or_never_if_excluded() {
     for (excludes, expected) in [(false, 4), (true, 3)] {
         let mut cluster = create_lab(&[(2, A100), (2, A100)]);
         report_gpus(&mut cluster, 1, &[A100; 2], |records| records[0].foreign_use = Some("python".into()));
@@ -74,7 +74,7 @@ fn a_foreign_gpu_is_taken_last_in_the_whole_pool_unless_it_is_excluded() {
 }
 
 #[test]
-fn each_model_of_a_mixed_server_can_be_had_by_name_or_by_memory() {
+fn gpus_of_a_mixed_server_can_be_selected_by_model_or_memory() {
     let mut cluster = create_lab(&[(3, "")]);
     report_gpus(&mut cluster, 1, &[A4000, H100, A4000], |_| ());
     submit(&mut cluster, with_model(build_job("a40", "ann", 1), "A40"));
@@ -110,7 +110,7 @@ fn preemption_and_backfill_keep_the_gpu_of_the_required_model() {
 }
 
 #[test]
-fn a_gang_prefers_one_model_and_can_require_it() {
+fn a_gang_prefers_a_single_gpu_model_and_can_require_it() {
     let mut cluster = create_lab(&[(4, RTX), (8, A100)]);
     submit(&mut cluster, build_gang("prefers", "ann", 2, 4));
     assert!(list_places(&cluster, "prefers").iter().all(|(node, _)| *node == 2));
@@ -124,7 +124,7 @@ fn a_gang_prefers_one_model_and_can_require_it() {
 }
 
 #[test]
-fn a_run_gets_linked_gpus_and_single_runs_leave_pairs_whole() {
+fn multi_gpu_runs_get_linked_gpus_and_single_gpu_runs_spare_pairs() {
     let mut cluster = create_lab(&[(4, A100)]);
     report_gpus(&mut cluster, 1, &[A100; 4], |records| {
         records
@@ -138,7 +138,7 @@ fn a_run_gets_linked_gpus_and_single_runs_leave_pairs_whole() {
 }
 
 #[test]
-fn quota_of_a_model_counts_the_devices_of_a_mixed_server() {
+fn gpu_model_quota_counts_individual_gpus_of_a_mixed_server() {
     let mut cluster = create_lab(&[(4, "")]);
     report_gpus(&mut cluster, 1, &[H100, H100, A4000, A4000], |_| ());
     let limit = Allowance { borrowing_limit: Some(1), ..Allowance::default() };

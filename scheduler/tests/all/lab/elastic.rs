@@ -48,7 +48,7 @@ fn save_and_restart(cluster: &mut ManualCluster) {
 }
 
 #[test]
-fn a_run_starts_with_the_largest_size_that_is_free() {
+fn an_elastic_run_starts_at_the_largest_size_that_fits() {
     for (min, max, step) in [(1, 8, 1), (2, 8, 2), (1, 7, 3), (2, 3, 1)] {
         for free in 0..=8 {
             let mut cluster = create_lab(&[(4, A100), (5, A100)]);
@@ -61,7 +61,7 @@ fn a_run_starts_with_the_largest_size_that_is_free() {
 }
 
 #[test]
-fn a_range_that_steps_do_not_reach_is_refused() {
+fn an_instance_range_that_does_not_match_its_step_is_refused() {
     let mut cluster = create_lab(&[(8, A100)]);
     for (job, reason) in
         [(build_elastic(2, 7, 2), "do not lead from 2 to 7"), (build_elastic(2, 2, 1), "not above")]
@@ -72,7 +72,7 @@ fn a_range_that_steps_do_not_reach_is_refused() {
 }
 
 #[test]
-fn a_run_grows_only_just_after_a_checkpoint() {
+fn an_elastic_run_grows_only_right_after_a_checkpoint() {
     let mut cluster = create_lab(&[(4, A100)]);
     submit(&mut cluster, build_job("other", "ben", 2));
     submit(&mut cluster, build_elastic(1, 4, 1));
@@ -87,7 +87,7 @@ fn a_run_grows_only_just_after_a_checkpoint() {
 }
 
 #[test]
-fn a_member_that_has_saved_only_at_its_start_does_not_prevent_growth() {
+fn a_member_that_checkpointed_only_at_startup_does_not_prevent_growth() {
     let mut cluster = create_lab(&[(4, A100)]);
     submit(&mut cluster, build_job("other", "ben", 2));
     submit(&mut cluster, build_elastic(2, 4, 1));
@@ -114,7 +114,7 @@ fn a_run_that_is_nearly_done_does_not_grow() {
 }
 
 #[test]
-fn any_waiting_run_gets_borrowed_places_but_never_the_minimum() {
+fn a_waiting_run_shrinks_an_elastic_run_but_not_below_its_minimum() {
     let mut cluster = create_lab(&[(8, A100)]);
     let mut job = build_elastic(2, 8, 1);
     (job.submit.priority, job.submit.scheduling.protected) = (100, true);
@@ -132,7 +132,7 @@ fn any_waiting_run_gets_borrowed_places_but_never_the_minimum() {
 }
 
 #[test]
-fn borrowed_members_use_quota_and_give_it_back() {
+fn borrowed_members_are_charged_to_quota_and_give_it_back() {
     let mut cluster = create_lab(&[(8, A100)]);
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::EachUser, Allowance::capped(5));
     submit(&mut cluster, build_elastic(2, 8, 1));
@@ -153,7 +153,7 @@ fn borrowed_members_delay_no_reservation() {
 }
 
 #[test]
-fn resizes_are_bounded_and_end_at_the_minimum() {
+fn resizes_are_rate_limited_and_leave_the_run_at_its_minimum() {
     let mut cluster = create_lab(&[(4, A100)]);
     submit(&mut cluster, build_elastic(1, 4, 1));
     for number in 0..8 {
@@ -171,7 +171,7 @@ fn resizes_are_bounded_and_end_at_the_minimum() {
 }
 
 #[test]
-fn a_pool_rents_towards_the_maximum_and_the_run_survives_an_eviction() {
+fn an_elastic_run_rents_up_to_its_maximum_and_survives_an_eviction() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 10));
     cluster.execute(limit(Some(28))).unwrap();

@@ -72,7 +72,7 @@ fn follow_suggestion(cluster: &mut ManualCluster, user: &str, command: &str) {
 }
 
 #[test]
-fn gpus_that_are_out_of_service_are_named_and_not_counted_as_free() {
+fn explain_reports_out_of_service_gpus_and_does_not_count_them_as_free() {
     let mut cluster = create_lab(&[(4, A100)]);
     let mut options = PoolOptions::default();
     options.gpus.excludes_foreign = true;
@@ -96,7 +96,7 @@ fn gpus_that_are_out_of_service_are_named_and_not_counted_as_free() {
 }
 
 #[test]
-fn a_missing_model_or_memory_is_reported_with_what_the_pool_has() {
+fn explain_reports_a_missing_gpu_model_or_memory_and_what_is_available() {
     let mut cluster = create_mixed_lab();
     let stock = "the pool has 2 of NVIDIA A100-SXM4-80GB (80 GiB), 2 of NVIDIA GeForce RTX 4090 (24 GiB)";
     for (name, gpus, model, gibibytes, wanted, reasons) in [
@@ -118,7 +118,7 @@ fn a_missing_model_or_memory_is_reported_with_what_the_pool_has() {
 }
 
 #[test]
-fn free_gpus_of_another_model_do_not_count() {
+fn explain_does_not_count_free_gpus_of_another_model() {
     let mut cluster = create_mixed_lab();
     for name in ["first", "mine"] {
         let mut job = build_job(name, "ann", 2);
@@ -133,7 +133,7 @@ fn free_gpus_of_another_model_do_not_count() {
 }
 
 #[test]
-fn one_model_is_named_where_a_mix_would_fit() {
+fn explain_reports_same_gpu_model_when_mixed_gpus_would_fit() {
     let mut cluster = create_lab(&[(1, A100), (1, RTX)]);
     let mut job = build_gang("mine", "ann", 2, 1);
     job.settings.gpus.is_uniform = true;
@@ -154,7 +154,7 @@ fn one_model_is_named_where_a_mix_would_fit() {
 }
 
 #[test]
-fn maintenance_that_a_run_would_cross_is_named_with_both_cures() {
+fn explain_reports_upcoming_maintenance_with_both_workarounds() {
     let create = || {
         let mut cluster = create_lab(&[(2, A100)]);
         book(&mut cluster, BookingHolder::Nobody, BookedResources::WholePool, [6 * HOUR, 10 * HOUR]);
@@ -173,7 +173,7 @@ fn maintenance_that_a_run_would_cross_is_named_with_both_cures() {
 }
 
 #[test]
-fn a_booking_in_force_is_named_to_others_and_to_its_holder() {
+fn explain_reports_an_active_booking_to_its_holder_and_to_others() {
     let mut cluster = create_lab(&[(2, A100)]);
     let gpus = BookedResources::Gpus { count: 1, model: None };
     book(&mut cluster, BookingHolder::Team("class".into()), gpus, [0, 2 * HOUR]);
@@ -196,7 +196,7 @@ fn a_booking_in_force_is_named_to_others_and_to_its_holder() {
 }
 
 #[test]
-fn a_deferred_run_waits_for_its_earliest_start_however_far_that_is() {
+fn explain_reports_a_deferred_start_however_far_away() {
     let mut cluster = create_lab(&[(2, A100)]);
     for (name, hours, span) in [("soon", 3, "3 hours"), ("far", 60 * 24, "60 days")] {
         let mut job = build_job(name, "ann", 1);
@@ -210,7 +210,7 @@ fn a_deferred_run_waits_for_its_earliest_start_however_far_that_is() {
 }
 
 #[test]
-fn a_yield_is_announced_and_then_explained() {
+fn explain_reports_a_yield_before_and_after_it_happens() {
     let mut cluster = create_lab(&[(1, A100)]);
     let mut options = PoolOptions::default();
     options.yield_after = Some(Millis::seconds(300));
@@ -232,7 +232,7 @@ fn a_yield_is_announced_and_then_explained() {
 }
 
 #[test]
-fn a_prediction_is_no_bound() {
+fn predicted_run_times_do_not_guarantee_a_latest_start() {
     let mut cluster = create_lab(&[(2, A100)]);
     let mut settings = cluster.core.state().pools().next().unwrap().1.settings.clone();
     (settings.policy.backfill, settings.size.capacity) = (Backfill::Predicted, Resources::default());

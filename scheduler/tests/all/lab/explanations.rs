@@ -61,7 +61,7 @@ fn with_priority(mut job: Job, priority: u8) -> Job {
 }
 
 #[test]
-fn a_limit_is_the_only_reason_and_only_operators_get_its_command() {
+fn explain_reports_a_quota_limit_and_shows_the_fix_only_to_operators() {
     let mut cluster = create_lab(&[(4, A100)]);
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::EachUser, Allowance::capped(2));
     submit(&mut cluster, build_job("first", "ann", 2));
@@ -95,7 +95,7 @@ fn a_run_above_a_limit_never_starts_although_a_budget_is_renewed_daily() {
 }
 
 #[test]
-fn a_run_waits_for_the_next_period_of_a_used_up_budget() {
+fn a_run_waits_for_the_next_period_of_an_exhausted_budget() {
     let mut cluster = create_lab(&[(8, A100)]);
     let budget = Some(Budget { vcpu_hours: 1, period: Period::Month });
     set_quota(
@@ -119,7 +119,7 @@ fn a_run_waits_for_the_next_period_of_a_used_up_budget() {
 }
 
 #[test]
-fn an_exhausted_model_closes_only_its_nodes() {
+fn an_exhausted_gpu_model_quota_blocks_only_nodes_of_that_model() {
     let mut cluster = create_lab(&[(4, A100), (1, RTX)]);
     set_quota(
         &mut cluster,
@@ -147,7 +147,7 @@ fn an_exhausted_model_closes_only_its_nodes() {
 }
 
 #[test]
-fn a_team_that_lends_no_more_is_named() {
+fn explain_reports_a_team_at_its_lending_limit() {
     let mut cluster = create_lab(&[(4, A100)]);
     guarantee(&mut cluster, "nlp", 3, Some(1));
     guarantee(&mut cluster, "vision", 1, None);
@@ -156,7 +156,7 @@ fn a_team_that_lends_no_more_is_named() {
 }
 
 #[test]
-fn a_colleague_with_a_lower_share_is_named() {
+fn explain_reports_a_teammate_with_a_lower_share() {
     let mut cluster = create_lab(&[(2, A100)]);
     submit(&mut cluster, build_array("first", "ann", 2));
     submit(&mut cluster, build_job("mine", "ann", 1));
@@ -167,7 +167,7 @@ fn a_colleague_with_a_lower_share_is_named() {
 }
 
 #[test]
-fn an_owner_is_ahead_of_every_borrower_and_says_when_it_reclaims() {
+fn explain_ranks_an_owner_before_borrowers_and_reports_its_reclaim() {
     let mut cluster = create_lab(&[(2, A100)]);
     let mut settings = cluster.core.state().pools().next().unwrap().1.settings.clone();
     (settings.policy.min_run_time, settings.size.capacity) = (Millis::seconds(600), Resources::default());
@@ -184,7 +184,7 @@ fn an_owner_is_ahead_of_every_borrower_and_says_when_it_reclaims() {
 }
 
 #[test]
-fn cpus_that_are_kept_for_gpus_are_named() {
+fn explain_reports_cpus_reserved_for_gpus() {
     let mut cluster = create_lab(&[(4, A100)]);
     let mut options = PoolOptions::default();
     options.rules.defaults.cpus_per_gpu = Some(6);
@@ -197,7 +197,7 @@ fn cpus_that_are_kept_for_gpus_are_named() {
 }
 
 #[test]
-fn protection_is_named_only_where_it_prevents_a_preemption() {
+fn explain_reports_protection_only_if_it_prevents_a_preemption() {
     let mut cluster = create_lab(&[(2, A100)]);
     set_preemption(&mut cluster, Preemption::Bands);
     let mut job = build_job("safe", "ben", 2);
@@ -224,7 +224,7 @@ fn the_latest_start_allows_for_the_grace_period_of_a_victim() {
 }
 
 #[test]
-fn the_owner_may_follow_every_suggestion_within_the_limits_of_the_pools() {
+fn suggestions_stay_within_the_pool_limits_of_the_runs_owner() {
     let create = || {
         let mut cluster = create_lab(&[(1, A100)]);
         set_preemption(&mut cluster, Preemption::Bands);

@@ -30,7 +30,7 @@ fn make_urgent_and_protected(mut job: Job) -> Job {
 }
 
 #[test]
-fn an_owner_gets_exactly_its_guarantee_back_from_any_guest() {
+fn an_owner_reclaims_exactly_its_guarantee_from_any_borrower() {
     let mut cluster = create_lab(&[(8, A100)]);
     guarantee(&mut cluster, "nlp", 3);
     submit(&mut cluster, make_urgent_and_protected(build_array("guest", "ben", 20)));
@@ -52,7 +52,7 @@ fn a_guarantee_is_reclaimed_once_while_its_victims_are_slow_to_stop() {
 }
 
 #[test]
-fn no_priority_stops_a_run_within_its_guarantee() {
+fn a_run_within_its_guarantee_is_not_preempted_at_any_priority() {
     let mut cluster = create_lab(&[(4, A100)]);
     set_preemption(&mut cluster, Preemption::Bands);
     guarantee(&mut cluster, "nlp", 3);
@@ -65,7 +65,7 @@ fn no_priority_stops_a_run_within_its_guarantee() {
 }
 
 #[test]
-fn a_protected_run_keeps_the_guarantee_while_its_team_borrows_beside_it() {
+fn only_protected_runs_beyond_the_guarantee_are_preempted() {
     let mut cluster = create_lab(&[(4, A100), (4, A100)]);
     guarantee(&mut cluster, "nlp", 4);
     guarantee(&mut cluster, "vision", 4);
@@ -78,7 +78,7 @@ fn a_protected_run_keeps_the_guarantee_while_its_team_borrows_beside_it() {
 }
 
 #[test]
-fn a_gang_takes_from_a_team_no_more_than_it_borrows() {
+fn a_gang_reclaims_no_more_from_a_team_than_that_team_borrows() {
     let mut cluster = create_lab(&[(2, A100), (2, A100), (2, A100)]);
     guarantee(&mut cluster, "nlp", 2);
     guarantee(&mut cluster, "vision", 4);
@@ -97,7 +97,7 @@ fn a_gang_takes_from_a_team_no_more_than_it_borrows() {
 }
 
 #[test]
-fn a_guarantee_of_a_model_is_reclaimed_on_that_model() {
+fn a_gpu_model_guarantee_is_reclaimed_on_gpus_of_that_model() {
     let mut cluster = create_lab(&[(2, RTX), (2, A100)]);
     let (unit, owner) = (QuotaUnit::GpusOfModel("A100".into()), QuotaHolder::Team("nlp".into()));
     set_quota(&mut cluster, unit, owner, Allowance { nominal: 2, ..Allowance::default() });
@@ -108,7 +108,7 @@ fn a_guarantee_of_a_model_is_reclaimed_on_that_model() {
 }
 
 #[test]
-fn what_a_team_does_not_lend_stays_idle_for_it() {
+fn gpus_that_a_team_does_not_lend_stay_idle() {
     let mut cluster = create_lab(&[(8, A100)]);
     let allowance = Allowance { nominal: 4, lending_limit: Some(1), ..Allowance::default() };
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Team("nlp".into()), allowance);
@@ -119,7 +119,7 @@ fn what_a_team_does_not_lend_stays_idle_for_it() {
 }
 
 #[test]
-fn a_limit_on_all_runs_cannot_be_used_up_against_an_owner() {
+fn borrowers_cannot_exhaust_an_overall_limit_and_block_an_owner() {
     let mut cluster = create_lab(&[(8, A100)]);
     guarantee(&mut cluster, "nlp", 2);
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Everyone, Allowance::capped(6));
@@ -130,7 +130,7 @@ fn a_limit_on_all_runs_cannot_be_used_up_against_an_owner() {
 
 /// The gang can never start, so reserving the workspace's limit for it would keep every other run waiting for ever.
 #[test]
-fn a_gang_that_needs_what_is_not_lent_does_not_reserve_the_running_limit() {
+fn a_gang_blocked_by_a_lending_limit_does_not_reserve_the_running_limit() {
     let mut cluster = create_lab(&[(8, A100)]);
     let allowance = Allowance { nominal: 4, lending_limit: Some(0), ..Allowance::default() };
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Team("nlp".into()), allowance);

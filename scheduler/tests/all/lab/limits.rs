@@ -16,7 +16,7 @@ use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 use tidegate_scheduler::time::Millis;
 
 #[test]
-fn each_user_holds_at_most_the_limit_also_after_a_restart() {
+fn a_per_user_limit_is_enforced_across_a_restart() {
     let mut cluster = create_lab(&[(8, A100)]);
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::EachUser, Allowance::capped(2));
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::User("ben".into()), Allowance::capped(3));
@@ -28,7 +28,7 @@ fn each_user_holds_at_most_the_limit_also_after_a_restart() {
 }
 
 #[test]
-fn a_lowered_limit_stops_nothing_and_counts_what_already_runs() {
+fn a_lowered_limit_counts_running_runs_but_does_not_stop_them() {
     let mut cluster = create_lab(&[(4, A100)]);
     submit(&mut cluster, build_array("flood", "ann", 9));
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::EachUser, Allowance::capped(2));
@@ -39,7 +39,7 @@ fn a_lowered_limit_stops_nothing_and_counts_what_already_runs() {
 }
 
 #[test]
-fn a_run_is_charged_the_model_that_it_gets_without_naming_it() {
+fn a_run_is_charged_for_its_gpu_model_even_if_it_requested_none() {
     let mut cluster = create_lab(&[(4, A100), (2, RTX)]);
     set_quota(
         &mut cluster,
@@ -55,7 +55,7 @@ fn a_run_is_charged_the_model_that_it_gets_without_naming_it() {
 }
 
 #[test]
-fn a_gang_is_one_run_and_a_session_has_a_limit_of_its_own() {
+fn a_gang_counts_as_one_run_and_sessions_have_their_own_limit() {
     let mut cluster = create_lab(&[(8, A100)]);
     set_quota(&mut cluster, QuotaUnit::RunningRuns, QuotaHolder::EachUser, Allowance::capped(3));
     set_quota(&mut cluster, QuotaUnit::Sessions, QuotaHolder::EachUser, Allowance::capped(1));
@@ -69,7 +69,7 @@ fn a_gang_is_one_run_and_a_session_has_a_limit_of_its_own() {
 }
 
 #[test]
-fn a_flood_is_refused_for_its_owner_alone_until_some_have_started() {
+fn the_queued_run_limit_refuses_only_the_user_who_exceeds_it() {
     let mut cluster = create_lab(&[(1, A100)]);
     set_quota(&mut cluster, QuotaUnit::QueuedRuns, QuotaHolder::EachUser, Allowance::capped(3));
     submit(&mut cluster, build_array("first", "ann", 3));
@@ -81,7 +81,7 @@ fn a_flood_is_refused_for_its_owner_alone_until_some_have_started() {
 }
 
 #[test]
-fn a_used_up_budget_starts_nothing_more() {
+fn an_exhausted_budget_blocks_new_starts() {
     let mut cluster = create_lab(&[(8, A100)]);
     let budget = Some(Budget { vcpu_hours: 1, period: Period::Month });
     set_quota(
@@ -100,7 +100,7 @@ fn a_used_up_budget_starts_nothing_more() {
 }
 
 #[test]
-fn a_limit_for_the_region_of_static_pools_counts_the_vcpus_of_runs() {
+fn a_region_limit_on_static_pools_counts_the_vcpus_of_runs() {
     let mut cluster = create_lab(&[(8, A100)]);
     let (workspace, team) = (Some("default".into()), Some("nlp".into()));
     let key = QuotaKey { region: "machines".into(), family: None, tier: Tier::Dedicated, workspace, team };
@@ -144,7 +144,7 @@ fn a_waiting_parent_lends_its_quota_but_no_more() {
 }
 
 #[test]
-fn a_new_user_is_not_charged_for_the_runs_of_a_deleted_namesake() {
+fn a_new_user_is_not_charged_for_a_deleted_user_with_the_same_name() {
     let mut cluster = create_lab(&[(4, A100)]);
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::EachUser, Allowance::capped(1));
     submit(&mut cluster, build_array("old", "ann", 3));

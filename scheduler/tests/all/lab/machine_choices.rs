@@ -50,7 +50,7 @@ fn a_run_uses_only_the_machines_that_it_allows() {
 }
 
 #[test]
-fn a_gang_on_distinct_machines_waits_for_the_second_and_keeps_its_place_on_both() {
+fn a_gang_on_distinct_machines_waits_and_reserves_both_machines() {
     let mut cluster = create_lab(&[(2, A100), (2, A100)]);
     submit(&mut cluster, with_time(with_machines(build_job("first", "ben", 2), &["m1"], &[]), 600));
     submit(&mut cluster, build_distinct("pair", 2));

@@ -18,7 +18,7 @@ fn after_element(element: u32) -> Milestone {
 }
 
 #[test]
-fn each_follower_is_settled_while_the_array_goes_on() {
+fn milestone_dependencies_resolve_while_the_array_is_still_running() {
     let mut cluster = create_lab(&[(1, A100)]);
     submit(&mut cluster, build_array("array", "ann", 3));
     submit(&mut cluster, build_follower("zero", after_element(0)));
@@ -41,7 +41,7 @@ fn each_follower_is_settled_while_the_array_goes_on() {
 }
 
 #[test]
-fn a_cancelled_follower_no_longer_waits() {
+fn a_cancelled_run_stops_waiting_for_its_milestone() {
     let mut cluster = create_lab(&[(1, A100)]);
     submit(&mut cluster, build_array("array", "ann", 2));
     submit(&mut cluster, build_follower("one", after_element(1)));

@@ -44,7 +44,7 @@ fn with_cpus(mut job: Job, vcpu: u32) -> Job {
 }
 
 #[test]
-fn a_job_gets_the_defaults_that_it_does_not_state() {
+fn pool_defaults_fill_in_unset_job_settings() {
     let mut cluster = create_ruled_lab();
     submit(&mut cluster, build_job("plain", "ann", 2));
     let mut stated = with_cpus(build_job("stated", "ann", 1), 2);
@@ -87,7 +87,7 @@ fn a_job_over_a_limit_is_refused_unless_an_operator_submits_it() {
 }
 
 #[test]
-fn a_change_obeys_the_same_limits() {
+fn changing_a_run_is_subject_to_the_pool_limits() {
     let mut cluster = create_ruled_lab();
     submit(&mut cluster, build_job("train", "ann", 1));
     let mut set = |user, setting| {
@@ -127,7 +127,7 @@ fn a_class_has_its_own_quota_and_an_unknown_one_is_refused() {
 }
 
 #[test]
-fn runs_without_gpus_leave_every_gpu_its_cpus() {
+fn runs_without_gpus_cannot_take_the_cpus_reserved_for_gpus() {
     let mut cluster = create_ruled_lab();
     let mut flood = with_cpus(build_job("cpus", "ben", 0), 2);
     flood.submit.count = 50;

@@ -19,7 +19,7 @@ fn create_blocked_lab(gpus: u32) -> ManualCluster {
 }
 
 #[test]
-fn a_colleague_goes_ahead_of_a_flood_which_keeps_its_own_order() {
+fn a_teammates_run_overtakes_a_bulk_submission_without_reordering_it() {
     let mut cluster = create_lab(&[(2, A100)]);
     (1..=6).for_each(|number| submit(&mut cluster, build_job(&format!("ann-{number}"), "ann", 1)));
     submit(&mut cluster, build_job("ben", "ben", 1));
@@ -30,7 +30,7 @@ fn a_colleague_goes_ahead_of_a_flood_which_keeps_its_own_order() {
 }
 
 #[test]
-fn gpus_are_divided_by_team_and_then_by_the_weights_of_people() {
+fn gpus_are_divided_by_team_and_then_by_user_weight() {
     let mut cluster = create_blocked_lab(8);
     set_quota(
         &mut cluster,
@@ -46,7 +46,7 @@ fn gpus_are_divided_by_team_and_then_by_the_weights_of_people() {
 }
 
 #[test]
-fn whoever_used_less_lately_goes_first() {
+fn the_user_with_less_recent_usage_goes_first() {
     let mut cluster = create_lab(&[(1, A100)]);
     submit(&mut cluster, build_job("earlier", "ann", 1));
     submit(&mut cluster, build_job("again", "ann", 1));
@@ -57,7 +57,7 @@ fn whoever_used_less_lately_goes_first() {
 }
 
 #[test]
-fn members_work_for_their_team_and_others_can_neither_join_nor_invent_one() {
+fn runs_default_to_the_users_team_and_closed_teams_refuse_outsiders() {
     let mut cluster = create_lab(&[(8, A100)]);
     submit(&mut cluster, build_job("before", "ben@invented", 1));
     let mut change = TeamChange::new("default", "nlp");

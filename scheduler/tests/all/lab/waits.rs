@@ -27,7 +27,7 @@ fn yields_after_its_turn(cluster: &mut ManualCluster, name: &str) -> bool {
 }
 
 #[test]
-fn predictions_backfill_the_shortest_first_and_stop_nothing() {
+fn predicted_backfill_starts_the_shortest_run_first_and_stops_no_run() {
     let mut cluster = create_lab(&[(2, A100)]);
     let mut settings = cluster.core.state().pools().next().unwrap().1.settings.clone();
     settings.policy.backfill = Backfill::Predicted;
@@ -60,7 +60,7 @@ fn predictions_backfill_the_shortest_first_and_stop_nothing() {
 }
 
 #[test]
-fn a_long_run_yields_only_just_after_a_checkpoint_and_then_goes_on() {
+fn a_long_run_yields_only_right_after_a_checkpoint_and_resumes_later() {
     let mut cluster = create_yielding_lab(1);
     submit(&mut cluster, build_job("long", "ann", 1));
     submit(&mut cluster, build_job("short", "ben", 1));
@@ -75,7 +75,7 @@ fn a_long_run_yields_only_just_after_a_checkpoint_and_then_goes_on() {
 }
 
 #[test]
-fn some_runs_never_yield() {
+fn protected_session_service_and_higher_priority_runs_never_yield() {
     let exemptions: [fn(&mut Job); 4] = [
         |job| job.submit.scheduling.protected = true,
         |job| job.settings.is_session = true,
@@ -93,7 +93,7 @@ fn some_runs_never_yield() {
 }
 
 #[test]
-fn short_runs_gain_no_share_over_a_colleague_with_a_long_one() {
+fn splitting_work_into_short_runs_does_not_make_a_teammate_yield() {
     let mut cluster = create_yielding_lab(2);
     submit(&mut cluster, build_job("long", "ann", 1));
     submit(&mut cluster, build_array("split", "ben", 50));
@@ -104,7 +104,7 @@ fn short_runs_gain_no_share_over_a_colleague_with_a_long_one() {
 }
 
 #[test]
-fn two_long_runs_change_places_ever_more_rarely() {
+fn two_long_runs_yield_to_each_other_at_growing_intervals() {
     let mut cluster = create_yielding_lab(1);
     submit(&mut cluster, build_job("one", "ann", 1));
     submit(&mut cluster, build_job("other", "ann", 1));
@@ -143,7 +143,7 @@ fn yields_count_as_preemptions_until_progress_is_confirmed() {
 
 /// Three servers have 7, 6 and 7 of their 8 GPUs in use, as in issue 3948 of Volcano.
 #[test]
-fn moves_alone_make_room_if_they_lose_less_than_they_gain() {
+fn defragmentation_moves_runs_only_if_the_gain_exceeds_the_lost_work() {
     for (has_fresh_checkpoints, expected) in [(true, 1), (false, 0)] {
         let mut cluster = create_lab(&[(8, A100), (8, A100), (8, A100)]);
         let names = ["a", "b", "c", "d", "e", "gap-1", "gap-2", "gap-3"];

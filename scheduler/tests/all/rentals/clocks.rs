@@ -22,7 +22,7 @@ fn billed(cluster: &ManualCluster) -> [u64; 2] {
 }
 
 #[test]
-fn a_vm_that_ends_while_the_clock_is_ahead_costs_its_own_time() {
+fn a_vm_is_billed_correctly_if_it_ends_while_the_clock_is_ahead() {
     for days in [4, 40, 4000] {
         let mut cluster = with_vm_of_seven_seconds();
         cluster.moment.wall.0 += days * DAY;
@@ -37,7 +37,7 @@ fn a_vm_that_ends_while_the_clock_is_ahead_costs_its_own_time() {
 }
 
 #[test]
-fn an_outage_is_billed_and_is_corrected_with_the_clock_that_has_measured_it() {
+fn an_outage_is_billed_and_corrected_when_a_wrong_clock_is_fixed() {
     for wrong_by in [0, 4 * DAY, 400 * DAY] {
         let mut cluster = with_vm_of_seven_seconds();
         cluster.moment.wall.0 += 3600 * SECOND + wrong_by;

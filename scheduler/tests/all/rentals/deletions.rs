@@ -64,7 +64,7 @@ impl ReleasedVm {
 }
 
 #[test]
-fn a_vm_that_is_listed_after_its_deletion_is_deleted_again_counted_and_named() {
+fn a_deleted_vm_that_is_listed_again_is_redeleted_counted_and_reported() {
     let mut released = ReleasedVm::new();
     assert_eq!(released.play(330, Some(VmState::Live), true), 33);
     assert_eq!(released.counted_vms(), 1);
@@ -78,7 +78,7 @@ fn a_vm_that_is_listed_after_its_deletion_is_deleted_again_counted_and_named() {
 }
 
 #[test]
-fn a_vm_that_shuts_down_is_not_counted_and_any_deletion_is_reported_after_15_minutes() {
+fn a_terminating_vm_is_not_counted_and_slow_deletions_are_reported() {
     for (state, counted) in [(VmState::Live, 1), (VmState::Ending, 0)] {
         let mut released = ReleasedVm::new();
         released.play(890, Some(state), false);

@@ -63,7 +63,7 @@ fn live_vm(node: u64, zone: &str) -> ListedVm {
 }
 
 #[test]
-fn a_stock_out_does_not_split_the_pool() {
+fn a_stock_out_does_not_split_a_single_zone_pool() {
     let refusal = "n2: the pool's fast network needs all its VMs in one zone, and";
     for (is_one_zone, expected) in [(false, "n2 in b"), (true, refusal)] {
         let mut two = TwoVms::new(is_one_zone);
@@ -87,7 +87,7 @@ fn a_refused_node_waits_for_the_other_requests_of_its_pool() {
 }
 
 #[test]
-fn a_pool_without_vms_prefers_the_zone_that_has_not_run_out() {
+fn an_empty_pool_prefers_a_zone_without_a_recent_stock_out() {
     let mut two = TwoVms::new(true);
     two.list(Vec::new());
     two.run_out(1);
@@ -98,7 +98,7 @@ fn a_pool_without_vms_prefers_the_zone_that_has_not_run_out() {
 }
 
 #[test]
-fn a_new_leader_follows_the_vms_that_it_finds() {
+fn a_new_leader_adopts_the_zone_of_existing_vms() {
     assert_eq!(TwoVms::new(true).list(vec![live_vm(2, "b")]), ["n1 in b"]);
     assert_eq!(
         TwoVms::new(true).list(vec![live_vm(1, "b"), live_vm(2, "a")]),

@@ -38,7 +38,7 @@ fn end_vm(overuse: Option<&str>) -> Option<String> {
 }
 
 #[test]
-fn a_run_that_overfills_its_vm_fails_with_the_clouds_message() {
+fn a_run_that_exceeds_its_vms_resources_fails_with_the_clouds_message() {
     assert_eq!(end_vm(None), None);
     let reason = end_vm(Some("the volume exceeds 1Gi")).unwrap();
     assert_eq!(reason, "VM i-1 was ended for what its runs used: the volume exceeds 1Gi");

@@ -105,7 +105,7 @@ impl RestartingGroup {
 }
 
 #[test]
-fn two_removals_leave_a_leader_whenever_the_remaining_controller_crashes() {
+fn a_leader_is_elected_after_a_crash_during_two_removals() {
     for stays in 1..=3 {
         for crash_after in 0..50 {
             let mut group = RestartingGroup::of(&[1, 2, 3]);
@@ -123,7 +123,7 @@ fn two_removals_leave_a_leader_whenever_the_remaining_controller_crashes() {
 }
 
 #[test]
-fn a_drain_survives_a_rolling_restart_and_on_request_that_of_all_controllers() {
+fn a_drain_survives_a_rolling_restart_and_a_full_one_only_if_persistent() {
     for persists in [false, true] {
         let mut group = RestartingGroup::of(&[1, 2, 3]);
         group.send_command(ClientCommand::SetDrain(Some(ClusterDrain { force: false, persists })));

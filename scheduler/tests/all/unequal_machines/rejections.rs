@@ -32,7 +32,7 @@ fn cluster_with_rejection() -> (ManualCluster, NodeId) {
 }
 
 #[test]
-fn a_rejected_run_keeps_its_tries_and_waits_until_the_check_passes() {
+fn a_rejected_run_keeps_its_retries_and_waits_for_a_passing_health_check() {
     let (mut cluster, node) = cluster_with_rejection();
     assert!(attempts(&cluster, "train").is_empty());
     let restored = State::decode(&cluster.core.state().encode()).unwrap();
@@ -45,7 +45,7 @@ fn a_rejected_run_keeps_its_tries_and_waits_until_the_check_passes() {
 }
 
 #[test]
-fn a_check_that_passes_does_not_end_a_clients_drain() {
+fn a_passing_health_check_does_not_end_a_clients_drain() {
     let (mut cluster, node) = cluster_with_rejection();
     cluster.execute(ClientCommand::DrainNode { node, reason: "new disks".into() }).unwrap();
     cluster.step(health(node, None));
@@ -55,7 +55,7 @@ fn a_check_that_passes_does_not_end_a_clients_drain() {
 }
 
 #[test]
-fn a_report_counts_although_the_previous_one_is_not_applied_yet() {
+fn a_health_report_is_not_lost_while_the_previous_one_is_in_flight() {
     let (mut cluster, node) = cluster_with_rejection();
     cluster.core.step(cluster.moment, health(node, None));
     cluster.step(health(node, Some(FULL)));

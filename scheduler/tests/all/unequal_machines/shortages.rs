@@ -20,7 +20,7 @@ fn explain_shortage(cluster: &mut ManualCluster, submit: Submit) -> String {
 }
 
 #[test]
-fn every_missing_resource_is_named_and_no_other() {
+fn explain_lists_exactly_the_missing_resources() {
     let mut cluster = lab();
     assert_eq!(place(&mut cluster, request("busy", 64, 1024, 4000)), [1]);
     assert_eq!(
@@ -40,7 +40,7 @@ fn every_missing_resource_is_named_and_no_other() {
 }
 
 #[test]
-fn the_closest_node_is_not_the_one_with_the_most_free_vcpus() {
+fn the_closest_fit_is_not_simply_the_node_with_the_most_free_vcpus() {
     let mut cluster = lab();
     assert_eq!(place(&mut cluster, part("gpus", 1, 4)), [1]);
     assert_eq!(place(&mut cluster, request("share", 0, 0, 500)), [2]);
@@ -51,7 +51,7 @@ fn the_closest_node_is_not_the_one_with_the_most_free_vcpus() {
 }
 
 #[test]
-fn parts_of_several_gpus_do_not_add_up() {
+fn free_fractions_of_different_gpus_do_not_add_up() {
     let mut cluster = lab();
     assert_eq!(place(&mut cluster, Submit { count: 5, ..request("shares", 1, 0, 600) }).len(), 5);
     assert_eq!(
@@ -65,7 +65,7 @@ fn parts_of_several_gpus_do_not_add_up() {
 }
 
 #[test]
-fn a_gang_is_told_what_its_next_instance_lacks() {
+fn explain_reports_what_a_gangs_next_instance_is_missing() {
     let mut cluster = lab();
     assert_eq!(place(&mut cluster, part("busy", 20, 1)), [1]);
     assert_eq!(
@@ -75,7 +75,7 @@ fn a_gang_is_told_what_its_next_instance_lacks() {
 }
 
 #[test]
-fn machines_are_missing_if_the_usable_ones_are_too_few_when_empty() {
+fn explain_reports_missing_machines_only_if_empty_ones_would_be_too_few() {
     let mut cluster = lab();
     assert_eq!(place(&mut cluster, run("busy", 2, Need::WholeNode)), [3, 2]);
     assert!(place(&mut cluster, gang(run("gang", 1, Need::WholeNode), 3)).is_empty());

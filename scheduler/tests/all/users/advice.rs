@@ -51,7 +51,7 @@ fn is_allowed(cluster: &mut ManualCluster, user: &str, request: ClientCommand) -
 }
 
 #[test]
-fn a_suggestion_has_commands_exactly_for_those_who_may_run_them() {
+fn suggestions_show_commands_only_to_users_who_may_run_them() {
     for (quota, user) in [None, Some(4)].into_iter().flat_map(|quota| USERS.map(|user| (quota, user))) {
         let mut suggestions = suggest(&build_full_cluster("ann", quota), user);
         suggestions.retain(|suggestion| !matches!(suggestion.changes[..], [Change::Wait { .. }]));
@@ -68,7 +68,7 @@ fn a_suggestion_has_commands_exactly_for_those_who_may_run_them() {
 }
 
 #[test]
-fn a_hint_has_a_command_exactly_for_those_who_may_run_it() {
+fn hints_show_commands_only_to_users_who_may_run_them() {
     let workspace = || "default".to_owned();
     let pool = || "main".to_owned();
     let cases = [
@@ -105,7 +105,7 @@ fn a_hint_has_a_command_exactly_for_those_who_may_run_it() {
 }
 
 #[test]
-fn only_operators_are_advised_to_stop_a_colleague() {
+fn only_operators_are_advised_to_stop_another_users_run() {
     let stops = |occupant, user| {
         let suggestions = suggest(&build_full_cluster(occupant, None), user);
         suggestions.iter().any(|suggestion| suggestion.stops == ["busy"])

@@ -83,7 +83,7 @@ fn with_asset(kind: AssetKind, author: &str) -> (State, AssetKey) {
 }
 
 #[test]
-fn every_kind_of_asset_is_changed_only_by_its_owner_and_by_operators() {
+fn only_its_owner_and_operators_can_change_an_asset() {
     for &kind in AssetKind::ALL {
         let (author, allowed) = if kind.role == Contributor { ("ann", "ann olga") } else { ("olga", "olga") };
         let (state, key) = with_asset(kind, author);
@@ -104,7 +104,7 @@ fn every_kind_of_asset_is_changed_only_by_its_owner_and_by_operators() {
 }
 
 #[test]
-fn every_kind_of_asset_keeps_its_owner_unless_it_acts_for_its_author() {
+fn editing_an_asset_keeps_its_owner_except_for_schedules() {
     for &kind in AssetKind::ALL.iter().filter(|kind| kind.role == Contributor) {
         let (mut state, key) = with_asset(kind, "ann");
         assert!(does(&mut state, "ben", &key, put("first")), "the same {kind} again changes nothing");
@@ -139,7 +139,7 @@ fn all_contributors_write_to_the_datastore_of_their_workspace() {
 }
 
 #[test]
-fn schedules_and_endpoints_of_version_3_keep_the_owners_in_their_definitions() {
+fn version_3_schedules_and_endpoints_keep_the_owners_they_define() {
     let definition = r#"{"tags":{"owner":"ben"},"description":"}\"owner\":\"cat\"\\","owner":"ann"}"#;
     for kind in [AssetKind::SCHEDULE, AssetKind::ENDPOINT] {
         let mut state = team(3);
@@ -155,7 +155,7 @@ fn schedules_and_endpoints_of_version_3_keep_the_owners_in_their_definitions() {
 }
 
 #[test]
-fn what_version_3_has_stored_without_an_author_stays_as_open_as_it_was() {
+fn version_3_assets_without_an_author_keep_their_permissions() {
     let all = "ann ben cat olga";
     for (kind, first, second) in [
         (AssetKind::DATASTORE, all, all),

@@ -46,7 +46,7 @@ fn last_day(state: &State, token: u8) -> Option<u64> {
 }
 
 #[test]
-fn named_tokens_end_thirty_days_after_the_last_sign_in_and_stay_ended() {
+fn named_tokens_expire_for_good_30_days_after_the_last_sign_in() {
     let state = &mut lab().core.state().fork();
     let today = state.wall().0 / 1000 / DAY.0 + 1;
     apply_on(today, state, member("ann", 20));
@@ -77,7 +77,7 @@ fn named_tokens_end_thirty_days_after_the_last_sign_in_and_stay_ended() {
 }
 
 #[test]
-fn a_name_brings_nothing_of_another_user() {
+fn a_signed_in_user_inherits_nothing_from_a_user_with_the_same_name() {
     let mut cluster = lab();
     assert!(cluster.execute(submit("contributor", "theirs")).is_ok());
     for change in [
@@ -101,7 +101,7 @@ fn a_name_brings_nothing_of_another_user() {
 }
 
 #[test]
-fn only_the_issuer_lets_a_person_in_and_a_local_owner_remains() {
+fn single_sign_on_users_get_no_local_token_and_a_local_owner_must_remain() {
     let mut cluster = lab();
     assert_eq!(cluster.execute(member("ann", 20)), DONE);
     assert_eq!(cluster.execute(sign_in("ben", 21, AccessRole::Owner, None)), DONE);
@@ -123,7 +123,7 @@ fn only_the_issuer_lets_a_person_in_and_a_local_owner_remains() {
 }
 
 #[test]
-fn a_member_of_teams_works_only_for_them() {
+fn a_team_member_can_submit_only_for_their_own_teams() {
     let mut cluster = lab();
     cluster.apply_pool(PoolSettings { team: Some("vision".into()), ..pool("theirs", 4, 0, 4) });
     assert_eq!(cluster.execute(member("ann", 20)), DONE);
@@ -158,7 +158,7 @@ fn a_member_of_teams_works_only_for_them() {
 }
 
 #[test]
-fn a_person_needs_a_unix_user_where_others_have_one() {
+fn a_user_needs_a_unix_user_if_other_users_have_one() {
     let mut cluster = lab();
     let set_unix_user = |name: &str| {
         ClientCommand::ChangeUser(UserChange::SetUnixUser { name: name.into(), unix_user: Some(name.into()) })

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_principal_covers_only_the_smaller_ones_of_its_user() {
+    fn a_principal_covers_only_equal_or_lower_roles_of_the_same_user() {
         for own in AccessRole::ALL {
             assert_eq!(split(&restricted("ann", own)), ("ann", own));
             for other in AccessRole::ALL {

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_eviction_is_known_with_and_without_notice_and_not_by_a_word() {
+    fn evictions_are_parsed_from_requeue_reasons_without_false_matches() {
         let evicted = Some(StopCause::Evicted);
         assert_eq!(cause(&write(&End::Stopped, evicted)), evicted);
         assert_eq!(cause(EVICTED_AT_ONCE), evicted);

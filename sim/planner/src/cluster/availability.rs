@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vm_exists_until_the_record_lacks_its_place() {
+    fn a_vm_lives_until_the_availability_trace_drops_below_its_index() {
         let step = |from, available| TraceStep { from: Millis(from), available };
         let steps = [step(0, 2), step(10, 0), step(20, 1), step(30, 3)];
         let record = |times, begins| Availability::new(&steps, Millis(40), times, Millis(begins));

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_add_up_to_the_whole() {
+    fn divided_costs_add_up_to_the_total() {
         assert_eq!(divide(100, [1, 1, 1]), [33, 33, 34]);
         assert_eq!(divide(7, [0, 5, 0]), [0, 7, 0]);
         assert_eq!(divide(7, [0, 0]), [7, 0]);

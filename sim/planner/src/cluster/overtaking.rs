@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_start_of_another_team_is_known_for_each_team() {
+    fn first_starts_returns_the_earliest_start_of_any_other_team() {
         let mut starts = FirstStarts::default();
         assert_eq!(starts.of_others(1), None);
         for (at, team) in [(50, 1), (40, 1), (45, 2), (30, 3), (35, 3), (20, 1)] {

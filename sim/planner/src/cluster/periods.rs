@@ -69,14 +69,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn periods_cover_their_part_of_the_time() {
+    fn random_periods_cover_the_expected_fraction_of_time() {
         let mut periods = Periods::new(Random::new(4), Millis::seconds(300), Millis::seconds(100));
         let covered = (0..1_000_000).filter(|second| periods.covers(Millis::seconds(*second))).count();
         assert!((240_000..260_000).contains(&covered), "{covered} of 1000000 seconds");
     }
 
     #[test]
-    fn the_moments_do_not_depend_on_the_questions() {
+    fn random_event_times_do_not_depend_on_the_query_order() {
         let moments = || Moments::new(Random::new(9), Millis::seconds(60));
         let mut one = moments();
         let mut other = moments();

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spread_has_its_ends_and_its_median() {
+    fn a_sampled_spread_matches_its_minimum_median_and_maximum() {
         let spread = Spread([40, 60, 180].map(Millis::seconds).to_vec());
         let mut times: Vec<u64> =
             (0..10_001).map(|vm| draw(&spread, &mut Random::for_entity(7, vm)).0).collect();
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piecewise_rate_holds_in_each_phase() {
+    fn a_piecewise_eviction_rate_applies_in_each_phase() {
         let phases = [
             HazardPhase { from: Millis(0), mean: None },
             HazardPhase { from: Millis(HOUR), mean: Some(Millis(2 * HOUR)) },
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn pools_share_their_shocks_and_a_shock_takes_its_part() {
+    fn eviction_shocks_hit_all_pools_at_once_and_take_their_percentage() {
         let shocks = || Evictions::Shocks { name: "region".into(), every: Millis(10 * HOUR), percent: 50 };
         let pool = |name: &str| PlannedPool { evictions: vec![shocks()], ..PlannedPool::new(name, "D", 1) };
         let one = pool("one");

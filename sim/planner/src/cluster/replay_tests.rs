@@ -10,7 +10,7 @@ use crate::scenario::{Evictions, PlannedPool, PricedSize, Spread};
 use tidegate_sim_base::Micros;
 
 #[test]
-fn the_entries_of_a_simulation_lead_a_fresh_state_to_the_same_end() {
+fn replaying_a_simulations_log_reproduces_its_final_state() {
     let minute = 60_000;
     let [four, one] = [4, 1].map(|vcpu| Resources { vcpu, memory_mib: 0, gpu_milli: 0 });
     let size = PricedSize {

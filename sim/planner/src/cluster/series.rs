@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_series_stays_short_and_keeps_its_averages() {
+    fn a_long_series_is_downsampled_and_keeps_its_averages() {
         let mut series = LoadSeries::<1>::default();
         let day = 24 * 3_600_000;
         // The load is ten during the day and zero at night.

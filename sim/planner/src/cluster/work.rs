@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attempt_keeps_what_it_has_saved() {
+    fn an_interrupted_attempt_keeps_its_checkpointed_work() {
         let checkpoints = Checkpoints {
             interval: Some(Millis(100)),
             cost: Millis(10),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_without_checkpoints_begins_anew() {
+    fn a_job_without_checkpoints_restarts_from_scratch() {
         let work = AttemptWork::new(250, false, None);
         assert_eq!(work.takes(), Millis(250));
         assert_eq!(work.after(Millis(249), false), WorkDone { kept: 0, lost: 249 });

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_that_have_not_ended_make_lower_bounds() {
+    fn unfinished_jobs_turn_statistics_into_lower_bounds() {
         let samples = [
             sample(10, Some(10), Some(30)),
             sample(10, Some(30), Some(50)),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn weights_count_like_as_many_jobs() {
+    fn a_job_with_weight_n_counts_as_n_jobs() {
         let wide = Sample { weight: 3, ..sample(10, Some(20), Some(40)) };
         let narrow = sample(10, Some(50), Some(70));
         let weighted = Figures::of([wide, narrow], SPAN).expect("there are jobs");
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_warm_up_and_what_comes_after_the_end_are_left_out() {
+    fn statistics_exclude_the_warm_up_and_anything_after_the_end() {
         let samples = [sample(9, Some(99), None), sample(10, Some(11), Some(31)), sample(101, None, None)];
         let groups = Figures::by_group(["a", "b", "c"].into_iter().zip(samples), SPAN);
         assert_eq!(groups.keys().copied().collect::<Vec<_>>(), ["b"]);

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_count_from_the_given_moment_on() {
+    fn usage_is_counted_only_from_the_given_start_time() {
         let mut usage = AmountOverTime::new(Micros(10));
         usage.add(Micros(4), 3);
         usage.remove(Micros(20), 3);

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn reservations_move_to_the_earliest_place_that_the_others_leave() {
+    fn reservations_move_up_to_the_earliest_free_slot() {
         let mut random = Random::new(11);
         let mut at = 0;
         let (requests, runs): (Vec<Request>, Vec<Micros>) = (0..2000)

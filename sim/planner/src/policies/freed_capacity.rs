@@ -31,7 +31,7 @@ mod tests {
     use tidegate_sim_base::Random;
 
     #[test]
-    fn the_max_free_cpus_are_those_of_the_whole_list() {
+    fn max_freed_cpus_match_a_linear_scan() {
         let mut random = Random::new(2);
         let mut freed = FreedTimes::default();
         let mut all = Vec::new();

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn openings_are_those_of_a_plain_timetable() {
+    fn earliest_openings_match_a_naive_timetable() {
         let mut random = Random::new(3);
         let mut profile = FreeProfile::new(50);
         // The table extends beyond the end of any job, so that its length never limits a search.

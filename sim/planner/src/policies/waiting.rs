@@ -126,7 +126,7 @@ mod tests {
     use tidegate_sim_base::Random;
 
     #[test]
-    fn the_search_finds_what_a_walk_through_the_queue_finds() {
+    fn the_indexed_search_matches_a_linear_scan_of_the_queue() {
         let mut random = Random::new(1);
         let requests: Vec<Request> = (0..300)
             .map(|_| Request {

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_and_written() {
+    fn durations_are_parsed_and_formatted() {
         for (text, seconds, written) in [
             ("90s", 90, "1min30s"),
             ("10m", 600, "10min"),

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_form_is_read_and_written_alike() {
+    fn each_question_form_round_trips() {
         for form in FORMS {
             let question: Question = form.example.parse().unwrap_or_else(|error| panic!("{error}"));
             assert_eq!(question.to_string(), form.example);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_all_forms() {
+    fn an_unknown_question_is_refused_with_a_list_of_valid_forms() {
         for (text, part) in [
             ("", ""),
             ("how long is it?", "how long is it?"),

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_never_a_formula() {
+    fn csv_cells_are_escaped_against_formula_injection() {
         let cells = ["=1+1", " @a,b", "+8 vcpu", "a;=1", "a-b"].map(cell);
         assert_eq!(cells, ["'=1+1", "\"' @a,b\"", "'+8 vcpu", "\"a;=1\"", "a-b"]);
     }

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_band_leaves_out_the_extremes() {
+    fn a_percentile_band_excludes_the_extreme_seeds() {
         let values = (1..=40).rev().map(|value| Measured { value: f64::from(value), at_least: value == 7 });
         assert_eq!(SeedBand::of(values), Some(SeedBand { p5: 2.0, p50: 20.0, p95: 38.0, at_least: true }));
         let one = SeedBand::of([Measured { value: 3.0, at_least: false }]).unwrap();

@@ -41,7 +41,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn chance_that_both_simulations_share_cancels_out() {
+    fn paired_seeds_cancel_out_shared_noise() {
         let simulation = |value: f64| {
             let wait = Measured { value, at_least: false };
             SimulationFigures::from([(Group::All, BTreeMap::from([(Figure::WaitMean, wait)]))])

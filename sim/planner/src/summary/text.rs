@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_band_shows_its_range_only_if_there_is_one() {
+    fn a_band_shows_a_range_only_if_its_values_differ() {
         let waits = SeedBand { p5: 60.0, p50: 90.0, p95: 130.0, at_least: true };
         assert_eq!(band(Unit::Seconds, &waits), "at least 1m30s (1m00s to 2m10s)");
         assert_eq!(band(Unit::Count, &SeedBand { p5: 3.0, p50: 3.0, p95: 3.0, at_least: false }), "3");

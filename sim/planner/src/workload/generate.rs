@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_follow_the_parameters() {
+    fn generated_jobs_match_the_distribution_parameters() {
         let jobs = generator().draw(1).unwrap().jobs;
         // The expected number of jobs is 16,800, with a standard deviation of 130.
         assert!((16_300..17_300).contains(&jobs.len()), "{}", jobs.len());
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_follows_the_hours_of_the_week() {
+    fn the_arrival_rate_follows_the_hours_of_the_week() {
         let mut hourly = vec![0.0; HOURS_OF_WEEK];
         // Tuesday from 09:00 to 10:00.
         hourly[33] = 500.0;
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn other_sizes_do_not_change_when_jobs_arrive() {
+    fn changing_job_sizes_does_not_change_arrival_times() {
         let before = generator().draw(5).unwrap().jobs;
         let after = Generator { sizes: vec![(1, size(64))], ..generator() }.draw(5).unwrap().jobs;
         let times =

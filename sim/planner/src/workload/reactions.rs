@@ -56,7 +56,7 @@ mod tests {
     use crate::workload::WorkloadJob;
 
     #[test]
-    fn a_job_follows_the_last_one_of_its_user_that_had_ended() {
+    fn a_job_reacts_to_its_users_most_recently_finished_job() {
         let job = |user: &str, submitted, waited, runs| WorkloadJob {
             user: Some(user.into()),
             submitted: Micros::seconds(submitted),

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_add_up_to_the_trace() {
+    fn row_counts_add_up_to_the_trace_total() {
         let mut rows = RowCounts::default();
         rows.use_row();
         rows.repair(2, RowRule("the run time was cut to the limit"));
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn many_lost_jobs_make_a_trace_doubtful_and_steps_do_not() {
+    fn many_skipped_jobs_flag_a_trace_as_doubtful_but_skipped_steps_do_not() {
         let mut rows = RowCounts::default();
         (1..=95).for_each(|_| rows.use_row());
         (96..=100).for_each(|line| rows.leave_out(line, RowRule("it never started")));

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn more_load_is_more_jobs_of_the_same_kinds_in_the_same_hours() {
+    fn scaling_up_adds_similar_jobs_in_the_same_hours() {
         let before = workload();
         let (after, growth) = scale(&before, 150, 1);
         assert_eq!((growth.jobs_before, growth.jobs_after), (1000, 1500));
@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn less_load_leaves_jobs_out() {
+    fn scaling_down_drops_jobs() {
         let (after, growth) = scale(&workload(), 25, 1);
         assert_eq!(after.jobs.len(), 250);
         assert!((24.0..26.0).contains(&growth.percent()), "{}", growth.percent());
     }
 
     #[test]
-    fn the_same_load_is_the_same_workload() {
+    fn scaling_to_100_percent_keeps_the_workload() {
         let before = workload();
         assert_eq!(scale(&before, 100, 7).0, before);
         assert_ne!(scale(&before, 150, 7).0, scale(&before, 150, 8).0);

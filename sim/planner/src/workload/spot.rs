@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_gives_a_series_for_each_trace() {
+    fn a_spot_table_yields_one_series_per_trace() {
         let text =
             "trace,start_s,end_s,available\na,0,10,1\nb,0,5,0\na,10,30,1\na,40,50,0\na,45,60,1\na,9,9,1\n";
         let traces = read_spot(text.as_bytes()).unwrap();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn ticks_become_steps() {
+    fn spot_trace_ticks_are_converted_to_steps() {
         let text =
             r#"{"metadata": {"gap_seconds": 300}, "data": [0, 16, 16], "prices": [1.2754, 1.2754, 1.3]}"#;
         let traces = read_spot(text.as_bytes()).unwrap();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_are_no_spot_trace() {
+    fn a_job_table_is_refused_as_a_spot_trace() {
         let error = read_spot(&b"job_id,submit_s,procs,run_s\n0,0,1,5\n"[..]).unwrap_err();
         assert!(error.to_string().starts_with("line 1: a trace of spot VMs has the columns"), "{error}");
     }

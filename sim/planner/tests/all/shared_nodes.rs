@@ -211,7 +211,7 @@ fn simulate(seed: u64, backfill: Backfill) -> (usize, usize) {
 }
 
 #[test]
-fn the_first_run_is_reserved_its_earliest_start_and_starts_by_then() {
+fn the_first_run_is_reserved_at_its_earliest_start_and_starts_by_then() {
     for backfill in [Backfill::Easy, Backfill::Conservative, Backfill::None] {
         let counts = (1..=60).map(|seed| simulate(seed, backfill));
         let (known, unknown) = counts.fold((0, 0), |sum, more| (sum.0 + more.0, sum.1 + more.1));

@@ -90,7 +90,7 @@ mod tests {
     use tidegate_scheduler::command::{ClientCommand, PoolSettings, Scheduling, Submit};
 
     #[test]
-    fn a_late_run_that_could_move_is_found() {
+    fn a_late_run_that_could_move_is_detected() {
         let mut state = State::new();
         let cheap = PoolSettings { tier: Tier::LowPriority, ..settings("cheap", 1) };
         let pool = |settings| request(ClientCommand::ApplyPool(Box::new(settings)));

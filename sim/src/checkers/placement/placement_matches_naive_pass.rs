@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_nodes_and_a_wrong_order_are_found() {
+    fn wrong_nodes_and_a_wrong_start_order_are_detected() {
         let none = BTreeSet::new();
         let is_right = |state: &State, commands: &[Command]| run_judge(commands, state, &none, 9).is_empty();
         let small = with(part(1), &[50, 90]);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn teams_share_a_pool_and_a_workspace_has_its_limit() {
+    fn violations_of_team_order_and_workspace_limits_are_detected() {
         let mut state = State::new();
         let of_team = |name: &str, team: &str| {
             let scheduling = Scheduling { team: Some(team.into()), ..Scheduling::default() };

@@ -198,7 +198,7 @@ mod tests {
     use tidegate_scheduler::policy::PoolPolicy;
 
     #[test]
-    fn a_victim_that_is_as_urgent_or_useless_is_found() {
+    fn an_equally_urgent_or_unnecessary_victim_is_detected() {
         let mut state = State::new();
         let policy = PoolPolicy { preemption: Preemption::Bands, ..PoolPolicy::default() };
         let pool = PoolSettings { policy, ..settings("main", 1) };

@@ -103,7 +103,7 @@ mod tests {
     use crate::example::settings;
 
     #[test]
-    fn pools_that_ask_for_the_same_back_off_together() {
+    fn pools_of_the_same_family_or_region_back_off_together() {
         let mut back_off = BackOffEnds::default();
         let one = settings("a", 1);
         let mut other = settings("b", 1);

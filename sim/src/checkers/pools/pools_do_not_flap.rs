@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unused_nodes_are_counted() {
+    fn only_nodes_released_without_being_used_count_as_flapping() {
         let mut nodes = PoolsDoNotFlap { served: [NodeId(1)].into(), ..PoolsDoNotFlap::default() };
         let pool = PoolId(1);
         assert_eq!(nodes.on_released(NodeId(1), pool, ReleaseReason::Idle), 0);

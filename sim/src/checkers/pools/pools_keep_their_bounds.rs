@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_that_grows_without_need_or_too_far_is_found() {
+    fn unneeded_or_excessive_pool_growth_is_detected() {
         let mut state = initial_state();
         assert!(!is_right(&state, &grow(1), 0), "nothing waits");
         apply(&mut state, vec![request(run("b", 5))]);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_released_wrongly_is_found() {
+    fn a_wrongly_released_node_is_detected() {
         let state = initial_state();
         assert!(is_right(&state, &give_back(2, ReleaseReason::Idle), 1000));
         assert!(!is_right(&state, &give_back(2, ReleaseReason::Idle), 999), "not idle for long enough");

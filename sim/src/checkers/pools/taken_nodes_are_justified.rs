@@ -221,7 +221,7 @@ mod tests {
 
     /// Team a has two nodes, and b none. The quota of a third node, which leaves, may be held for a.
     #[test]
-    fn quota_of_leaving_nodes_may_count_for_the_share_of_the_giver() {
+    fn quota_of_leaving_nodes_may_count_towards_the_donors_share() {
         let mut state = State::new();
         apply(
             &mut state,
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_taken_for_nothing_or_against_the_shares_is_found() {
+    fn a_node_taken_needlessly_or_against_fair_share_is_detected() {
         let mut state = State::new();
         // Without a waiting run, the idle nodes would not count towards any share.
         apply(&mut state, vec![team_pool("a", 4), team_pool("b", 4), request(run("waits", 1))]);

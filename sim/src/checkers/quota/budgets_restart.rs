@@ -50,7 +50,7 @@ mod tests {
     use tidegate_scheduler::mutants::{self, Mutant};
 
     #[test]
-    fn use_from_before_the_period_is_found() {
+    fn budget_usage_from_a_previous_period_is_detected() {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 1))]);
         add_node(&mut state, PoolId(1));

@@ -111,7 +111,7 @@ mod tests {
     use tidegate_scheduler::ids::Slot;
 
     #[test]
-    fn an_element_beyond_a_limit_is_found() {
+    fn an_element_beyond_a_limit_is_detected() {
         let mut state = State::new();
         let scheduling = Scheduling { max_concurrent: Some(2), ..Scheduling::default() };
         let run = Submit { scheduling, ..submit("a", 4, part(1)) };

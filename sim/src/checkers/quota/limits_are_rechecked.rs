@@ -69,7 +69,7 @@ mod tests {
     use tidegate_scheduler::mutants::{self, Mutant};
 
     #[test]
-    fn a_gang_that_would_start_beyond_a_lowered_limit_is_found() {
+    fn a_gang_start_beyond_a_lowered_limit_is_detected() {
         let mut state = State::new();
         let scheduling = Scheduling { gang: Some(Default::default()), ..Scheduling::default() };
         let gang = Submit { scheduling, ..submit("a", 2, part(1)) };

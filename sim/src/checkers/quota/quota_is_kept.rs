@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_beyond_a_limit_is_found_even_if_it_replaces_another() {
+    fn a_node_beyond_a_limit_is_detected_even_if_it_replaces_another() {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 4)), request(run("a", 4)), request(limit(Some(8)))]);
         let id = state.pools().next().expect("the pool").0;

@@ -147,7 +147,7 @@ mod tests {
     use tidegate_scheduler::ids::Slot;
 
     #[test]
-    fn an_outdated_index_is_found() {
+    fn an_outdated_index_is_detected() {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 4)), request(run("a", 2)), request(run("b", 1))]);
         let id = state.pools().next().expect("the pool").0;

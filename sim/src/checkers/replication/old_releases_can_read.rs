@@ -72,7 +72,7 @@ mod tests {
     use tidegate_scheduler::version::{FIRST, TOKEN_EXPIRY};
 
     #[test]
-    fn a_command_of_a_later_release_is_found() {
+    fn a_command_that_older_releases_cannot_read_is_detected() {
         let old = run("old", 1);
         let Some(submit) = old.submission().cloned() else { panic!("{old:?} submits a run") };
         let new = ClientCommand::SubmitJob(Box::new(Job::from(submit)));

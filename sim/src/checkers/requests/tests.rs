@@ -116,7 +116,7 @@ fn a_correct_history_has_no_errors() {
 }
 
 #[test]
-fn a_key_with_two_effects_is_found() {
+fn an_idempotency_key_with_two_effects_is_detected() {
     let mut history = RequestHistory::with_run();
     let cancel = ClientCommand::Cancel(select(Some(1)));
     let retry = ClientCommand::Retry(select(Some(1)));
@@ -143,7 +143,7 @@ fn a_key_with_two_effects_is_found() {
 }
 
 #[test]
-fn an_effect_that_was_not_requested_is_found() {
+fn an_unrequested_effect_is_detected() {
     let cancel = |element| ClientCommand::Cancel(select(element));
     for (requested, done) in [
         (run("b", 3), vec![run("b", 2)]),
@@ -174,7 +174,7 @@ fn an_effect_that_was_not_requested_is_found() {
 }
 
 #[test]
-fn a_change_without_a_request_is_found() {
+fn a_change_without_a_request_is_detected() {
     for done in [limit(Some(1)), pool(1), ClientCommand::Cancel(select(Some(2))), run("b", 1)] {
         let mut history = RequestHistory::with_run();
         let before = history.apply(&entry(vec![client_command(None, &done)]));
@@ -186,7 +186,7 @@ fn a_change_without_a_request_is_found() {
 }
 
 #[test]
-fn an_attempt_of_a_cancelled_element_is_found() {
+fn an_attempt_of_a_cancelled_element_is_detected() {
     let mut history = RequestHistory::with_run();
     let (pool, _) = history.state.pools().next().expect("the pool");
     history.apply_correctly(vec![Command::Plan(PlanCommand::RequestNode { pool })]);
@@ -207,7 +207,7 @@ fn an_attempt_of_a_cancelled_element_is_found() {
 }
 
 #[test]
-fn an_answer_that_no_request_has_is_found() {
+fn a_response_that_matches_no_committed_request_is_detected() {
     let mut history = RequestHistory::with_run();
     let cancel = ClientCommand::Cancel(select(None));
     history.request(&cancel);
@@ -237,7 +237,7 @@ fn an_answer_that_no_request_has_is_found() {
 }
 
 #[test]
-fn a_read_that_misses_something_is_found() {
+fn a_read_that_misses_a_change_is_detected() {
     let mut history = RequestHistory::with_run();
     history.request(&limit(Some(9)));
     let read = |history: &RequestHistory, state: &State| {

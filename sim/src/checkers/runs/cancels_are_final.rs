@@ -60,7 +60,7 @@ mod tests {
     use tidegate_scheduler::mutants::{self, Mutant};
 
     #[test]
-    fn a_cancel_that_is_lost_after_a_preemption_is_found() {
+    fn a_cancel_lost_after_a_preemption_is_detected() {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 1)), request(pool("other", 1)), request(run("a", 1))]);
         let node = add_node(&mut state, PoolId(1));

@@ -91,7 +91,7 @@ mod tests {
     use tidegate_scheduler::policy::Gang;
 
     #[test]
-    fn an_incomplete_gang_is_found() {
+    fn an_incomplete_gang_is_detected() {
         let mut state = State::new();
         let gang = Some(Gang { topology: Topology::Required });
         let gang =

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_causes_outside_the_scheduler_count() {
+    fn only_external_losses_excuse_a_missing_grace_period() {
         let node = NodeId(1);
         let evicted = |notice| Command::Observed(Observation::NodeEvicted { node, notice: Millis(notice) });
         let release = |reason| Command::Plan(PlanCommand::ReleaseNode { node, reason });

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_of_a_held_run_or_on_a_drained_node_is_found() {
+    fn a_start_of_a_held_run_or_on_a_drained_node_is_detected() {
         let workspace = || "default".to_owned();
         let reason = String::new;
         let hold = |held| ClientCommand::Hold { workspace: workspace(), run: "a".into(), held };

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_changed_run_is_found() {
+    fn a_missing_or_changed_run_is_detected() {
         let (state, mut checker) = initial_state();
         let broken = |checker: &NoRunIsLost, state: &State| {
             let mut problems = Vec::new();
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_is_forgotten_too_early_is_found() {
+    fn a_run_removed_too_early_is_detected() {
         let (state, _) = initial_state();
         let limits = Limits { retention: Millis(1000), retained_runs: 1, ..Limits::default() };
         let wrong = |runs: &[u64], now| {

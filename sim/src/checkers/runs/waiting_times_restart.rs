@@ -73,7 +73,7 @@ mod tests {
     use tidegate_scheduler::ids::{PoolId, Slot};
 
     #[test]
-    fn a_waiting_time_that_does_not_restart_is_found() {
+    fn a_waiting_time_that_is_not_reset_is_detected() {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 1)), request(run("a", 1))]);
         let node = add_node(&mut state, PoolId(1));

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_that_was_not_saved_does_not_count() {
+    fn work_without_a_checkpoint_does_not_count() {
         let mut work = CheckpointedWork::default();
         let content = |number| ContentId([number; 32]);
         work.starts(Millis(10));

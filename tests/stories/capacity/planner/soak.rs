@@ -18,7 +18,7 @@ fn length(run: u64) -> String {
 
 /// The waits that the planner finds for recorded runs are those that they had.
 #[test]
-fn the_planner_predicts_when_runs_of_a_full_cluster_had_started() -> Result<()> {
+fn the_planner_reproduces_the_recorded_start_times_of_a_full_cluster() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster
         .apply("{name: full, type: amlcompute, size: Standard_D2s_v3, min_instances: 4, max_instances: 4}")?;
@@ -45,8 +45,9 @@ fn the_planner_predicts_when_runs_of_a_full_cluster_had_started() -> Result<()> 
 
 /// The study of a published trace in `examples/`. Its data is not part of the repository.
 #[test]
-fn the_philly_study_can_be_played() -> Result<()> {
-    let Some(trace) = find_shared_folder("the_philly_study_can_be_played", "data/philly/philly.csv.gz")
+fn the_philly_trace_study_can_be_replayed() -> Result<()> {
+    let Some(trace) =
+        find_shared_folder("the_philly_trace_study_can_be_replayed", "data/philly/philly.csv.gz")
     else {
         return Ok(());
     };

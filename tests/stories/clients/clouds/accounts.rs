@@ -21,7 +21,7 @@ pub(super) fn up(home: &TestHome, name: &str, tables: &str) -> Result<TestCluste
 }
 
 #[test]
-fn each_kind_of_credentials_works_and_wrong_ones_are_told() -> Result<()> {
+fn each_kind_of_credential_works_and_invalid_ones_are_reported() -> Result<()> {
     let Some(cloud) = StandInCloud::start("credentials", "ec2")? else { return Ok(()) };
     let home = TestHome::new()?;
     home.write(
@@ -60,7 +60,7 @@ fn each_kind_of_credentials_works_and_wrong_ones_are_told() -> Result<()> {
 }
 
 #[test]
-fn quota_follows_the_cloud_and_runs_without_a_pool_get_the_cheapest_size() -> Result<()> {
+fn quota_is_read_from_the_cloud_and_serverless_runs_get_the_cheapest_size() -> Result<()> {
     let Some(cloud) = StandInCloud::start("serverless", "azure")? else { return Ok(()) };
     let home = TestHome::new()?;
     home.write("prices.csv", "Standard_D4s_v5,0.1\n")?;
@@ -96,7 +96,7 @@ fn quota_follows_the_cloud_and_runs_without_a_pool_get_the_cheapest_size() -> Re
 }
 
 #[test]
-fn vms_without_their_cluster_power_off_and_the_next_cluster_finds_them() -> Result<()> {
+fn orphaned_vms_power_off_and_are_found_by_the_next_cluster() -> Result<()> {
     let Some(cloud) = StandInCloud::start("power off", "azure")? else { return Ok(()) };
     let home = TestHome::new()?;
     let mut first = up(&home, "server.toml", &(cloud.account() + "idle_power_off_after = 5\n"))?;

@@ -21,7 +21,7 @@ fn apply(cluster: &TestCluster, home: &TestHome, size: &str, keys: &str) -> Resu
 }
 
 #[test]
-fn vms_on_azure_share_a_set_that_goes_with_their_pool() -> Result<()> {
+fn azure_vms_share_an_availability_set_that_is_deleted_with_their_pool() -> Result<()> {
     const SIZE: &str = "Standard_HC44-16rs";
     let Some(cloud) = StandInCloud::start("InfiniBand", "azure")? else { return Ok(()) };
     let home = TestHome::new()?;

@@ -61,7 +61,7 @@ fn account_of_manual(cloud: &StandInCloud, name: &str) -> Result<String> {
 }
 
 #[test]
-fn requests_to_ec2_fit_the_account() -> Result<()> {
+fn ec2_requests_comply_with_the_accounts_settings_and_policies() -> Result<()> {
     let Some(cloud) = StandInCloud::start("requests", "ec2")? else { return Ok(()) };
     let home = TestHome::new()?;
     let cluster = up(&home, "server.toml", &account_of_manual(&cloud, "aws")?)?;
@@ -91,7 +91,7 @@ fn requests_to_ec2_fit_the_account() -> Result<()> {
 }
 
 #[test]
-fn requests_to_azure_fit_the_account() -> Result<()> {
+fn azure_requests_comply_with_the_accounts_settings_and_policies() -> Result<()> {
     let Some(cloud) = StandInCloud::start("requests", "azure")? else { return Ok(()) };
     let home = TestHome::new()?;
     let cluster = up(&home, "server.toml", &account_of_manual(&cloud, "azure")?)?;
@@ -135,7 +135,7 @@ fn requests_to_azure_fit_the_account() -> Result<()> {
 }
 
 #[test]
-fn a_serverless_run_leaves_an_account_that_is_out_of_stock() -> Result<()> {
+fn a_serverless_run_moves_to_another_account_after_a_stock_out() -> Result<()> {
     let Some(cloud) = StandInCloud::start("stock", "azure")? else { return Ok(()) };
     let home = TestHome::new()?;
     let west_account =

@@ -21,9 +21,12 @@ fn on_cluster(lines: &str) -> Result<CommandResult> {
 }
 
 #[test]
-fn scripts_of_guides_print_what_they_print_under_slurm() -> Result<()> {
-    if !has_programs("scripts_of_guides_print_what_they_print_under_slurm", &["mpicc"], "and libopenmpi-dev")?
-    {
+fn example_scripts_print_the_same_output_as_under_slurm() -> Result<()> {
+    if !has_programs(
+        "example_scripts_print_the_same_output_as_under_slurm",
+        &["mpicc"],
+        "and libopenmpi-dev",
+    )? {
         return Ok(());
     }
     let output = on_cluster(
@@ -39,7 +42,7 @@ fn scripts_of_guides_print_what_they_print_under_slurm() -> Result<()> {
 }
 
 #[test]
-fn srun_carries_streams_and_signals_and_shares_out_cpus() -> Result<()> {
+fn srun_forwards_streams_and_signals_and_divides_cpus() -> Result<()> {
     let output = on_cluster("tidegate convert $scripts/srun.sh > job.yml; tidegate submit job.yml --stream")?
         .ended_with(1)?;
     ensure!(
@@ -62,7 +65,7 @@ fn tasks_of_a_cancelled_run_can_save_their_work() -> Result<()> {
 }
 
 #[test]
-fn ranks_below_timeout_get_one_sigterm_and_keep_their_tee() -> Result<()> {
+fn ranks_wrapped_in_timeout_and_piped_to_tee_get_exactly_one_sigterm() -> Result<()> {
     let output = on_cluster(
         r#"mkfifo ../begun; exec 3<>../begun
         echo "import signal as s; t = [s.SIGTERM]; s.pthread_sigmask(s.SIG_BLOCK, t)
@@ -86,7 +89,7 @@ const SAVES_SLOWLY: &str = r#"mkfifo ../begun; exec 3<>../begun; begun=$PWD/../b
 "#;
 
 #[test]
-fn programs_below_the_shells_of_ranks_and_tasks_have_the_grace_period() -> Result<()> {
+fn programs_started_by_rank_and_task_shells_get_the_grace_period() -> Result<()> {
     let output = on_cluster(&format!(
         r#"{SAVES_SLOWLY} ranks 'sh shell.sh'
         tasks=$(sbatch --parsable -p lab -n2 -o out --wrap 'srun sh shell.sh')
@@ -98,7 +101,7 @@ fn programs_below_the_shells_of_ranks_and_tasks_have_the_grace_period() -> Resul
 }
 
 #[test]
-fn a_program_below_a_shell_has_the_grace_period_when_another_rank_fails() -> Result<()> {
+fn a_program_started_by_a_shell_gets_the_grace_period_when_another_rank_fails() -> Result<()> {
     let output = on_cluster(&format!(
         r#"{SAVES_SLOWLY} ranks "if [ \$RANK = 0 ]; then read _ < $begun; exit 7; fi; sh shell.sh"
         tidegate run wait ranks >&2 || tidegate logs ranks"#

@@ -6,9 +6,10 @@ use anyhow::Result;
 use tidegate_tests::{CommandResult, tidegate_binary, tool_in};
 
 #[test]
-fn python_imports_a_store_once_and_reads_it_as_frames() -> Result<()> {
+fn python_imports_an_mlflow_store_once_and_reads_it_as_data_frames() -> Result<()> {
     for client in super::CLIENTS {
-        let Some(python) = tool_in(client, "python_imports_a_store_once_and_reads_it_as_frames", "python")?
+        let Some(python) =
+            tool_in(client, "python_imports_an_mlflow_store_once_and_reads_it_as_data_frames", "python")?
         else {
             return Ok(());
         };

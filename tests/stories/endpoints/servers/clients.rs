@@ -7,8 +7,8 @@ use tidegate_tests::Podman;
 use super::apply;
 
 #[test]
-fn an_image_serves_with_its_own_start_program_and_routes() -> Result<()> {
-    let Some(podman) = Podman::new("an_image_serves_with_its_own_start_program_and_routes")? else {
+fn an_image_serves_requests_with_its_own_entrypoint_and_routes() -> Result<()> {
+    let Some(podman) = Podman::new("an_image_serves_requests_with_its_own_entrypoint_and_routes")? else {
         return Ok(());
     };
     podman.make_image("localhost/small:1", "first")?;

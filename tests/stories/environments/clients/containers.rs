@@ -20,8 +20,10 @@ containers = true
 ";
 
 #[test]
-fn a_run_in_an_image_is_like_any_other() -> Result<()> {
-    let Some(podman) = Podman::new("a_run_in_an_image_is_like_any_other")? else { return Ok(()) };
+fn a_run_in_a_container_behaves_like_a_run_on_the_host() -> Result<()> {
+    let Some(podman) = Podman::new("a_run_in_a_container_behaves_like_a_run_on_the_host")? else {
+        return Ok(());
+    };
     podman.make_image(IMAGE, "first")?;
     let cluster = podman.server(CONFIG)?.up()?;
 

@@ -1,7 +1,7 @@
 //! Python packages that pip, `uv` and conda install for runs, from an index of the test's own.
 
-mod own_layer;
-mod side_by_side;
+mod installer_parity;
+mod run_layers;
 mod site;
 
 use std::{
@@ -49,8 +49,8 @@ fn index(folder: &Path) -> Result<(String, Arc<AtomicUsize>)> {
 }
 
 #[test]
-fn machines_share_the_packages_of_an_environment_that_is_built_ahead() -> Result<()> {
-    let test = "machines_share_the_packages_of_an_environment_that_is_built_ahead";
+fn machines_share_the_packages_of_a_prebuilt_environment() -> Result<()> {
+    let test = "machines_share_the_packages_of_a_prebuilt_environment";
     let Some(uv) = python_tool(test, "uv")? else { return Ok(()) };
     let shared = tempfile::tempdir()?;
     make_packages(shared.path())?;
@@ -86,7 +86,7 @@ fn machines_share_the_packages_of_an_environment_that_is_built_ahead() -> Result
 }
 
 #[test]
-fn a_build_fails_while_nodes_make_no_environments() -> Result<()> {
+fn environment_build_is_refused_while_preparation_is_disabled() -> Result<()> {
     let cluster = TestCluster::up()?;
     let file = cluster.home().write("requirements.txt", "rich\n")?.display().to_string();
     cluster.tidegate(["config", "set", "preparation.conda", "false"])?.succeeded()?;

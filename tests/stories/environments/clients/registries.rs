@@ -33,8 +33,8 @@ impl Setting {
 }
 
 #[test]
-fn a_run_keeps_the_image_that_its_tag_meant_at_submission() -> Result<()> {
-    let Some(setting) = Setting::new("a_run_keeps_the_image_that_its_tag_meant_at_submission")? else {
+fn a_run_pins_the_digest_of_its_image_tag_at_submission() -> Result<()> {
+    let Some(setting) = Setting::new("a_run_pins_the_digest_of_its_image_tag_at_submission")? else {
         return Ok(());
     };
     let image = setting.publish("first")?;
@@ -71,8 +71,8 @@ fn a_run_keeps_the_image_that_its_tag_meant_at_submission() -> Result<()> {
 }
 
 #[test]
-fn an_image_that_cannot_be_had_is_refused_or_fails_once_with_what_to_do() -> Result<()> {
-    let test = "an_image_that_cannot_be_had_is_refused_or_fails_once_with_what_to_do";
+fn an_unavailable_image_is_refused_or_fails_once_with_advice() -> Result<()> {
+    let test = "an_unavailable_image_is_refused_or_fails_once_with_advice";
     let Some(setting) = Setting::new(test)? else { return Ok(()) };
     let image = setting.publish("first")?;
     let cluster = setting.node.server(CONFIG)?.up()?;
@@ -109,8 +109,8 @@ fn an_image_that_cannot_be_had_is_refused_or_fails_once_with_what_to_do() -> Res
 }
 
 #[test]
-fn an_image_is_built_on_one_that_needs_a_login() -> Result<()> {
-    let Some(setting) = Setting::new("an_image_is_built_on_one_that_needs_a_login")? else { return Ok(()) };
+fn an_image_can_be_built_on_a_private_base_image() -> Result<()> {
+    let Some(setting) = Setting::new("an_image_can_be_built_on_a_private_base_image")? else { return Ok(()) };
     let cluster = setting.node.server(CONFIG)?.up()?;
     setting.registry.log_in(&cluster, TestRegistry::LOGIN)?;
     cluster
@@ -148,8 +148,8 @@ fn a_build_executes_its_steps_and_names_the_one_that_fails() -> Result<()> {
 }
 
 #[test]
-fn a_machine_loads_an_image_that_another_one_has_fetched() -> Result<()> {
-    let test = "a_machine_loads_an_image_that_another_one_has_fetched";
+fn a_machine_loads_an_image_that_another_machine_has_pulled() -> Result<()> {
+    let test = "a_machine_loads_an_image_that_another_machine_has_pulled";
     let Some(setting) = Setting::new(test)? else { return Ok(()) };
     let Some(other) = Podman::new(test)? else { return Ok(()) };
     let image = setting.publish("first")?;

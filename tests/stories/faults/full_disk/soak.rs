@@ -7,8 +7,8 @@ use super::MIB;
 use crate::faults::{CONTROLLERS, controllers, start};
 
 #[test]
-fn outputs_that_do_not_fit_on_the_leaders_disk_move_leadership() -> Result<()> {
-    const TEST_NAME: &str = "outputs_that_do_not_fit_on_the_leaders_disk_move_leadership";
+fn leadership_moves_if_outputs_do_not_fit_on_the_leaders_disk() -> Result<()> {
+    const TEST_NAME: &str = "leadership_moves_if_outputs_do_not_fit_on_the_leaders_disk";
     let Some(mut replicas) = controllers(TEST_NAME)? else { return Ok(()) };
     for at in 0..CONTROLLERS {
         if !replicas.put_on_small_disk(at, TEST_NAME, 3 * MIB)? {

@@ -21,7 +21,7 @@ const FRONT: &str =
     "{\"type\": \"amlcompute\", \"size\": \"Standard_D2s_v3\", \"min_instances\": 1, \"max_instances\": 1}";
 
 #[test]
-fn killing_or_pausing_the_leader_ten_times_with_100_000_runs_queued_loses_or_repeats_no_run() -> Result<()> {
+fn ten_leader_kills_or_pauses_with_100_000_queued_runs_neither_lose_nor_repeat_runs() -> Result<()> {
     let mut replicas = Replicas::create(CONTROLLERS)?;
     replicas.start_all()?;
     replicas.caller(1).apply_pool("front", &serde_json::from_str(FRONT)?)?;

@@ -20,7 +20,7 @@ fn first_log(replicas: &Replicas, at: usize) -> Result<String> {
 }
 
 #[test]
-fn the_log_of_a_lost_attempt_lacks_at_most_its_last_seconds() -> Result<()> {
+fn the_log_of_a_lost_attempt_misses_at_most_its_last_seconds() -> Result<()> {
     let mut replicas = Replicas::create(3)?;
     replicas.set_lost_after(12)?;
     replicas.start_all()?;

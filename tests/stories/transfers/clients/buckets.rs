@@ -20,8 +20,8 @@ with open('model', 'r+b') as file: mmap.mmap(file.fileno(), 0)[:1] = b'M'
 \"";
 
 #[test]
-fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()> {
-    let Some(store) = Seaweed::start("inputs_and_outputs_have_all_modes_and_content_is_fetched_once")? else {
+fn buckets_support_all_data_modes_and_content_is_fetched_once() -> Result<()> {
+    let Some(store) = Seaweed::start("buckets_support_all_data_modes_and_content_is_fetched_once")? else {
         return Ok(());
     };
     let lab = DataLab::up(TestCluster::options(), "")?;
@@ -97,9 +97,9 @@ fn wrong_paths_and_keys_are_explained(lab: &DataLab, relay: &StoreRelay) -> Resu
 }
 
 #[test]
-fn a_replaced_object_is_named_and_a_key_that_cannot_be_fetched_fails_once() -> Result<()> {
+fn a_replaced_object_is_reported_and_an_unfetchable_key_fails_without_retry() -> Result<()> {
     let Some(store) =
-        Seaweed::start("a_replaced_object_is_named_and_a_key_that_cannot_be_fetched_fails_once")?
+        Seaweed::start("a_replaced_object_is_reported_and_an_unfetchable_key_fails_without_retry")?
     else {
         return Ok(());
     };
@@ -134,8 +134,8 @@ fn a_replaced_object_is_named_and_a_key_that_cannot_be_fetched_fails_once() -> R
 }
 
 #[test]
-fn another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies() -> Result<()> {
-    const TEST: &str = "another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies";
+fn data_works_for_another_user_in_a_container_and_is_copied_without_fuse() -> Result<()> {
+    const TEST: &str = "data_works_for_another_user_in_a_container_and_is_copied_without_fuse";
     let Some(store) = Seaweed::start(TEST)? else {
         return Ok(());
     };

@@ -59,7 +59,7 @@ impl EncryptedLab {
 }
 
 #[test]
-fn inputs_and_outputs_work_with_and_without_a_named_key() -> Result<()> {
+fn encrypted_buckets_work_with_and_without_an_explicit_kms_key() -> Result<()> {
     let Some(bucket) = EncryptedLab::start("KMS inputs and outputs")? else { return Ok(()) };
     for store in ["plain", "named"] {
         for (name, modes) in [("mounted", ["", ""]), ("copied", ["mode: download", "mode: upload"])] {
@@ -105,7 +105,7 @@ fn a_checkpoint_is_restored_and_a_damaged_one_is_detected() -> Result<()> {
 }
 
 #[test]
-fn an_interrupted_upload_leaves_no_parts() -> Result<()> {
+fn an_interrupted_multipart_upload_leaves_no_parts() -> Result<()> {
     let Some(bucket) = EncryptedLab::start("aborted upload")? else { return Ok(()) };
     fs::write(bucket.proxy.folder.path().join("hold"), "")?;
     let data = output("named/paths/made", "mode: upload") + "tidegate: {data_timeout: 5}";

@@ -32,8 +32,10 @@ fn hang_in_the_middle(lab: &DataLab, relay: &StoreRelay, name: &str, more: &str)
 }
 
 #[test]
-fn a_store_that_hangs_or_breaks_off_concerns_only_its_run() -> Result<()> {
-    let Some((lab, _store, relay)) = lab("a_store_that_hangs_or_breaks_off_concerns_only_its_run")? else {
+fn a_hanging_or_disconnecting_store_affects_only_the_run_that_uses_it() -> Result<()> {
+    let Some((lab, _store, relay)) =
+        lab("a_hanging_or_disconnecting_store_affects_only_the_run_that_uses_it")?
+    else {
         return Ok(());
     };
     // The download must continue after the agent is killed.
@@ -88,8 +90,8 @@ fn a_run_whose_mount_cannot_read_or_list_gets_another_attempt() -> Result<()> {
 }
 
 #[test]
-fn a_run_is_completed_only_when_its_files_have_arrived() -> Result<()> {
-    let Some((lab, store, relay)) = lab("a_run_is_completed_only_when_its_files_have_arrived")? else {
+fn a_run_completes_only_after_its_outputs_are_uploaded() -> Result<()> {
+    let Some((lab, store, relay)) = lab("a_run_completes_only_after_its_outputs_are_uploaded")? else {
         return Ok(());
     };
     let write = |name: &str| format!("echo > HOME/{name}; {}; echo weights > <out>/model", gate("cut"));
@@ -138,8 +140,9 @@ fn process_with(argument: &str) -> Result<String> {
 }
 
 #[test]
-fn a_mount_outlives_its_agent_and_its_end_deletes_nothing() -> Result<()> {
-    let Some((mut lab, store, _relay)) = lab("a_mount_outlives_its_agent_and_its_end_deletes_nothing")?
+fn a_mount_survives_its_agent_and_a_dead_mount_deletes_no_remote_files() -> Result<()> {
+    let Some((mut lab, store, _relay)) =
+        lab("a_mount_survives_its_agent_and_a_dead_mount_deletes_no_remote_files")?
     else {
         return Ok(());
     };

@@ -14,8 +14,10 @@ use tidegate_tests::{TestCluster, stores::SftpServer};
 use crate::transfers::{DataLab, input, output};
 
 #[test]
-fn an_sftp_server_must_show_its_key() -> Result<()> {
-    let Some(sftp) = SftpServer::start("an_sftp_server_must_show_its_key")? else { return Ok(()) };
+fn an_sftp_server_must_present_the_expected_host_key() -> Result<()> {
+    let Some(sftp) = SftpServer::start("an_sftp_server_must_present_the_expected_host_key")? else {
+        return Ok(());
+    };
     let lab = DataLab::up(TestCluster::options(), "")?;
     let other_key = SftpServer::new_key(&lab.home.path().join("key"))?;
     let stores = [
@@ -81,7 +83,7 @@ fn respond(mut stream: &TcpStream, elsewhere: &str) -> Result<Option<usize>> {
 }
 
 #[test]
-fn a_download_continues_and_a_redirect_is_checked() -> Result<()> {
+fn an_interrupted_download_resumes_and_redirects_are_checked() -> Result<()> {
     // The redirect target is a second server of this test, at an address that is not on the allowlist.
     let web = TcpListener::bind("127.0.0.1:0")?;
     let unlisted = TcpListener::bind("127.0.0.2:0")?;
@@ -100,8 +102,11 @@ fn a_download_continues_and_a_redirect_is_checked() -> Result<()> {
     assert_eq!(ranges.try_iter().collect::<Vec<_>>(), [Some(0), None, Some(4), Some(8), Some(0)]);
     lab.fails("typo", &from("digit.txt"), &["digit.txt: nothing is there"])?;
     lab.fails("away", &from("away"), &["may not be reached"])?;
-    if tidegate_tests::has_programs("a_download_continues_and_a_redirect_is_checked", &["rclone"], "rclone")?
-    {
+    if tidegate_tests::has_programs(
+        "an_interrupted_download_resumes_and_redirects_are_checked",
+        &["rclone"],
+        "rclone",
+    )? {
         lab.cluster.apply_datastore(&format!(
             "{{name: moved, type: s3, bucket: away, endpoint: 'http://{address}'}}"
         ))?;

@@ -118,7 +118,7 @@ mod tests {
     use tokio::{net::TcpListener, time::Instant};
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_has_half_a_minute_for_its_handshake() {
+    async fn the_tls_handshake_times_out_after_30_seconds() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut slow = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         slow.write_all(&[TLS_HANDSHAKE]).unwrap();

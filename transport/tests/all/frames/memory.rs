@@ -56,7 +56,7 @@ fn framed(body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn claimed_lengths_reserve_no_memory() {
+fn claimed_frame_lengths_allocate_no_memory() {
     const MAX: usize = 64 << 20;
     let claims = [
         (MAX as u32).to_be_bytes().to_vec(),

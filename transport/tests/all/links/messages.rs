@@ -76,7 +76,7 @@ async fn a_message_of_many_megabytes_arrives() {
 
 /// One side buffers at most a stream window, the batch being written, and the queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_reader_delays_only_the_sender_of_its_own_class() {
+async fn a_slow_reader_delays_only_senders_of_the_same_message_class() {
     const WINDOW: usize = 64 << 10;
     const QUEUE: usize = 32 << 10;
     const FRAME: usize = 1024;
@@ -172,7 +172,7 @@ async fn an_oversize_message_is_refused_by_sender_and_receiver() {
 }
 
 #[tokio::test]
-async fn a_message_of_another_type_closes_the_link() {
+async fn a_message_of_an_unexpected_type_closes_the_link() {
     let pair = EndpointPair::new();
     let (near, far) = pair.link().await;
     near.send(MessageClass::Control, "text").await.unwrap();

@@ -67,7 +67,7 @@ impl RestartableController {
 }
 
 #[tokio::test]
-async fn a_restarted_peer_is_found_long_before_the_idle_timeout() {
+async fn a_peer_restart_is_detected_long_before_the_idle_timeout() {
     // With this idle timeout, only a stateless reset can end the old connection in time.
     let config = Config { idle_timeout: Duration::from_secs(600), ..Config::default() };
     let ca = ClusterCa::create("test").unwrap();

@@ -50,7 +50,7 @@ fn expect_dialer_is_refused(error: &ConnectError) -> &str {
 }
 
 #[tokio::test]
-async fn each_side_knows_the_other_by_its_certificate() {
+async fn each_side_identifies_the_other_by_its_certificate() {
     let config = Config { build: "b1".into(), payload: vec![1, 2], ..Config::default() };
     let pair = EndpointPair::with(config, Config { protocol_max: 8, ..Config::default() });
     let (near, far) = pair.link().await;
@@ -98,7 +98,7 @@ async fn an_expired_certificate_is_refused_on_either_side() {
 }
 
 #[tokio::test]
-async fn a_worker_cannot_pass_for_a_controller() {
+async fn a_worker_cannot_impersonate_a_controller() {
     let ca = ClusterCa::create("test").unwrap();
     let worker = || bind(&ca.issue(PeerRole::Worker, "w", HOUR).unwrap(), ca.cert(), Config::default());
     let (dialed, _) = dial_refused(&worker(), &worker(), PeerRole::Controller).await;
@@ -162,7 +162,7 @@ async fn a_new_identity_applies_to_new_links_only() {
 }
 
 #[tokio::test]
-async fn a_renewed_ca_is_accepted_by_all_and_the_previous_one_only_until_the_end() {
+async fn a_renewed_ca_is_accepted_and_the_previous_one_only_until_the_renewal_ends() {
     let old = ClusterCa::create("test").unwrap();
     let new = old.create_successor().unwrap();
     let issue = |ca: &ClusterCa, role| ca.issue(role, "x", HOUR).unwrap();
@@ -200,7 +200,7 @@ async fn a_renewed_ca_is_accepted_by_all_and_the_previous_one_only_until_the_end
 }
 
 #[tokio::test]
-async fn the_error_for_a_port_in_use_names_it() {
+async fn the_error_for_a_port_in_use_names_the_port() {
     let pair = EndpointPair::new();
     let taken = pair.controller.local_addr().unwrap();
     let identity = pair.ca.issue(PeerRole::Controller, "c", HOUR).unwrap();

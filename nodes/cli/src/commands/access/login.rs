@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_sent_only_encrypted_or_within_this_machine() {
+    fn tokens_are_sent_only_over_https_or_loopback() {
         let urls = |text: &str| Servers::parse(&https_by_default(text)).unwrap().all().to_vec();
         assert_eq!(urls("h:1,http://localhost:2"), ["https://h:1", "http://localhost:2"]);
         for fine in ["h:1", "https://h", "http://localhost:2", "http://127.0.0.1:3", "http://[::1]:4"] {

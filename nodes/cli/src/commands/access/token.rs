@@ -206,7 +206,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_commands_to_paste_are_complete() {
+    fn printed_join_and_download_commands_are_complete() {
         let created = |joins: &str| {
             let created = json!({
                 "token": "tdg1.abc", "view": {"id": "0123456789ab", "for": joins, "uses": 1}, "servers": ["https://h:1"],

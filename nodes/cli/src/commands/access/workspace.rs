@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn workspace_table() {
+    fn workspace_list_renders_as_a_table() {
         let view = |name: &str, max_running, max_open| WorkspaceView {
             name: name.to_owned(),
             running: 3,

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_typo_that_hides_the_kind_of_a_file_is_named() {
+    fn typo_that_prevents_file_kind_detection_is_reported() {
         assert!(
             reason_to_skip("{name: x, comand: echo}")
                 .ends_with("(did you mean `command` instead of `comand`?)")

@@ -100,7 +100,7 @@ mod tests {
     use tidegate_scheduler::asset::AssetKind;
 
     #[test]
-    fn the_help_gives_the_true_order() {
+    fn apply_help_lists_kinds_in_the_actual_apply_order() {
         let assets = |before_pools: bool| {
             let kinds =
                 AssetKind::ALL.iter().filter(|kind| commands_of(**kind).is_used_by_pools() == before_pools);

@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_shows_a_blockage_with_its_reason() {
+    fn schedule_list_shows_why_a_schedule_is_blocked() {
         let status = json!({
             "name": "tick", "workspace": "default", "owner": "ada", "paused": false,
             "next_times": ["2030-01-01T00:00:00Z"], "last_times": [], "warnings": ["the disk is full"],
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn missed_times_are_not_blamed_on_downtime_alone() {
+    fn missed_schedule_message_mentions_downtime_and_failed_submits() {
         let time = json!({"due": "2030-01-01T00:00:00Z", "run": "tick-3", "state": "Completed", "reused": false, "missed": 2});
         assert_eq!(
             outcome(&serde_json::from_value(time).unwrap()),

@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_asset_is_named_with_or_without_its_version() {
+    fn asset_reference_parses_with_or_without_a_version() {
         let named = |text: &str| text.parse::<NamedVersion>().map(|named| (named.name, named.version));
         assert_eq!(named("torch"), Ok(("torch".to_owned(), None)));
         for text in ["torch:2", "azureml:torch:2", "torch@2"] {

@@ -324,7 +324,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn node_details() {
+    fn node_details_are_rendered() {
         let node = json!({
             "name": "n7", "pool": "cheap", "workspace": "default", "state": "draining",
             "reason": "evicted by its provider", "for_seconds": 4.0, "age_seconds": 3700.0, "runs": ["train", "many[3]"],

@@ -439,7 +439,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pool_details() {
+    fn pool_details_are_rendered() {
         let pool = json!({
             "name": "small", "workspace": "default", "location": "eastus", "size": "Standard_DS3_v2",
             "family": "standardDSv2Family", "tier": "dedicated", "team": "nlp", "order": "fair", "vcpu": 4, "memory_mib": 14336, "gpus": 0.0,
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_pool_of_machines_is_still_one() {
+    fn static_pool_stays_static_after_a_change() {
         let pool = json!({
             "name": "lab", "workspace": "default", "provider": "static", "location": "machines", "size": "lab",
             "family": "lab", "tier": "dedicated", "order": "fair", "vcpu": 8, "memory_mib": 32768, "gpus": 1.0,

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn options_change_only_what_they_name() {
+    fn quota_options_leave_other_settings_unchanged() {
         let budget = QuotaBudget { vcpu_hours: 9, period: QuotaPeriod::Week };
         let nothing = QuotaAllowance::default();
         let budgeted = QuotaAllowance { budget: Some(budget), ..nothing };

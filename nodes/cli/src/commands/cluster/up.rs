@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_controller_count_stays_after_the_first_start() {
+    fn controller_count_is_fixed_after_the_first_start() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path();
         assert_eq!([None, Some(3)].map(|wanted| choose_controller_count(data, wanted).unwrap()), [1, 3]);

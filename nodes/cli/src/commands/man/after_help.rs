@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_keep_their_lines_and_items_are_separated_from_their_meaning() {
+    fn man_page_keeps_preformatted_lines_and_splits_examples_from_comments() {
         let examples = "  tidegate up    # start a server\n  tidegate up --data d\n\n  tidegate status";
         let rest = "Two lines of\na paragraph:\n  tidegate:\n    team: nlp  # a comment";
         assert_eq!(

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_about_less_quota_is_no_option() {
+    fn plan_question_starting_with_a_minus_is_not_parsed_as_a_flag() {
         let marked = |args: &[&str]| escape_questions(args.iter().map(OsString::from));
         assert_eq!(
             marked(&["tidegate", "plan", "-16 vcpu of f", "-o"]),
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_about_less_quota_may_follow_global_options() {
+    fn plan_question_starting_with_a_minus_may_follow_global_options() {
         let args = ["tidegate", "-o", "json", "plan", "-16 vcpu of f"];
         assert_eq!(escape_questions(args.iter().map(OsString::from))[4], " -16 vcpu of f");
     }

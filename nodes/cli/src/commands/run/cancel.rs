@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_summary_counts_every_outcome() {
+    fn cancel_summary_counts_every_outcome() {
         let counts = CancelCounts { accepted: 4800, repeated: 3, ended: 190, refused: 7 };
         assert_eq!(
             counts.summarize(None),
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_runs_are_cancelled_before_those_that_free_nodes() {
+    fn queued_runs_are_cancelled_before_runs_that_hold_nodes() {
         let runs = [("running", 0, 1), ("array", 5, 2), ("older", 1, 0), ("newer", 1, 0)];
         let open = runs.iter().zip(1..).map(|((name, queued, running), day)| {
             let run = serde_json::json!({
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_question_names_some_runs_and_counts_the_others() {
+    fn cancel_prompt_lists_ten_runs_and_counts_the_rest() {
         let names: Vec<String> = (0..12).map(|number| format!("r{number}")).collect();
         assert_eq!(question(&names[..1]), "1 run (r0)");
         assert_eq!(question(&names), "12 runs (r0, r1, r2, r3, r4, r5, r6, r7, r8, r9 and 2 more)");

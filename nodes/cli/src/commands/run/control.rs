@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_read_and_others_are_refused_by_name() {
+    fn run_set_parses_valid_settings_and_names_invalid_ones() {
         let change =
             parse_settings(&["priority=80", "team=nlp", "expected_time=1h30m", "max_concurrent=none"]);
         let expected = RunChange {

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_in_runs_are_told_from_local_ones() {
+    fn copy_distinguishes_run_paths_from_local_paths() {
         assert_eq!(in_run("train:outputs/a"), Some(("train", "outputs/a")));
         assert_eq!(in_run("train:"), Some(("train", "")));
         for local in ["a", "./a:b", "/a:b", ":a"] {

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn explain_words_limits_and_dependencies() {
+    fn explain_describes_limit_and_dependency_blockers() {
         let runs = |names: &[(&str, DependsOn)]| {
             names.iter().map(|(run, on)| After { run: (*run).to_owned(), on: *on }).collect()
         };

@@ -43,7 +43,7 @@ mod tests {
     use tidegate_api::Timestamp;
 
     #[test]
-    fn the_confirmation_names_the_date() {
+    fn keep_confirmation_shows_the_retention_date() {
         let confirmation = |until: Option<&str>| {
             confirmation("a", &KeepAnswer { keep_until: until.map(|until| Timestamp(until.to_owned())) })
         };

@@ -493,7 +493,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_command_has_the_values_of_its_inputs() {
+    fn shown_command_has_literal_inputs_substituted() {
         let job =
             json!({"inputs": {"rate": 0.1, "data": {"type": "uri_folder", "path": "azureml:flowers:1"}}});
         let command = "train ${{inputs.data}} --rate ${{inputs.rate}} $[[--seed ${{inputs.seed}}]] > ${{outputs.model}}";
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn run_details() {
+    fn run_details_are_rendered() {
         let mut details = json!({
             "name": "one", "workspace": "default", "experiment": "mnist", "pool": "small", "state": "Failed", "count": 1,
             "elements": {"queued": 0, "running": 0, "completed": 0, "failed": 1, "canceled": 0},
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_limit_is_not_an_expectation() {
+    fn time_limit_is_not_shown_as_the_expected_time() {
         let times = |job: Value| {
             let mut run = json!({
                 "name": "a", "workspace": "w", "experiment": "e", "pool": "p", "state": "Queued", "count": 1,
@@ -550,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn run_details_of_a_gang() {
+    fn gang_run_details_are_rendered() {
         let details = json!({
             "name": "three", "workspace": "default", "experiment": "mnist", "pool": "cheap", "state": "Running", "count": 3,
             "elements": {"queued": 0, "running": 3, "completed": 0, "failed": 0, "canceled": 0},
@@ -566,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn details_say_until_when_a_run_is_kept() {
+    fn run_details_show_the_retention_date() {
         let kept_text = |settings| describe_retention(&serde_json::from_value(settings).unwrap());
         let default = "2030-01-31T00:00:00.000Z";
         let later = "2031-01-01T00:00:00.000Z";

@@ -163,7 +163,7 @@ mod tests {
 
     /// The expected lines are those of Slurm 22.05.
     #[test]
-    fn widths_and_texts_between_fields_are_read_as_in_slurm() {
+    fn slurm_format_strings_parse_field_widths_and_separators() {
         let format = |table: Result<SlurmColumns<()>, CliError>| {
             table.unwrap().format_line(&|column| (column.value)(&())).unwrap()
         };

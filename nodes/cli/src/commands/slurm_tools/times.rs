@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_is_read_in_utc() {
+    fn slurm_dates_are_parsed_as_utc() {
         assert_eq!(parse_time("2027-01-15T08:00"), Ok(1_800_000_000));
         assert!(parse_time("now-1day").unwrap() + DAY <= now() && parse_time("soon").is_err());
     }

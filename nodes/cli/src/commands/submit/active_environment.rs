@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_are_the_first_words_of_simple_commands() {
+    fn program_names_are_extracted_from_a_shell_command() {
         let found = list_programs("cd src && SEED=1 torchrun x.py | ./show; python -c 'import a; pip'");
         assert_eq!(found.collect::<Vec<_>>(), ["cd", "torchrun", "python"]);
     }

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dependency_names_a_run_and_how_it_must_end() {
+    fn dependency_parses_to_a_run_and_a_required_outcome() {
         let parsed = |text: &str| text.parse().map(|AfterArg(after)| (after.run, after.on));
         assert_eq!(parsed("a"), Ok(("a".to_owned(), DependsOn::Completed)));
         assert_eq!(parsed("a:failed"), Ok(("a".to_owned(), DependsOn::Failed)));

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_required_by_either_option() {
+    fn require_flag_and_set_flag_add_the_same_label_requirement() {
         let job = CommandJob::from_json(&json!({"command": "x"})).unwrap();
         let set = with_changes(&job, &["tidegate.require.gpu=A100".to_owned()]).unwrap();
         assert_eq!(set.tidegate.require["gpu"], "A100");
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_changed_and_added() {
+    fn set_flag_changes_and_adds_job_keys() {
         let mut job = json!({"inputs": {"rate": 1, "data": {"path": "a"}}, "command": "x"});
         set(&mut job, "inputs.rate", scalar("0.5")).unwrap();
         set(&mut job, "inputs.data.path", scalar("./b")).unwrap();
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_keeps_its_spelling() {
+    fn set_flag_preserves_the_text_of_number_like_values() {
         let job = json!({"command": "x", "environment": "azureml:python@latest"});
         let job = CommandJob::from_json(&job).unwrap();
         let versions = [

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_files_of_a_data_set_are_recorded_as_one_path() {
+    fn many_ignored_sibling_files_are_recorded_as_one_path() {
         let images = (0..100).map(|number| format!("data/{}/{number}.jpg", number % 5));
         let others = ["a.csv", "b.csv", "c.csv", "d.csv", "models/a.pt", "models/old/"].map(str::to_owned);
         let merged = Vec::from_iter(merge_siblings(images.chain(others).collect()));

@@ -167,12 +167,12 @@ mod tests {
     }
 
     #[test]
-    fn plain_words_stay_as_they_are_typed() {
+    fn plain_arguments_are_not_quoted() {
         assert_eq!(line(&["python", "train.py", "--lr=0.1", "-v"]), "python train.py --lr=0.1 -v");
     }
 
     #[test]
-    fn a_program_gets_the_typed_words() {
+    fn quoted_arguments_reach_the_program_unchanged() {
         let args = [
             "two words",
             "",
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_the_run_are_expanded_there() {
+    fn run_variables_are_expanded_on_the_node() {
         let typed = ["$TIDEGATE_ARRAY_INDEX", "--out=a b/${TIDEGATE_ARRAY_INDEX}.txt", "$TIDEGATE", "$X"];
         assert_eq!(
             line(&typed),

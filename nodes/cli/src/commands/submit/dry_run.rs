@@ -153,7 +153,7 @@ mod tests {
     use tidegate_api::{AdviceView, EstimateView};
 
     #[test]
-    fn the_typed_command_is_repeated_without_token_and_dry_run() {
+    fn suggested_command_omits_the_token_and_dry_run_flags() {
         let args = [
             "/usr/bin/tidegate",
             "submit",
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suggestion_changes_the_options_and_not_the_typed_words() {
+    fn suggested_options_are_inserted_before_the_command_separator() {
         let args = ["tidegate", "submit", "--dry-run", "--", "x", "--dry-run", "$TIDEGATE_ARRAY_INDEX"];
         let typed_command = parse_typed_command(args.into_iter().map(str::to_owned));
         let repeated = expand_suggestion(&format!("{SUBMIT} --set compute=big"), &typed_command);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_preview_names_pool_time_and_price() {
+    fn dry_run_preview_shows_pool_time_and_price() {
         let estimate = EstimateView {
             text: "it should start in about 60 seconds".into(),
             p50_ms: Some(60_000),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn other_spellings_of_the_dry_run_and_the_format_are_left_out_too() {
+    fn suggested_command_omits_aliases_of_dry_run_and_output_flags() {
         let args = ["tidegate", "submit", "job.yml", "--dryrun", "-ojson"];
         assert_eq!(
             parse_typed_command(args.into_iter().map(str::to_owned)).options,

@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_environment_is_a_file_or_a_name() {
+    fn environment_flag_accepts_a_file_or_a_name() {
         let folder = tempfile::tempdir().unwrap();
         let list = folder.path().join("requirements.txt");
         std::fs::write(&list, "numpy\n").unwrap();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_form_of_an_environment_is_explained() {
+    fn environment_form_unknown_to_an_older_server_is_explained() {
         let problem = |key: &str| Problem::new(422, "bad-specification", "t", "unknown key").at(key);
         assert!(
             is_unknown_form(&problem("job.environment.project"))

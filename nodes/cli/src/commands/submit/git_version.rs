@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_follows_from_the_last_tag() {
+    fn package_version_is_derived_from_git_describe() {
         for (described, is_dirty, expected) in [
             ("v1.2.0-0-gabc", false, Some("1.2.0")),
             ("v1.2.0-0-gabc", true, Some("1.2.1.dev0+g012345678")),

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_of_outputs_is_refused_and_missing_inputs_are_empty() {
+    fn invoke_rejects_an_outputs_list_and_defaults_inputs_to_empty() {
         let mut keys = Map::from_iter([("outputs".to_owned(), json!([{"path": "scores"}]))]);
         assert!(take_map(&mut keys, "inputs").unwrap().is_empty());
         assert!(take_map(&mut keys, "outputs").unwrap_err().to_string().contains("`outputs` must be a map"));

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_replace_the_range_of_a_job() {
+    fn nodes_flag_replaces_the_jobs_instance_range() {
         let apply = |nodes: &str| {
             let job = json!({"command": "x", "resources": {"instance_count": 2, "max_instance_count": 6}});
             let options =

@@ -184,7 +184,7 @@ mod tests {
     use tidegate_spec::{Document, read_str};
 
     #[test]
-    fn keys_without_effect_keep_their_lines_if_options_change_the_job() {
+    fn ignored_key_warnings_keep_line_numbers_after_job_changes() {
         let text = "command: x\nenvironment:\n  image: i\n  datastore: d\n";
         let Ok(Document::Command(job)) = read_str(text, "f.yml", ".") else { panic!("a job") };
         let changed = |job: &CommandJob, keys: &[&str]| {
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_environment_is_compared_with_the_known_ones() {
+    fn unknown_environment_warning_suggests_known_environments() {
         let known = ["sklearn".to_owned(), "torch:2".to_owned()];
         let nothing = PreparationView::default();
         let warning = |written: &str| {
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_names_the_setting_that_is_missing() {
+    fn environment_warning_names_the_disabled_setting() {
         let job = |environment: &str| {
             let text = format!("command: x\nenvironment: {environment}\n");
             let Ok(Document::Command(job)) = read_str(&text, "f.yml", ".") else { panic!("a job") };

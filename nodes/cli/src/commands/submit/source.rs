@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_word_that_is_a_job_file_is_no_command() {
+    fn single_argument_naming_a_job_file_is_submitted_as_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str, text: &str| {
             let path = folder.path().join(name);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_typed_command_runs_in_a_copy_of_this_folder() {
+    fn inline_command_runs_in_a_copy_of_the_current_directory() {
         let args = to_args(&["python", "train.py", "--lr", "0.1"]);
         let source = JobSource::of(None, &args).unwrap();
         let Ok(SourceJob::Command(job)) = source.read() else { panic!("a command") };

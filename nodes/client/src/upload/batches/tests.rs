@@ -71,7 +71,7 @@ fn send<'a>(client: &Client, contents: &'a Contents) -> Vec<&'a Digest> {
 }
 
 #[test]
-fn many_small_files_need_few_requests() {
+fn small_files_are_batched_into_few_requests() {
     let folder = tempfile::tempdir().unwrap();
     let options = StoreOptions { durable: false, ..StoreOptions::default() };
     let store = BlobStore::open(folder.path().join("store"), options).unwrap();
@@ -87,7 +87,7 @@ fn many_small_files_need_few_requests() {
 }
 
 #[test]
-fn a_server_without_folder_uploads_gets_single_files() {
+fn upload_falls_back_to_single_files_without_folder_upload_support() {
     let (client, requests) = server(None);
     let contents = contents(10_000);
     assert_eq!(send(&client, &contents).len(), 10_000);
@@ -95,7 +95,7 @@ fn a_server_without_folder_uploads_gets_single_files() {
 }
 
 #[test]
-fn files_that_have_changed_are_sent_again_one_by_one() {
+fn changed_files_are_uploaded_again_individually() {
     let folder = tempfile::tempdir().unwrap();
     let options = StoreOptions { durable: false, ..StoreOptions::default() };
     let (client, _requests) = server(Some(BlobStore::open(folder.path().join("store"), options).unwrap()));

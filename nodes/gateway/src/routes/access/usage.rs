@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn months_have_one_form() {
+    fn months_must_be_formatted_as_yyyy_mm() {
         assert!(is_month("2027-03") && is_month("1999-12"));
         assert!(
             !["2027", "2027-13", "2027-3", "27-03", "20277-3", "2027-+3", "2027-03-01"]

@@ -181,7 +181,7 @@ mod tests {
     use super::{UserChange, revocation};
 
     #[test]
-    fn the_names_in_a_revocation_are_truncated() {
+    fn token_names_in_a_revocation_are_truncated() {
         let expected = UserChange::RevokeToken { name: "é".repeat(300), token_name: "t".repeat(300) };
         assert_eq!(revocation(&"é".repeat(9000), &"t".repeat(9000)), expected);
     }

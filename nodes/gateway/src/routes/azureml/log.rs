@@ -101,7 +101,7 @@ mod tests {
     use super::merge;
 
     #[test]
-    fn streams_are_merged_in_the_order_of_printing() {
+    fn stdout_and_stderr_are_merged_in_the_order_they_were_printed() {
         assert_eq!(merge([b"ace", b"bdf"], "1 1\n2 2\n"), b"abcdef");
         assert_eq!(merge([b"ac", b"b"], "1 1\n9 9\n0 0\nx\n"), b"abc");
     }

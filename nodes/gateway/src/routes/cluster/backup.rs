@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_stops_reading_ends_its_backup() {
+    async fn a_backup_is_aborted_if_the_client_stops_reading() {
         let (chunks, _unread) = mpsc::channel(1);
         let mut writer =
             ChunkWriter { chunks, runtime: Handle::current(), timeout: Duration::from_millis(1) };

@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_label_stays_text() {
+    fn metric_label_values_are_escaped() {
         let text = render(&VitalsView { version: "a\"} 1\n\\".to_owned(), ..VitalsView::default() });
         assert!(
             text.contains("\ntidegate_build_info{controller=\"c0\",version=\"a\\\"} 1\\n\\\\\"} 1\n"),

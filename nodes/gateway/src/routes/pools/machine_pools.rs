@@ -144,7 +144,7 @@ mod tests {
     use tidegate_scheduler::time::{Millis, WallMicros};
 
     #[test]
-    fn a_pool_of_machines_stays_one() {
+    fn a_static_pool_cannot_become_another_kind_of_pool() {
         let capacity = Resources { vcpu: 8, memory_mib: 32_768, gpu_milli: 1000 };
         let settings = PoolSettings::new("lab", own_size("lab", capacity), 0);
         let command = ClientCommand::ApplyMachinePool(Box::new(settings.clone()));
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_of_machines_can_turn_environments_on_or_off() {
+    fn a_static_pool_can_enable_or_disable_environments() {
         let stored = MachineSettings { conda: Some(false), ..MachineSettings::default() };
         let all = json!({"log_limit_mib": 1, "preparation": {"conda": true, "containers": true}});
         let changed = json!({"log_limit_mib": 1, "preparation": {"conda": false, "containers": true}});

@@ -149,7 +149,7 @@ mod tests {
     use tidegate_scheduler::time::WallMicros;
 
     #[test]
-    fn several_states_and_spans_are_read() {
+    fn state_lists_and_relative_times_are_parsed() {
         let states = |text: &str| {
             web::Query::<RunFilterQuery>::from_query(&format!("state={text}")).unwrap().parse_states()
         };

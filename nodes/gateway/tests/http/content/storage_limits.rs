@@ -7,7 +7,7 @@ use serde_json::json;
 use tidegate_store::Digest;
 
 #[test]
-fn a_full_workspace_takes_nothing_new_until_it_has_room() {
+fn a_workspace_at_its_storage_limit_refuses_new_content_until_space_is_freed() {
     let cluster = GatewayCluster::start();
     let server = cluster.followers(cluster.leader())[0];
     let submit = |name: &str| server.post("/runs", &json!({"name": name, "job": job()}));
@@ -52,7 +52,7 @@ fn a_full_workspace_takes_nothing_new_until_it_has_room() {
 }
 
 #[test]
-fn a_digest_that_a_job_only_mentions_reveals_no_size() {
+fn a_blob_that_a_job_only_mentions_is_not_counted_in_storage_usage() {
     let cluster = GatewayCluster::start();
     let server = cluster.followers(cluster.leader())[0];
     let digest = Digest::of(&[7; 6000]);

@@ -95,7 +95,7 @@ fn the_example_for_dex_works() {
 }
 
 #[test]
-fn the_guide_works_as_written_and_all_examples_are_valid() {
+fn the_sign_in_guide_works_as_written_and_all_examples_are_valid() {
     for dialect in [Entra, Keycloak] {
         let rig = ProviderRig::new(dialect, read_example("operate/sign-in.md", "server"));
         let server = TestGateway::with_sign_in(rig.settings.clone());
@@ -111,7 +111,7 @@ fn the_guide_works_as_written_and_all_examples_are_valid() {
 }
 
 #[test]
-fn the_check_says_what_to_change() {
+fn the_issuer_check_reports_which_setting_to_change() {
     use IssuerVerdict::{Failed, Warning};
     for (dialect, changes, verdict, advice) in [
         (Entra, json!({"scopes": ["groups"]}), Failed, "AADSTS650053); check `scopes`"),
@@ -138,7 +138,7 @@ fn the_check_says_what_to_change() {
 }
 
 #[test]
-fn a_renewal_does_without_scopes_that_the_issuer_has_not_granted() {
+fn token_refresh_omits_scopes_that_the_issuer_did_not_grant() {
     let mock = MockIssuer::start();
     mock.set_handler(Box::new(|_, _, form| {
         if form.contains("scope=") {

@@ -29,7 +29,7 @@ fn experiments_count_jobs_and_tracked_runs_but_no_deleted_ones() {
 }
 
 #[test]
-fn keys_tell_which_parameters_differ_among_the_runs_that_match() {
+fn the_keys_route_reports_which_parameters_differ_among_matching_runs() {
     let server = TestGateway::with_pool();
     submit(&server, "silent", 1);
     for (rate, loss) in [("0.1", 1), ("0.1", 2), ("0.2", 3)] {
@@ -44,7 +44,7 @@ fn keys_tell_which_parameters_differ_among_the_runs_that_match() {
 }
 
 #[test]
-fn a_curve_keeps_means_and_spikes_and_a_range_has_its_own_points_and_their_neighbours() {
+fn metric_curves_keep_means_and_extremes_and_ranges_include_neighbouring_points() {
     let server = TestGateway::start();
     let run = new_run(&server, "noisy");
     log(&server, &run, "1", json!([1, 1, 9, 1, 2, "NaN", 2, 2]).as_array().unwrap());
@@ -64,7 +64,7 @@ fn a_curve_keeps_means_and_spikes_and_a_range_has_its_own_points_and_their_neigh
 }
 
 #[test]
-fn points_are_placed_by_step_by_their_number_or_by_the_time_since_the_runs_first() {
+fn metric_points_are_plotted_by_step_by_index_or_by_elapsed_time() {
     let server = TestGateway::start();
     let run = new_run(&server, "odd");
     let points = [("wide", i64::MIN, 1000), ("wide", i64::MAX, 1001), ("plain", 0, 1010), ("plain", 0, 1030)];
@@ -78,7 +78,7 @@ fn points_are_placed_by_step_by_their_number_or_by_the_time_since_the_runs_first
 }
 
 #[test]
-fn the_run_of_a_job_has_the_state_of_the_job() {
+fn the_mlflow_run_of_a_job_has_the_jobs_state() {
     let server = TestGateway::with_pool();
     submit(&server, "job", 1);
     assert!(server.post("/runs/job/hold", &json!({})).status < 300);

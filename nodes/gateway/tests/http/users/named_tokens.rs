@@ -62,7 +62,7 @@ fn a_named_token_cannot_create_tokens_or_outlast_its_user() {
 }
 
 #[test]
-fn only_users_and_their_managers_reach_tokens() {
+fn only_a_user_and_their_workspace_owners_can_access_the_users_tokens() {
     let server = TestGateway::start();
     let ann = UserClient::new(&server, "ann", "contributor", "vision");
     let [audio, vision] = ["audio", "vision"].map(|name| UserClient::new(&server, name, "owner", name));
@@ -112,7 +112,7 @@ fn a_restricted_token_cannot_gain_the_role_of_its_user() {
 }
 
 #[test]
-fn what_a_restricted_token_makes_keeps_its_role_and_belongs_to_its_user() {
+fn resources_created_by_a_restricted_token_keep_its_role_and_belong_to_its_user() {
     let server = TestGateway::with_pool();
     let ann = UserClient::new(&server, "ann", "contributor", "default");
     let changes =
@@ -160,7 +160,7 @@ fn refused_requests_are_audited_without_secrets_at_a_bounded_rate() {
 }
 
 #[test]
-fn a_workspace_lists_refused_submissions_and_changes_of_its_limits() {
+fn a_workspace_audit_log_lists_refused_submissions_and_limit_changes() {
     let server = TestGateway::with_pool();
     let ann = UserClient::new(&server, "ann", "reader", "default");
     for line in ["POST /runs", "PUT /workspaces/default/storage-limit"] {

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_with_the_same_methods_is_accepted_and_others_hear_what_is_missing() {
+    fn key_exchange_accepts_shared_algorithms_and_names_missing_ones() {
         let offer = offer().unwrap();
         assert!(!check_offer(&offer).unwrap());
         let other = |lists: [&str; 10], follows| {

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_as_they_were_written() {
+    fn ssh_values_round_trip() {
         let written = Message::new(9).flag(true).u32(7).u64(1 << 40).bytes(b"name").0;
         let mut reader = SshValues(&written);
         assert_eq!((reader.byte().unwrap(), reader.flag().unwrap()), (9, true));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_written_as_in_the_standard() {
+    fn ssh_numbers_are_encoded_as_in_the_standard() {
         let written = |number: &[u8]| Message::default().positive(number).0;
         assert_eq!(written(&[0, 0]), [0, 0, 0, 0]);
         assert_eq!(written(&[0x80]), [0, 0, 0, 2, 0, 0x80]);

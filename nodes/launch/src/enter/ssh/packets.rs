@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_arrive_whole_however_they_are_split() {
+    fn packets_are_reassembled_from_any_split() {
         for cipher in [None, Some(CHACHA), Some(AES_128), Some(AES_256)] {
             let (mut there, mut here) = (Outgoing::new(), Incoming::default());
             if let Some(cipher) = cipher {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_and_long_packets_are_refused() {
+    fn corrupt_and_oversized_packets_are_rejected() {
         let mut there = Outgoing::new();
         there.use_key(key(CHACHA));
         there.push(b"hello").unwrap();

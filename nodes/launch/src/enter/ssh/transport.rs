@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_agreed_on_before_anything_else() {
+    fn key_exchange_must_precede_other_messages() {
         let mut transport = Transport::new().unwrap();
         transport.incoming.push(&build_greeting());
         assert_eq!(transport.next().unwrap(), None);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_greetings_are_survived() {
+    fn corrupt_handshakes_do_not_panic() {
         let seed: u64 = 0x55e;
         println!("seed {seed:#x}");
         let mut state = seed;

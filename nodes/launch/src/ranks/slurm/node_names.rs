@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_names_count_only_if_all_lead_to_their_machines() {
+    fn host_names_are_used_only_if_all_resolve_to_their_machines() {
         let table = [("a", "192.0.2.1"), ("b", "192.0.2.2"), ("debian", "127.0.1.1"), ("stale", "192.0.2.9")];
         let resolve = |name: &str| -> Vec<IpAddr> {
             let address = table.iter().find(|(known, _)| *known == name).map_or(name, |(_, address)| address);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_of_several_machines_is_told_to_host_the_rendezvous() {
+    fn only_the_first_machine_hosts_the_torchrun_rendezvous() {
         let mut plan = crate::ranks::tests::plan("true", 1);
         assert!(for_torchrun(&plan).is_empty());
         plan.addresses = vec!["192.0.2.1".to_owned(), "192.0.2.2".to_owned()];

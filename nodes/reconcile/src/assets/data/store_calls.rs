@@ -69,7 +69,7 @@ mod tests {
     use std::sync::mpsc;
 
     #[tokio::test(start_paused = true)]
-    async fn a_hung_directory_holds_few_threads_and_delays_no_other() {
+    async fn a_hung_directory_blocks_few_threads_and_no_other_datastore() {
         let directory = |root: &str| RemoteStore::Folder { root: root.to_owned() };
         let mut hung = Vec::new();
         let refusal = loop {

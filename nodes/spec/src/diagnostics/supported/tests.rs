@@ -122,7 +122,7 @@ fn unsupported_pool_settings_are_refused_at_their_key() {
 }
 
 #[test]
-fn numbers_and_booleans_are_text_where_only_text_can_be_meant() {
+fn numbers_and_booleans_are_coerced_for_string_only_keys() {
     let text = "command: x\nname: 2024\ncompute: 12\n\
                 tags: {lr: 0.2, version: 3.10, on_gpu: yes, 7: &seven 0x10, again: *seven}\n";
     let Document::Command(job) = read_str(text, "f.yml", "/nonexistent").unwrap() else { panic!("a job") };

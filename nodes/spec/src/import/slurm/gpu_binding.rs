@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn four_tasks_are_bound_to_four_gpus() {
+    fn gpu_bind_modes_assign_gpus_to_tasks() {
         assert_eq!(bind("verbose,single:1").unwrap(), [[0], [1], [2], [3]]);
         assert_eq!(bind("single:2").unwrap(), [[0], [0], [1], [1]]);
         assert_eq!(bind("map_gpu:3,2*2").unwrap(), [[3], [2], [2], [3]]);

@@ -78,7 +78,7 @@ mod tests {
 
     /// The expected texts are those of `scontrol show hostnames` and `show hostlist` in Slurm 22.05.
     #[test]
-    fn lists_are_expanded_and_compressed_as_in_slurm() {
+    fn host_lists_expand_and_compress_as_in_slurm() {
         let hosts = expand_host_list("a[1-2,07-08]b[1-2],c").unwrap();
         assert_eq!(hosts.join(" "), "a1b1 a1b2 a2b1 a2b2 a07b1 a07b2 a08b1 a08b2 c");
         let hosts = expand_host_list("a1,a2,a4,b,gpu01,gpu02,a3,10.0.0.1,10.0.0.2").unwrap();
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_and_huge_lists_are_refused() {
+    fn malformed_and_huge_host_lists_are_refused() {
         for list in ["a[1-", "a[2-1]", "a[x]", "a]", "a[]", "a[0-4000000000]", "a[0-999][0-999]"] {
             assert!(expand_host_list(list).is_err(), "{list}");
         }

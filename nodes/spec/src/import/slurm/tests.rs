@@ -15,7 +15,7 @@ fn convert(options: &str) -> Result<Converted, SpecError> {
 }
 
 #[test]
-fn options_become_keys() {
+fn sbatch_options_translate_to_job_keys() {
     for (options, key, value) in [
         ("", "/resources", json!({"instance_count": 1, "cpus": 1})),
         ("--job 'a # b' # -J c", "/display_name", json!("a # b")),
@@ -57,7 +57,7 @@ fn options_become_keys() {
 }
 
 #[test]
-fn what_has_no_counterpart_is_named_with_its_line() {
+fn unsupported_sbatch_options_are_reported_with_their_line() {
     for (options, is_refused) in [
         ("--mail-type=END", false),
         ("--gres=ssd:1", false),
@@ -86,7 +86,7 @@ fn single_braces_in_a_script_are_left_alone() {
 }
 
 #[test]
-fn only_sbatch_leaves_expressions_alone() {
+fn sbatch_keeps_expressions_verbatim_but_submit_expands_them() {
     let text = script("--wait") + "echo '${{name}} ${{inputs.x}} $[[ ${{'\n";
     let converted =
         SbatchCall { is_sbatch: true, ..SbatchCall::default() }.convert_text(&text, "job.sh").unwrap();
@@ -101,7 +101,7 @@ fn only_sbatch_leaves_expressions_alone() {
 }
 
 #[test]
-fn mistakes_are_refused() {
+fn invalid_sbatch_options_are_refused() {
     for (options, expected) in [
         ("--partiton=a", "did you mean `--partition`"),
         ("--mem-per=1", "ambiguous"),

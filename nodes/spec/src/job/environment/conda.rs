@@ -106,7 +106,7 @@ mod tests {
     const JOB: &str = "command: x\nenvironment:\n  image: python:3.12\n  conda_file: conda.yml\n";
 
     #[test]
-    fn a_job_gets_the_content_of_its_conda_file() {
+    fn conda_file_is_inlined_into_the_job() {
         let (mut complete, folder) = job(JOB, Some("name: sk\ndependencies: [{pip: [-r list.txt]}]\n"));
         assert!(complete.include_conda_file(folder.path()).unwrap().is_none());
         let conda = serde_json::json!(complete.environment)["conda_file"].to_string();
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conda_file_that_is_missing_is_told_and_one_that_is_wrong_is_refused() {
+    fn missing_conda_file_is_reported_and_invalid_one_is_refused() {
         let (mut missing, folder) = job(JOB, None);
         let before = missing.clone();
         let message = missing.include_conda_file(folder.path()).unwrap().expect("a reason").to_string();

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_packages_becomes_a_conda_file() {
+    fn requirements_file_converts_to_a_conda_file() {
         let requirements = "# what training needs\nnumpy==2.1.0  # fixed\n\n-r more/extra.txt\n--extra-index-url \
                             https://h/simple\npandas \\\n  >=2\n-e git+https://h/x.git#egg=x\n";
         let found = load_environment(&[
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conda_file_is_read_with_the_lists_that_it_names() {
+    fn conda_file_includes_the_requirements_files_it_references() {
         let conda = "name: sk\nchannels: [conda-forge]\ndependencies:\n  - python=3.10\n  - pip:\n    - -r requirements.txt\n    \
                      - rich\n";
         let found = load_environment(&[("conda.yml", conda), ("requirements.txt", "numpy\n")]);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_read_as_the_project_that_its_header_describes() {
+    fn script_with_inline_metadata_is_read_as_a_project() {
         let script = "#!/usr/bin/env python\r\n# /// script\r\n# requires-python = '>=3.11'\r\n# dependencies = [\r\n\
                       #   'rich',\r\n# ]\r\n#\r\n# [tool.uv]\r\n# prerelease = 'allow'\r\n# ///\r\n# A comment.\r\nimport rich";
         let expected = "project = { name = 'script', version = '0', requires-python = '>=3.11', dependencies = ['rich'] }\n\
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_project_without_lock_file_is_left_to_uv() {
+    fn project_without_a_lock_file_is_left_for_uv_to_resolve() {
         let project =
             "[project]\nname = \"train\"\nrequires-python = \">=3.10, <4\"\ndependencies = [\"numpy>=2\"]\n";
         let expected = json!({"project": {"pyproject": project}, "files": {".python-version": "3.12"}});

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_is_looked_up_by_its_parts() {
+    fn environment_reference_is_looked_up_by_its_parts() {
         assert_eq!(keys("azureml:sk@latest"), ["azureml:sk@latest", "sk@latest", "sk"]);
         assert_eq!(keys("azureml:sk:12"), ["azureml:sk:12", "sk:12", "sk"]);
         assert_eq!(keys("azureml:sk"), ["azureml:sk", "sk"]);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn only_short_references_name_environments_of_the_workspace() {
+    fn only_short_references_name_workspace_environments() {
         for (written, expected) in [
             ("azureml:torch", Some(("torch", "latest"))),
             ("azureml:torch@latest", Some(("torch", "latest"))),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_name_has_a_similar_one() {
+    fn misspelled_environment_name_gets_a_suggestion() {
         let known = ["torch".to_owned(), "sklearn".to_owned()];
         let similar = |written: &str| EnvironmentRef::Reference(written.to_owned()).similar(&known);
         assert_eq!(similar("azureml:sklern:12"), Some("sklearn"));

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_project_whose_packages_would_be_missing_is_refused() {
+    fn project_with_a_stale_lock_file_or_poetry_dependencies_is_refused() {
         let lock = "[[package]]\nname = \"p\"\nsource = { virtual = \".\" }\n\
                     metadata.requires-dist = [{ name = \"a-b\", specifier = \">=1,<3\" }, { name = \"c\", extras = [\"x\"] }]\n";
         for (pyproject, expected) in [

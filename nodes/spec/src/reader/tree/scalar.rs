@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_yaml_1_2_only_are_text() {
+    fn yaml_1_2_only_number_forms_are_read_as_strings() {
         for text in [
             "1e-3",
             "1e20",

@@ -48,7 +48,7 @@ fn quotes_and_tags_decide_the_type() {
 }
 
 #[test]
-fn own_keys_and_earlier_merges_override_merged_keys() {
+fn explicit_keys_and_earlier_merges_override_merged_keys() {
     let tree = read("x: &x {a: 1, b: 1}\ny: &y {b: 2, c: 2}\nz:\n  <<: [*x, *y]\n  a: 0\n").unwrap();
     let z = &entry(&tree, "z").node;
     assert_eq!(entry(z, "a").node.value, Value::Int(0));

@@ -8,7 +8,7 @@ use tidegate_spec::{
 use super::{golden, rows, shared};
 
 #[test]
-fn datastores_have_the_place_and_the_credentials_that_the_client_sends() {
+fn datastore_location_and_credentials_match_the_azure_ml_client() {
     let Some(azureml) = shared() else { return };
     let files: Vec<_> = rows(&azureml).into_iter().filter(|row| row.kind == "datastore").collect();
     assert!(files.len() > 5);
@@ -52,7 +52,7 @@ fn datastores_have_the_place_and_the_credentials_that_the_client_sends() {
 }
 
 #[test]
-fn a_path_of_data_is_local_where_the_client_uploads_it() {
+fn data_path_is_local_if_the_azure_ml_client_uploads_it() {
     let Some(azureml) = shared() else { return };
     let files: Vec<_> =
         rows(&azureml).into_iter().filter(|row| row.kind.starts_with("data.") && row.accepted).collect();

@@ -54,7 +54,7 @@ fn flatten(key: &str, value: &Value, requests: &[Value], all: &mut BTreeMap<Stri
 }
 
 #[test]
-fn pipelines_and_components_are_read_as_the_azure_ml_client_reads_them_or_refused_by_what_they_need() {
+fn pipelines_and_components_match_the_azure_ml_client_or_are_unsupported() {
     let Some(azureml) = shared() else { return };
     let mut compared = 0;
     let mut wrong = Vec::new();

@@ -169,7 +169,7 @@ fn diff_round_trip(kind: RestKind, keys: &Value) -> Vec<String> {
 }
 
 #[test]
-fn every_request_is_read_back_into_what_its_file_says() {
+fn recorded_azure_ml_requests_convert_back_to_their_source_files() {
     let Some(azureml) = shared() else { return };
     let mut read = 0;
     let mut compared = 0;

@@ -46,7 +46,7 @@ fn the_newest_checkpoint_is_kept_as_long_as_the_outputs() {
 }
 
 #[test]
-fn a_replaced_checkpoint_is_freed_unless_a_client_counts_on_its_content() {
+fn a_replaced_checkpoint_is_freed_unless_a_client_still_needs_its_content() {
     let mut fixture = HistoryFixture::new();
     let blobs = fixture.history().inner.blobs.clone();
     let run = fixture.submit(submission("train", 1, "{}"));

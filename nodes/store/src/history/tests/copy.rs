@@ -189,7 +189,7 @@ fn a_history_too_far_behind_copies_everything() {
 }
 
 #[test]
-fn only_a_history_that_is_newer_than_the_receivers_can_send() {
+fn history_can_be_exported_only_to_a_receiver_that_is_older() {
     let mut fixture = fixture_with_three_runs();
     let behind = HistoryReplica::new();
     behind.history().set_gap(fixture.state.applied()).unwrap();
@@ -214,7 +214,7 @@ fn only_a_history_that_is_newer_than_the_receivers_can_send() {
 }
 
 #[test]
-fn a_copy_that_ends_before_the_gap_leaves_history_behind() {
+fn a_copy_that_does_not_fill_the_gap_leaves_history_incomplete() {
     let mut fixture = fixture_with_three_runs();
     let peer = HistoryReplica::new();
     peer.history().apply(&fixture.events).unwrap();
@@ -239,7 +239,7 @@ fn a_copy_that_ends_before_the_gap_leaves_history_behind() {
 }
 
 #[test]
-fn a_mark_survives_a_restart_and_events_of_marked_entries_are_ignored() {
+fn the_applied_index_survives_a_restart_and_earlier_events_are_ignored() {
     let mut fixture = fixture_with_three_runs();
     let before = fixture.dump();
     let index = fixture.state.applied();

@@ -59,7 +59,7 @@ fn fixture_with_removed_rows() -> HistoryFixture {
 }
 
 #[test]
-fn copies_from_every_position_while_the_sender_adds_events() {
+fn copying_works_from_every_position_while_the_sender_adds_events() {
     let fixture = fixture_with_removed_rows();
     let events = &fixture.events;
     let expected = rows(&fixture);

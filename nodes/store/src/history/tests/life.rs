@@ -46,7 +46,7 @@ fn a_run_is_recorded_from_submission_to_end() {
 }
 
 #[test]
-fn a_late_report_counts_from_its_machine_version_on_and_only_from_the_attempts_node() {
+fn a_late_report_is_recorded_only_after_the_upgrade_and_from_the_attempts_node() {
     for (state, node, counts) in
         [(State::founded(&[1]), 1, false), (State::new(), 2, false), (State::new(), 1, true)]
     {
@@ -126,7 +126,7 @@ fn elements_cancelled_together_are_listed_individually() {
 }
 
 #[test]
-fn other_events_are_listed() {
+fn events_are_listed_by_run_or_node_newest_first() {
     let mut fixture = HistoryFixture::new();
     let run = fixture.submit(submission("run", 3, "{}"));
     fixture.cancel("run", Some(1));
@@ -169,7 +169,7 @@ fn a_batch_with_a_wrong_digest_is_refused_completely() {
 }
 
 #[test]
-fn a_flush_makes_what_was_written_durable() {
+fn a_flush_makes_earlier_writes_durable() {
     let mut fixture = HistoryFixture::new();
     fixture.submit(submission("run", 1, "{}"));
     fixture.history().flush().unwrap();
@@ -196,7 +196,7 @@ fn a_start_time_beyond_the_range_of_sqlite_does_not_stop_history() {
 }
 
 #[test]
-fn a_scan_of_attempts_stops_when_its_caller_has_left() {
+fn a_scan_of_attempts_stops_when_it_is_canceled() {
     let mut fixture = HistoryFixture::new();
     let run = fixture.submit(submission("train", 1, "{}"));
     fixture.start(run, 0);

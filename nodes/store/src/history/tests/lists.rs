@@ -30,7 +30,7 @@ fn fixture_with_tagged_runs() -> HistoryFixture {
 }
 
 #[test]
-fn filters_narrow_and_combine() {
+fn run_filters_narrow_the_list_and_can_be_combined() {
     let fixture = fixture_with_tagged_runs();
     let all = RunFilter::default();
     let tag = |key: &str, value: Option<&str>| Some((key.to_owned(), value.map(str::to_owned)));
@@ -100,7 +100,7 @@ fn runs_can_be_excluded_or_selected_by_their_numbers() {
 }
 
 #[test]
-fn several_endings_are_read_from_the_index_in_order() {
+fn a_filter_on_several_end_states_reads_the_index_in_order() {
     let fixture = HistoryFixture::new();
     let db = rusqlite::Connection::open(fixture.folder.path().join("history.db")).unwrap();
     let filter =
@@ -115,7 +115,7 @@ fn several_endings_are_read_from_the_index_in_order() {
 }
 
 #[test]
-fn the_list_of_a_rare_tag_or_experiment_takes_no_step_for_other_runs() {
+fn listing_a_rare_tag_or_experiment_does_not_scan_other_runs() {
     let mut fixture = fixture_with_tagged_runs();
     let queue = (0..1000).map(|number| submission(&format!("queued-{number}"), 1, "{}"));
     fixture.apply(queue.map(|run| client(ClientCommand::Submit(Box::new(run)))).collect());

@@ -108,7 +108,7 @@ fn outputs_can_expire_before_their_run() {
 }
 
 #[test]
-fn blobs_of_every_source_of_roots_are_kept() {
+fn blobs_referenced_by_any_gc_root_source_are_kept() {
     let fixture = HistoryFixture::new();
     let blobs = fixture.history().inner.blobs.clone();
     let folder = |text: &str| {
@@ -138,7 +138,7 @@ fn blobs_of_every_source_of_roots_are_kept() {
 }
 
 #[test]
-fn an_object_that_a_specification_names_keeps_what_it_names() {
+fn blobs_referenced_indirectly_by_a_job_specification_are_kept() {
     let mut fixture = HistoryFixture::new();
     let blobs = fixture.history().inner.blobs.clone();
     let put = |text: &str| blobs.put(text.as_bytes().to_vec()).unwrap();

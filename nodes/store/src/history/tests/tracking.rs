@@ -70,7 +70,7 @@ fn create(name: &str) -> TrackingChange {
 }
 
 #[test]
-fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_nothing() {
+fn a_later_attempt_replaces_metrics_and_params_and_a_repeated_batch_is_ignored() {
     let mut fixture = HistoryFixture::new();
     let (run, first, id) = fixture.start_job("train");
     for _ in 0..2 {
@@ -100,7 +100,7 @@ fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_noth
 }
 
 #[test]
-fn only_steps_beyond_the_middle_of_the_last_attempt_count_as_continued() {
+fn an_attempt_counts_as_resumed_only_if_it_starts_past_half_of_the_previous_steps() {
     let mut fixture = HistoryFixture::new();
     let (run, mut fence, id) = fixture.start_job("train");
     // The third attempt logs nothing. The fifth resumes from the same old checkpoint as the fourth, and the sixth logs
@@ -129,7 +129,7 @@ fn only_steps_beyond_the_middle_of_the_last_attempt_count_as_continued() {
 }
 
 #[test]
-fn the_job_decides_how_its_runs_end_and_no_other_job_changes_them() {
+fn a_job_determines_the_status_of_its_tracked_runs_and_other_jobs_cannot() {
     let mut fixture = HistoryFixture::new();
     let (_, attempt, id) = fixture.start_job("train");
     let (_, other, _) = fixture.start_job("other");
@@ -149,7 +149,7 @@ fn the_job_decides_how_its_runs_end_and_no_other_job_changes_them() {
 }
 
 #[test]
-fn copies_and_blob_roots_cover_tracked_runs_until_their_job_is_deleted() {
+fn tracked_runs_are_replicated_and_keep_their_blobs_until_their_job_is_deleted() {
     let mut fixture = HistoryFixture::new();
     let (_, attempt, id) = fixture.start_job("train");
     fixture.log(attempt, &id, "0.1", &[(0, 1.0)]).unwrap();
@@ -179,7 +179,7 @@ fn loss(step: i64, value: f64) -> TrackingChange {
 }
 
 #[test]
-fn a_job_logs_to_an_ended_job_of_its_owner_but_cannot_delete_it() {
+fn a_job_can_log_to_an_ended_job_of_the_same_owner_but_cannot_delete_it() {
     let mut fixture = HistoryFixture::new();
     let (_, training, id) = fixture.start_job("train");
     fixture.log(training, &id, "0.1", &[(1, 9.0)]).unwrap();
@@ -198,7 +198,7 @@ fn a_job_logs_to_an_ended_job_of_its_owner_but_cannot_delete_it() {
 }
 
 #[test]
-fn points_of_attempts_add_up_until_one_has_a_step() {
+fn metric_points_accumulate_across_attempts_until_one_has_a_step() {
     for (version, counts) in [(Some(LASTING_RESULTS), [4, 5, 3]), (None, [1, 2, 3])] {
         let mut fixture = HistoryFixture::new();
         let (run, first, id) = fixture.start_job("train");
@@ -216,7 +216,7 @@ fn points_of_attempts_add_up_until_one_has_a_step() {
 }
 
 #[test]
-fn a_kept_run_outlasts_its_job_without_its_files_also_in_a_copy() {
+fn a_kept_tracked_run_outlives_its_job_but_loses_its_files() {
     let mut fixture = HistoryFixture::new();
     let (_, attempt, id) = fixture.start_job("train");
     fixture.log(attempt, &id, "0.1", &[(0, 1.0)]).unwrap();
@@ -241,7 +241,7 @@ fn a_kept_run_outlasts_its_job_without_its_files_also_in_a_copy() {
 }
 
 #[test]
-fn a_copy_removes_withdrawn_points_and_keeps_those_that_reuse_their_row() {
+fn a_history_copy_removes_withdrawn_points_and_keeps_those_logged_later() {
     let mut fixture = HistoryFixture::new();
     let (_, attempt, id) = fixture.start_job("train");
     let folder = TempDir::new().unwrap();
@@ -261,7 +261,7 @@ fn a_copy_removes_withdrawn_points_and_keeps_those_that_reuse_their_row() {
 }
 
 #[test]
-fn a_withdrawal_leaves_no_record_while_an_earlier_release_may_copy_it() {
+fn withdrawing_a_metric_leaves_no_removal_record_before_the_upgrade() {
     let mut fixture = HistoryFixture::new();
     let (_, attempt, id) = fixture.start_job("train");
     for change in [loss(1, 0.9), TrackingChange::Withdraw("loss".into())] {
@@ -271,7 +271,7 @@ fn a_withdrawal_leaves_no_record_while_an_earlier_release_may_copy_it() {
 }
 
 #[test]
-fn points_without_steps_still_add_up_after_a_withdrawal() {
+fn points_without_steps_still_accumulate_after_a_metric_is_withdrawn() {
     let mut fixture = HistoryFixture::new();
     let (run, mut attempt, id) = fixture.start_job("train");
     for value in [0.9, 0.8] {
@@ -289,7 +289,7 @@ fn points_without_steps_still_add_up_after_a_withdrawal() {
 }
 
 #[test]
-fn users_delete_their_experiment_with_the_runs_of_their_restricted_tokens() {
+fn users_can_delete_an_experiment_that_has_runs_of_their_restricted_tokens() {
     for (user, run_owner, is_allowed) in
         [("ann", "ann:contributor", true), ("ann:contributor", "ann", false), ("ann", "bob", false)]
     {

@@ -37,7 +37,7 @@ async fn the_next_attempt_gets_the_checkpoint() {
 }
 
 #[actix_rt::test]
-async fn an_earlier_attempt_on_the_same_machine_cannot_write_into_the_directory() {
+async fn earlier_attempt_on_the_same_machine_cannot_write_to_the_checkpoint() {
     let mut node = AgentNode::new().await;
     let command = "until [ -e go ]; do sleep 0.01; done; touch $TIDEGATE_CHECKPOINT_DIR/$TIDEGATE_FENCE; ls $TIDEGATE_CHECKPOINT_DIR/";
     let body = job(command, "");
@@ -55,7 +55,7 @@ async fn an_earlier_attempt_on_the_same_machine_cannot_write_into_the_directory(
 }
 
 #[actix_rt::test]
-async fn a_table_that_is_rewritten_when_its_command_dies_keeps_its_stored_version() {
+async fn file_being_rewritten_when_the_command_dies_keeps_its_stored_version() {
     let mut node = AgentNode::new().await;
     let table = "$TIDEGATE_CHECKPOINT_DIR/done.csv";
     let die = format!("echo 1 > {table}; echo more > {table}.log; kill -KILL $$");
@@ -93,7 +93,7 @@ async fn resume(node: &mut AgentNode, fence: u64, checkpoint: ContentId, command
 }
 
 #[actix_rt::test]
-async fn a_failure_after_a_resume_goes_back_once_and_keeps_the_newer_checkpoint() {
+async fn failure_after_resume_tries_the_previous_checkpoint_once_and_keeps_the_newer() {
     let mut node = AgentNode::new().await;
     let mut checkpoint = save_twice(&mut node).await;
     let fail = "cat $TIDEGATE_CHECKPOINT_DIR/state; exit 3";
@@ -108,7 +108,7 @@ async fn a_failure_after_a_resume_goes_back_once_and_keeps_the_newer_checkpoint(
 }
 
 #[actix_rt::test]
-async fn a_checkpoint_that_lacks_a_content_falls_back_to_the_one_before() {
+async fn checkpoint_with_a_missing_blob_falls_back_to_the_previous_one() {
     let mut node = AgentNode::new().await;
     let checkpoint = save_twice(&mut node).await;
     // Another controller has the record and the older content, but not the newer one.
@@ -127,7 +127,7 @@ async fn a_checkpoint_that_lacks_a_content_falls_back_to_the_one_before() {
 }
 
 #[actix_rt::test]
-async fn an_open_log_of_any_name_holds_back_no_save() {
+async fn open_log_file_does_not_delay_a_checkpoint_whatever_its_name() {
     let mut node = AgentNode::new().await;
     node.run(1, "cd $TIDEGATE_CHECKPOINT_DIR; exec 3> trace.0; echo step >&3; echo 1 > .new; mv .new state; sleep 1000").await;
     let saved = node.controller.wait_saved(1).await;
@@ -140,7 +140,7 @@ async fn an_open_log_of_any_name_holds_back_no_save() {
 }
 
 #[actix_rt::test]
-async fn hidden_names_are_named_unless_the_job_stores_them() {
+async fn hidden_checkpoint_files_are_skipped_with_a_note_unless_enabled() {
     let mut node = AgentNode::new().await;
     let command = "cd $TIDEGATE_CHECKPOINT_DIR; echo 1 > .config; echo 2 > state";
     for (fence, more) in [(1, ""), (2, r#""tidegate":{"checkpoint_hidden":true}"#)] {
@@ -167,7 +167,7 @@ async fn a_file_that_keeps_growing_does_not_prevent_a_checkpoint() {
 }
 
 #[actix_rt::test]
-async fn an_evicted_command_gets_a_notice_and_its_last_checkpoint_is_stored_before_its_end() {
+async fn evicted_command_gets_a_notice_and_its_checkpoint_is_stored_before_its_result() {
     let mut node = AgentNode::new().await;
     let save = "cat $TIDEGATE_NOTICE_FILE > $TIDEGATE_CHECKPOINT_DIR/last; exit 0";
     node.run(1, &format!("trap '{save}' TERM; touch ready; while true; do sleep 0.01; done")).await;

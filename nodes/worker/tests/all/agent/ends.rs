@@ -94,7 +94,7 @@ async fn a_job_that_cannot_start_gives_the_reason() {
 }
 
 #[actix_rt::test]
-async fn missing_contents_are_a_failure_of_the_system() {
+async fn missing_blobs_cause_a_system_failure() {
     let mut node = AgentNode::new().await;
     let nowhere = tidegate_store::Digest::of(b"nowhere");
     node.run_job(1, &job("true", &format!(r#""code":"tree:{nowhere}""#))).await;
@@ -122,7 +122,7 @@ async fn a_released_node_stops_its_runs_and_deletes_its_files() {
 }
 
 #[actix_rt::test]
-async fn a_node_without_a_controller_stops_runs_that_ask_for_it_and_leaves() {
+async fn disconnected_node_stops_on_disconnect_runs_and_then_leaves() {
     let mut node = AgentNode::with(|config| config.leave_after = 6).await;
     let body = job("trap 'exit 0' TERM; while :; do sleep 0.01; done", "");
     let mut stops = crate::agent::node::assignment(1, &body);

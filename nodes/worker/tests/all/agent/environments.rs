@@ -29,7 +29,7 @@ async fn node_with(script: &str) -> AgentNode {
 }
 
 #[actix_rt::test]
-async fn the_log_of_a_run_begins_with_its_preparation_and_can_be_followed_meanwhile() {
+async fn preparation_output_starts_the_run_log_and_can_be_followed_live() {
     let script = r#"echo solving; while [ ! -e "$0.go" ]; do sleep 0.01; done; shift 4; mkdir -p "$1/bin""#;
     let mut node = node_with(script).await;
     node.run_job(1, &job_with(ONE_PACKAGE, "echo the command; echo $CONDA_PREFIX >&2")).await;
@@ -56,7 +56,7 @@ async fn the_log_of_a_run_begins_with_its_preparation_and_can_be_followed_meanwh
 }
 
 #[actix_rt::test]
-async fn a_preparation_that_fails_ends_the_run_with_its_reason_and_its_log() {
+async fn failed_preparation_fails_the_run_with_its_reason_and_log() {
     let mut node = node_with("seq 30000; echo greeter 1.2 does not exist >&2; exit 1").await;
     node.run_job(1, &job_with(ONE_PACKAGE, "echo never")).await;
     let ended = node.controller.wait_ended(1).await;
@@ -74,7 +74,7 @@ async fn a_preparation_that_fails_ends_the_run_with_its_reason_and_its_log() {
 }
 
 #[actix_rt::test]
-async fn an_agent_that_is_killed_leaves_no_build_and_the_next_builds_again() {
+async fn killing_the_agent_kills_its_build_and_the_next_agent_rebuilds() {
     let script = r#"echo $$ >> "$0.builds"; [ $(wc -l < "$0.builds") = 1 ] && exec sleep 600; shift 4; mkdir -p "$1/bin""#;
     let mut node = node_with(script).await;
     let job = job_with(ONE_PACKAGE, "echo done");

@@ -55,7 +55,7 @@ async fn a_run_survives_its_agent_and_the_next_agent_takes_over() {
 }
 
 #[actix_rt::test]
-async fn a_run_that_ends_without_an_agent_is_reported_by_the_next() {
+async fn run_that_ends_while_the_agent_is_down_is_reported_after_restart() {
     let mut node = AgentNode::new().await;
     node.run(1, &build_counting_command(&node, "count")).await;
     node.controller.phase(1, Phase::Running).await;
@@ -70,7 +70,7 @@ async fn a_run_that_ends_without_an_agent_is_reported_by_the_next() {
 }
 
 #[actix_rt::test]
-async fn agents_killed_at_any_moment_lose_no_run_and_repeat_none() {
+async fn killing_the_agent_at_any_moment_neither_loses_nor_repeats_runs() {
     let mut node = AgentNode::new().await;
     let seed = std::process::id();
     println!("seed {seed}");
@@ -128,7 +128,7 @@ async fn sigterm_ends_the_agent_but_not_the_run() {
 }
 
 #[actix_rt::test]
-async fn runs_of_a_keeper_that_died_are_lost_by_the_system() {
+async fn keeper_crash_fails_its_runs_with_a_system_failure() {
     let mut node = AgentNode::new().await;
     node.run(1, "sleep 1000").await;
     node.controller.phase(1, Phase::Running).await;
@@ -141,7 +141,7 @@ async fn runs_of_a_keeper_that_died_are_lost_by_the_system() {
 }
 
 #[actix_rt::test]
-async fn an_end_is_sent_on_every_link_until_it_is_acknowledged() {
+async fn result_is_resent_on_every_link_until_acknowledged() {
     let mut node = AgentNode::new().await;
     node.run(1, "echo kept; head -c 20000 /dev/zero | tr '\\0' x > outputs/x").await;
     for _ in 0..3 {
@@ -158,7 +158,7 @@ async fn an_end_is_sent_on_every_link_until_it_is_acknowledged() {
 }
 
 #[actix_rt::test]
-async fn a_controller_with_a_new_address_is_found_and_runs_go_on() {
+async fn agent_reconnects_to_a_moved_controller_and_runs_continue() {
     let mut node = AgentNode::new().await;
     node.run(1, &build_counting_command(&node, "count")).await;
     node.controller.phase(1, Phase::Running).await;

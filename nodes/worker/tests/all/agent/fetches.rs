@@ -7,7 +7,7 @@ use tidegate_types::message::End;
 use crate::agent::node::{AgentNode, assignment, job};
 
 #[actix_rt::test]
-async fn the_part_of_an_earlier_agent_is_continued_unless_it_is_damaged() {
+async fn partial_download_is_resumed_unless_it_is_corrupt() {
     let mut node = AgentNode::new().await;
     let incoming = node.config.folder.join("cache/incoming");
     fs::create_dir_all(&incoming).unwrap();

@@ -38,7 +38,7 @@ fn count_ends(controller: &TestController) -> usize {
 }
 
 #[actix_rt::test]
-async fn an_end_is_sent_to_the_current_leader_only() {
+async fn result_is_sent_only_to_the_current_leader() {
     let (mut node, mut second, mut third) = three_controllers().await;
     let go = node.path("go");
     node.run(1, &wait_for_file(&go)).await;
@@ -57,7 +57,7 @@ async fn an_end_is_sent_to_the_current_leader_only() {
 }
 
 #[actix_rt::test]
-async fn an_end_that_the_previous_leader_did_not_acknowledge_is_sent_to_the_next() {
+async fn unacknowledged_result_is_resent_to_the_next_leader() {
     let (mut node, mut second, _third) = three_controllers().await;
     node.run(1, "head -c 20000 /dev/zero | tr '\\0' x > outputs/x").await;
     assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
@@ -92,7 +92,7 @@ async fn orders_of_a_previous_leader_are_ignored() {
 }
 
 #[actix_rt::test]
-async fn a_lower_term_is_ignored_and_the_same_term_is_answered_again() {
+async fn attach_with_a_lower_term_is_ignored_but_the_same_term_gets_a_response() {
     let (node, mut second, mut third) = three_controllers().await;
     assert_eq!(second.lead(5).await, []);
     assert_eq!(second.lead(5).await, []);
@@ -172,7 +172,7 @@ async fn a_node_without_a_leader_leaves_even_if_controllers_are_connected() {
 }
 
 #[actix_rt::test]
-async fn controllers_that_do_not_lead_can_read_logs() {
+async fn follower_controllers_can_read_logs() {
     let (mut node, second, third) = three_controllers().await;
     let go = node.path("go");
     node.run(1, &wait_for_file(&go)).await;
@@ -218,7 +218,7 @@ async fn outputs_are_sent_to_the_next_leader_if_the_previous_does_not_respond() 
 }
 
 #[actix_rt::test]
-async fn a_leader_that_reads_nothing_does_not_delay_the_next() {
+async fn leader_that_stops_reading_does_not_block_the_next_leader() {
     let (node, mut second, _third) = three_controllers().await;
     // Produce more data than the link and its queue can buffer. The first leader never reads it.
     let body = job("head -c 200000 /dev/urandom", "");

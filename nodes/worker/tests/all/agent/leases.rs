@@ -36,7 +36,7 @@ async fn run_leased(node: &mut AgentNode) -> i32 {
 }
 
 #[actix_rt::test]
-async fn a_run_ends_if_the_leader_is_heard_but_renews_no_lease() {
+async fn run_is_stopped_if_a_connected_leader_does_not_renew_the_lease() {
     let mut node = AgentNode::new().await;
     let pid = run_leased(&mut node).await;
     let ended = node.controller.wait_ended(1).await;
@@ -46,7 +46,7 @@ async fn a_run_ends_if_the_leader_is_heard_but_renews_no_lease() {
 }
 
 #[actix_rt::test]
-async fn a_run_ends_with_its_lease_if_the_agent_hangs() {
+async fn run_is_stopped_at_lease_expiry_if_the_agent_hangs() {
     let mut node = AgentNode::new().await;
     let pid = run_leased(&mut node).await;
     node.signal_agent(Signal::STOP);

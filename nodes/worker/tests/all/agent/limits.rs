@@ -99,8 +99,8 @@ async fn a_node_without_inodes_rejects_a_run() {
 }
 
 #[actix_rt::test]
-async fn a_run_is_rejected_for_its_size_only_if_other_runs_have_the_space() {
-    let test = "a_run_is_rejected_for_its_size_only_if_other_runs_have_the_space";
+async fn large_run_is_rejected_only_if_other_runs_occupy_the_disk() {
+    let test = "large_run_is_rejected_only_if_other_runs_occupy_the_disk";
     let Some((mut node, disk)) = start_on_small_disk(test).await else { return };
     let source = TempDir::new().unwrap();
     let blobs = node.controller.blobs.clone();
@@ -132,8 +132,8 @@ async fn a_run_is_rejected_for_its_size_only_if_other_runs_have_the_space() {
 }
 
 #[actix_rt::test]
-async fn a_log_that_fills_the_disk_is_kept_so_far_with_a_note() {
-    let Some(disk) = SmallNodeDisk::new("a_log_that_fills_the_disk_is_kept_so_far_with_a_note", 32) else {
+async fn log_that_fills_the_disk_is_partly_kept_with_a_note() {
+    let Some(disk) = SmallNodeDisk::new("log_that_fills_the_disk_is_partly_kept_with_a_note", 32) else {
         return;
     };
     let place = disk.path().join("node");
@@ -156,7 +156,7 @@ async fn a_log_that_fills_the_disk_is_kept_so_far_with_a_note() {
 }
 
 #[actix_rt::test]
-async fn a_run_that_exceeds_its_memory_fails_by_itself() {
+async fn exceeding_the_memory_limit_counts_as_the_runs_own_failure() {
     let mut node = AgentNode::new().await;
     let body = job("head -c 300000000 /dev/zero | tail", "");
     let mut assignment = crate::agent::node::assignment(1, &body);
@@ -165,7 +165,7 @@ async fn a_run_that_exceeds_its_memory_fails_by_itself() {
     let ended = node.controller.wait_ended(1).await;
     if !ended.artifacts.confinement.contains("memory are enforced") {
         tidegate_skip::report_skipped(
-            "a_run_that_exceeds_its_memory_fails_by_itself",
+            "exceeding_the_memory_limit_counts_as_the_runs_own_failure",
             &ended.artifacts.confinement,
         );
         return;

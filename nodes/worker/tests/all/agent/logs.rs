@@ -47,7 +47,7 @@ async fn a_log_can_be_followed_before_it_exists() {
 }
 
 #[actix_rt::test]
-async fn a_log_past_its_limit_keeps_its_start_and_end_with_a_note() {
+async fn oversized_log_keeps_its_head_and_tail_with_a_note() {
     let mut node = AgentNode::with(|config| config.log_limit_mib = 1).await;
     node.run(1, "echo first; seq 1000000; echo last").await;
     let ended = node.controller.wait_ended(1).await;
@@ -62,7 +62,7 @@ async fn a_log_past_its_limit_keeps_its_start_and_end_with_a_note() {
 }
 
 #[actix_rt::test]
-async fn the_agent_stops_following_a_silent_log_when_its_reader_leaves() {
+async fn agent_stops_following_an_idle_log_when_the_reader_disconnects() {
     let node = AgentNode::new().await;
     node.run(1, "echo first; sleep 600").await;
     let mut log = node.controller.log(1, LogStream::Stdout, 0, true).await;
@@ -72,7 +72,7 @@ async fn the_agent_stops_following_a_silent_log_when_its_reader_leaves() {
 }
 
 #[actix_rt::test]
-async fn the_agents_log_shows_each_step_of_an_attempt_under_the_name_of_its_run() {
+async fn agent_log_tags_each_step_of_an_attempt_with_the_run_name() {
     let mut node = AgentNode::new().await;
     let body = crate::agent::node::job("exit 3", r#""environment_variables":{"KEY":"hunter2"}"#);
     let mut assignment = crate::agent::node::assignment(1, &body);

@@ -22,7 +22,7 @@ async fn a_machine_that_was_removed_stops_its_runs_and_leaves() {
 }
 
 #[actix_rt::test]
-async fn a_machine_that_was_taken_for_a_copy_dials_again() {
+async fn machine_mistaken_for_a_clone_reconnects() {
     let mut node = AgentNode::with(|config| config.joined = true).await;
     node.controller.refuse(CloseCode::Copy);
     node.controller.accept().await;

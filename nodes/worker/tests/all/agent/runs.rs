@@ -98,7 +98,7 @@ async fn a_command_gets_its_code_and_inputs_and_its_outputs_are_kept() {
 }
 
 #[actix_rt::test]
-async fn large_outputs_are_sent_before_the_end_and_not_twice() {
+async fn large_outputs_are_uploaded_once_before_the_result() {
     let mut node = AgentNode::new().await;
     let command = "head -c 5000000 /dev/zero | tr '\\0' x > outputs/large; seq 100000; for i in 1 2 3 4 5 6 7 8 9; do echo $i > outputs/$i; done";
     node.run(1, command).await;
@@ -117,7 +117,7 @@ async fn large_outputs_are_sent_before_the_end_and_not_twice() {
 }
 
 #[actix_rt::test]
-async fn a_body_that_was_not_sent_is_fetched() {
+async fn job_body_missing_from_the_assignment_is_fetched() {
     let mut node = AgentNode::new().await;
     let body = job(
         "echo ${{name}} $TIDEGATE_RUN $TIDEGATE_RUN_ID $TIDEGATE_ARRAY_INDEX/$TIDEGATE_ARRAY_COUNT $TIDEGATE_NODE",
@@ -181,7 +181,7 @@ async fn a_mapped_environment_is_on_the_path() {
 }
 
 #[actix_rt::test]
-async fn many_runs_at_once_all_end() {
+async fn many_concurrent_runs_all_finish() {
     let mut node = AgentNode::new().await;
     let body = job("/bin/true", "");
     for fence in 1..=300 {
@@ -197,7 +197,7 @@ async fn many_runs_at_once_all_end() {
 }
 
 #[actix_rt::test]
-async fn the_words_of_a_note_do_not_mark_the_disk_as_full() {
+async fn note_text_does_not_set_the_disk_full_flag() {
     let mut node = AgentNode::new().await;
     node.run(1, "echo x > 'disk was full'").await;
     let ended = node.controller.wait_ended(1).await;
@@ -206,7 +206,7 @@ async fn the_words_of_a_note_do_not_mark_the_disk_as_full() {
 }
 
 #[actix_rt::test]
-async fn a_search_path_with_an_expression_keeps_its_previous_value() {
+async fn path_variable_with_an_expression_expands_its_previous_value() {
     let mut node = AgentNode::new().await;
     let keys =
         r#""inputs":{"tools":"/opt/x"},"environment_variables":{"PATH":"${{inputs.tools}}/bin:$PATH"}"#;

@@ -38,7 +38,7 @@ async fn a_shutdown_gives_notice_and_waits_until_the_checkpoint_is_stored() {
 }
 
 #[actix_rt::test]
-async fn a_run_whose_keeper_was_told_to_end_is_given_back() {
+async fn run_is_given_back_when_its_keeper_gets_sigterm() {
     let mut node = start_training().await;
     node.kill_agent();
     node.signal_keeper(Signal::TERM);

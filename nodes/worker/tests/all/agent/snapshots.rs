@@ -152,7 +152,7 @@ fn check_records(node: &AgentNode, fence: u64, program: &RandomProgram) -> Optio
 }
 
 #[actix_rt::test]
-async fn what_is_restored_is_the_directory_at_one_instant_since_the_last_declared_save() {
+async fn restored_checkpoint_is_a_consistent_snapshot_no_older_than_the_last_declared_save() {
     let mut random = tidegate_tests::chance("snapshots").unwrap();
     let mut node = AgentNode::new().await;
     let programs: Vec<_> =

@@ -31,7 +31,7 @@ async fn an_agent_that_reconnects_finds_running_and_ended_attempts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_second_start_of_a_fence_is_answered_and_starts_nothing() {
+async fn duplicate_start_order_gets_a_response_but_starts_nothing() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let request = node.shell(1, "echo once; while [ ! -e go ]; do sleep 0.01; done");
     for _ in 0..10 {
@@ -61,7 +61,7 @@ async fn a_new_agent_replaces_the_old_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_connection_that_is_no_agent_is_closed_and_does_no_harm() {
+async fn connection_from_a_non_agent_is_closed_harmlessly() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0, 0, 0, 1, 0xa4, 0, 0, 0]] {
         let mut stream = UnixStream::connect(node.path("keeper.sock")).await.unwrap();
@@ -74,7 +74,7 @@ async fn a_connection_that_is_no_agent_is_closed_and_does_no_harm() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn only_their_owner_can_open_the_keepers_files() {
+async fn keeper_files_are_accessible_only_to_their_owner() {
     let node = KeeperNode::new(Cgroups::With).await;
     for file in ["keeper.sock", "keeper.journal", "keeper.lock", "keeper.log"] {
         let metadata = std::fs::metadata(node.path(file)).unwrap();
@@ -84,7 +84,7 @@ async fn only_their_owner_can_open_the_keepers_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn two_agents_at_once_start_one_keeper() {
+async fn two_concurrent_agents_start_only_one_keeper() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     node.stop_keeper();
     let folder = node.folder.path().to_owned();
@@ -98,7 +98,7 @@ async fn two_agents_at_once_start_one_keeper() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_keeper_that_starts_too_slowly_is_not_left_behind() {
+async fn keeper_that_loses_the_startup_race_is_not_leaked() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     node.stop_keeper();
     let folder = node.folder.path().to_owned();
@@ -114,7 +114,7 @@ async fn a_keeper_that_starts_too_slowly_is_not_left_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_agent_that_reads_nothing_does_not_block_the_next() {
+async fn agent_that_stops_reading_does_not_block_the_next_agent() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     for fence in 0..20 {
         node.run(fence, "exit 0").await;
@@ -134,7 +134,7 @@ async fn an_agent_that_reads_nothing_does_not_block_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn orders_of_a_replaced_agent_start_nothing_after_the_new_one_has_asked() {
+async fn replaced_agents_orders_start_nothing_after_the_new_agent_lists_attempts() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let fences = |listed: Vec<AttemptStatus>| listed.iter().map(|attempt| attempt.fence).collect::<Vec<_>>();
     for round in 1..=20 {

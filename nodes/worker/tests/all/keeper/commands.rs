@@ -23,7 +23,7 @@ async fn exit_codes_and_signals_are_reported_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn output_is_appended_to_the_files_given() {
+async fn output_is_appended_to_the_requested_log_files() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     fs::write(node.path("1.out"), "before\n").unwrap();
     node.run(1, "echo out; echo err >&2; cat").await;
@@ -76,7 +76,7 @@ async fn a_command_gets_exactly_the_requested_folder_and_environment() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_program_is_found_in_the_path_of_its_request() {
+async fn program_is_resolved_with_the_path_variable_of_the_request() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let folder = node.path("bin");
     fs::create_dir(&folder).unwrap();
@@ -133,7 +133,7 @@ async fn a_command_that_cannot_start_gives_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn two_hundred_runs_at_once_all_end() {
+async fn two_hundred_concurrent_runs_all_finish() {
     for cgroups in [Cgroups::With, Cgroups::Without] {
         let mut node = KeeperNode::new(cgroups).await;
         // Each run waits for a file, so that all of them run at once.

@@ -5,7 +5,7 @@ use tidegate_keeper::counters::{MachineProcesses, RunCounters};
 use crate::keeper::node::{Cgroups, KeeperNode, number_in, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_daemon_counts_for_its_own_run_and_shared_pages_count_once() {
+async fn usage_includes_daemons_and_counts_shared_pages_once() {
     const PROGRAM: &str = "import os, signal; kept = b'x' * (64 << 20); os.fork(); os.fork(); signal.pause()";
     for cgroups in [Cgroups::With, Cgroups::Without] {
         let mut node = KeeperNode::new(cgroups).await;

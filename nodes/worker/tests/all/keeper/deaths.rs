@@ -41,7 +41,7 @@ async fn a_new_keeper_kills_leftover_processes_and_reports_their_runs_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_keeper_killed_at_any_moment_loses_no_exit_and_repeats_no_run() {
+async fn killing_the_keeper_at_any_moment_neither_loses_exits_nor_repeats_runs() {
     for cgroups in [Cgroups::With, Cgroups::Without] {
         let mut node = KeeperNode::new(cgroups).await;
         let mut fence = 0;
@@ -83,7 +83,7 @@ async fn a_keeper_killed_at_any_moment_loses_no_exit_and_repeats_no_run() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_incomplete_end_of_the_journal_does_not_harm_earlier_records() {
+async fn truncated_journal_keeps_its_earlier_records() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     node.run(1, "exit 5").await;
     node.stop_keeper();

@@ -22,7 +22,7 @@ fn leased(node: &KeeperNode, fence: u64, line: &str) -> StartRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_leased_run_ends_with_its_lease_without_an_agent() {
+async fn leased_run_is_stopped_at_lease_expiry_without_an_agent() {
     for cgroups in [Cgroups::With, Cgroups::Without] {
         let mut node = KeeperNode::new(cgroups).await;
         let stop_ms = lease(&node, 3000).await;
@@ -104,10 +104,10 @@ fn is_frozen(pid: u32) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn named_runs_freeze_and_only_those_that_are_named_again_go_on() {
-    let Some(mut node) = KeeperNode::try_confined("named_runs_freeze").await else { return };
+async fn runs_freeze_at_lease_expiry_and_only_those_still_valid_resume() {
+    let Some(mut node) = KeeperNode::try_confined("runs_freeze_at_lease_expiry").await else { return };
     if !node.agent.confinement.freezer {
-        return tidegate_skip::report_skipped("named_runs_freeze", "no freezer may be used");
+        return tidegate_skip::report_skipped("runs_freeze_at_lease_expiry", "no freezer may be used");
     }
     grant_lease_for(&node, 3_600_000, &[1, 2]).await;
     std::fs::create_dir(node.path("wd")).unwrap();

@@ -35,9 +35,9 @@ async fn a_run_that_exceeds_its_memory_limit_is_killed_and_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_child_killed_for_memory_is_reported_even_if_the_command_succeeds() {
+async fn oom_killed_child_is_reported_even_if_the_command_succeeds() {
     let Some(mut node) =
-        KeeperNode::try_confined("a_child_killed_for_memory_is_reported_even_if_the_command_succeeds").await
+        KeeperNode::try_confined("oom_killed_child_is_reported_even_if_the_command_succeeds").await
     else {
         return;
     };
@@ -49,8 +49,8 @@ async fn a_child_killed_for_memory_is_reported_even_if_the_command_succeeds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_run_has_no_more_processes_than_allowed() {
-    let Some(mut node) = KeeperNode::try_confined("a_run_has_no_more_processes_than_allowed").await else {
+async fn process_limit_is_enforced() {
+    let Some(mut node) = KeeperNode::try_confined("process_limit_is_enforced").await else {
         return;
     };
     let mut request = node.shell(1, "i=0; while [ $i -lt 20 ]; do sleep 1000 & i=$((i+1)); echo $i; done");
@@ -63,8 +63,8 @@ async fn a_run_has_no_more_processes_than_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_run_gets_no_more_cpu_time_than_allowed() {
-    let Some(mut node) = KeeperNode::try_confined("a_run_gets_no_more_cpu_time_than_allowed").await else {
+async fn cpu_limit_is_enforced() {
+    let Some(mut node) = KeeperNode::try_confined("cpu_limit_is_enforced").await else {
         return;
     };
     let mut request = node.shell(1, "while :; do :; done");
@@ -78,7 +78,7 @@ async fn a_run_gets_no_more_cpu_time_than_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn without_cgroups_the_keeper_says_that_no_limit_is_enforced() {
+async fn keeper_without_cgroups_reports_that_no_limits_are_enforced() {
     let node = KeeperNode::new(Cgroups::Without).await;
     let confinement = &node.agent.confinement;
     assert_eq!(confinement.mechanism, "none");

@@ -11,7 +11,7 @@ use tidegate_keeper::protocol::CommandOutcome;
 use crate::keeper::node::{Cgroups, KeeperNode};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_long_output_leaves_its_start_and_end() {
+async fn oversized_output_keeps_its_head_and_tail() {
     const LIMIT: u64 = 16 << 20;
     let mut node = KeeperNode::new(Cgroups::With).await;
     let mut request = node.shell(1, "echo first; head -c 256M /dev/zero | tr '\\0' x; echo; echo last");
@@ -35,7 +35,7 @@ async fn a_long_output_leaves_its_start_and_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_growing_log_is_cut_while_its_run_goes_on() {
+async fn growing_log_is_trimmed_while_the_command_runs() {
     let mut node = KeeperNode::new(Cgroups::Without).await;
     let mut request = node.shell(1, "yes & echo $! > ready; wait");
     request.log_limit_bytes = 1 << 20;

@@ -30,7 +30,7 @@ async fn stop(node: &KeeperNode, fence: u64, grace_ms: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn escaped_processes_are_killed_after_a_natural_end() {
+async fn escaped_processes_are_killed_after_a_normal_exit() {
     for cgroups in [Cgroups::With, Cgroups::Without] {
         let mut node = KeeperNode::new(cgroups).await;
         let exit = node.run(1, &format!("{ESCAPE} exit 5")).await;
@@ -170,7 +170,7 @@ async fn a_stop_right_after_a_start_is_not_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_keeper_that_shuts_down_stops_its_runs_and_the_next_reports_their_ends() {
+async fn keeper_shutdown_stops_its_runs_and_the_next_keeper_reports_their_exits() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let request = node.shell(1, "exec sleep 1000");
     node.start(request).await;
@@ -186,7 +186,7 @@ async fn a_keeper_that_shuts_down_stops_its_runs_and_the_next_reports_their_ends
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_command_that_is_signaled_together_with_its_keeper_was_stopped() {
+async fn command_signaled_together_with_its_keeper_counts_as_stopped() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let request = node.shell(1, "exec sleep 1000");
     node.start(request).await;
@@ -205,7 +205,7 @@ async fn a_command_that_is_signaled_together_with_its_keeper_was_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_command_that_returns_after_its_keeper_was_signaled_was_stopped() {
+async fn command_that_exits_after_its_keeper_is_signaled_counts_as_stopped() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     let request = node.shell(1, "trap 'exit 0' TERM; echo $$ > ready; while :; do sleep 0.05; done");
     node.start(request).await;
@@ -241,7 +241,7 @@ async fn a_keeper_exits_when_it_has_neither_an_agent_nor_a_run() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_idle_slot_is_removed_and_made_again() {
+async fn idle_slot_is_removed_and_recreated_on_demand() {
     let mut node = KeeperNode::with(Cgroups::With, &["--slot-idle-ms", "100"]).await;
     for round in 0..3 {
         for fence in 0..4 {
@@ -267,7 +267,7 @@ async fn an_idle_slot_is_removed_and_made_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_time_of_a_run_counts_from_the_end_of_its_preparation() {
+async fn run_timeout_starts_after_the_preparation() {
     let mut node = KeeperNode::new(Cgroups::With).await;
     std::fs::create_dir(node.path("wd")).unwrap();
     std::fs::write(node.path("preparation"), "").unwrap();
@@ -300,7 +300,7 @@ async fn sigterm_reaches_other_process_groups_sessions_and_daemons() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_program_below_timeout_gets_sigterm_once_and_keeps_its_tee() {
+async fn program_under_timeout_gets_one_sigterm_and_its_tee_survives() {
     for line in [
         "timeout 1h python3 waiter > second; echo done",
         "exec timeout -k 0.001 1h python3 waiter > second",
@@ -354,7 +354,7 @@ rank = subprocess.Popen([sys.executable, *sys.argv[1:]], start_new_session=True)
 rank.wait()";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn workers_get_sigterm_only_when_their_program_has_ended() {
+async fn workers_get_sigterm_only_after_their_main_program_exits() {
     for (cgroups, line) in [
         (Cgroups::With, "exec python3 train.py fork plain > saved"),
         (Cgroups::Without, "python3 train.py spawn plain > saved; sleep 1000"),

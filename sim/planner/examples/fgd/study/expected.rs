@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_of_pods_names_its_workload() {
+    fn the_workload_name_is_derived_from_the_pod_list() {
         let default = read("openb_pod_list_default.csv.gz", None).expect("a workload");
         assert_eq!(default.allocated, BTreeMap::from([((PodPolicy::Fgd, 100), 95.2)]));
         assert_eq!(read("list_default-2.csv", None).expect("a workload").arrived(), BTreeSet::from([50]));

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_are_read_from_sentences() {
+    fn filter_rules_are_parsed_from_sentences() {
         let parse = |text: &str| FilterRule::parse(text, 100).map_err(|error| error.to_string());
         let wide = Condition { column: 5, is: FilterOperator::Above, value: 100.0 };
         let empty = Condition { column: 4, is: FilterOperator::AtMost, value: 0.0 };

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tolerances_are_read_from_sentences() {
+    fn tolerances_are_parsed_from_sentences() {
         let parse = |text: &str| Tolerance::parse(&Value::from(text)).map_err(|error| error.to_string());
         assert_eq!(parse("exact to 1e-9 relative; otherwise accept 2 %"), Ok(Tolerance::Relative(1e-9)));
         assert_eq!(parse("accept 2 % here"), Ok(Tolerance::Relative(0.02)));

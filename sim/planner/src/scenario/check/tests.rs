@@ -77,7 +77,7 @@ const WRONG: [(Break, &str); 16] = [
 ];
 
 #[test]
-fn a_wrong_field_is_named_with_a_remedy() {
+fn an_invalid_field_is_reported_with_a_fix() {
     assert_eq!(good().check(), Ok(()));
     for (change, message) in WRONG {
         let mut scenario = good();
@@ -87,7 +87,7 @@ fn a_wrong_field_is_named_with_a_remedy() {
 }
 
 #[test]
-fn wrong_evictions_are_named_with_a_remedy() {
+fn invalid_eviction_settings_are_reported_with_a_fix() {
     let hour = Millis::seconds(3600);
     let evictions = [
         (Evictions::Exponential { mean: Millis(0) }, "mean: is 0 ms; a mean time is at least 1.0 s"),

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_with_the_year_last_need_their_order() {
+    fn dates_with_the_year_last_need_a_day_and_month_order() {
         for (text, order) in [
             ("03/04/2017 17:20", DateOrder::DayFirst),
             ("3.4.2017 17:20:00", DateOrder::DayFirst),
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_date_is_refused() {
+    fn invalid_dates_are_refused() {
         for text in [
             "",
             "soon",
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_seconds_of_the_log_or_since_1970() {
+    fn numeric_times_are_relative_seconds_or_unix_timestamps() {
         assert_eq!(number(4.709_164), Some(TraceTime::Elapsed(4_709_164)));
         assert_eq!(number(-5.0), Some(TraceTime::Elapsed(-5_000_000)));
         assert_eq!(number(1_491_240_000.0), Some(TraceTime::Date(MOMENT)));

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_line_end_ends_one_line() {
+    fn each_line_ending_style_ends_exactly_one_line() {
         for buffer in [1, 2, 3, 100] {
             assert_eq!(lines(b"a\nb\r\nc\rd\n\ne", buffer), ["1 a", "2 b", "3 c", "4 d", "5 ", "6 e"]);
             assert_eq!(lines(b"a\r\n", buffer), ["1 a"]);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_is_refused() {
+    fn an_overlong_line_is_refused() {
         let text = [&b"a\n"[..], &vec![b'x'; MAX_LINE + 1]].concat();
         let mut lines = Lines::new(&text[..]);
         let error = lines.look().unwrap_err();

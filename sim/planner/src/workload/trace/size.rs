@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn gpus_are_divided_evenly_over_nodes_of_eight() {
+    fn gpus_are_divided_evenly_over_eight_gpu_nodes() {
         assert_eq!(divide(None, 0, 4), (1, 4, 4000, false));
         assert_eq!(divide(None, 0, 64), (8, 8, 8000, false));
         assert_eq!(divide(None, 0, 12), (2, 6, 6000, false));

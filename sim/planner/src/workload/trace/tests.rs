@@ -29,7 +29,7 @@ fn utf16(text: &str, big: bool) -> Vec<u8> {
 }
 
 #[test]
-fn a_table_gives_the_same_jobs_however_it_is_saved() {
+fn a_table_gives_the_same_jobs_in_any_file_format() {
     let expected = read_bytes(TABLE.as_bytes()).unwrap();
     let [first, second] = &expected.jobs[..] else { panic!("{expected:?}") };
     assert_eq!(
@@ -97,7 +97,7 @@ fn dates_become_times_since_the_first_job() {
 }
 
 #[test]
-fn each_row_is_counted_with_its_reason() {
+fn each_skipped_row_is_counted_with_its_reason() {
     let text = "\
 name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec,creation_time,deletion_time,scheduled_time
 p0,12000,16384,1,1000,,0,100,0
@@ -155,7 +155,7 @@ fn a_log_is_filtered_by_the_chosen_rules() {
 }
 
 #[test]
-fn wrong_files_are_refused_with_what_to_write_instead() {
+fn invalid_files_are_refused_with_a_suggested_fix() {
     for (text, message) in [
         (&b""[..], "the trace is empty"),
         (
@@ -211,7 +211,7 @@ fn wrong_files_are_refused_with_what_to_write_instead() {
 }
 
 #[test]
-fn formats_can_be_named() {
+fn trace_formats_can_be_selected_by_name() {
     assert_eq!("Philly".parse(), Ok(TraceFormat::Table));
     let options = TraceOptions { format: Some(TraceFormat::Swf), ..TraceOptions::default() };
     let error = read(TABLE.as_bytes(), &options).unwrap_err().to_string();

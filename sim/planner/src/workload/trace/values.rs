@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_seconds_or_clocks() {
+    fn durations_are_parsed_as_seconds_or_clock_times() {
         let mut values = Values::new(None, b',');
         for (text, seconds) in [
             ("90", Some(90.0)),
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_comma_is_read_only_where_it_can_mean_one_thing() {
+    fn a_comma_in_a_number_is_accepted_only_if_unambiguous() {
         let mut semicolons = Values::new(None, b';');
         assert_eq!(semicolons.parse_number(&cell("35,932")).unwrap(), Some(35.932));
         let both = semicolons.parse_number(&cell("1.234")).unwrap_err();
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_with_two_meanings_is_refused_with_both() {
+    fn an_ambiguous_date_is_refused_with_both_readings() {
         let error = Values::new(None, b',').parse_time(&cell("03/04/2017 17:20")).unwrap_err();
         assert_eq!(
             message(error),

@@ -31,7 +31,7 @@ fn vms_are_paid_while_they_boot_work_and_idle() {
 }
 
 #[test]
-fn a_missing_price_is_unknown_and_machines_that_are_paid_for_cost_nothing() {
+fn a_missing_price_gives_an_unknown_cost_and_prepaid_machines_are_free() {
     let jobs = workload([job(0, 1, HOUR)]);
     let mut scenario = scenario(1, pool(1, MINUTE));
     scenario.sizes[0].dedicated = None;
@@ -42,7 +42,7 @@ fn a_missing_price_is_unknown_and_machines_that_are_paid_for_cost_nothing() {
 }
 
 #[test]
-fn a_job_is_stopped_at_the_time_that_its_user_requested() {
+fn a_job_is_stopped_at_its_requested_time_limit() {
     let long = WorkloadJob { requested: Some(Micros::millis(HOUR)), ..job(0, 1, 3 * HOUR) };
     let mut scenario = scenario(1, PlannedPool { min_nodes: 1, ..pool(1, MINUTE) });
     let jobs = workload([long, job(0, 1, HOUR)]);
@@ -57,7 +57,7 @@ fn a_job_is_stopped_at_the_time_that_its_user_requested() {
 }
 
 #[test]
-fn a_job_that_can_never_start_is_named_and_keeps_no_other_waiting() {
+fn a_job_that_can_never_start_is_reported_and_blocks_no_other() {
     let jobs = workload([
         WorkloadJob { needs: Resources { vcpu: 9, memory_mib: 0, gpu_milli: 0 }, ..job(0, 1, HOUR) },
         job(0, 81, HOUR),
@@ -81,7 +81,7 @@ fn a_job_that_can_never_start_is_named_and_keeps_no_other_waiting() {
 }
 
 #[test]
-fn a_job_with_more_instances_than_may_start_at_once_is_named() {
+fn a_job_with_more_instances_than_may_start_at_once_is_reported() {
     let jobs = workload([job(0, 10_001, HOUR), job(0, 1, HOUR)]);
     let outcome = simulated(&jobs, &scenario(100, pool(101, MINUTE)), 1);
     let fates: Vec<Fate> = outcome.jobs.iter().map(|job| job.fate).collect();
@@ -89,7 +89,7 @@ fn a_job_with_more_instances_than_may_start_at_once_is_named() {
 }
 
 #[test]
-fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
+fn each_wait_is_attributed_to_the_limit_that_caused_it() {
     let whole = |submitted| WorkloadJob {
         needs: Resources { vcpu: 4, memory_mib: 0, gpu_milli: 0 },
         ..job(submitted, 1, HOUR)
@@ -125,7 +125,7 @@ fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
 }
 
 #[test]
-fn an_evicted_gang_comes_back_whole_and_loses_what_it_has_not_saved() {
+fn an_evicted_gang_restarts_as_a_whole_and_loses_unsaved_work() {
     let jobs = workload([job(0, 3, 4 * HOUR)]);
     // The availability trace has three VMs, drops to two for ten minutes at minute 100, and then returns to three.
     let step = |from: u64, available| TraceStep { from: Millis(from * MINUTE), available };
@@ -166,7 +166,7 @@ fn a_stock_out_keeps_jobs_waiting_and_costs_nothing() {
 }
 
 #[test]
-fn jobs_that_had_not_ended_are_counted_and_overload_shows() {
+fn unfinished_jobs_are_counted_and_overload_is_reported() {
     let jobs = workload((0..100).map(|number| job(number, 1, HOUR)));
     let mut scenario = scenario(1, PlannedPool { min_nodes: 1, ..pool(1, MINUTE) });
     scenario.length = Some(Millis(10 * HOUR + 30 * MINUTE));

@@ -46,7 +46,7 @@ fn on_demand(max_nodes: u32) -> PlannedPool {
 }
 
 #[test]
-fn a_job_a_day_pays_for_its_boot_its_idle_time_and_its_release() {
+fn a_daily_job_pays_for_boot_idle_and_release_time() {
     let pool = |_| scenario(1, PlannedPool { release: Millis(3 * MINUTE), ..on_demand(4) });
     // Over two weeks, each of 14 jobs costs 2 hours of work, 0.1 hours of boot, 0.2 idle hours and 0.05 hours of
     // release.
@@ -54,7 +54,7 @@ fn a_job_a_day_pays_for_its_boot_its_idle_time_and_its_release() {
 }
 
 #[test]
-fn nodes_that_always_exist_cost_their_168_hours() {
+fn always_on_nodes_cost_168_hours_per_week() {
     let pool = |_| scenario(1, PlannedPool { min_nodes: 2, ..on_demand(2) });
     assert_costs(&daily(7, 2 * HOUR), pool, 336.0, [14.0, 0.0, 0.0, 0.0, 0.0, 322.0, 0.0]);
     // The last job runs into the next week, just as a job of the previous week would have run into this week.
@@ -62,7 +62,7 @@ fn nodes_that_always_exist_cost_their_168_hours() {
 }
 
 #[test]
-fn nodes_that_always_exist_are_paid_until_a_batch_is_done() {
+fn always_on_nodes_are_paid_until_a_batch_is_done() {
     let jobs = [job(0, 1, HOUR), job(0, 1, HOUR), job(0, 1, 5 * HOUR)];
     let figure = figure(&jobs, &scenario(1, PlannedPool { min_nodes: 4, ..on_demand(4) }));
     assert_eq!((figure(Figure::Cost) * 100.0).round(), 2000.0);
@@ -100,7 +100,7 @@ fn an_eviction_costs_the_work_since_the_last_checkpoint() {
 }
 
 #[test]
-fn stray_and_long_jobs_add_their_cost_and_no_time() {
+fn outlier_and_long_jobs_add_cost_without_extending_the_cost_window() {
     let mut jobs: Vec<WorkloadJob> = (21..28).map(|day| job(day * DAY, 1, 2 * HOUR)).collect();
     jobs.extend([job(0, 1, HOUR), job(27 * DAY, 1, 14 * DAY)]);
     // The jobs do 14, 1 and 336 hours of work on 9 VMs, all charged to the one week in which most jobs arrive.
@@ -108,7 +108,7 @@ fn stray_and_long_jobs_add_their_cost_and_no_time() {
 }
 
 #[test]
-fn the_window_of_nightly_batches_ends_with_the_last_day() {
+fn the_cost_window_of_nightly_batches_ends_with_the_last_day() {
     let jobs = (0..7).flat_map(|day| (0..10).map(move |number| job(day * DAY + number * 1000, 1, HOUR)));
     let window = simulated(&workload(jobs), &scenario(1, on_demand(10)), 1).window;
     assert!((window.weeks() - 1.0).abs() < 0.001 && window.strays == 0, "{window:?}");
@@ -118,7 +118,7 @@ fn the_window_of_nightly_batches_ends_with_the_last_day() {
 }
 
 #[test]
-fn neither_a_sweep_nor_one_long_pause_decides_the_window() {
+fn the_cost_window_is_robust_to_a_sweep_and_to_one_long_pause() {
     let days = |moments: Vec<u64>| {
         let window =
             CostWindow::of(&workload(moments.into_iter().map(|at| job(at, 1, HOUR))), &Scenario::default());
@@ -134,7 +134,7 @@ fn neither_a_sweep_nor_one_long_pause_decides_the_window() {
 }
 
 #[test]
-fn a_team_whose_jobs_are_not_judged_has_its_cost() {
+fn a_team_is_charged_even_if_its_jobs_are_excluded_from_statistics() {
     let of = |team: &str, day| WorkloadJob { team: Some(team.into()), ..job(day * DAY, 1, HOUR) };
     let jobs = workload([of("early", 0), of("late", 2)]);
     let scenario = Scenario { warm_up: Millis(DAY), ..scenario(1, on_demand(1)) };
@@ -145,7 +145,7 @@ fn a_team_whose_jobs_are_not_judged_has_its_cost() {
 }
 
 #[test]
-fn the_back_test_says_when_the_bill_was_another() {
+fn the_back_test_reports_a_mismatch_with_the_actual_bill() {
     let scenario = scenario(1, PlannedPool { min_nodes: 1, ..on_demand(1) });
     let outcome = simulated(&workload(daily(3, HOUR)), &scenario, 1);
     let billed = |cost| {

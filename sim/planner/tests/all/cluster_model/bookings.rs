@@ -32,7 +32,7 @@ fn list_minutes(jobs: &Workload, scenario: &Scenario) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn before_maintenance_only_jobs_start_that_end_in_time_or_may_cross_it() {
+fn only_short_or_crossing_jobs_start_before_maintenance() {
     let jobs = workload([gpu_job(MINUTE, 1, HOUR), gpu_job(MINUTE, 1, 5 * HOUR)]);
     let booked = Scenario { bookings: vec![maintenance(3, 1)], ..lab(&[("A100", 2)]) };
     assert_eq!(list_minutes(&jobs, &booked), [(0, 60), (239, 539)]);
@@ -65,7 +65,7 @@ fn a_holder_gets_the_booked_gpus_in_each_window() {
 }
 
 #[test]
-fn a_booking_that_a_cluster_would_refuse_is_refused_with_the_names_of_the_scenario() {
+fn an_invalid_booking_is_refused_using_the_scenarios_names() {
     let named = |name: &str| ScenarioResources::Machines(vec![name.to_owned()]);
     let first = ScenarioBooking { name: "first".into(), resources: named("m0"), ..maintenance(1, 2) };
     for (second, expected) in [
@@ -84,7 +84,7 @@ fn a_booking_that_a_cluster_would_refuse_is_refused_with_the_names_of_the_scenar
 
 /// This is the workload of `examples/plans/maintenance.yml`. The maintenance is announced after one day, for three days later.
 #[test]
-fn a_busy_pool_loses_little_before_booked_maintenance_and_much_before_a_drain() {
+fn booked_maintenance_wastes_far_less_capacity_than_a_drain() {
     let size = |(share, gpus)| (share, JobSize { instances: 1, needs: gpu_job(0, gpus, 1).needs });
     let generator = Generator {
         length: Micros::millis(96 * HOUR),

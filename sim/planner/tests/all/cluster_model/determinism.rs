@@ -52,7 +52,7 @@ fn outcomes_do_not_depend_on_the_number_of_threads() {
 }
 
 #[test]
-fn a_stop_keeps_the_seeds_that_had_ended() {
+fn stopping_early_keeps_the_results_of_finished_seeds() {
     let (jobs, scenario) = mixed_workload();
     let jobs = Workload { jobs: vec![jobs.jobs; 3].concat(), ..Workload::default() };
     let reports = AtomicU64::new(0);
@@ -77,7 +77,7 @@ fn a_stop_keeps_the_seeds_that_had_ended() {
 }
 
 #[test]
-fn a_larger_pool_has_the_same_vms_and_more() {
+fn a_larger_pool_draws_the_same_random_vms_plus_more() {
     let (jobs, scenario) = mixed_workload();
     let mut larger = scenario.clone();
     larger.pools[0].max_nodes = 9;

@@ -44,7 +44,7 @@ fn round_to_minutes(figures: &BTreeMap<Figure, f64>) -> [f64; 2] {
 }
 
 #[test]
-fn work_proceeds_in_proportion_to_the_size() {
+fn an_elastic_job_progresses_in_proportion_to_its_size() {
     // Each job has 12 hours of work for one instance, and the pool has four nodes.
     for (instances, min, max, step, size) in
         [(2, 1, 4, 1, 4), (2, 1, 5, 2, 3), (6, 2, 8, 1, 4), (1, 1, 2, 1, 2)]
@@ -59,7 +59,7 @@ fn work_proceeds_in_proportion_to_the_size() {
 }
 
 #[test]
-fn a_time_limit_bounds_the_work_at_any_size() {
+fn an_elastic_jobs_time_limit_scales_with_its_size() {
     let mut jobs = workload([job(0, 2, 6 * HOUR)]);
     jobs.jobs[0].requested = Some(Micros::millis(2 * HOUR));
     jobs.jobs[0].range = Some(ElasticRange::new(1, 4));
@@ -83,7 +83,7 @@ fn shrinking_loses_unsaved_work_and_each_restart_costs_its_time() {
 }
 
 #[test]
-fn after_an_eviction_an_elastic_job_uses_the_nodes_that_a_fixed_one_leaves_idle() {
+fn an_elastic_job_uses_the_remaining_nodes_after_an_eviction() {
     // Both jobs have checkpointed 4 x 90 minutes. The elastic job then continues on three nodes from minute 101.
     let [work, idle] = round_to_minutes(&measure_on_spot(None, &[(100, 3)]));
     // The pool periodically releases the three idle nodes of the fixed-size job, and rents them again.

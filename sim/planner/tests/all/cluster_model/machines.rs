@@ -52,7 +52,7 @@ fn large_jobs_take_turns_on_the_only_machine_that_holds_them() {
 }
 
 #[test]
-fn a_job_keeps_its_model_of_gpu_if_the_pool_has_it() {
+fn a_job_keeps_its_gpu_model_if_the_pool_has_it() {
     let scenario = lab(&[("RTX4090", 2), ("A100-80GB", 2)]);
     let on =
         |model: &str| workload(vec![WorkloadJob { gpu_model: Some(model.into()), ..gpu_job(0, 2, HOUR) }; 2]);
@@ -79,7 +79,7 @@ fn each_gpu_of_a_machine_has_its_own_model_and_memory() {
 }
 
 #[test]
-fn a_back_test_fails_if_the_machines_are_not_those_on_which_the_jobs_ran() {
+fn a_back_test_fails_if_the_machines_differ_from_the_recorded_ones() {
     let recorded = |hours| WorkloadJob { waited: Some(Micros::millis(hours * HOUR)), ..gpu_job(0, 8, HOUR) };
     let jobs = workload([0, 1, 2].map(recorded));
     let list_failures = |scenario: &Scenario| {

@@ -34,7 +34,7 @@ fn list_fates(jobs: impl IntoIterator<Item = WorkloadJob>, scenario: &Scenario) 
 }
 
 #[test]
-fn gpu_hours_follow_the_weights_of_people_although_the_gpus_do_not_divide() {
+fn gpu_hours_follow_user_weights_even_if_gpus_do_not_divide_evenly() {
     // Each person has a weight and a typical run length in minutes, and submits more runs than can finish.
     let people = [("ann", 1, 20), ("ben", 1, 90), ("cem", 2, 50)];
     for (gpus, of_ann) in [(7, 1), (5, 2), (3, 1)] {
@@ -61,7 +61,7 @@ fn gpu_hours_follow_the_weights_of_people_although_the_gpus_do_not_divide() {
 }
 
 #[test]
-fn the_users_of_a_trace_take_turns_only_in_the_order_people() {
+fn users_take_turns_only_with_queue_order_people() {
     let trace = "submit_time,duration,gpus,user\n0,60,1,Ann A\n1,60,1,Ann A\n2,60,1,ben@lab\n";
     let jobs = read(trace.as_bytes(), &TraceOptions::default()).unwrap();
     let mut scenario = create_lab(1, Vec::new());
@@ -90,7 +90,7 @@ fn a_job_waits_for_a_limit_or_a_budget_and_never_starts_above_a_limit() {
 }
 
 #[test]
-fn a_team_takes_its_guarantee_of_a_model_back() {
+fn a_team_reclaims_its_gpu_model_guarantee() {
     let nominal = Allowance { nominal: 2, ..Allowance::default() };
     let unit = QuotaUnit::GpusOfModel("a100".into());
     let owned = PlannedRunQuota {
@@ -106,7 +106,7 @@ fn a_team_takes_its_guarantee_of_a_model_back() {
 }
 
 #[test]
-fn the_limits_of_a_pool_reject_jobs_and_its_default_time_stops_them() {
+fn pool_limits_reject_jobs_and_the_default_time_limit_stops_them() {
     let queued =
         PlannedRunQuota { unit: QuotaUnit::QueuedRuns, ..allow(QuotaHolder::EachUser, Allowance::capped(1)) };
     let mut scenario = Scenario { operators: vec!["root".into()], ..create_lab(8, vec![queued]) };
@@ -132,7 +132,7 @@ fn the_limits_of_a_pool_reject_jobs_and_its_default_time_stops_them() {
 }
 
 #[test]
-fn a_quota_that_the_cluster_would_refuse_names_its_field() {
+fn an_invalid_quota_error_names_the_scenario_field() {
     let owned = allow(QuotaHolder::User("ann".into()), Allowance { nominal: 2, ..Allowance::default() });
     let limit = allow(QuotaHolder::EachUser, Allowance::capped(1));
     for (quota, reason) in [(owned, "only a team can own"), (limit.clone(), "keep one")] {

@@ -101,7 +101,7 @@ fn run_times_are_predicted_from_the_runs_of_the_same_user() {
 }
 
 #[test]
-fn the_jobs_of_shockwave_end_no_later_with_predictions_and_yields() {
+fn predictions_and_yields_do_not_slow_down_the_shockwave_trace() {
     let Some(jobs) = read_trace("shockwave_120.csv") else { return };
     let today = measure(&jobs, &gpu_cluster(8, 4));
     let figures = measure(&jobs, &with_short_waits(gpu_cluster(8, 4)));

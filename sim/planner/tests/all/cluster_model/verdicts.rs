@@ -33,7 +33,7 @@ fn verdict(jobs: &Workload, scenario: Scenario) -> PlanVerdict {
 }
 
 #[test]
-fn an_overloaded_plan_says_by_how_much_and_which_limit_binds() {
+fn an_overloaded_plan_reports_the_excess_and_the_binding_limit() {
     let jobs = workload((0..144).map(|number| job(number * 10 * MINUTE, 1, HOUR)));
     let quota = |family: Option<&str>, vcpu| PlannedQuota {
         region: String::new(),
@@ -60,7 +60,7 @@ fn an_overloaded_plan_says_by_how_much_and_which_limit_binds() {
 }
 
 #[test]
-fn the_parts_of_a_week_are_those_of_one_seed() {
+fn the_weekly_cost_breakdown_comes_from_the_median_seed() {
     let jobs = workload((0..50).map(|number| job(number * HOUR, 1, 30 * MINUTE)));
     let evictions = vec![Evictions::Exponential { mean: Millis(HOUR) }];
     let case = case(&jobs, scenario(1, PlannedPool { evictions, ..pool(2, MINUTE) }));
@@ -77,7 +77,7 @@ fn the_parts_of_a_week_are_those_of_one_seed() {
 }
 
 #[test]
-fn the_sentence_has_a_week_only_if_such_weeks_can_follow_each_other() {
+fn the_summary_gives_a_weekly_cost_only_for_a_sustainable_workload() {
     let hourly = |jobs: u64, runs| workload((0..jobs).map(|number| job(number * HOUR, 1, runs)));
     let sentence = |jobs: &Workload| verdict(jobs, scenario(1, pool(48, MINUTE))).sentence;
     let has = |jobs: Workload, text: &str| assert!(sentence(&jobs).contains(text), "{}", sentence(&jobs));
@@ -89,26 +89,26 @@ fn the_sentence_has_a_week_only_if_such_weeks_can_follow_each_other() {
 }
 
 #[test]
-fn the_demand_begins_with_the_jobs() {
+fn the_demand_series_starts_at_the_first_job() {
     let supply =
         once(&case(&workload([job(999 * HOUR, 1, HOUR)]), scenario(1, pool(1, MINUTE)))).supply.remove(0);
     assert!(supply.from_seconds == 999.0 * 3600.0 && supply.running[5] == 1.0, "{supply:?}");
 }
 
 #[test]
-fn a_batch_is_no_overload() {
+fn a_batch_does_not_count_as_overload() {
     let jobs = workload((0..20).map(|number| job(number * MINUTE, 1, HOUR)));
     assert_eq!(verdict(&jobs, scenario(1, pool(4, MINUTE))).overload, None);
 }
 
 #[test]
-fn a_peak_at_the_end_is_no_overload() {
+fn a_peak_at_the_end_does_not_count_as_overload() {
     let jobs = workload((0..110).map(|number: u64| job(number.min(100) * HOUR, 1, 30 * MINUTE)));
     assert_eq!(verdict(&jobs, scenario(1, pool(1, MINUTE))).overload, None);
 }
 
 #[test]
-fn a_missing_price_is_named() {
+fn a_missing_price_is_reported() {
     let mut scenario = scenario(1, pool(1, MINUTE));
     scenario.sizes[0].dedicated = None;
     let sentence = verdict(&workload([job(0, 1, HOUR)]), scenario).sentence;
@@ -116,7 +116,7 @@ fn a_missing_price_is_named() {
 }
 
 #[test]
-fn missing_time_limits_are_told_with_what_they_would_save() {
+fn missing_time_limits_are_reported_with_the_possible_savings() {
     // With time limits, the short jobs could backfill the node that is reserved for the two-node job.
     let jobs = [job(0, 1, 10 * HOUR), job(HOUR, 2, HOUR)]
         .into_iter()

@@ -19,7 +19,7 @@ fn starts(jobs: &[WorkloadJob], policy: Policy) -> Vec<u64> {
 }
 
 #[test]
-fn each_kind_of_backfill_gives_the_schedule_made_by_hand() {
+fn each_backfill_policy_gives_the_expected_schedule() {
     let jobs = jobs();
     let cases = [
         (Policy::FirstComeFirstServed, [0, 4, 8, 17, 26, 32], 82.0 / 6.0, 39, 0.730_769),
@@ -51,7 +51,7 @@ fn jobs_that_end_early_let_others_start_earlier() {
 }
 
 #[test]
-fn schedulers_see_what_users_asked_for_and_only_the_clairvoyant_one_sees_more() {
+fn only_the_clairvoyant_policy_sees_actual_run_times() {
     let mut jobs = jobs();
     jobs[5].requested = Some(Micros::seconds(14));
     assert_eq!(starts(&jobs, Policy::Conservative)[5], 32);
@@ -77,7 +77,7 @@ fn without_estimates_no_job_passes_one_that_it_might_delay() {
 }
 
 #[test]
-fn jobs_larger_than_the_machine_are_left_out_and_named() {
+fn jobs_larger_than_the_machine_are_skipped_and_reported() {
     let mut jobs = jobs();
     jobs[0].instances = 5;
     for policy in Policy::ALL {
@@ -89,7 +89,7 @@ fn jobs_larger_than_the_machine_are_left_out_and_named() {
 }
 
 #[test]
-fn jobs_are_stopped_when_their_limit_is_over_and_counted() {
+fn jobs_that_exceed_their_time_limit_are_stopped_and_counted() {
     let mut jobs = jobs();
     jobs[0].requested = Some(Micros::seconds(3));
     let replay = simulate_all(&jobs, Policy::Easy, 4);

@@ -42,7 +42,7 @@ fn over_time(
 }
 
 #[test]
-fn waits_and_use_add_up_at_any_time_of_the_simulation() {
+fn waits_and_usage_add_up_at_any_point_of_the_simulation() {
     let jobs = busy_day();
     for policy in Policy::ALL {
         for until in [Micros::seconds(40_000), Micros::seconds(80_000)] {

@@ -26,19 +26,19 @@ fn check(log: &str, expected: &str) -> Option<usize> {
 }
 
 #[test]
-fn easy_on_kth_sp2_is_as_published() {
+fn easy_on_kth_sp2_matches_the_published_results() {
     let figures = check("swf/kth_sp2_raw.swf.gz", "swf/kth_sp2_expected.json");
     assert!(figures.is_none_or(|figures| figures == 7), "{figures:?}");
 }
 
 #[test]
-fn five_policies_on_lublin_256_are_as_published() {
+fn five_policies_on_lublin_256_match_the_published_results() {
     let figures = check("swf/lublin_256.swf.gz", "swf/lublin_256_expected.json");
     assert!(figures.is_none_or(|figures| figures == 20), "{figures:?}");
 }
 
 #[test]
-fn all_jobs_of_batsim_start_when_and_where_they_did() {
+fn job_starts_and_placements_match_batsim() {
     let figures = check("batsim/medium_late_jobs.csv", "batsim/medium_late_expected.json");
     assert!(figures.is_none_or(|figures| figures == 14), "{figures:?}");
 }

@@ -38,7 +38,7 @@ fn waits(policy: Policy, cpus: u32, load: u64, runs: fn(&mut Random) -> u64) -> 
 }
 
 #[test]
-fn ten_servers_wait_as_erlang_c_says() {
+fn waits_on_ten_servers_match_erlang_c() {
     for (load, delayed, mean, p90) in
         [(80, 0.409_180, 0.204_590, 0.704_49), (95, 0.825_586, 1.651_171, 4.221_85)]
     {
@@ -65,7 +65,7 @@ fn ten_servers_wait_as_erlang_c_says() {
 }
 
 #[test]
-fn one_server_waits_by_the_spread_of_run_times() {
+fn single_server_waits_grow_with_the_variance_of_run_times() {
     let even = waits(Policy::FirstComeFirstServed, 1, 80, |_| SERVICE);
     assert_mean("equal run times", &even, 2.0);
     let exponential = waits(Policy::FirstComeFirstServed, 1, 80, exponential);
@@ -212,7 +212,7 @@ fn urgent_jobs_wait_less_and_others_more() {
 }
 
 #[test]
-fn urgent_jobs_hardly_wait_if_they_pause_others() {
+fn urgent_jobs_hardly_wait_if_they_preempt_others() {
     let [urgent, other] = waits_by_band(|seed, jobs| {
         let late = |job| if is_urgent(seed, job) { 0 } else { JOBS };
         simulate_preemptive(jobs, 10, |job, _| late(job) + job as u64)

@@ -126,7 +126,7 @@ fn cheapest_of_all(workload: &Workload) -> u64 {
 }
 
 #[test]
-fn the_search_finds_the_cheapest_sizes_that_trying_everything_finds() {
+fn the_size_search_matches_an_exhaustive_search() {
     type NeedsOf = fn(usize) -> Resources;
     let kinds: [(&str, NeedsOf); 4] = [
         ("alike", |_| needs(2, 0)),
@@ -145,7 +145,7 @@ fn the_search_finds_the_cheapest_sizes_that_trying_everything_finds() {
 }
 
 #[test]
-fn one_large_job_gets_a_pool_of_its_own_and_files_to_apply() {
+fn one_large_job_gets_its_own_pool_and_config_files() {
     let workload = workload(7, 120, 900, |job| if job == 60 { needs(8, 8) } else { needs(4, 0) });
     let answer = buy("p90 wait < 1h", &largest(), &trace(&workload), &offers());
     let best = answer.best.as_ref().expect("a plan");
@@ -173,7 +173,7 @@ fn one_large_job_gets_a_pool_of_its_own_and_files_to_apply() {
 }
 
 #[test]
-fn the_search_owns_as_many_nodes_as_trying_everything_does() {
+fn the_number_of_owned_nodes_matches_an_exhaustive_search() {
     let workload = workload(3, 150, 900, |_| needs(4, 0));
     let offers = [OfferedSize { owned: Some(70_000), reserved: Some(119_000), ..offers().swap_remove(1) }];
     let answer = buy("what should we buy", &largest(), &trace(&workload), &offers);
@@ -198,7 +198,7 @@ fn the_search_owns_as_many_nodes_as_trying_everything_does() {
 }
 
 #[test]
-fn more_nodes_than_keep_the_wait_are_bought_if_they_cost_less() {
+fn extra_nodes_are_recommended_if_they_lower_the_cost() {
     let mut workload = workload(9, 60, 1800, |_| needs(4, 0));
     workload.jobs.iter_mut().step_by(4).for_each(|job| job.instances = 8);
     let answer = buy("what should we buy, p90 wait < 1d", &largest(), &trace(&workload), &offers()[1..2]);
@@ -209,7 +209,7 @@ fn more_nodes_than_keep_the_wait_are_bought_if_they_cost_less() {
 }
 
 #[test]
-fn an_answer_about_drawn_jobs_holds_for_other_draws() {
+fn a_recommendation_for_generated_jobs_holds_for_other_seeds() {
     let generator = Generator {
         length: Micros::seconds(86_400),
         begins: None,
@@ -234,7 +234,7 @@ fn an_answer_about_drawn_jobs_holds_for_other_draws() {
 }
 
 #[test]
-fn the_sentence_promises_no_more_than_the_target() {
+fn the_summary_promises_no_more_than_the_target() {
     let mut today = largest();
     today.pools[0].boot = Spread(vec![Millis::seconds(130)]);
     let jobs = trace(&workload(1, 5, 86_400, |_| needs(4, 0)));
@@ -243,7 +243,7 @@ fn the_sentence_promises_no_more_than_the_target() {
 }
 
 #[test]
-fn low_priority_nodes_on_which_runs_never_end_are_not_bought() {
+fn low_priority_nodes_are_not_recommended_if_runs_never_finish_on_them() {
     let mut workload = workload(2, 3, 3600, |_| needs(4, 0));
     workload.jobs.iter_mut().for_each(|job| job.runs = Micros::seconds(20 * 86_400));
     let evictions = vec![Evictions::Exponential { mean: Millis(1440 * MINUTE) }];

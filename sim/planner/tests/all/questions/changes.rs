@@ -14,7 +14,7 @@ fn query_with(question: &str, change: impl FnOnce(&mut Scenario)) -> Answer {
 }
 
 #[test]
-fn the_table_and_the_sentence_have_the_figure_that_was_asked_for() {
+fn the_table_and_the_summary_show_the_requested_metric() {
     let answer = query_with("average wait < 10 minutes for team vision", |_| {});
     assert_eq!(answer.table()[0][1], "mean wait for team vision");
     assert!(
@@ -25,7 +25,7 @@ fn the_table_and_the_sentence_have_the_figure_that_was_asked_for() {
 }
 
 #[test]
-fn low_priority_nodes_are_counted_among_enough_nodes_if_today_has_too_few() {
+fn the_low_priority_search_adds_nodes_if_the_pool_is_too_small() {
     let answer = query_with("how much low-priority, p90 delay < 2h", |scenario| {
         scenario.pools[0].min_nodes = 0;
         scenario.pools[0].max_nodes = 2;
@@ -36,7 +36,7 @@ fn low_priority_nodes_are_counted_among_enough_nodes_if_today_has_too_few() {
 }
 
 #[test]
-fn a_quota_that_does_not_bind_is_not_asked_for() {
+fn a_non_binding_quota_gets_no_increase_request() {
     let roomy = query_with("+8 vcpu of standardDSv3Family", |scenario| scenario.quotas[0].vcpu = 200);
     assert!(roomy.to_string().contains("This quota is not the bottleneck"));
     let best = roomy.best.expect("one more node helps");
@@ -58,7 +58,7 @@ fn dedicated_quota_that_does_not_help_points_to_the_other_tier() {
 }
 
 #[test]
-fn too_little_is_called_overloaded_and_not_best() {
+fn a_reduction_that_overloads_the_pool_is_reported_as_overloaded() {
     for question in ["-16 vcpu of standardDSv3Family", "-2 nodes"] {
         let answer = query_with(question, |_| {});
         assert!(
@@ -71,7 +71,7 @@ fn too_little_is_called_overloaded_and_not_best() {
 }
 
 #[test]
-fn only_the_machines_of_today_are_paid_for() {
+fn only_existing_machines_count_as_already_paid() {
     let answer = query_with("p90 wait < 10min", |scenario| scenario.pools[0].is_paid = true);
     let best = answer.best.expect("machines");
     let added = f64::from(best.scenario.pools[0].max_nodes - 6);
@@ -85,7 +85,7 @@ fn only_the_machines_of_today_are_paid_for() {
 }
 
 #[test]
-fn a_missing_low_priority_price_is_named_with_the_option_that_gives_it() {
+fn a_missing_low_priority_price_is_reported_with_the_option_to_set_it() {
     for (question, tier) in [
         ("cost < 200/week", Tier::Dedicated),
         ("cost < 200/week", Tier::LowPriority),
@@ -142,7 +142,7 @@ fn team_limit(scenario: &mut Scenario) {
 }
 
 #[test]
-fn the_limit_of_a_team_is_named_and_can_be_asked_about() {
+fn a_teams_limit_is_reported_and_can_be_queried() {
     for question in ["+8 vcpu of standardDSv3Family", "+8 vcpu of standardDSv3Family for team vision"] {
         let sentence = query_with(question, team_limit).sentence;
         let end = "16 vCPU of all families for team vision; ask \"+8 vcpu of all for team vision\".";

@@ -20,7 +20,7 @@ fn add_server(model: &str, gpus: u32, jobs: &Workload) -> Answer {
 }
 
 #[test]
-fn only_a_server_that_holds_the_waiting_jobs_helps() {
+fn a_new_server_helps_only_if_the_waiting_jobs_fit_on_it() {
     let jobs = workload(vec![gpu_job(0, 4, HOUR); 4]);
     let large = add_server("H100", 8, &jobs);
     let waits =
@@ -36,7 +36,7 @@ fn only_a_server_that_holds_the_waiting_jobs_helps() {
 }
 
 #[test]
-fn a_job_that_only_the_new_server_holds_is_judged() {
+fn a_job_that_fits_only_the_new_server_is_included_in_the_results() {
     let answer = add_server("H100", 8, &workload([gpu_job(0, 4, HOUR), gpu_job(0, 8, HOUR)]));
     let never =
         [&answer.today, &answer.best].map(|choice| choice.as_ref().map(|choice| choice.figures.never_start));
@@ -44,7 +44,7 @@ fn a_job_that_only_the_new_server_holds_is_judged() {
 }
 
 #[test]
-fn a_target_never_takes_machines_away_and_a_server_joins_no_rented_pool() {
+fn owned_machines_are_never_removed_and_servers_never_join_rented_pools() {
     let scenario = lab(&[("RTX4090", 2), ("RTX4090", 2), ("A100", 4)]);
     let missed = query("p90 wait < 20s", &scenario, &workload(vec![gpu_job(0, 4, HOUR); 4]));
     assert!(missed.expect("the question can be asked").sentence.contains("+1 own:A100:8"));
@@ -52,7 +52,7 @@ fn a_target_never_takes_machines_away_and_a_server_joins_no_rented_pool() {
 }
 
 #[test]
-fn each_policy_is_told_with_its_gain_and_those_who_lose() {
+fn each_policy_is_reported_with_its_gain_and_who_loses() {
     let of = |user: &str, job| WorkloadJob { user: Some(Arc::from(user)), ..job };
     let jobs =
         workload([of("ann", gpu_job(0, 1, 10 * HOUR)), of("ben", gpu_job(130 * MINUTE, 1, 10 * MINUTE))]);

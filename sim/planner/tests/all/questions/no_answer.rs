@@ -14,7 +14,7 @@ fn why(question: &str, scenario: &Scenario) -> String {
 }
 
 #[test]
-fn a_wait_that_is_boot_time_needs_nodes_that_are_kept_ready() {
+fn a_wait_target_below_the_boot_time_needs_always_ready_nodes() {
     let boot = Spread(vec![Millis(5 * MINUTE)]);
     let mut scenario = cluster();
     scenario.pools[0] =
@@ -29,7 +29,7 @@ fn a_wait_that_is_boot_time_needs_nodes_that_are_kept_ready() {
 }
 
 #[test]
-fn money_that_does_not_pay_for_the_work_is_too_little() {
+fn a_cost_target_below_the_cost_of_the_work_is_infeasible() {
     let mut scenario = cluster();
     scenario.sizes[0].low_priority = None;
     let why = why("cost < 200/week", &scenario);
@@ -37,7 +37,7 @@ fn money_that_does_not_pay_for_the_work_is_too_little() {
 }
 
 #[test]
-fn machines_that_are_paid_for_keep_any_limit_on_costs() {
+fn prepaid_machines_meet_any_cost_target() {
     let mut scenario = cluster();
     scenario.pools[0].is_paid = true;
     scenario.seeds.count = 1;
@@ -57,7 +57,7 @@ fn a_cost_without_prices_is_unknown() {
 }
 
 #[test]
-fn a_job_that_can_never_start_is_named_first() {
+fn a_job_that_can_never_start_is_reported_first() {
     let large = WorkloadJob {
         name: "huge".into(),
         needs: Resources { vcpu: 9, ..Resources::default() },
@@ -74,7 +74,7 @@ fn a_job_that_can_never_start_is_named_first() {
 }
 
 #[test]
-fn a_question_about_what_is_not_there_names_what_is() {
+fn an_unknown_name_in_a_question_lists_the_valid_names() {
     let error = |question| query(question, &cluster(), &jobs()).expect_err("it is not there").to_string();
     assert_eq!(error("p90 wait < 1h for team nlp"), "there is no team nlp; there are: speech, vision");
     let mut named = jobs();

@@ -37,7 +37,7 @@ fn an_answer_does_not_depend_on_the_number_of_threads() {
 }
 
 #[test]
-fn a_stopped_search_keeps_what_it_has_found() {
+fn a_stopped_search_returns_its_best_result_so_far() {
     let workload = jobs();
     let scenario = cluster();
     let question = "p90 wait < 1h".parse().expect("a question");
@@ -54,7 +54,7 @@ fn a_stopped_search_keeps_what_it_has_found() {
 }
 
 #[test]
-fn an_answer_has_no_month_that_its_nodes_cannot_cost() {
+fn an_unsustainable_workload_gets_a_total_instead_of_a_monthly_cost() {
     let mut workload = jobs();
     workload.jobs.truncate(6);
     for (number, job) in (0..).zip(&mut workload.jobs) {

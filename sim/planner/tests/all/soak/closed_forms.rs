@@ -54,7 +54,7 @@ fn restarts(work: f64, interval: f64, rate: f64, down: f64) -> (f64, f64) {
 }
 
 #[test]
-fn evicted_jobs_take_as_long_as_renewal_theory_says() {
+fn run_times_of_evicted_jobs_match_renewal_theory() {
     let (hours, evictions) = restarts(24.0, 1.0, 0.1, 0.1);
     assert!((hours - 26.78030).abs() < 1e-5 && (evictions - 2.65151).abs() < 1e-5, "{hours}, {evictions}");
     for (interval, name) in [(HOUR / 4, "15 minutes"), (HOUR, "an hour"), (4 * HOUR, "4 hours")] {
@@ -66,7 +66,7 @@ fn evicted_jobs_take_as_long_as_renewal_theory_says() {
 }
 
 #[test]
-fn the_best_checkpoint_interval_is_the_computed_one() {
+fn the_best_checkpoint_interval_matches_the_closed_form() {
     // The optimum is (W0(-e^-(1 + 0.1 * 0.05)) + 1) / 0.1 hours, or 58 minutes. The same VMs are evicted at the same
     // ages in all simulations.
     let mean = |minutes: u64| {
@@ -87,7 +87,7 @@ fn a_checkpoint_on_notice_loses_no_work() {
 }
 
 #[test]
-fn a_gang_restarts_whole() {
+fn gang_run_times_under_evictions_match_the_closed_form() {
     // The seven VMs that wait for the replacement may be evicted too, which restarts the boot wait.
     let rate = 7.0 * 0.05;
     let boot = 0.25_f64;
@@ -119,7 +119,7 @@ fn mean_wait(waits: &[u64]) -> f64 {
 }
 
 #[test]
-fn a_pool_that_scales_to_zero_waits_and_costs_as_computed() {
+fn wait_and_cost_of_a_scale_to_zero_pool_match_the_closed_form() {
     // Each row has an idle timeout, the mean wait, the fraction of time for which the VM is paid, and the cold starts
     // per job.
     let computed =
@@ -145,7 +145,7 @@ fn a_pool_that_scales_to_zero_waits_and_costs_as_computed() {
 }
 
 #[test]
-fn preempted_jobs_wait_as_queueing_theory_says() {
+fn waits_with_preemption_match_queueing_theory() {
     // Ten VMs; three urgent jobs and five others arrive per mean service time.
     let policy = PoolPolicy { preemption: Preemption::Bands, ..PoolPolicy::default() };
     let pool = PlannedPool { min_nodes: 10, order: QueueOrder::Strict, policy, ..pool(10, 0) };

@@ -34,7 +34,7 @@ fn compare(evictions: Evictions, stock_outs: Option<StockOuts>, length: Millis) 
 }
 
 #[test]
-fn a_range_does_no_less_work_on_the_spot_traces() {
+fn elastic_jobs_do_no_less_work_than_fixed_jobs_on_the_spot_traces() {
     let name = "data/spot/spot_availability.csv.gz";
     let Some(path) = tidegate_skip::find_shared_folder("elastic", name) else { return };
     let traces = read_spot(BufReader::new(File::open(path).unwrap())).unwrap();
@@ -48,7 +48,7 @@ fn a_range_does_no_less_work_on_the_spot_traces() {
 }
 
 #[test]
-fn a_range_does_far_more_work_if_replacements_are_scarce() {
+fn elastic_jobs_do_far_more_work_if_replacement_vms_are_scarce() {
     let stock_outs = StockOuts { every: Millis(HOUR), lasts: Millis(3 * HOUR) };
     let evictions = Evictions::Exponential { mean: Millis(20 * HOUR) };
     let gain = compare(evictions, Some(stock_outs), Millis(14 * 24 * HOUR));

@@ -76,7 +76,7 @@ fn simulate(seed: u64, tally: &mut ForecastTally) {
 }
 
 #[test]
-fn runs_start_as_often_by_their_forecast_time_as_predicted() {
+fn forecast_percentiles_are_calibrated() {
     let mut tally = ForecastTally::default();
     (1..=40).for_each(|seed| simulate(seed, &mut tally));
     println!("{tally:?}");

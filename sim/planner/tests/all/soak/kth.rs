@@ -34,7 +34,7 @@ fn mean_bounded_slowdown(log: &Workload) -> f64 {
 }
 
 #[test]
-fn kth_sp2_is_simulated_as_by_easy() {
+fn the_scheduler_matches_the_published_easy_slowdown_on_kth_sp2() {
     let Some(log) = log() else { return };
     let ours = mean_bounded_slowdown(&log);
     println!(

@@ -97,7 +97,7 @@ fn bands(seed: u64, preemption: Preemption, jobs: usize) -> [f64; 2] {
 }
 
 #[test]
-fn two_bands_wait_as_long_as_queueing_theory_says() {
+fn waits_of_two_priority_bands_match_queueing_theory() {
     let means = |preemption| -> [Vec<f64>; 2] {
         let seeds: Vec<[f64; 2]> = (1..=40).map(|seed| bands(seed, preemption, 10_000)).collect();
         [0, 1].map(|band| seeds.iter().map(|seed| seed[band]).collect())
@@ -143,7 +143,7 @@ fn gangs(seed: u64, alone: u32, backfill: Backfill, jobs: usize) -> (f64, f64) {
 }
 
 #[test]
-fn gangs_without_backfill_end_as_often_as_queueing_theory_says() {
+fn gang_throughput_without_backfill_matches_queueing_theory() {
     let means = |alone, backfill| -> (Vec<f64>, Vec<f64>) {
         (1..=20).map(|seed| gangs(seed, alone, backfill, 2000)).unzip()
     };
@@ -193,7 +193,7 @@ fn starts_after(seed: u64, members: u32, urgent: u8) -> Option<u64> {
 }
 
 #[test]
-fn no_run_waits_for_ever_behind_new_urgent_runs() {
+fn no_run_starves_behind_new_urgent_runs() {
     for seed in 1..=3 {
         // A run is promoted by one band per day.
         for (urgent, days) in [(50, 1), (90, 2)] {

@@ -18,7 +18,7 @@ fn kth_sp2_is_no_slower_than_with_easy_plus_plus() {
 
 /// Without the policies, the mean is 18,633 seconds and the 99th percentile is 106,050.
 #[test]
-fn philly_on_80_nodes_waits_half_as_long() {
+fn short_wait_policies_halve_the_mean_wait_on_the_philly_trace() {
     let Some(jobs) = read_trace("philly/philly.csv.gz") else { return };
     let checkpoints = Some(Checkpoints { cost: Millis::seconds(30), ..Checkpoints::ASSUMED });
     let figures = measure(&jobs, &with_short_waits(Scenario { checkpoints, ..gpu_cluster(80, 8) }));

@@ -82,7 +82,7 @@ fn a_run_that_fits_must_start() {
 }
 
 #[test]
-fn activity_in_another_pool_is_no_excuse() {
+fn activity_in_another_pool_does_not_excuse_a_stuck_pool() {
     let other = settings("other", 9);
     let mut cluster =
         IdleCluster::with(vec![pool("main", 1), ClientCommand::ApplyPool(Box::new(other)), run("a", 1)]);
@@ -101,7 +101,7 @@ fn a_pool_below_its_minimum_must_grow() {
 }
 
 #[test]
-fn a_pool_is_excused_as_long_as_it_has_a_reason() {
+fn a_pool_need_not_grow_while_it_has_a_valid_reason() {
     let mut cluster = IdleCluster::with(vec![pool("main", 2), run("a", 3), limit(Some(7))]);
     let node = cluster.node(0);
     cluster.start(1, 0, node);

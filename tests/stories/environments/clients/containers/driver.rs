@@ -23,8 +23,10 @@ containerEdits:
 ";
 
 #[test]
-fn the_driver_is_in_the_cache_of_the_images_loader() -> Result<()> {
-    let Some(podman) = Podman::new("the_driver_is_in_the_cache_of_the_images_loader")? else { return Ok(()) };
+fn gpu_driver_libraries_are_in_the_ldconfig_cache_of_the_container() -> Result<()> {
+    let Some(podman) = Podman::new("gpu_driver_libraries_are_in_the_ldconfig_cache_of_the_container")? else {
+        return Ok(());
+    };
     let folder = TestHome::new()?;
     let host = folder.path().join("driver");
     let empty = folder.write("driver/empty.c", "")?;

@@ -47,8 +47,8 @@ fn submit(cluster: &TestCluster, dockerfile: &str, options: &[&str]) -> Result<C
 }
 
 #[test]
-fn a_cancelled_build_leaves_no_step_and_no_container() -> Result<()> {
-    let Some(setting) = Setting::new("a_cancelled_build_leaves_no_step_and_no_container")? else {
+fn a_cancelled_build_leaves_no_running_step_or_container() -> Result<()> {
+    let Some(setting) = Setting::new("a_cancelled_build_leaves_no_running_step_or_container")? else {
         return Ok(());
     };
     setting.publish("base")?;
@@ -71,8 +71,9 @@ fn a_cancelled_build_leaves_no_step_and_no_container() -> Result<()> {
 }
 
 #[test]
-fn a_pull_is_tried_again_and_with_the_login_of_the_node() -> Result<()> {
-    let Some(setting) = Setting::new("a_pull_is_tried_again_and_with_the_login_of_the_node")? else {
+fn a_failed_pull_is_retried_and_falls_back_to_the_nodes_credentials() -> Result<()> {
+    let Some(setting) = Setting::new("a_failed_pull_is_retried_and_falls_back_to_the_nodes_credentials")?
+    else {
         return Ok(());
     };
     let image = setting.publish("base")?;

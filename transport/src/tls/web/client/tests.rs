@@ -157,7 +157,7 @@ async fn plain_http_is_recognised_by_both_sides() {
 }
 
 #[tokio::test]
-async fn clients_that_know_the_cluster_get_its_certificate_beside_ones_own() {
+async fn cluster_clients_get_the_cluster_certificate_and_browsers_the_custom_one() {
     let [ca, own] = ["c1", "own"].map(|name| ClusterCa::create(name).unwrap());
     let acceptor = WebAcceptor::new().unwrap();
     acceptor.set_cluster(&ca.issue_web(&[]).unwrap());
@@ -172,7 +172,7 @@ async fn clients_that_know_the_cluster_get_its_certificate_beside_ones_own() {
 }
 
 #[test]
-fn a_certificate_is_due_in_its_last_third_after_a_clock_change_and_for_another_ca() {
+fn renewal_is_due_in_the_last_third_after_a_clock_change_or_for_another_ca() {
     let [ca, other] = [(); 2].map(|()| ClusterCa::create("c1").unwrap());
     let identity = ca.issue_web(&[]).unwrap();
     let now = SystemTime::now();

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_visit_with_the_right_state_ends_the_wait() {
+    fn login_redirect_accepts_only_the_matching_oauth_state() {
         let listener = RedirectListener::bind(0).unwrap();
         let port = listener.port;
         assert!(TcpListener::bind((Ipv6Addr::LOCALHOST, port)).is_err());

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tcp_fails_only_a_pool_that_asks_for_the_fast_network() {
+    fn all_reduce_over_tcp_fails_only_if_the_pool_requires_a_fast_network() {
         let result = AllReduceResult { ranks: 16, bytes: 1 << 30, seconds: 0.5, network: "Socket".into() };
         let plain = judge(&result, false, "r");
         assert_eq!(plain.text, "4.03 GB/s of bus bandwidth over Socket, with 16 ranks and 1024 MiB");

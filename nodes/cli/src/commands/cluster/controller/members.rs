@@ -236,7 +236,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn controller_numbers_are_parsed() {
+    fn controller_ids_are_parsed() {
         assert_eq!([parse_controller_id("3"), parse_controller_id("c12")], [Ok(3), Ok(12)]);
         assert!(
             parse_controller_id("c").is_err()
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn controller_rows() {
+    fn controller_list_rows_are_rendered() {
         let views = json!([
             {"id": 1, "address": "10.0.0.1:1", "http": "http://h:1", "role": "voter", "leader": true, "lag": 0, "heard": true,
              "missing": {"files": 0, "history": false, "lost_files": 3}},

@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_is_named_with_its_remedy() {
+    fn doctor_reports_each_fault_with_a_remedy() {
         let all = [
             examine_with(|_| ()),
             examine_with(|all| all[1]["https_problem"] = json!("h.pem with h.key: KeyMismatch")),

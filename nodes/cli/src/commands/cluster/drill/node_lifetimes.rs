@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_parsed() {
+    fn eviction_rates_are_parsed() {
         for text in ["20%/h", "0.5%/min", "100%/s", "3%/d"] {
             assert_eq!(text.parse::<DrillRate>().unwrap().to_string(), text);
         }
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_determines_how_many_nodes_go() {
+    fn eviction_rate_determines_the_fraction_of_evicted_nodes() {
         let lifetimes = NodeLifetimes::new(7, "20%/h".parse().unwrap());
         let hour = Duration::from_secs(3600);
         let gone = (0..10_000).filter(|n| lifetimes.lifetime(&format!("n{n}")).unwrap() < hour).count();

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_lists_nodes_and_runs() {
+    fn drill_report_lists_evicted_nodes_and_their_runs() {
         let evicted = |node: &str, after_seconds, runs: &[&str]| EvictedNode {
             node: node.into(),
             after_seconds,

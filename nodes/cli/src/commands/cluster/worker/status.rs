@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_left_is_shown() {
+    fn worker_status_shows_the_remaining_time() {
         let status = |left: Option<i64>| {
             page(&MachineStatus {
                 name: "m1",

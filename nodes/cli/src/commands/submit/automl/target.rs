@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_header_is_found_as_spreadsheets_save_it() {
+    fn csv_header_is_found_in_spreadsheet_encodings_and_dialects() {
         let utf16 = Vec::from_iter("\u{feff}größe\t€\r\n1\t2\r\n".encode_utf16().flat_map(u16::to_le_bytes));
         for file in [
             &utf16[..],
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn units_and_a_few_errors_do_not_make_classes_of_amounts() {
+    fn numeric_target_with_units_or_a_few_bad_cells_is_regression() {
         let with_errors = |cell: fn(u32) -> String| {
             task(&Vec::from_iter((100..140).map(cell).chain(["#DIV/0!".to_owned(), "ask".to_owned()]))).0
         };

@@ -82,7 +82,7 @@ mod tests {
     use tidegate_spec::SbatchCall;
 
     #[test]
-    fn only_a_script_that_meets_a_difference_gets_a_warning() {
+    fn sbatch_warns_only_about_slurm_differences_that_affect_the_script() {
         for (options, line, expected) in [
             ("-N2 -n2", "srun python train.py # plain", None),
             ("-N2 -n5", "true", Some("--ntasks-per-node=3")),

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn saves_of_25_seconds_and_an_interruption_in_two_hours_give_ten_minutes() {
+    fn the_advised_checkpoint_interval_depends_on_save_time_and_interruption_rate() {
         let record = SavingRecord { worked: 100, lost: 12, saves: 4, save_millis: 100_000 };
         assert_eq!(
             record.advice_for("spot", 7200.0).text,

@@ -152,7 +152,7 @@ mod tests {
 
     /// The example of goodput in `docs/reference/stalls.md`.
     #[test]
-    fn an_eviction_and_a_stall_are_divided_as_on_paper() {
+    fn goodput_with_an_eviction_and_a_stall_matches_the_documented_example() {
         let evicted = attempt(1, [0, 10, 12, 92, 92], AttemptFate::Interrupted, Some(72));
         let mut stalled = attempt(2, [92, 100, 102, 232, 233], AttemptFate::Interrupted, Some(162));
         stalled.spent.stalled = Millis::seconds(3600);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_checkpoint_that_was_resumed_from_keeps_work() {
+    fn work_counts_as_kept_only_up_to_the_checkpoint_that_was_resumed() {
         let failed = attempt(1, [0, 0, 0, 100, 100], AttemptFate::Failed, Some(99));
         for kept in [0, 60] {
             let saves = Some(SaveTimes { resumed_from: WallMicros(kept * MINUTE), ..SaveTimes::default() });
@@ -172,14 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn the_checkpoint_of_one_instance_keeps_the_work_of_all() {
+    fn a_checkpoint_of_one_instance_counts_for_all_instances() {
         let instances =
             [Some(70), None].map(|saved| attempt(1, [0, 0, 0, 100, 100], AttemptFate::Failed, saved));
         assert_eq!(minutes(&instances), [140, 0, 0, 60, 0, 0]);
     }
 
     #[test]
-    fn a_wrong_clock_on_the_node_adds_no_time() {
+    fn clock_skew_on_a_node_adds_no_time() {
         assert_eq!(
             minutes(&[attempt(1, [0, 10, 5, 500, 20], AttemptFate::Kept, None)]),
             [10, 10, 0, 0, 0, 0]

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_pages_lack_no_run() {
+    fn merging_pages_skips_no_run() {
         let merge = |one: HistoryPage<RunId>, other| merge_pages(one, other, |run| *run);
         assert_eq!(merge(page(&[9, 5], None), page(&[7, 2], None)), page(&[9, 7, 5, 2], None));
         assert_eq!(merge(page(&[9, 5], Some(5)), page(&[7, 2], None)), page(&[9, 7, 5], Some(5)));

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_odd_rank_comes_first_and_launchers_and_loaders_last() {
+    fn the_outlier_rank_is_listed_first_and_helper_processes_last() {
         let ranks = [(0, 0, TORCHRUN), (1, 0, WAITS), (1, 1, WAITS), (1, 2, "train.py"), (1, 3, WAITS)];
         assert_eq!(
             titles(&[&ranks[..], &[(2, 0, "load.py"), (3, 1, "load.py")]].concat()),
@@ -193,12 +193,12 @@ mod tests {
     }
 
     #[test]
-    fn of_two_ranks_the_one_outside_a_collective_is_odd() {
+    fn of_two_ranks_the_one_outside_a_collective_is_the_outlier() {
         assert_eq!(titles(&[(0, 0, WAITS), (0, 1, "train.py")])[0], "rank 1 on n1 (process 2)");
     }
 
     #[test]
-    fn the_worker_for_which_a_rank_waits_is_no_helper() {
+    fn a_data_loader_worker_that_blocks_a_rank_is_not_listed_as_a_helper() {
         let idle = "torch/utils/data/_utils/worker.py";
         assert_eq!(
             titles(&[(0, 0, LOADER_FILE), (1, 0, FETCH_FILE), (1, 0, idle)]),
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inherited_rank_is_not_shown() {
+    fn a_rank_inherited_from_a_parent_process_is_not_shown() {
         assert_eq!(titles(&[(0, 0, WAITS), (0, 0, "train.py")]), ["process 2 on n1", "process 1 on n1"]);
     }
 }

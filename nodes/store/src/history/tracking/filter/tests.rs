@@ -21,7 +21,7 @@ fn value(key: &SearchKey) -> Option<SearchValue> {
 }
 
 #[test]
-fn filters_match() {
+fn search_filters_match_the_expected_runs() {
     for (filter, matches) in [
         ("", true),
         ("metrics.val/loss <= 0.5 and params.lr < 0.1", true),
@@ -44,7 +44,7 @@ fn filters_match() {
 }
 
 #[test]
-fn mistakes_are_named() {
+fn invalid_filters_give_specific_errors() {
     for (filter, error) in [
         ("metrics.loss", "expected a comparator such as =, <, LIKE or IN, found the end"),
         ("metrics.loss < 'x'", "Expected numeric value type for metric. Found 'x'"),
@@ -77,7 +77,7 @@ fn numbers_sort_as_numbers_and_nan_comes_last_in_both_directions() {
 
 proptest! {
     #[test]
-    fn no_text_panics(text in r#"(metrics\.|params\.lr|min\(|status|[ ()'"`\\,%_é1]|<=|=| AND | or | LIKE | IN ){0,12}"#) {
+    fn parsing_arbitrary_text_never_panics(text in r#"(metrics\.|params\.lr|min\(|status|[ ()'"`\\,%_é1]|<=|=| AND | or | LIKE | IN ){0,12}"#) {
         let _matches = SearchFilter::parse(&text, &RUN_SCHEMA).map(|filter| filter.matches(&value));
         let _order = SearchOrder::parse(&[&text], &RUN_SCHEMA);
     }

@@ -27,8 +27,8 @@ fn program(test: &str, name: &str) -> Option<PathBuf> {
 }
 
 #[actix_rt::test]
-async fn micromamba_makes_an_environment_from_a_local_channel() {
-    let test = "micromamba_makes_an_environment_from_a_local_channel";
+async fn micromamba_builds_an_environment_from_a_local_channel() {
+    let test = "micromamba_builds_an_environment_from_a_local_channel";
     let Some(micromamba) = program(test, "micromamba") else { return };
     let mut node = AgentNode::with(|config| {
         let place = config.folder.parent().unwrap();
@@ -56,8 +56,8 @@ async fn micromamba_makes_an_environment_from_a_local_channel() {
 }
 
 #[actix_rt::test]
-async fn uv_makes_an_environment_once_for_all_runs_that_need_it() {
-    let Some(uv) = program("uv_makes_an_environment_once_for_all_runs_that_need_it", "uv") else { return };
+async fn uv_builds_an_environment_once_for_all_runs() {
+    let Some(uv) = program("uv_builds_an_environment_once_for_all_runs", "uv") else { return };
     let mut node = AgentNode::with(|config| {
         make_packages(config.folder.parent().unwrap()).unwrap();
         config.preparation.conda = true;
@@ -120,8 +120,8 @@ impl Drop for PackageIndex {
 }
 
 #[actix_rt::test]
-async fn a_project_gets_its_locked_packages_from_the_local_address_of_their_index() {
-    let test = "a_project_gets_its_locked_packages_from_the_local_address_of_their_index";
+async fn project_installs_locked_packages_from_the_index_mirror() {
+    let test = "project_installs_locked_packages_from_the_index_mirror";
     let Some(uv) = program(test, "uv") else { return };
     let packages = tempfile::tempdir().unwrap();
     make_packages(packages.path()).unwrap();

@@ -27,7 +27,7 @@ const LIST: &str = r#"{
 }"#;
 
 #[test]
-fn a_list_of_runs_is_read_with_runs_that_still_run() {
+fn a_run_list_is_parsed_including_unfinished_runs() {
     let workload = read_text(LIST).unwrap();
     let [queued, first, late] = &workload.jobs[..] else { panic!("{:?}", workload.jobs) };
     assert_eq!(
@@ -46,7 +46,7 @@ fn a_list_of_runs_is_read_with_runs_that_still_run() {
 }
 
 #[test]
-fn pages_and_single_runs_may_follow_one_another() {
+fn concatenated_json_pages_and_single_runs_are_parsed() {
     let run = r#"{"name": "a", "team": "vision", "priority": 70, "count": 3, "gang": "any", "expected_seconds": 60,
         "need": {"whole_node": false, "vcpu": 4, "memory_mib": 2048, "gpus": 0.5},
         "submitted_at": "2030-01-31T12:00:00Z", "started_at": "2030-01-31T12:00:00Z", "ended_at": "2030-01-31T12:09:00Z",
@@ -81,7 +81,7 @@ fn an_elastic_run_keeps_its_range_and_the_work_of_all_its_sizes() {
 }
 
 #[test]
-fn runs_that_have_not_ended_count_within_the_watched_time() {
+fn unfinished_runs_count_up_to_the_end_of_the_observed_period() {
     let text = r#"[
         {"name": "old", "state": "Running", "submitted_at": "2030-01-31T08:00:00Z", "started_at": "2030-01-31T08:00:00Z",
          "attempts": [{"started_at": "2030-01-31T08:00:00Z"}]},
@@ -104,7 +104,7 @@ fn runs_that_have_not_ended_count_within_the_watched_time() {
 }
 
 #[test]
-fn the_log_of_philly_is_read() {
+fn the_philly_job_log_is_parsed() {
     let text = r#"[{"status": "Pass", "vc": "ee9e8c", "jobid": "application_1", "user": "ce2f4c",
         "attempts": [
             {"start_time": "2017-10-07 01:12:09", "end_time": "2017-10-07 01:13:23", "detail": [{"ip": "m47", "gpus": ["gpu0", "gpu1"]}]},
@@ -129,7 +129,7 @@ fn the_log_of_philly_is_read() {
 }
 
 #[test]
-fn wrong_json_is_refused_with_its_place() {
+fn invalid_json_is_refused_with_its_position() {
     for (text, message) in [
         (
             "{\"items\": [\n{\"name\": 5, \"attempts\": []}]}",

@@ -16,7 +16,7 @@ JobID|JobName|User|Account|Partition|Submit|Eligible|Start|Elapsed|Timelimit|Sta
 ";
 
 #[test]
-fn jobs_are_read_and_steps_are_not() {
+fn sacct_jobs_are_parsed_and_job_steps_are_skipped() {
     let workload = read_trace(PARSABLE.as_bytes(), &TraceOptions::default()).unwrap();
     let [train, running, element] = &workload.jobs[..] else { panic!("{:?}", workload.jobs) };
     assert_eq!((&*train.name, train.instances), ("100", 2));
@@ -49,7 +49,7 @@ fn jobs_are_read_and_steps_are_not() {
 }
 
 #[test]
-fn jobs_of_under_a_second_are_short_and_not_doubtful() {
+fn sub_second_jobs_are_kept_and_not_flagged_as_doubtful() {
     let text = "\
 JobID|Submit|Start|Elapsed|State|NNodes|ReqTRES
 1|2026-05-01T10:00:00|2026-05-01T10:00:01|00:00:00|COMPLETED|1|cpu=1,node=1
@@ -61,7 +61,7 @@ JobID|Submit|Start|Elapsed|State|NNodes|ReqTRES
 }
 
 #[test]
-fn aligned_output_is_the_same_trace() {
+fn column_aligned_sacct_output_gives_the_same_trace() {
     let rows = [
         ["JobID", "User", "Account", "Partition", "Submit", "Elapsed", "AllocCPUS", "ReqMem"],
         [
@@ -93,7 +93,7 @@ fn aligned_output_is_the_same_trace() {
 }
 
 #[test]
-fn output_that_lacks_something_is_refused_with_the_right_command() {
+fn incomplete_sacct_output_is_refused_with_the_correct_command() {
     let default = "JobID|JobName|Partition|Account|AllocCPUS|State|ExitCode\n1|a|b|c|1|COMPLETED|0:0\n";
     let error = read_trace(default.as_bytes(), &TraceOptions::default()).unwrap_err().to_string();
     assert!(
@@ -122,7 +122,7 @@ JobID|Submit|Start|Elapsed|State|AllocTRES
 }
 
 #[test]
-fn the_model_of_gpu_is_read_wherever_slurm_writes_it() {
+fn the_gpu_model_is_read_from_every_slurm_field_that_has_it() {
     let model = |text: &str| {
         let workload = read_trace(text.as_bytes(), &TraceOptions::default()).unwrap();
         workload.jobs[0].gpu_model.as_deref().unwrap_or_default().to_owned()

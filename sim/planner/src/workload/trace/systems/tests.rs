@@ -41,7 +41,7 @@ fn seconds(workload: &Workload) -> Vec<u64> {
 }
 
 #[test]
-fn each_form_of_each_scheduler_gives_the_same_job_once() {
+fn every_schedulers_formats_parse_to_the_same_single_job() {
     let names = "sacct-noheader sacct-json pbs-log pbs-json pbs-qstat lsf-acct lsf-json lsf-bjobs sge-accounting \
                  sge-qacct sge-json azure-ml kubernetes table-with-units";
     for (name, times) in names.split(' ').flat_map(|name| [(name, 1), (name, 2)]) {
@@ -64,7 +64,7 @@ fn each_form_of_each_scheduler_gives_the_same_job_once() {
 }
 
 #[test]
-fn all_units_of_the_tables_exist_and_all_fields_have_their_names() {
+fn column_tables_use_known_units_and_name_every_field() {
     assert!(SYSTEMS.iter().all(|system| system.names().count() > 10));
     for (field, _) in TABLE.columns {
         let found = TABLE.names().find(|(name, ..)| *name == plain(field.label()));
@@ -74,7 +74,7 @@ fn all_units_of_the_tables_exist_and_all_fields_have_their_names() {
 }
 
 #[test]
-fn sacct_is_read_in_its_typical_forms() {
+fn common_sacct_output_formats_are_parsed() {
     let size = |columns: &str, values: &str| {
         let text = format!(
             "JobID|Submit|Start|End|{columns}\n1|2026-05-01T10:00:00|2026-05-01T10:00:05|2026-05-01T10:01:05|{values}\n"
@@ -101,7 +101,7 @@ fn sacct_is_read_in_its_typical_forms() {
 }
 
 #[test]
-fn the_backlog_of_a_list_is_simulated_and_told() {
+fn waiting_jobs_in_a_trace_are_simulated_and_reported() {
     let workload = jobs(
         "JobID|Submit|Start|Elapsed|State|AllocCPUS|ReqCPUS
 1|2026-05-01T10:00:00|2026-05-01T10:00:00|00:10:00|RUNNING|4|4
@@ -120,7 +120,7 @@ fn the_backlog_of_a_list_is_simulated_and_told() {
 }
 
 #[test]
-fn azure_jobs_have_whole_nodes_of_a_known_or_of_any_size() {
+fn azure_jobs_take_whole_nodes_of_a_known_or_unknown_size() {
     let list = sample("azure-ml");
     let list = list.lines().nth(1).unwrap();
     let unknown = jobs(list);
@@ -131,7 +131,7 @@ fn azure_jobs_have_whole_nodes_of_a_known_or_of_any_size() {
 }
 
 #[test]
-fn own_tables_are_not_taken_for_sacct_and_nothing_is_guessed_in_silence() {
+fn custom_tables_are_not_mistaken_for_sacct_and_guesses_are_reported() {
     for column in ["exit_code", "time_limit", "elapsed", "ncpus"] {
         let workload = jobs(&format!("job_id,submit_time,duration,cpus,{column}\na.1,0,3600,4,3600\n"));
         assert_eq!((workload.reading.format, seconds(&workload)), (TABLE.name, vec![3600]), "{column}");
@@ -151,7 +151,7 @@ fn own_tables_are_not_taken_for_sacct_and_nothing_is_guessed_in_silence() {
 }
 
 #[test]
-fn equal_rows_without_ids_are_jobs_unless_the_whole_table_is_repeated() {
+fn identical_rows_without_ids_are_kept_unless_the_whole_table_repeats() {
     let table = "submit,duration,cpus\n0,60,1\n0,60,1\n5,70,1\n";
     assert_eq!(seconds(&jobs(table)), [60, 60, 70]);
     assert_eq!(seconds(&jobs(&table.repeat(3))), [60, 60, 70]);
@@ -159,7 +159,7 @@ fn equal_rows_without_ids_are_jobs_unless_the_whole_table_is_repeated() {
 }
 
 #[test]
-fn any_table_is_read_by_its_columns_and_the_report_says_how() {
+fn custom_tables_are_parsed_by_column_and_the_mapping_is_reported() {
     let text = "when;took_min;cards;ram;limit_s;note\n0;90;2;4;3600;a\n60;30;16;4;3600;b\n";
     assert!(read_with(text, "").unwrap_err().problem.contains("--columns submit=COLUMN"));
     assert!(
@@ -197,7 +197,7 @@ fn any_table_is_read_by_its_columns_and_the_report_says_how() {
 }
 
 #[test]
-fn a_job_in_json_has_a_limited_size() {
+fn a_json_job_record_has_a_size_limit() {
     let error = read_with(&format!("[{{\"a\": [{}0]}}]", " ".repeat(9 << 20)), "").unwrap_err();
     assert!(error.problem.contains("a job is longer than"), "{error}");
 }

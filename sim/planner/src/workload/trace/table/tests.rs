@@ -13,7 +13,7 @@ fn rows(text: &str) -> Result<Vec<String>, TraceError> {
 }
 
 #[test]
-fn any_separator_and_spelling_of_names_is_read() {
+fn any_separator_and_header_spelling_is_accepted() {
     for text in [
         "user,run_time\nann,5\n\nbob,6\n",
         "run_time,x,user\n5,,ann\n,,\n6,,bob",
@@ -27,12 +27,12 @@ fn any_separator_and_spelling_of_names_is_read() {
 }
 
 #[test]
-fn titles_above_the_names_are_skipped() {
+fn title_lines_above_the_header_are_skipped() {
     assert_eq!(rows("sep=;\nJobs of May;\n\nuser;run_time\nann;5\n").unwrap(), ["5 ann 5"]);
 }
 
 #[test]
-fn aligned_columns_are_cut_below_their_dashes() {
+fn aligned_columns_are_split_at_the_dashed_header_line() {
     let text =
         "     User    RunTime\n--------- ----------\n      ann          5\n  b c,d|e          6\n    short\n";
     assert_eq!(rows(text).unwrap(), ["3 ann 5", "4 b c,d|e 6", "5 short "]);
@@ -50,7 +50,7 @@ fn quoted_values_keep_separators_and_line_breaks() {
 }
 
 #[test]
-fn names_in_an_old_encoding_are_read() {
+fn names_in_a_legacy_encoding_are_read() {
     let known = |header: &Header| header.has(&["user"]);
     let mut table = Table::open(Lines::new(&b"user,n\nJ\xFCrgen,5\n"[..]), &known).unwrap();
     let mut row = Row::new();

@@ -6,7 +6,7 @@ use tidegate_sim_base::Micros;
 use super::{CPUS, busy_day};
 
 #[test]
-fn the_work_is_the_same_by_every_policy() {
+fn total_work_is_the_same_under_every_policy() {
     let jobs = busy_day();
     let work: u128 = jobs.iter().map(|job| u128::from(job.runs.0) * u128::from(job.cpus())).sum();
     for policy in Policy::ALL {

@@ -6,7 +6,7 @@ use super::count_kept;
 use crate::questions::{cluster, jobs, query};
 
 #[test]
-fn each_form_is_answered_with_commands_that_keep_their_promise() {
+fn recommended_commands_meet_the_targets_for_each_question_form() {
     let workload = jobs();
     let scenario = cluster();
     // These two forms buy no VMs, so they have no commands whose promise could be checked here.

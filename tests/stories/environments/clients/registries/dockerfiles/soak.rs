@@ -41,8 +41,8 @@ const DOCKERFILES: [(&str, Option<&str>); 9] = [
 ];
 
 #[test]
-fn dockerfiles_give_what_they_give_in_podman() -> Result<()> {
-    let Some(setting) = Setting::new("dockerfiles_give_what_they_give_in_podman")? else { return Ok(()) };
+fn dockerfiles_build_the_same_as_with_podman() -> Result<()> {
+    let Some(setting) = Setting::new("dockerfiles_build_the_same_as_with_podman")? else { return Ok(()) };
     let Setting { registry, author, node } = &setting;
     setting.publish("base")?;
     author.make_image("localhost/tools:1", "tools")?;

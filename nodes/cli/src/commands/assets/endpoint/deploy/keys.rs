@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_needs_code_if_it_names_a_file_or_a_module() {
+    fn deploy_command_needs_code_if_it_names_a_local_file_or_module() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("api")).unwrap();
         std::fs::write(folder.path().join("api/main.py"), "").unwrap();

@@ -108,7 +108,7 @@ fn state_of(run: &Run) -> RunState {
 }
 
 #[test]
-fn groups_give_the_same_lists_and_counts_as_checking_every_run() {
+fn cached_run_blocks_give_the_same_lists_and_counts_as_a_full_scan() {
     let random = &mut StdRng::seed_from_u64(1);
     let mut state = long_queue(random);
     let cache = RunBlockCache::default();
@@ -136,7 +136,7 @@ fn groups_give_the_same_lists_and_counts_as_checking_every_run() {
 }
 
 #[test]
-fn a_change_invalidates_only_its_own_block() {
+fn changing_a_run_invalidates_only_its_own_cache_block() {
     let mut state = long_queue(&mut StdRng::seed_from_u64(1));
     let cache = RunBlockCache::default();
     let before = cache.blocks(&state);

@@ -1,0 +1,264 @@
+//! What users of Slurm rely on: their directory, their shell, signals and requeues, and the commands that their tools call.
+
+use anyhow::Result;
+use tidegate_tests::TestCluster;
+
+use super::{assert_contains, run_stdout, sh};
+
+const LINKS: &str = r#"mkdir -p ../bin; PATH=$PWD/../bin:$PATH
+    for name in sbatch squeue sacct scancel sinfo scontrol srun salloc; do ln -sf "$(command -v tidegate)" ../bin/$name; done"#;
+
+#[test]
+fn sbatch_runs_in_place_with_a_shell_environment_private_to_its_owner() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let script =
+        "#!/bin/bash\nmodule load cuda\necho $KEY ${TIDEGATE_TOKEN:-none} ${COPY:-none} | tee outputs/seen\n";
+    cluster.home().write("project/job.sh", script)?;
+    let lines = r#"module() { echo "loaded $2"; }; export -f module; export KEY=private-$((6 * 7))
+        token() { tidegate user create $1 --role contributor -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["token"])'; }
+        ann=$(token ann); ben=$(token ben); export TIDEGATE_TOKEN=$ann COPY="Bearer $ann"
+        job=$(tidegate sbatch --parsable --wait job.sh)
+        cat slurm-$job.out; tidegate logs $job | tail -n 1
+        tidegate show $job -o json > shown; grep -c $KEY shown || true
+        tidegate sbatch --export=TIDEGATE_TOKEN --wait job.sh >&2; cat outputs/seen
+        export TIDEGATE_TOKEN=$ben
+        tidegate submit --like $job --wait >&2; cat outputs/seen
+        tidegate submit --env TIDEGATE_SHELL=$(grep -o 'blob:[^"]*' shown) --wait -- true >&2 || echo refused"#;
+    let output = sh(&cluster, lines)?.succeeded()?;
+    let seen = "private-42 none none";
+    assert_eq!(
+        output.stdout,
+        format!("loaded cuda\n{seen}\n{seen}\n0\nnone none\nnone none\nrefused\n"),
+        "{output}"
+    );
+    assert_contains(
+        &output.stderr,
+        &["$COPY, which contains your token", "shell variables of ann", "belong to another user"],
+    );
+    Ok(())
+}
+
+#[test]
+fn a_schedule_does_not_leak_a_shell_environment_to_another_user() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"field() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' $1; }
+        token() { tidegate user create $1 --role contributor -o json | field token; }
+        schedule() {
+          echo "{name: $1, trigger: {type: recurrence, frequency: hour, interval: 1}, create_job: {job: 'azureml:$run', $2}}" > s.yml
+          tidegate schedule apply s.yml >&2
+        }
+        trigger() {
+          tidegate show $(tidegate schedule run $1) -o json > triggered || exit 1
+          if grep -q TIDEGATE_SHELL triggered; then echo "$1 has it"; else echo "$1 lacks it"; fi
+        }
+        ann=$(token ann); ben=$(token ben); export TIDEGATE_TOKEN=$ann
+        tidegate show $(tidegate sbatch --parsable --wait --wrap true) -o json > shown
+        run=$(field name < shown); address=$(grep -o 'blob:[^"]*' shown)
+        schedule own 'command: env'; trigger own
+        export TIDEGATE_TOKEN=$ben
+        schedule copied 'command: env'; trigger copied
+        schedule written "command: env, environment_variables: {TIDEGATE_SHELL: '$address'}"
+        export TIDEGATE_TOKEN=$ann
+        trigger written"#;
+    assert_eq!(run_stdout(&cluster, lines)?, "own has it\ncopied lacks it\nwritten lacks it\n");
+    Ok(())
+}
+
+#[test]
+fn a_static_pool_runs_scripts_in_place_only_in_its_shared_directories() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"mkdir -p shared/below shared-not
+        echo "{type: amlcompute, name: lab, tidegate: {provider: static, shared_directories: [$PWD/shared]}}" > pool.yml
+        tidegate pool apply pool.yml >&2
+        for directory in shared/below shared-not; do
+          tidegate show $(cd $directory; tidegate sbatch --parsable -p lab --wrap true) -o json | grep -oE '"(code|chdir)":'
+        done"#;
+    assert_eq!(run_stdout(&cluster, lines)?, "\"chdir\":\n\"code\":\n");
+    Ok(())
+}
+
+/// The second node writes into its own copy, as it would on another machine.
+const REQUEUES: &str = r#"#!/bin/bash -e
+#SBATCH --nodes=2 --exclusive
+attempt=${SLURM_RESTART_COUNT:-0}
+echo "$attempt:" $(cat step shard-* 2>/dev/null) $(ls lock 2>/dev/null) >> history
+echo $attempt > step
+srun --accel-bind=gn sh -c 'cd "$TIDEGATE_RANKS_FOLDER/wd"; echo $SLURM_PROCID.$0 > shard-$SLURM_PROCID' $attempt
+case $attempt in
+  0) touch lock; if scontrol requeue 1x; then exit 1; fi; scontrol requeue $SLURM_JOB_ID ;;
+  1) rm lock; srun -n1 -r1 scontrol requeue $SLURM_JOB_ID ;;
+esac
+"#;
+
+#[test]
+fn a_copied_work_directory_survives_requeues_and_merges_files_of_all_nodes() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("project/job.sh", REQUEUES)?;
+    let lines = "echo code > step; tidegate submit job.sh -n again --wait >&2; tidegate download again >&2
+        cat again/history again/shard-*";
+    assert_eq!(run_stdout(&cluster, lines)?, "0: code\n1: 0 0.0 1.0 lock\n2: 1 0.1 1.1\n0.2\n1.2\n");
+    Ok(())
+}
+
+#[test]
+fn the_signal_option_tracks_the_time_limit_and_reaches_the_script_or_its_tasks() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let task = "sleep 1000 & trap 'kill $! && echo signal; exit 0' USR1; echo > begun; wait";
+    cluster.home().write("project/task.sh", task)?;
+    let lines = r#"mkfifo begun; exec 3<>begun
+        finish() { tidegate run set $job time=601s >&2; tidegate run wait $job >&2; cat slurm-$job.out; }
+        job=$(tidegate sbatch --parsable -t 60 --signal=B:USR1@600 task.sh); read -u 3; finish
+        job=$(tidegate sbatch --parsable -t 60 --signal=SIGUSR1@600 -N2 --wrap 'srun sh task.sh; echo end')
+        read -u 3; read -u 3; finish"#;
+    assert_eq!(run_stdout(&cluster, lines)?, "signal\nsignal\nsignal\nend\n");
+    Ok(())
+}
+
+#[test]
+fn slurm_command_symlinks_support_submitit_and_snakemake_and_refuse_the_rest() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"failed=$(sbatch --parsable -J flow --wait --wrap 'exit 3' || true)
+        array=$(sbatch --parsable -J flow --hold -a 3,5 --wrap true); sbatch -J flow2 --hold --wrap true >&2
+        { scancel ${array}_5 $failed --clusters=all
+          sacct -o JobID,State,NodeList --parsable2 -j $array -j 1
+          sacct -X --parsable2 --clusters all --noheader --format=JobIdRaw,State --starttime 2020-01-01T10:00 --endtime now --name flow
+          squeue '--format=%i|%T' --states=all --noheader --name flow
+          squeue -h --me -o '%.6j %t'; sacct -nP -s F -o ExitCode; sacct -j $failed.0 --format=Reason --noheader; sinfo -o %P
+        } | sed "s/$array/A/; s/$failed/F/""#;
+    let flow = "F|FAILED\nA_3|PENDING\nA_5|CANCELLED\n";
+    let tasks = "JobID|State|NodeList\nA_3|PENDING|None assigned\nA_5|CANCELLED|None assigned\n";
+    let expected = format!("{tasks}{flow}{flow}  flow PD\n flow2 PD\n3:0\nPARTITION\ndefault*\n");
+    assert_contains(&run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, &[&expected]);
+    let lines = "tidegate submit -n other --set tidegate.hold=true -- true >&2; scancel -u admin -n flow2
+        squeue -ho '%j %R'; scancel --me; squeue -ho %j; SBATCH_QOS=long sbatch --test-only --wrap true >&2";
+    let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(output.stdout, "flow (JobHeldUser)\nother (JobHeldUser)\nother\n");
+    assert_contains(&output.stderr, &["other is no batch script", "$SBATCH_QOS has no effect"]);
+    for (line, named) in [
+        ("squeue --yaml", "`--yaml`"),
+        ("squeue -o %W", "`%W`"),
+        ("sacct -o AveRSS", "`AveRSS`"),
+        ("scancel 1 --wckey a", "`--wckey`"),
+        ("scontrol show config", "`show config`"),
+    ] {
+        assert_contains(&sh(&cluster, &format!("{LINKS}\n{line}"))?.ended_with(2)?.stderr, &[named]);
+    }
+    Ok(())
+}
+
+/// Asks about itself, submits its successor, and tries what its token must not do.
+const ASKS_AND_RESUBMITS: &str = r#"#!/bin/bash -e
+#SBATCH --time=10 --output=out --open-mode=append
+[ -z "$1" ] || exec echo "round 2 in ${PWD##*/}"
+scontrol show job $SLURM_JOB_ID | grep -o 'Command=.*' | sed "s|$PWD||"
+squeue -h -j $SLURM_JOB_ID -o '%T %l'; sinfo -h -o %R; sacct -o AveRSS 2>/dev/null
+scancel notebook 2>/dev/null || echo "not a notebook"
+scancel $THEIRS 2>/dev/null || echo "not the job of another"
+TIDEGATE_SERVER=$TIDEGATE_RUN_API TIDEGATE_TOKEN=$TIDEGATE_RUN_TOKEN tidegate submit -- true 2>/dev/null || echo "only scripts"
+sbatch --parsable --dependency=afterany:$SLURM_JOB_ID job.sh 2 > next
+scancel $SLURM_JOB_ID; sleep 600
+"#;
+
+#[test]
+fn a_script_token_can_query_and_submit_but_controls_only_its_owners_scripts() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("project/job.sh", ASKS_AND_RESUBMITS)?;
+    let lines = r#"ann=$(tidegate user create ann --role contributor -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["token"])')
+        export THEIRS=$(TIDEGATE_TOKEN=$ann sbatch --parsable --hold --wrap true)
+        tidegate submit -n notebook --set tidegate.hold=true -- true >&2
+        first=$(sbatch --parsable --wait job.sh || true); tidegate run wait $(cat next) >&2
+        grep -v CANCELLED out; sacct -nP -j $first,$(cat next) -o State
+        test $THEIRS -lt $first -a $first -lt $(cat next)
+        tidegate submit --stream -- 'TIDEGATE_SERVER=$TIDEGATE_RUN_API TIDEGATE_TOKEN=$TIDEGATE_RUN_TOKEN tidegate list || echo "no list"'"#;
+    let expected = "Command=/job.sh\nRUNNING 10:00\ndefault\nnot a notebook\nnot the job of another\nonly scripts\n\
+                    round 2 in project\nCANCELLED\nCOMPLETED\nno list\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    Ok(())
+}
+
+#[test]
+fn srun_creates_a_job_and_scancel_signals_an_array_task_by_its_job_id() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let task = "trap 'kill $!; echo signal; exit 0' USR1; sleep 1000 & echo $SLURM_JOB_ID > started; wait";
+    cluster.home().write("project/task.sh", task)?;
+    let lines = r#"echo input | srun -J step --label sh -c 'cat; exit 7' || echo "code $?"; sacct -nP --name step -o State,ExitCode
+        mkfifo started; exec 3<>started
+        array=$(sbatch --parsable -a 4,9%1 -o out task.sh); read -u 3 own
+        squeue -h -j $own -o '%K %T'; scancel ${array}_9; scancel --batch --signal USR1 $own
+        tidegate run wait $array >&2 || true; cat out"#;
+    let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(output.stdout, "0: input\ncode 7\nFAILED|7:0\n4 RUNNING\nsignal\n");
+    // The hint about following the log is printed only for the array, not for `srun`.
+    assert_eq!(output.stderr.matches("for its output").count(), 1, "{output}");
+    Ok(())
+}
+
+#[test]
+fn singleton_aftercorr_and_array_task_dependencies_are_honoured() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"first=$(sbatch --parsable -J long --hold --wrap true); next=$(sbatch --parsable -J long -d singleton --wrap true)
+        squeue -h -j $next -o %E | sed "s/$first/FIRST/"; scancel $next $first
+        made=$(sbatch --parsable --hold -a 1-3 --wrap '[ $SLURM_ARRAY_TASK_ID != 2 ]')
+        used=$(sbatch --parsable -a 1-3 -d aftercorr:$made --wrap true); scontrol release $made
+        sbatch -Q --wait -d afterany:$used,afterok:${made}_3,after:$made --wrap true; sacct -nP -j $used -o JobID,State | sed "s/$used/U/"
+        sbatch -Q --wait -N2 -a 4,5%1 -o out --open-mode=append --wrap 'srun printenv SLURM_ARRAY_TASK_ID; exit $SLURM_ARRAY_TASK_ID' \
+          || echo "code $?"
+        xargs < out"#;
+    let expected =
+        "afterany:FIRST(unfulfilled)\nU_1|COMPLETED\nU_2|CANCELLED\nU_3|COMPLETED\ncode 5\n4 4 5 5\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    Ok(())
+}
+
+#[test]
+fn a_script_keeps_its_text_umask_and_ulimits_and_logs_its_cancellation() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let script = "#!/bin/bash\n#SBATCH --wait -Q -o out -A lab\necho '${{name}}' $(umask) $(ulimit -s) $SLURM_JOB_ACCOUNT\n\
+                  scancel $SLURM_JOB_ID; sleep 600\n";
+    cluster.home().write("project/job.sh", script)?;
+    let lines = "umask 027; ulimit -Ss 4321; sbatch job.sh || true; stat -c %a out; sed -E 's/JOB .* CANCELLED AT [^ ]*/CANCELLED/' out";
+    let expected = "640\n${{name}} 0027 4321 lab\nslurmstepd: error: *** CANCELLED ***\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    Ok(())
+}
+
+#[test]
+fn a_long_script_and_one_in_latin_1_run_unchanged() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"printf '#!/bin/bash\n#SBATCH -o out\nprintf "\xf6$1" | od -An -tx1\n' > latin.sh
+        { cat latin.sh | iconv -f latin1 -t utf8; seq -f '# line %g' 20000; echo 'echo ${0##*/}'; } > long.sh
+        sbatch -Q --wait latin.sh a; cat out; sbatch -Q --wait < long.sh; cat out"#;
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, " f6 61\n c3 b6\nslurm_script\n");
+    Ok(())
+}
+
+#[test]
+fn a_job_that_depends_on_a_failed_one_is_accepted_and_cancelled() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"failed=$(sbatch --parsable --wait --wrap false || true)
+        next=$(sbatch --parsable -t 5 -d afterok:$failed --wrap true)
+        squeue --json -t all -j $next | python3 -c 'import json, sys
+[job] = json.load(sys.stdin)["jobs"]; print(job["job_id"] == int(sys.argv[1]), job["job_state"], job["time_limit"])' $next"#;
+    let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(output.stdout, "True CANCELLED 5\n");
+    assert_contains(&output.stderr, &["its dependency can no longer be met"]);
+    Ok(())
+}
+
+#[test]
+fn defaults_that_differ_from_slurm_are_reported_and_can_be_switched_to_slurms() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"ulimit -Sn 100; sbatch -Q --wait -o out --wrap 'ulimit -n; kill -9 $$' || echo "code $?"
+        grep -cx 100 out || true; sacct | head -n 1 | wc -w; sinfo | head -n 1 | wc -w"#;
+    let own = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(own.stdout, "code 137\n0\n5\n1\n");
+    assert_contains(
+        &own.stderr,
+        &["exits with 137", "the node's `ulimit -n`", "AllocCPUS are left out", "sinfo --all"],
+    );
+    let of_slurm =
+        sh(&cluster, &format!("{LINKS}\nexport TIDEGATE_SLURM_DEFAULTS=1\n{lines}"))?.succeeded()?;
+    assert_eq!(of_slurm.stdout, "code 1\n1\n7\n6\n");
+    assert!(!of_slurm.stderr.contains("TIDEGATE_SLURM_DEFAULTS"), "{of_slurm}");
+    Ok(())
+}

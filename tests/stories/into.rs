@@ -1,5 +1,0 @@
-//! The way into a run: its shell, its files and its services.
-
-mod clients;
-mod revoked;
-mod services;

@@ -1,0 +1,184 @@
+//! `tidegate up` offers the cores, memory and GPUs of its machine.
+
+use std::{env, fs, os::unix::fs::PermissionsExt, thread};
+
+use anyhow::Result;
+use tempfile::TempDir;
+use tidegate_tests::{TestCluster, wait};
+
+/// Starts a server whose `nvidia-smi` lists two GPUs. The folder with this program must outlive the server.
+fn with_two_gpus() -> Result<(TestCluster, TempDir)> {
+    let programs = tempfile::tempdir()?;
+    let program = programs.path().join("nvidia-smi");
+    let script = "#!/bin/sh\necho 'GPU 0: Stand-in (UUID: GPU-0)'\necho 'GPU 1: Stand-in (UUID: GPU-1)'\n";
+    fs::write(&program, script)?;
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
+    let path = format!("{}:{}", programs.path().display(), env::var("PATH")?);
+    Ok((TestCluster::options().variable("PATH", path).up()?, programs))
+}
+
+/// A job without `compute`.
+fn job(command: &str, more: &str) -> String {
+    format!("command: |\n  {command}\nenvironment: azureml:any\n{more}")
+}
+
+#[test]
+fn four_single_gpu_runs_take_turns_on_two_gpus() -> Result<()> {
+    let (cluster, _programs) = with_two_gpus()?;
+    let status = cluster.tidegate(["status"])?.succeeded()?;
+    assert!(status.stdout.contains("2 GPUs"), "{status}");
+    assert!(cluster.log().contains("2 GPUs"), "{}", cluster.log());
+
+    let sees = cluster.job(&job("echo ${CUDA_VISIBLE_DEVICES-all}", ""))?;
+    let before = cluster.tidegate(["submit", &sees, "--stream"])?.succeeded()?;
+    assert_eq!(before.stdout, "all\n", "no GPU is in use");
+
+    // Each run locks its GPU with `mkdir`, so it fails if another run was given the same GPU.
+    let used = cluster.home().path().join("used");
+    fs::create_dir(&used)?;
+    let command = format!(
+        "cd {}; mkdir gpu$CUDA_VISIBLE_DEVICES || exit 1; until test -e go; do sleep 0.05; done; rmdir gpu$CUDA_VISIBLE_DEVICES",
+        used.display()
+    );
+    let one = cluster.job(&job(&command, "resources: {gpus: 1}\n"))?;
+    cluster.tidegate(["submit", &one, "--name", "four", "--count", "4"])?.succeeded()?;
+    wait::until("both GPUs to be in use", || {
+        Ok((used.join("gpu0").exists() && used.join("gpu1").exists()).then_some(()))
+    })?;
+    let elements = &cluster.run("four")?["elements"];
+    assert_eq!((&elements["running"], &elements["queued"]), (&2.into(), &2.into()), "{elements}");
+    let meanwhile = cluster.tidegate(["submit", &sees, "--stream"])?.succeeded()?;
+    assert_eq!(meanwhile.stdout, "\n", "no GPU is free");
+
+    fs::write(used.join("go"), "")?;
+    assert_eq!(cluster.wait_for_end_of("four")?, "Completed");
+    let three = cluster.job(&job("true", "resources: {gpus: 3}\n"))?;
+    let refused = cluster.tidegate(["submit", &three])?.ended_with(3)?;
+    assert!(refused.stderr.contains("3 GPU") && refused.stderr.contains("2 GPU"), "{refused}");
+    Ok(())
+}
+
+#[test]
+fn runs_get_the_cores_of_this_machine() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let cores = thread::available_parallelism()?.get();
+    // The request must also exceed two cores, because the smallest imitated node has two cores on any machine.
+    let too_many = cluster.job(&job("true", &format!("resources: {{cpus: {}}}\n", cores.max(2) + 1)))?;
+    let refused = cluster.tidegate(["submit", &too_many])?.ended_with(3)?;
+    assert!(refused.stderr.contains(&format!("pool default have {cores} vCPU")), "{refused}");
+
+    let gate = cluster.home().path().join("gate");
+    let hold = format!("until test -e {}; do sleep 0.05; done", gate.display());
+    let all = cluster.job(&job(&hold, &format!("resources: {{cpus: {cores}}}\n")))?;
+    cluster.tidegate(["submit", &all, "--name", "all"])?.succeeded()?;
+    cluster.tidegate(["submit", &all, "--name", "next"])?.succeeded()?;
+    cluster.wait_for_state("all", "Running")?;
+    assert_eq!(cluster.state("next")?, "Queued", "the cores are in use");
+    fs::write(gate, "")?;
+    for name in ["all", "next"] {
+        assert_eq!(cluster.wait_for_end_of(name)?, "Completed", "{name}");
+    }
+    Ok(())
+}
+
+fn count(cluster: &TestCluster, command: &str) -> Result<usize> {
+    Ok(cluster.json(command.split(' '))?["items"].as_array().map_or(0, Vec::len))
+}
+
+#[test]
+fn ordinary_runs_share_the_local_node_and_only_gangs_get_imitated_nodes() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let gate = cluster.home().path().join("gate");
+    let hold = format!("command: echo $GOMAXPROCS; until test -e {}; do sleep 0.05; done", gate.display());
+    let output =
+        cluster.tidegate(["submit", &cluster.job(&hold)?, "--name", "plain", "--count", "5"])?.succeeded()?;
+    assert!(!output.stderr.contains("overbooked"), "{output}");
+    let running = || Ok(cluster.run("plain")?["elements"]["running"].clone());
+    wait::until_value("four runs without `resources`", running, |running| *running == 4)?;
+    assert_eq!(cluster.run("plain")?["elements"]["queued"], 1);
+    let explained = cluster.tidegate(["run", "explain", "plain"])?.succeeded()?;
+    assert!(explained.stdout.contains("four run at a time"), "{explained}");
+    for list in ["pool list", "node list", "node list --pool this-machine", "run list --pool this-machine"] {
+        assert_eq!(count(&cluster, list)?, 1, "{list}");
+    }
+    fs::write(gate, "")?;
+    assert_eq!(cluster.wait_for_end_of("plain")?, "Completed");
+    let threads = cluster.tidegate(["run", "logs", "plain", "--element", "0"])?.succeeded()?.stdout;
+    assert_eq!(threads.trim(), thread::available_parallelism()?.to_string(), "a share is no limit");
+
+    cluster
+        .tidegate("pool apply --name this-machine --set idle_time_before_scale_down=9".split(' '))?
+        .succeeded()?;
+    assert_eq!(cluster.json(["pool", "show", "default"])?["idle_time_before_scale_down"], 9.0);
+    for (name, keys, pool) in [
+        ("whole", "compute: this-machine", "default"),
+        ("gang", "compute: default\nresources: {instance_count: 2}", "serverless-imitated"),
+    ] {
+        cluster
+            .tidegate(["submit", &cluster.job(&job("true", keys))?, "--name", name, "--wait"])?
+            .succeeded()?;
+        assert_eq!(cluster.run(name)?["pool"], pool);
+    }
+    Ok(())
+}
+
+#[test]
+fn the_default_pool_tracks_the_machine_size_and_keeps_its_settings() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let config = folder.path().join("server.toml");
+    let offer = |vcpu: u32| {
+        fs::write(
+            &config,
+            format!("sizes = [{{name = 'this-machine', family = 'own', vcpu = {vcpu}, memory_mib = 4096}}]"),
+        )
+    };
+    offer(4)?;
+    let mut cluster = TestCluster::options().argument("--config").argument(&config).up()?;
+    cluster.tidegate("pool apply --name default --set tidegate.order=strict".split(' '))?.succeeded()?;
+    cluster.kill_controller()?;
+    offer(8)?;
+    cluster.restart()?;
+    let pool = cluster.json(["pool", "show", "default"])?;
+    assert!(pool["vcpu"] == 8 && pool["order"] == "strict", "{pool}");
+    assert_eq!(count(&cluster, "pool list")?, 1);
+    Ok(())
+}
+
+#[test]
+fn a_pool_file_with_imitated_vms_is_accepted_and_does_not_overbook_the_machine() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let apply = |size: &str| {
+        let text = format!(
+            "{{type: amlcompute, name: default, size: {size}, max_instances: 4, idle_time_before_scale_down: 9}}"
+        );
+        cluster.tidegate(["pool", "apply", &cluster.home().write("pool.yml", &text)?.display().to_string()])
+    };
+    let applied = apply("Standard_D2s_v5")?.succeeded()?;
+    assert!(applied.stderr.contains("keeps the size `this-machine`"), "{applied}");
+    let pool = cluster.json(["pool", "show", "default"])?;
+    assert!(pool["size"] == "this-machine" && pool["max_instances"] == 1, "{pool}");
+    assert_eq!(pool["idle_time_before_scale_down"], 9.0);
+    // This size is refused, because no earlier release gave it to the default pool.
+    apply("Standard_D2s_v3")?.ended_with(3)?;
+    Ok(())
+}
+
+#[test]
+fn setting_max_instances_to_one_explains_how_to_run_one_run_at_a_time() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let set = |change| cluster.tidegate(["pool", "apply", "--name", "default", "--set", change])?.succeeded();
+    assert!(!set("idle_time_before_scale_down=9")?.stderr.contains("warning"));
+    let limited = set("max_instances=1")?;
+    assert!(
+        limited.stderr.contains("at a time") && limited.stderr.contains("--pool this-machine"),
+        "{limited}"
+    );
+
+    let hold = cluster.job("command: sleep 1000")?;
+    for name in ["first", "second"] {
+        cluster.tidegate(["submit", &hold, "--name", name, "--pool", "this-machine"])?.succeeded()?;
+    }
+    cluster.wait_for_state("first", "Running")?;
+    assert_eq!(cluster.state("second")?, "Queued");
+    Ok(())
+}
