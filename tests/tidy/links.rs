@@ -66,10 +66,7 @@ fn the_index_lists_every_page() {
     let mut offenders = Vec::new();
     for file in tree::files(".md") {
         let Some(page) = file.path.strip_prefix("docs/") else { continue };
-        // The stub of a moved page is not indexed. It remains only because a message of a released program refers to
-        // it.
-        let is_moved = file.text.starts_with("# Moved\n");
-        if page != "README.md" && !page.starts_with("design/") && !is_moved && !listed.contains(&page) {
+        if page != "README.md" && !page.starts_with("design/") && !listed.contains(&page) {
             offenders.push(file.path);
         }
     }

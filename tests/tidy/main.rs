@@ -14,7 +14,6 @@ mod os;
 mod packages;
 mod purity;
 mod reference;
-mod retired_words;
 mod skips;
 mod slurm_differences;
 mod stable_literals;

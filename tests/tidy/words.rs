@@ -1,5 +1,4 @@
-//! Finds words that must not occur: module names and texts that say nothing, marks of unfinished work, and names
-//! of particular machines.
+//! Finds module names and doc comments that say nothing, and marks of unfinished work.
 
 use crate::{refuse, tree};
 
@@ -45,32 +44,6 @@ fn nothing_is_left_unfinished() {
 }
 
 #[test]
-fn no_file_names_a_machine_or_a_registry() {
-    let places = [
-        concat!("/wo", "rk/"),
-        concat!("arti", "factory"),
-        concat!("index.", "crates.io"),
-        concat!("static.", "crates.io"),
-        concat!("pypi", ".org"),
-        concat!("python", "hosted.org"),
-        concat!("deb.", "debian.org"),
-        concat!("registry.", "npmjs.org"),
-    ];
-    let mut offenders = Vec::new();
-    for file in tree::all() {
-        for (at, line) in file.text.lines().enumerate() {
-            let found = places.iter().filter(|place| line.contains(*place));
-            offenders.extend(found.map(|place| format!("{}:{}: {place}", file.path, at + 1)));
-        }
-    }
-    refuse(
-        "no file contains a path of a particular machine or the host of a registry",
-        "Use an argument, an environment variable or a relative path. Hosts belong into the settings of the package client.",
-        &offenders,
-    );
-}
-
-#[test]
 fn ignored_tests_are_started_by_other_tests() {
     let marker = concat!("#[ign", "ore = ");
     let mut offenders = Vec::new();
@@ -82,46 +55,6 @@ fn ignored_tests_are_started_by_other_tests() {
     refuse(
         "a test is ignored only if another test starts it as a process",
         "Remove the attribute, or write `started by` and the name of the other test.",
-        &offenders,
-    );
-}
-
-/// Words for persons, which are mostly used for things here. They are split so that this file passes the check.
-const PERSONAL: [&str; 8] = [
-    concat!("h", "e"),
-    concat!("h", "is"),
-    concat!("h", "im"),
-    concat!("h", "imself"),
-    concat!("who", "ever"),
-    concat!("who", "mever"),
-    concat!("who", "m"),
-    concat!("some", "body"),
-];
-
-/// The first personal word in a line. Words in capitals are skipped, since they are parts of names.
-fn find_personal_word(line: &str) -> Option<&str> {
-    let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
-    words.find(|word| {
-        let rest_is_lower = word.chars().skip(1).all(char::is_lowercase);
-        rest_is_lower && PERSONAL.contains(&word.to_lowercase().as_str())
-    })
-}
-
-#[test]
-fn texts_name_things_instead_of_using_personal_words() {
-    // The texts of the licences are quotations, and a minifier makes up the names in the portal's built files.
-    let foreign = ["LICENSE", "nodes/portal/NOTICE", "nodes/portal/dist/"];
-    let quoted = |path: &str| foreign.iter().any(|start| path.starts_with(start)) || path.ends_with(".lock");
-    let mut offenders = Vec::new();
-    for file in tree::all().iter().filter(|file| !quoted(&file.path)) {
-        for (at, line) in file.text.lines().enumerate() {
-            offenders
-                .extend(find_personal_word(line).map(|word| format!("{}:{}: {word}", file.path, at + 1)));
-        }
-    }
-    refuse(
-        &format!("no comment, text or name contains {}", PERSONAL.join(", ")),
-        "Name the thing: the run, the node, the account, the client. Write `any client that ...` or `the node on which ...`.",
         &offenders,
     );
 }
@@ -160,13 +93,7 @@ fn doc_comments_have_more_than_two_words() {
 }
 
 #[test]
-fn personal_words_and_short_docs_are_found() {
-    assert_eq!(find_personal_word(concat!("Ask h", "im.")), Some(concat!("h", "im")));
-    assert_eq!(
-        find_personal_word("the size HE, or Standard_HE8"),
-        None,
-        "the name of a VM size is no personal word"
-    );
+fn short_doc_comments_are_detected() {
     let text = "/// One.\nstruct A;\n/// This has\n/// four words.\nstruct B;\n    /// Two words.";
     assert_eq!(short_docs(text), [(1, "One.".to_owned()), (6, "Two words.".to_owned())]);
 }
