@@ -129,11 +129,6 @@ impl NodeMonitor {
         &self.silent
     }
 
-    /// Returns the time at which the last message from `node` was received, on the leader's clock.
-    pub fn last_heard(&self, node: NodeId) -> Option<Millis> {
-        self.last_seen.get(&node).copied()
-    }
-
     /// Drops observations of attempts and nodes that no longer exist.
     pub fn forget_gone(&mut self, state: &State) {
         self.attempts.retain(|fence| state.attempt(fence).is_some());

@@ -92,7 +92,7 @@ pub use pipeline::{PIPELINE_KEYS, PROGRAMS_INPUT, SHARDS, SWEEP_KEYS};
 pub use plan::{
     PlanBooking, PlanCheckpoints, PlanElasticJobs, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize,
     PlanMachines, PlanPool, PlanPrice, PlanQuota, PlanRunQuota, PlanRunTimes, PlanSize, PlanSpec,
-    PlanStockOuts, PlanUser, PlanWorkload, read_plan, read_plan_str, read_prices,
+    PlanStockOuts, PlanUser, PlanWorkload, read_plan, read_prices,
 };
 pub use pool::{
     Accelerator, DEFAULT_IDLE_TIME, DEFAULT_MAX_INSTANCES, DEFAULT_SIZE, MachineNodeSize, MachinePool,

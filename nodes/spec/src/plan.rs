@@ -26,5 +26,5 @@ pub use machines::{PlanBooking, PlanMachines};
 pub use market::{PlanEvictions, PlanStockOuts};
 pub use pools::{PlanPool, PlanPrice, PlanQuota, PlanSize};
 pub use run_quotas::PlanRunQuota;
-pub use scenario::{PlanCheckpoints, PlanFile, PlanSpec, read_plan, read_plan_str, read_prices};
+pub use scenario::{PlanCheckpoints, PlanFile, PlanSpec, read_plan, read_prices};
 pub use workload::{PlanElasticJobs, PlanGenerator, PlanJobSize, PlanRunTimes, PlanUser, PlanWorkload};

@@ -63,10 +63,6 @@ impl CommandJob {
         // Ignore an unknown purpose here. Admission warns the submitter about it.
         self.purpose().ok().flatten().unwrap_or_else(|| infer_purpose(self))
     }
-
-    pub fn set_purpose(&mut self, purpose: RunPurpose) {
-        self.set_property(PURPOSE_PROPERTY, purpose.name());
-    }
 }
 
 fn infer_purpose(job: &CommandJob) -> RunPurpose {
@@ -123,7 +119,7 @@ mod tests {
         assert_eq!(plain.purpose(), Ok(None));
         for (purpose, name) in RunPurpose::ALL.into_iter().zip(["batch", "interactive", "endpoint"]) {
             let mut job = plain.clone();
-            job.set_purpose(purpose);
+            job.set_property(PURPOSE_PROPERTY, purpose.name());
             let mut expected = json!(plain);
             expected["properties"] = json!({"tidegate.purpose": name});
             assert_eq!(json!(job), expected);

@@ -106,10 +106,8 @@ pub fn read_plan(path: &Path) -> Result<PlanFile, SpecError> {
 }
 
 /// Reads the text of a scenario. Errors call it `name`.
-///
-/// # Errors
-/// As [`read_plan`].
-pub fn read_plan_str(text: &str, name: &str) -> Result<PlanFile, SpecError> {
+#[cfg(test)]
+pub(super) fn read_plan_str(text: &str, name: &str) -> Result<PlanFile, SpecError> {
     read(&SourceText::new(name, text))
 }
 

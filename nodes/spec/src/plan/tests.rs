@@ -1,3 +1,4 @@
+use super::scenario::read_plan_str;
 use super::*;
 
 const FILE: &str = "\

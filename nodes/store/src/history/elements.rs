@@ -7,8 +7,10 @@ use tidegate_types::event::Ending;
 use tidegate_types::ids::{RunId, Slot};
 use tidegate_types::time::WallMicros;
 
-use super::query::{HistoryCursor, HistoryPage, PAGE, integer, page};
-use super::rows::{self, ElementRow, ending_name};
+use super::query::PAGE;
+#[cfg(test)]
+use super::query::{HistoryCursor, HistoryPage, integer, page};
+use super::rows::{self, ElementRow};
 use super::{HistoryError, RunHistory};
 
 impl RunHistory {
@@ -33,10 +35,8 @@ impl RunHistory {
     }
 
     /// Lists the ended elements of a run, optionally by ending: up to `limit` after `cursor`, and never more than 1000.
-    ///
-    /// # Errors
-    /// When the database cannot be read.
-    pub fn list_elements(
+    #[cfg(test)]
+    pub(super) fn list_elements(
         &self,
         run: RunId,
         ending: Option<Ending>,
@@ -50,7 +50,7 @@ impl RunHistory {
              ORDER BY element LIMIT ?4",
             rows::ELEMENT_COLUMNS
         );
-        let values = (run.0, integer(from), ending.map(ending_name), limit + 1);
+        let values = (run.0, integer(from), ending.map(rows::ending_name), limit + 1);
         let together = ending.is_none_or(|ending| ending == Ending::Canceled);
         // Use one transaction, so that both queries see the same state.
         let items = self.inner.readers.read(|db| {

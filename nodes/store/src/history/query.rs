@@ -139,10 +139,8 @@ impl RunHistory {
     }
 
     /// Returns the tags of `run`, sorted by key.
-    ///
-    /// # Errors
-    /// When the database cannot be read.
-    pub fn list_tags(&self, run: RunId) -> Result<Vec<(String, Option<String>)>, HistoryError> {
+    #[cfg(test)]
+    pub(super) fn list_tags(&self, run: RunId) -> Result<Vec<(String, Option<String>)>, HistoryError> {
         Ok(self.inner.readers.read(|db| {
             db.prepare_cached("SELECT key, value FROM tags WHERE run = ?1 ORDER BY key")?
                 .query_map([run.0], |row| Ok((row.get(0)?, row.get(1)?)))?

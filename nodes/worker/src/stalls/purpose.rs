@@ -51,7 +51,7 @@ mod tests {
     fn an_interactive_job_with_its_own_stall_rule_is_watched() {
         let job = json!({"command": "./repl", "tidegate": {"on_stall": {"after": "1h"}}});
         let mut job = CommandJob::from_json(&job).unwrap();
-        job.set_purpose(RunPurpose::Interactive);
+        job.set_property("tidegate.purpose", "interactive");
         assert_eq!(resolve_purpose(&job), RunPurpose::Batch);
     }
 }
