@@ -5,7 +5,7 @@ use tidegate_scheduler::command::{
     ClientCommand, Command, Entry, Observation, OnDisconnect, PlanCommand, PoolSettings, QueueOrder,
     QuotaKey, RunSelector, Scheduling, Submit,
 };
-use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
+use tidegate_scheduler::ids::{ContentId, NodeId, PoolId, RunId, Slot};
 use tidegate_scheduler::resources::{Need, Resources, Tier, VmSize};
 use tidegate_scheduler::state::apply::Changes;
 use tidegate_scheduler::state::quota::Allowance;
@@ -81,6 +81,12 @@ pub(crate) fn key(workspace: Option<&str>, team: Option<&str>) -> QuotaKey {
 
 pub(crate) fn limit(limit: Option<u64>) -> ClientCommand {
     ClientCommand::SetQuota { key: key(None, None), allowance: limit.map(Allowance::limited) }
+}
+
+/// Returns the command that starts an element of `run` on `node`, without GPUs.
+pub(crate) fn start(run: u64, element: u32, node: NodeId) -> Command {
+    let slot = Slot { run: RunId(run), element };
+    Command::Plan(PlanCommand::Start { slot, node, devices: Default::default() })
 }
 
 pub(crate) fn apply(state: &mut State, commands: Vec<Command>) -> Changes {

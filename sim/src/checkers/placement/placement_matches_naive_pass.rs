@@ -45,27 +45,7 @@ fn collect_starts(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDe
                 let Some(run) = state.run(*id) else { continue };
                 decided.entry(run.pool).or_default().push_back((*id, 0, places.clone()));
             }
-            PlanCommand::Move { .. }
-            | PlanCommand::RequestNode { .. }
-            | PlanCommand::RequestNodes { .. }
-            | PlanCommand::Preempt { .. }
-            | PlanCommand::Claim { .. }
-            | PlanCommand::ReleaseClaim { .. }
-            | PlanCommand::ReclaimNode { .. }
-            | PlanCommand::GiveWay { .. }
-            | PlanCommand::Stay { .. }
-            | PlanCommand::Postpone { .. }
-            | PlanCommand::ReleaseNode { .. }
-            | PlanCommand::ForgetController { .. }
-            | PlanCommand::Promote { .. }
-            | PlanCommand::RaiseVersion { .. }
-            | PlanCommand::StopStalled { .. }
-            | PlanCommand::Vacate { .. }
-            | PlanCommand::Displace { .. }
-            | PlanCommand::AssignBooking { .. }
-            | PlanCommand::Begin { .. }
-            | PlanCommand::Resize { .. }
-            | PlanCommand::Forget { .. } => {}
+            _ => {}
         }
     }
     decided

@@ -33,24 +33,7 @@ fn find_pool(command: &PlanCommand, state: &State) -> Option<PoolId> {
         PlanCommand::StartGang { run, .. } => state.run(*run).map(|run| run.pool),
         PlanCommand::RequestNode { pool } | PlanCommand::RequestNodes { pool, .. } => Some(*pool),
         PlanCommand::ReleaseNode { node, .. } => state.node(*node).map(|node| node.pool),
-        PlanCommand::Preempt { .. }
-        | PlanCommand::Claim { .. }
-        | PlanCommand::ReleaseClaim { .. }
-        | PlanCommand::ReclaimNode { .. }
-        | PlanCommand::GiveWay { .. }
-        | PlanCommand::Stay { .. }
-        | PlanCommand::Postpone { .. }
-        | PlanCommand::Move { .. }
-        | PlanCommand::Vacate { .. }
-        | PlanCommand::Forget { .. }
-        | PlanCommand::Promote { .. }
-        | PlanCommand::ForgetController { .. }
-        | PlanCommand::RaiseVersion { .. }
-        | PlanCommand::Displace { .. }
-        | PlanCommand::AssignBooking { .. }
-        | PlanCommand::Begin { .. }
-        | PlanCommand::Resize { .. }
-        | PlanCommand::StopStalled { .. } => None,
+        _ => None,
     }
 }
 
@@ -78,6 +61,7 @@ enum DecisionDeadline {
     Elsewhere,
 }
 
+/// Classifies `command`. The match has no wildcard, so that the author of a new command must decide how it is checked.
 fn due(command: &PlanCommand) -> DecisionDeadline {
     match command {
         PlanCommand::Start { .. }

@@ -192,9 +192,9 @@ impl Checker for PreemptionIsJustified {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{add_node, apply, part, request, settings, submit};
+    use crate::example::{add_node, apply, part, request, settings, start, submit};
     use tidegate_scheduler::command::{ClientCommand, PoolSettings, Submit};
-    use tidegate_scheduler::ids::{PoolId, Slot};
+    use tidegate_scheduler::ids::PoolId;
     use tidegate_scheduler::policy::PoolPolicy;
 
     #[test]
@@ -208,12 +208,7 @@ mod tests {
         apply(&mut state, vec![request(ClientCommand::ApplyPool(Box::new(pool)))]);
         let on = add_node(&mut state, PoolId(1));
         apply(&mut state, vec![run("a", 0, 2), run("b", 0, 1), run("c", 90, 1)]);
-        let start = |run| PlanCommand::Start {
-            slot: Slot { run: RunId(run), element: 0 },
-            node: on,
-            devices: Default::default(),
-        };
-        apply(&mut state, (1..=3).map(|run| Command::Plan(start(run))).collect());
+        apply(&mut state, (1..=3).map(|run| start(run, 0, on)).collect());
         apply(&mut state, vec![run("d", 90, 2)]);
         let fences: Vec<Fence> = state.attempts().map(|(fence, _)| fence).collect();
         let [low, small, high] = fences[..] else { panic!("{fences:?}") };

@@ -68,24 +68,7 @@ fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, Po
                     decided.entry(entry.pool).or_default().releases.push((*node, *reason));
                 }
             }
-            PlanCommand::Preempt { .. }
-            | PlanCommand::Claim { .. }
-            | PlanCommand::ReleaseClaim { .. }
-            | PlanCommand::Displace { .. }
-            | PlanCommand::AssignBooking { .. }
-            | PlanCommand::Begin { .. }
-            | PlanCommand::Resize { .. }
-            | PlanCommand::ReclaimNode { .. }
-            | PlanCommand::GiveWay { .. }
-            | PlanCommand::Stay { .. }
-            | PlanCommand::Postpone { .. }
-            | PlanCommand::Move { .. }
-            | PlanCommand::ForgetController { .. }
-            | PlanCommand::Promote { .. }
-            | PlanCommand::RaiseVersion { .. }
-            | PlanCommand::StopStalled { .. }
-            | PlanCommand::Vacate { .. }
-            | PlanCommand::Forget { .. } => {}
+            _ => {}
         }
     }
     decided
@@ -268,9 +251,8 @@ impl Checker for PoolsKeepTheirBounds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{add_node, apply, request, run, settings};
+    use crate::example::{add_node, apply, request, run, settings, start};
     use tidegate_scheduler::command::{ClientCommand, Observation, PoolSettings};
-    use tidegate_scheduler::ids::{RunId, Slot};
 
     fn grow(times: usize) -> Vec<Command> {
         vec![Command::Plan(PlanCommand::RequestNode { pool: PoolId(1) }); times]
@@ -287,11 +269,7 @@ mod tests {
         let pool = request(ClientCommand::ApplyPool(Box::new(settings)));
         apply(&mut state, vec![pool, request(run("a", 1))]);
         let first = add_node(&mut state, PoolId(1));
-        let slot = Slot { run: RunId(1), element: 0 };
-        apply(
-            &mut state,
-            vec![Command::Plan(PlanCommand::Start { slot, node: first, devices: Default::default() })],
-        );
+        apply(&mut state, vec![start(1, 0, first)]);
         add_node(&mut state, PoolId(1));
         state
     }

@@ -106,9 +106,8 @@ impl Checker for LimitsAreKept {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{add_node, apply, part, pool, request, submit};
-    use tidegate_scheduler::command::{ClientCommand, Command, PlanCommand, RunLimits, Scheduling, Submit};
-    use tidegate_scheduler::ids::Slot;
+    use crate::example::{add_node, apply, part, pool, request, start, submit};
+    use tidegate_scheduler::command::{ClientCommand, RunLimits, Scheduling, Submit};
 
     #[test]
     fn an_element_beyond_a_limit_is_detected() {
@@ -121,11 +120,7 @@ mod tests {
         let started = [RunId(1)].into();
         let judged = |state: &State| judge(&started, state, &mut Coverage::default());
         for element in 0..3 {
-            let slot = Slot { run: RunId(1), element };
-            apply(
-                &mut state,
-                vec![Command::Plan(PlanCommand::Start { slot, node: on, devices: Default::default() })],
-            );
+            apply(&mut state, vec![start(1, element, on)]);
         }
         assert_eq!(state.attempts().count(), 2, "a third element is refused");
         assert_eq!(judged(&state), Vec::<String>::new());

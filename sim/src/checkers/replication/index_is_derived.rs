@@ -142,9 +142,8 @@ fn walk(index: &Index, state: &State) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{add_node, apply, pool, request, run, select};
+    use crate::example::{add_node, apply, pool, request, run, select, start};
     use tidegate_scheduler::command::{ClientCommand, Command, Observation, PlanCommand};
-    use tidegate_scheduler::ids::Slot;
 
     #[test]
     fn an_outdated_index_is_detected() {
@@ -152,10 +151,9 @@ mod tests {
         apply(&mut state, vec![request(pool("main", 4)), request(run("a", 2)), request(run("b", 1))]);
         let id = state.pools().next().expect("the pool").0;
         let on = add_node(&mut state, id);
-        let slot = Slot { run: RunId(1), element: 0 };
         let reason = "broken".to_owned();
         let steps = [
-            Command::Plan(PlanCommand::Start { slot, node: on, devices: Default::default() }),
+            start(1, 0, on),
             request(ClientCommand::Cancel(select("b", None))),
             Command::Plan(PlanCommand::RequestNode { pool: id }),
             Command::Observed(Observation::NodeFailed { node: on, reason }),

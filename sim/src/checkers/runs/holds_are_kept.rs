@@ -137,20 +137,17 @@ impl Checker for HoldsAreKept {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{add_node, apply, pool, request, run};
+    use crate::example::{add_node, apply, pool, request, run, start};
     use tidegate_scheduler::Limits;
-    use tidegate_scheduler::command::{Entry, PlanCommand};
-    use tidegate_scheduler::ids::Slot;
+    use tidegate_scheduler::command::Entry;
 
     /// The problems of an entry in which a run starts, after this request.
     fn problems_after(requested: ClientCommand) -> Vec<String> {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 2)), request(run("a", 1))]);
         let on = add_node(&mut state, PoolId(1));
-        let slot = Slot { run: RunId(1), element: 0 };
-        let start = Command::Plan(PlanCommand::Start { slot, node: on, devices: Default::default() });
         let before = state.fork();
-        let commands = vec![start.clone()];
+        let commands = vec![start(1, 0, on)];
         let changes = state.apply(
             state.applied() + 1,
             &Entry { now: state.now(), wall: state.wall(), commands: commands.clone() },

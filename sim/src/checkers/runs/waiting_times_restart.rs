@@ -68,9 +68,9 @@ impl Checker for WaitingTimesRestart {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::example::{add_node, apply, entry, pool, request, run};
-    use tidegate_scheduler::command::{Command, Entry, PlanCommand};
-    use tidegate_scheduler::ids::{PoolId, Slot};
+    use crate::example::{add_node, apply, entry, pool, request, run, start};
+    use tidegate_scheduler::command::Entry;
+    use tidegate_scheduler::ids::PoolId;
 
     #[test]
     fn a_waiting_time_that_is_not_reset_is_detected() {
@@ -83,9 +83,7 @@ mod tests {
             (state.fork(), changes.events)
         };
         let (before, _) = a_second_later(Vec::new());
-        let slot = Slot { run: RunId(1), element: 0 };
-        let start = PlanCommand::Start { slot, node, devices: Default::default() };
-        let (after, events) = a_second_later(vec![Command::Plan(start)]);
+        let (after, events) = a_second_later(vec![start(1, 0, node)]);
         assert_eq!(judge(&events, &before, &after), Vec::<String>::new());
         assert_eq!(
             judge(&events, &before, &before).len(),

@@ -1,9 +1,8 @@
 //! Clusters that do nothing, with and without a reason.
 
 use super::*;
-use crate::example::{add_node, apply, limit, part, pool, request, run, settings, submit};
+use crate::example::{add_node, apply, limit, part, pool, request, run, settings, start, submit};
 use tidegate_scheduler::command::{ClientCommand, Command, Observation, PlanCommand, PoolSettings};
-use tidegate_scheduler::ids::Slot;
 
 struct IdleCluster {
     state: State,
@@ -28,12 +27,8 @@ impl IdleCluster {
     }
 
     fn start(&mut self, run: u64, element: u32, on: NodeId) {
-        let slot = Slot { run: RunId(run), element };
         let before = self.state.attempts().count();
-        apply(
-            &mut self.state,
-            vec![Command::Plan(PlanCommand::Start { slot, node: on, devices: Default::default() })],
-        );
+        apply(&mut self.state, vec![start(run, element, on)]);
         assert_eq!(self.state.attempts().count(), before + 1);
     }
 
