@@ -1,20 +1,17 @@
 //! `tidegate up --controllers 3`: killed controllers, lost and damaged data folders.
 
-use crate::harness::{DEADLINE, StoryHome, UpProcess};
+use crate::harness::{StoryHome, UpProcess};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
+use tidegate_tests::wait::{self, DEADLINE};
 
 /// Waits up to `DEADLINE` for a condition.
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let since = Instant::now();
-    while !holds() {
-        assert!(since.elapsed() < DEADLINE, "not within {DEADLINE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until(what, || Ok(holds().then_some(()))).unwrap();
 }
 
 /// The id of a controller's process, from the lock file in its data folder.

@@ -5,17 +5,14 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
-use tempfile::TempDir;
+use tidegate_tests::{TestHome, wait};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_tidegate");
 /// The path of an installed program in the home folder.
 const PROGRAM: &str = "bin/tidegate";
-/// Time limit for each step of a test, generous for slow machines.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A temporary home folder for one test.
-pub(crate) struct StoryHome(TempDir);
+pub(crate) struct StoryHome(TestHome);
 
 /// The exit code and output of a command.
 #[derive(Debug)]
@@ -51,7 +48,7 @@ impl From<Output> for CliOutput {
 
 impl StoryHome {
     pub(crate) fn new() -> StoryHome {
-        StoryHome(tempfile::tempdir().unwrap())
+        StoryHome(TestHome::new().unwrap())
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -59,10 +56,7 @@ impl StoryHome {
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.path().join(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, text).unwrap();
-        path
+        self.0.write(name, text).unwrap()
     }
 
     /// Writes a job file with this command and additional lines.
@@ -88,18 +82,9 @@ impl StoryHome {
 
     pub(crate) fn command(&self, line: &str) -> Command {
         let installed = self.path().join(PROGRAM);
-        let mut command = Command::new(if installed.exists() { &installed } else { Path::new(BINARY) });
-        command.args(line.split_whitespace()).current_dir(self.path());
-        for (variable, folder) in
-            [("XDG_CONFIG_HOME", "config"), ("XDG_DATA_HOME", "share"), ("HOME", "home")]
-        {
-            command.env(variable, self.path().join(folder));
-        }
-        for variable in
-            ["TIDEGATE_SERVER", "TIDEGATE_TOKEN", "TIDEGATE_WORKSPACE", "TIDEGATE_DATA", "RUST_LOG"]
-        {
-            command.env_remove(variable);
-        }
+        let program = if installed.exists() { installed.as_path() } else { Path::new(BINARY) };
+        let mut command = self.0.command(program);
+        command.args(line.split_whitespace()).env("HOME", self.path().join("home")).env_remove("RUST_LOG");
         command
     }
 
@@ -109,19 +94,10 @@ impl StoryHome {
 
     /// Repeats a command until its JSON output is as wanted.
     pub(crate) fn until(&self, line: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let since = Instant::now();
-        loop {
-            let done = self.run(line);
-            let value = if done.code == 0 { done.json() } else { Value::Null };
-            if wanted(&value) {
-                return value;
-            }
-            assert!(
-                since.elapsed() < DEADLINE,
-                "`{line}` did not print what was wanted within {DEADLINE:?}: {done:?}"
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let parse = |done: &CliOutput| if done.code == 0 { done.json() } else { Value::Null };
+        let what = format!("`{line}` to print the wanted value");
+        let done = wait::until_value(&what, || Ok(self.run(line)), |done| wanted(&parse(done)));
+        parse(&done.unwrap())
     }
 
     /// Starts a server and waits until it is up.
@@ -149,17 +125,12 @@ impl StoryHome {
 
 /// Waits for a process and returns its exit code. If it does not end in time, it is killed and the test fails.
 pub(crate) fn wait_for_exit(mut child: Child, what: impl Fn() -> String) -> i32 {
-    let since = Instant::now();
-    loop {
-        if let Some(status) = child.try_wait().unwrap() {
-            return status.code().unwrap_or(-1);
-        }
-        if since.elapsed() > DEADLINE {
-            child.kill().unwrap();
-            panic!("{}", what());
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let exited = wait::until("the process to exit", || Ok(child.try_wait()?));
+    let Ok(status) = exited else {
+        child.kill().unwrap();
+        panic!("{}", what());
+    };
+    status.code().unwrap_or(-1)
 }
 
 /// A running server, which is stopped when dropped.

@@ -1,6 +1,6 @@
 //! A cluster set up by hand with `tidegate controller init`, `run`, `add`, `remove`, `list` and `lead`.
 
-use crate::harness::{DEADLINE, StoryHome, wait_for_exit};
+use crate::harness::{StoryHome, wait_for_exit};
 use crate::renewed_authority::MachineAgents;
 use serde_json::Value;
 use std::fs::{self, File};
@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use tidegate_tests::wait::{self, DEADLINE};
 use tidegate_transport::tls::ClusterCa;
 
 /// A controller in the foreground, which is stopped when dropped.
@@ -321,11 +321,8 @@ fn controller_responds_503_while_loading_its_log() {
     let name = "c1".to_owned();
     let server = format!("http://{http}");
     let mut member = MemberProcess { home: &home, name, child: Some(child), server };
-    let since = Instant::now();
-    while http_get(http, "/healthz").is_empty() {
-        assert!(since.elapsed() < DEADLINE, "no answer: {}", member.log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let answered = wait::until("an answer", || Ok((!http_get(http, "/healthz").is_empty()).then_some(())));
+    assert!(answered.is_ok(), "no answer: {}", member.log());
     for path in ["/readyz", "/api/v1/status"] {
         let response = http_get(http, path);
         assert!(response.starts_with("HTTP/1.1 503") && response.contains("problem:starting"), "{response}");

@@ -1,7 +1,7 @@
 //! A reconciler panics. The server has no switch for that, so it runs in this process, with a logger that panics inside a chosen
 //! span.
 
-use crate::harness::{BINARY, DEADLINE, StoryHome};
+use crate::harness::{BINARY, StoryHome};
 use serde_json::Value;
 use std::fmt::Debug;
 use std::fs::File;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 use tidegate_server::{RunningServer, StandaloneOptions};
+use tidegate_tests::wait::DEADLINE;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id};
 use tracing::{Event, Subscriber};

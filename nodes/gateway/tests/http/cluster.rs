@@ -3,12 +3,11 @@
 use crate::harness::{TestGateway, config, job};
 use serde_json::json;
 use std::net::{SocketAddr, UdpSocket};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 use tidegate_controller::{ControllerConfig, JoinBundle, create_cluster};
 use tidegate_scheduler::ids::ControllerId;
-
-pub(crate) const LONGEST: Duration = Duration::from_secs(60);
+use tidegate_tests::wait::{DEADLINE, until_every};
 
 pub(crate) struct GatewayCluster {
     servers: Vec<Option<TestGateway>>,
@@ -92,14 +91,7 @@ fn free_ports() -> Vec<SocketAddr> {
 }
 
 pub(crate) fn wait_for<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
-    let until = Instant::now() + LONGEST;
-    loop {
-        if let Some(seen) = look() {
-            return seen;
-        }
-        assert!(Instant::now() < until, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until_every(Duration::from_millis(20), DEADLINE, what, || Ok(look())).unwrap()
 }
 
 /// Submits a run and checks that it is queued.

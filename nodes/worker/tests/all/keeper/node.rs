@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use tidegate_keeper::protocol::{
     AttemptStatus, CgroupLimits, Exit, FRAME_MAX_BYTES, FromKeeper, KeeperPhase, StartRequest, ToKeeper,
 };
+use tidegate_tests::wait::until_every;
 use tidegate_worker::keeper_client::{KeeperHandle, KeeperLaunch};
 use tokio::time::timeout;
 
@@ -288,11 +289,7 @@ pub(crate) fn kill(pid: u32, signal: i32) {
 
 /// Waits until `holds` is true.
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?} waiting until: {what}");
-        thread::sleep(Duration::from_millis(5));
-    }
+    until_every(Duration::from_millis(5), TIMEOUT, what, || Ok(holds().then_some(()))).unwrap();
 }
 
 /// Waits until a file contains a number, and returns it.
