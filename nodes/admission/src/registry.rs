@@ -43,7 +43,7 @@ pub(crate) enum RegistryError {
     Request(#[from] ureq::Error),
     #[error("its answer is no manifest")]
     NoManifest,
-    #[error("it redirects too often, or to an address that may not be asked")]
+    #[error("the registry redirects too many times, or to a disallowed address")]
     Redirect,
     #[error("it answers with status {0}")]
     Status(u16),

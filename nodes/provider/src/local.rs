@@ -264,7 +264,7 @@ impl LocalProvider {
         }
         let settings = match settings {
             Ok(settings) => settings,
-            Err(error) => return LocalNode::refused(folder, error.to_string()),
+            Err(error) => return LocalNode::failed(folder, error.to_string()),
         };
         if let Some(stock) = settings.stock
             && self.nodes.values().filter(|node| node.exists()).count() >= stock as usize

@@ -64,7 +64,7 @@ pub struct Poor {
     /// The trial's own value after `reports` reports, or `None` if it had no finite value.
     pub value: Option<f64>,
     /// The worst value that would have passed.
-    pub bar: f64,
+    pub threshold: f64,
     /// The number of trials that were compared.
     pub among: usize,
 }
@@ -85,7 +85,7 @@ pub(super) fn find_poor_trials(
         longest = curve.0.len().max(longest);
     }
     let best = curves.iter().map(Curve::best).min_by(|one, other| goal.order(*one, *other)).flatten();
-    let mut bars = BTreeMap::new();
+    let mut thresholds = BTreeMap::new();
     let judge = |position: &u32| {
         let curve = curves.get(*position as usize)?;
         let reports = curve.0.len().min(second_longest);
@@ -95,11 +95,14 @@ pub(super) fn find_poor_trials(
         {
             return None;
         }
-        let (bar, among) =
-            (*bars.entry(reports).or_insert_with(|| compute_threshold(policy.rule, goal, curves, reports)))?;
+        let (threshold, among) = (*thresholds
+            .entry(reports)
+            .or_insert_with(|| compute_threshold(policy.rule, goal, curves, reports)))?;
         let own = curve.0[reports - 1];
         let value = if matches!(policy.rule, StoppingRule::Truncation(_)) { own.last } else { own.best };
-        goal.order(value, Some(bar)).is_gt().then_some((*position, Poor { reports, value, bar, among }))
+        goal.order(value, Some(threshold))
+            .is_gt()
+            .then_some((*position, Poor { reports, value, threshold, among }))
     };
     running.iter().filter_map(judge).collect()
 }
@@ -123,7 +126,7 @@ fn compute_threshold(
         values
     };
     let best = || sorted(|standing| standing.best).first().copied();
-    let bar = match rule {
+    let threshold = match rule {
         StoppingRule::SlackAmount(amount) => best()? + goal.loss(amount),
         // The threshold must be worse than the best value, even if that value is negative.
         StoppingRule::SlackFactor(factor) => match best()? {
@@ -144,5 +147,5 @@ fn compute_threshold(
             *values.get(all.len() - stopped - 1).or(values.last())?
         }
     };
-    Some((bar, all.len()))
+    Some((threshold, all.len()))
 }

@@ -65,7 +65,7 @@ impl LocalNode {
     }
 
     /// Creates a node that has failed because its order is invalid.
-    pub(super) fn refused(folder: LocalNodeFolder, reason: String) -> LocalNode {
+    pub(super) fn failed(folder: LocalNodeFolder, reason: String) -> LocalNode {
         LocalNode::new(folder, LocalNodePhase::Failed { reason })
     }
 

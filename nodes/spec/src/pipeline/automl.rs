@@ -147,6 +147,35 @@ impl PlanCompiler<'_> {
     }
 }
 
+/// The `limits` of an AutoML job, which may be absent.
+struct SearchLimits<'a>(Option<Fields<'a>>);
+
+impl<'a> SearchLimits<'a> {
+    fn get(&self, key: &str) -> Option<Field<'a>> {
+        present(self.0.as_ref()?, key)
+    }
+
+    fn count(&self, key: &str) -> Result<Option<u32>, SpecError> {
+        self.get(key).map(|field| field.count(1)).transpose()
+    }
+}
+
+/// The number of trials of a search.
+struct SearchTrials {
+    /// The number of trials for each learner.
+    seeds: u32,
+    total: u32,
+    concurrent: u32,
+}
+
+/// The time limits of a search.
+struct SearchTimeouts {
+    total_seconds: u64,
+    trial_seconds: u64,
+    /// The part of `trial_seconds` for which a trial searches.
+    search_seconds: f64,
+}
+
 /// Chooses the trials and the time for which each searches, and adds them to `sweep` and `settings`.
 fn add_search(
     automl_keys: &Fields<'_>,
@@ -155,52 +184,83 @@ fn add_search(
     settings: &mut Value,
     warnings: &mut Vec<SpecError>,
 ) -> Result<(), SpecError> {
-    let limits = automl_keys.read("limits", |limits| limits.read_map(&LIMITS))?;
-    let limit = |key: &str| limits.as_ref().and_then(|limits| present(limits, key));
-    let count = |key: &str| limit(key).map(|field| field.count(1)).transpose();
-    let stops_early = limit("enable_early_termination").map_or(Ok(true), |field| field.boolean())?;
-    let max = count("max_trials")?;
-    let learners = learners::choose_learners(automl_keys, task, max, warnings)?;
-    // With early termination, one trial per learner is enough. Without it, the remaining trials repeat the search with
-    // other seeds.
-    let seeds = max.filter(|_| !stops_early).map_or(1, |max| max.min(1000) / learners.len() as u32);
-    let trials = learners.len() as u32 * seeds;
+    let limits = SearchLimits(automl_keys.read("limits", |limits| limits.read_map(&LIMITS))?);
+    let stops_early = limits.get("enable_early_termination").map_or(Ok(true), |field| field.boolean())?;
+    let max_trials = limits.count("max_trials")?;
+    let learners = learners::choose_learners(automl_keys, task, max_trials, warnings)?;
+    let trials = count_trials(&limits, learners.len() as u32, max_trials, stops_early)?;
     sweep["search_space"] = json!({"learner": {"type": "choice", "values": learners}});
-    if seeds > 1 {
-        sweep["search_space"]["seed"] = json!({"type": "randint", "upper": seeds});
+    if trials.seeds > 1 {
+        sweep["search_space"]["seed"] = json!({"type": "randint", "upper": trials.seeds});
     }
-    let concurrency =
-        [count("max_concurrent_trials")?, count("max_nodes")?].into_iter().flatten().min().unwrap_or(1);
-    let seconds = |key, default| Ok::<_, SpecError>(u64::from(count(key)?.unwrap_or(default)) * 60);
-    let budget = limit("budget").map(|field| field.duration(1)).transpose()?;
-    let budget_per_trial = budget.map(|all| all as f64 / f64::from(trials));
-    // Use Azure's default timeouts, unless the budget needs longer ones.
-    let budget = |minutes: u32, by: u32| {
-        minutes.max(budget_per_trial.map_or(0, |each| (each * f64::from(by) / 30.0).ceil() as u32))
-    };
-    let total_seconds = seconds("timeout_minutes", budget(360, trials))?;
-    // `--time` sets this key.
-    let each = limit("trial_timeout")
-        .map_or_else(|| seconds("trial_timeout_minutes", budget(30, 1)), |field| field.duration(1))?;
-    let share = (total_seconds / u64::from(trials.div_ceil(concurrency))).min(each) as f64 * SEARCHING;
-    let searching = budget_per_trial.map_or(share, |budget| budget.min(share));
-    settings["seconds"] = json!(searching);
+    let timeouts = compute_timeouts(&limits, &trials)?;
+    settings["seconds"] = json!(timeouts.search_seconds);
     // Set an expected time, or forecasts and backfill would assume the time limit, which is far longer than a small
     // budget.
-    insert(sweep, "tidegate", "expected_time", json!(((searching / SEARCHING) as u64).max(60).min(each)));
+    let expected_seconds = ((timeouts.search_seconds / SEARCHING) as u64).max(60).min(timeouts.trial_seconds);
+    insert(sweep, "tidegate", "expected_time", json!(expected_seconds));
     settings["early_termination"] = json!(stops_early);
+    write_limits(&limits, &trials, &timeouts, sweep, settings)
+}
+
+fn count_trials(
+    limits: &SearchLimits<'_>,
+    learners: u32,
+    max_trials: Option<u32>,
+    stops_early: bool,
+) -> Result<SearchTrials, SpecError> {
+    // With early termination, one trial per learner is enough. Without it, the remaining trials repeat the search with
+    // other seeds.
+    let seeds = max_trials.filter(|_| !stops_early).map_or(1, |max| max.min(1000) / learners);
+    let bounds = [limits.count("max_concurrent_trials")?, limits.count("max_nodes")?];
+    let concurrent = bounds.into_iter().flatten().min().unwrap_or(1);
+    Ok(SearchTrials { seeds, total: learners * seeds, concurrent })
+}
+
+fn compute_timeouts(limits: &SearchLimits<'_>, trials: &SearchTrials) -> Result<SearchTimeouts, SpecError> {
+    let budget = limits.get("budget").map(|field| field.duration(1)).transpose()?;
+    let trial_budget = budget.map(|seconds| seconds as f64 / f64::from(trials.total));
+    // Use Azure's default timeout, unless it is less than twice the budget of the trials that it covers.
+    let read_timeout = |key: &str, default_minutes: u32, covered_trials: u32| -> Result<u64, SpecError> {
+        let budget_minutes =
+            trial_budget.map_or(0, |seconds| (seconds * f64::from(covered_trials) / 30.0).ceil() as u32);
+        Ok(u64::from(limits.count(key)?.unwrap_or(default_minutes.max(budget_minutes))) * 60)
+    };
+    let total_seconds = read_timeout("timeout_minutes", 360, trials.total)?;
+    // `--time` sets this key.
+    let trial_seconds = match limits.get("trial_timeout") {
+        Some(field) => field.duration(1)?,
+        None => read_timeout("trial_timeout_minutes", 30, 1)?,
+    };
+    let rounds = u64::from(trials.total.div_ceil(trials.concurrent));
+    let available_seconds = (total_seconds / rounds).min(trial_seconds) as f64 * SEARCHING;
+    let search_seconds = trial_budget.map_or(available_seconds, |seconds| seconds.min(available_seconds));
+    Ok(SearchTimeouts { total_seconds, trial_seconds, search_seconds })
+}
+
+/// Writes the limits of the sweep and the resources of its trials.
+fn write_limits(
+    limits: &SearchLimits<'_>,
+    trials: &SearchTrials,
+    timeouts: &SearchTimeouts,
+    sweep: &mut Value,
+    settings: &mut Value,
+) -> Result<(), SpecError> {
     sweep["limits"] = json!({
-        "max_total_trials": trials, "max_concurrent_trials": concurrency.min(trials), "timeout": total_seconds, "trial_timeout": each,
+        "max_total_trials": trials.total,
+        "max_concurrent_trials": trials.concurrent.min(trials.total),
+        "timeout": timeouts.total_seconds,
+        "trial_timeout": timeouts.trial_seconds,
     });
-    if let Some(score) = limit("exit_score").as_ref().map(parse_number).transpose()? {
+    if let Some(score) = limits.get("exit_score").as_ref().map(parse_number).transpose()? {
         settings["exit_score"] = json!(score);
         sweep["limits"]["target"] = json!(score);
     }
-    if let Some(cost) = limit("max_cost") {
+    if let Some(cost) = limits.get("max_cost") {
         sweep["limits"]["max_cost"] = cost.node.to_json();
     }
     // A value of -1 means all cores.
-    let cores = limit("max_cores_per_trial").map(|field| field.integer(-1, 4096)).transpose()?;
+    let cores = limits.get("max_cores_per_trial").map(|field| field.integer(-1, 4096)).transpose()?;
     if let Some(cores) = cores.filter(|cores| *cores > 0) {
         insert(sweep, "resources", "cpus", json!(cores));
     }
@@ -212,7 +272,7 @@ fn add_search(
     // concurrency.
     if let Some(Value::Object(resources)) = sweep.get_mut("resources")
         && let Some(nodes) = resources.shift_remove("instance_count")
-        && limit("max_concurrent_trials").is_none()
+        && limits.get("max_concurrent_trials").is_none()
     {
         sweep["limits"]["max_concurrent_trials"] = nodes;
     }

@@ -192,7 +192,7 @@ pub(super) fn main_limit<'a>(limits: impl Iterator<Item = &'a [u64; Limit::ALL.l
 pub(super) fn describe_limit(limit: Limit) -> &'static str {
     match limit {
         Limit::Quota => "quota",
-        Limit::Capacity => "busy nodes, since the pool may have no more",
+        Limit::Capacity => "busy nodes in a pool that is at its maximum size",
         Limit::Stock => "the provider, which has no VM",
         Limit::Boot => "VMs that boot",
         Limit::Gang => "as many free nodes at once as a distributed job needs",

@@ -11,7 +11,7 @@ pub(crate) fn number(value: Option<f64>) -> String {
     value.map_or_else(|| "NaN".to_owned(), short_number)
 }
 
-pub(super) fn poor(sweep: &SweepSettings, Poor { reports, value, bar, among }: &Poor) -> String {
+pub(super) fn poor(sweep: &SweepSettings, Poor { reports, value, threshold, among }: &Poor) -> String {
     let (which, rule) = match sweep.rules.policy.map(|policy| policy.rule) {
         Some(StoppingRule::Truncation(percent)) => {
             ("last", format!("not to be in the worst {percent}% of {among} trials"))
@@ -24,7 +24,7 @@ pub(super) fn poor(sweep: &SweepSettings, Poor { reports, value, bar, among }: &
     format!(
         "stopped early: at report {reports} its {which} {metric} was {}; it needed at {bound} {}, {rule}",
         number(*value),
-        short_number(*bar)
+        short_number(*threshold)
     )
 }
 
