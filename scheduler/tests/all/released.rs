@@ -10,5 +10,7 @@ fn any<T>() -> T {
     unreachable!("the literals are never evaluated")
 }
 
+mod enums_846a018;
 mod enums_e9a3432;
+mod structs_846a018;
 mod structs_e9a3432;

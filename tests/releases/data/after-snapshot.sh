@@ -16,3 +16,6 @@ jobs:
       data: ${{parent.jobs.first.outputs.data}}
 END
 tidegate submit pipeline.yml --name steps --wait
+tidegate quota set queued 500 --for-each-user
+tidegate booking apply --name repair --pool lab --whole-pool --maintenance --at '2099-01-09 09:00' --for 4h --time-zone UTC
+tidegate submit --name deferred --pool small --begin '2099-01-01T22:00Z' -- true

@@ -21,3 +21,22 @@ echo '{name: yearly, trigger: {type: cron, expression: "0 0 1 1 *"}, create_job:
 echo 'command: echo scheduled' > job.yml
 tidegate schedule apply schedule.yml
 tidegate schedule pause yearly
+
+cat > lab.yml <<'END'
+type: amlcompute
+name: lab
+tidegate:
+  provider: static
+  order: people
+  yield_after: 2h
+  defaults: {time: 4h, cpus_per_gpu: 6}
+  limits: {time: 3d}
+  classes:
+    debug: {defaults: {priority: high}, limits: {time: 30m}}
+END
+tidegate pool apply lab.yml
+tidegate team set speech --add ann --closed
+tidegate quota set gpus --for-team speech --pool lab --nominal 8 --budget 10000/month
+tidegate quota set gpus 20 --for-each-user
+tidegate booking apply --name course --pool lab --whole-pool --for-team speech --at '2099-01-06 14:00' --for 3h --time-zone UTC
+TIDEGATE_TOKEN=$(cat ../ann.token) tidegate submit --name elastic --pool lab --nodes 2-4 --gpus 1 --class debug --hold -- true

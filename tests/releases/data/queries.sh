@@ -19,6 +19,11 @@ tidegate secret list -o json
 tidegate audit --user ann -o json
 TIDEGATE_TOKEN=$(cat ../ann.token) tidegate user whoami -o json
 tidegate quota list -o json
+tidegate pool show lab -o json
+tidegate team list -o json
+tidegate booking list -o json
+tidegate run show elastic -o json
+tidegate run show deferred -o json
 
 # The stored runs, code, checkpoint and secret can still be used.
 tidegate run release held >&2; tidegate run wait held >&2; tidegate run logs held
