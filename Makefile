@@ -2,6 +2,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
+.PHONY: check test-quick build-all client-tools lint-format
 .PHONY: docs client-wheel program test-core reference lint-workflows test-releases record-release released-source released-program advisories
 .PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench mutants upgrade-test fmt lint build portable \
 	install uninstall deb deny fuzz wheel test-wheel python-package lint-code lint-python lint-embedded test-python test-azure-sdk python-types clients portal test-portal
@@ -46,7 +47,7 @@ PROGRAM ?= $(TARGET)/release/tidegate
 unexport PYTHONDONTWRITEBYTECODE
 PIP_INSTALL := pip install --quiet --disable-pip-version-check --no-compile
 
-NEXTEST := 0.9.143
+NEXTEST := 0.9.132
 MDBOOK := 0.5.2
 DENY := 0.20.2
 CARGO_FUZZ := 0.13.2
@@ -72,30 +73,45 @@ demo: ## Take a model from data to endpoint through faults, and share simulated 
 	fi; \
 	demo/run.sh "$$program"
 
+check: $(TOOLS)/nextest ## Run the quick checks before a commit: format, clippy, tidy, and the unit, core and HTTP tests
+	.ci/needs test
+	.ci/phases lint-code test-quick
+
 test: $(TOOLS)/nextest ## Build and run the tests; prints how long each phase took, and what was skipped
 	.ci/needs test
-	.ci/phases test-build test-doc test-run test-releases
+	.ci/phases test-build test-run+test-seeds+test-doc+test-releases
 
-test-clients: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(BATCH_AI_CLIENTS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
-	.ci/needs test clients java
-	.ci/phases test-build test-clients-run test-python test-azure-sdk test-portal
+test-clients: client-tools ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
+	.ci/needs test clients java node browser
+	.ci/phases test-build test-clients-run+test-python+test-azure-sdk+test-portal
+
+client-tools: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(BATCH_AI_CLIENTS) $(INFERENCE_SERVER) $(AZURE_SDK) $(SERVERS) $(TYPESCRIPT)
 
 test-build:
 	cargo build --locked --workspace --bins --tests
 
+build-all:
+	cargo build --locked --workspace --bins --tests --examples
+
+# `--lib` would optimise the unit tests of these crates, so they have targets of their own.
+OPTIMISED := scheduler types sim planner
+test-quick:
+	cargo nextest run --locked --workspace $(OPTIMISED:%=--exclude tidegate-%) --lib $(OPTIMISED:%=--test %_unit) \
+		--test tidy --test scheduler --test explorer --test http --test-threads $(TEST_THREADS)
+
 # Only the core differs from the daily build, and cargo keeps both.
 test-core: $(TOOLS)/nextest ## Run the tests of scheduler/ without optimising it (ONLY="name..." selects some)
-	cargo nextest run --locked --workspace --test scheduler --test scheduler_unit \
+	cargo nextest run --locked --workspace --test scheduler --test scheduler_unit --test types_unit \
 		--config profile.dev.package.tidegate-scheduler.opt-level=0 $(ONLY)
 
 test-doc:
 	cargo test --locked --workspace --doc --quiet
 
-# Most tests spend their time waiting for processes, so run two per processor. The seeds get the time that is left.
-NEXTEST_RUN := cargo nextest run --locked --workspace --tests --test-threads $$((2 * $$(nproc)))
+# Most tests spend their time waiting for processes, so run two per processor.
+TEST_THREADS := $$((2 * $$(nproc)))
+NEXTEST_RUN := cargo nextest run --locked --workspace --tests --test-threads $(TEST_THREADS)
 test-run:
-	nice -n 19 $(SIMULATE) >$(TARGET)/seeds.log 2>&1 & trap 'kill $$! 2>/dev/null || true' EXIT; \
-	$(NEXTEST_RUN); status=0; wait $$! || status=$$?; cat $(TARGET)/seeds.log; exit $$status
+	$(NEXTEST_RUN)
 
 test-clients-run:
 	[ ! -e $(PYTHON_TOOLS) ] || $(TOOLS)/python/bin/ruff check --no-cache --config tests/clouds/ruff.toml tests/clouds tests/stories/clients/batch_ai examples/slurm examples/uml_provider.py nodes/cli/src/commands/capacity/provider
@@ -162,18 +178,20 @@ clients: python-package ## Generate clients for TypeScript, Java and C#, in targ
 	.ci/needs java
 	$(PYTHON_BIN)/python packaging/clients.py $(TARGET)/clients $(ONLY)
 
-SIMULATE = $(TARGET)/debug/tidegate sim fuzz --seeds $(SEEDS) --first $(FIRST_SEED)
+# The seeds get the processor time that the other tests leave.
 test-seeds:
-	$(SIMULATE)
+	nice -n 19 $(TARGET)/debug/tidegate sim fuzz --seeds $(SEEDS) --first $(FIRST_SEED)
 
 lint: lint-code ## Check format, lints and documentation; a warning is an error
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
 
-lint-code:
+lint-code: lint-format
+	cargo clippy --locked --workspace --bins --tests --examples -- -D warnings
+
+lint-format:
 	.ci/needs
 	cargo fmt --all --check
 	rustfmt --edition 2024 --check fuzz/fuzz_targets/*.rs
-	cargo clippy --locked --workspace --all-targets -- -D warnings
 
 # The workspace turns all its features on, and most programs use fewer.
 lint-embedded:
@@ -350,7 +368,7 @@ $(TOOLS)/nextest:
 	.ci/needs
 	mkdir -p $(TOOLS)/bin
 	@cargo nextest --version 2>/dev/null || { command -v micromamba >/dev/null && \
-		micromamba create --quiet --yes --prefix $@-conda --override-channels --channel conda-forge cargo-nextest=0.9.132 && \
+		micromamba create --quiet --yes --prefix $@-conda --override-channels --channel conda-forge cargo-nextest=$(NEXTEST) && \
 		ln -sf ../nextest-conda/bin/cargo-nextest $(TOOLS)/bin; } || \
 		cargo install --locked --root $(TOOLS) --no-default-features --features default-no-update \
 			--version $(NEXTEST) --profile dev --config profile.dev.debug=false cargo-nextest

@@ -43,5 +43,13 @@ jobs:
         with:
           init-shell: none
       - run: git config --global --add safe.directory '*' && rustup component add clippy rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ strategy.job-index }}
+          workspaces: |
+            .
+            fuzz
+          # Pull requests read the cache of main, and do not evict it.
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       # Tests that need the reference data are skipped, and named at the end.
       - run: make ${{ matrix.targets }}

@@ -1,8 +1,9 @@
-//! Finds the commit that the program is built from. Only this crate knows it, so a new commit recompiles no other.
+//! Finds the commit that the program is built from, and chooses how it is linked. Only this crate knows the commit, so a
+//! new commit recompiles no other.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::{env, fs};
 
 /// How many digits of a commit are shown.
 const DIGITS: usize = 7;
@@ -17,6 +18,21 @@ fn main() {
         version = format!("{version} ({commit})");
     }
     println!("cargo::rustc-env=BUILD_VERSION={version}");
+    link_debug_build_at_fixed_address();
+}
+
+/// A position-independent debug program spends most of a short command on relocations, and the tests start it tens of
+/// thousands of times. Optimised builds run as network servers, so they keep their random address.
+fn link_debug_build_at_fixed_address() {
+    let has =
+        |name: &str, value: &str| env::var(name).is_ok_and(|list| list.split(',').any(|item| item == value));
+    if has("PROFILE", "debug")
+        && has("CARGO_CFG_TARGET_OS", "linux")
+        && has("CARGO_CFG_TARGET_ENV", "gnu")
+        && !has("CARGO_CFG_TARGET_FEATURE", "crt-static")
+    {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
 }
 
 /// The commit that `cargo package` has noted.

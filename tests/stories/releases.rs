@@ -1,4 +1,4 @@
-//! Compatibility with earlier releases: their stored data can be read, and programs written for them still work.
+//! Opens the data of the releases with formats 5 to 7. `make test-releases` opens that of all later ones.
 
 mod digests;
 
@@ -6,7 +6,7 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tidegate_tests::{TestCluster, TestHome, find_shared_folder, tidegate_binary};
+use tidegate_tests::{TestCluster, TestHome};
 
 /// Starts a server on `format-N.tar.gz`: a data folder as the release with that format has written it.
 fn open_format(format: u32, home: &TestHome) -> Result<TestCluster> {
@@ -94,26 +94,4 @@ fn fetch_listed_state(cluster: &TestCluster, name: &str) -> Result<Value> {
     let runs = cluster.json(["run", "list"])?;
     let run = runs["items"].as_array().into_iter().flatten().find(|run| run["name"] == name);
     Ok(run.with_context(|| format!("{name} is not listed: {runs}"))?["state"].clone())
-}
-
-#[test]
-fn the_compatibility_checks_of_earlier_releases_pass() -> Result<()> {
-    let test = "the_compatibility_checks_of_earlier_releases_pass";
-    let Some(check) = find_shared_folder(test, "releases/check") else { return Ok(()) };
-    let root =
-        Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the tests' directory has no parent")?;
-    // The part `library` is left out because it compiles what scheduler/examples/embedded.rs contains, which `make
-    // lint` does too. The part `examples` is left out because `azure::examples` runs these job files, and because it
-    // expects output of a first attempt that may have ended before its log is followed.
-    for part in ["data", "commands", "http"] {
-        let output =
-            Command::new(&check).arg(tidegate_binary()?).args(["--only", part]).current_dir(root).output()?;
-        ensure!(
-            output.status.success(),
-            "{part}: {}{}",
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        );
-    }
-    Ok(())
 }
