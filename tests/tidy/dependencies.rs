@@ -55,6 +55,7 @@ fn packages() -> Vec<Package> {
 const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-types", "scheduler/types", &[]),
     ("tidegate-scheduler", "scheduler", &["types"]),
+    ("tidegate-explorer", "scheduler/explorer", &[]),
     ("tidegate-scheduler-tests", "scheduler/tests", &[]),
     ("tidegate-os", "nodes/os", &[]),
     ("tidegate-portal", "nodes/portal", &[]),

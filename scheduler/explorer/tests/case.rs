@@ -1,0 +1,320 @@
+//! A case: a small cluster, and the events that happen to it. `docs/design/explorer.md` describes its text form.
+
+mod words;
+
+use crate::spec::Seconds;
+use crate::spec::cluster::{TinyBackfill, TinyCluster, TinyJob, TinyNode, TinyOrder, TinyPool};
+use crate::spec::gpu_set::{GPUS_PER_NODE, GpuSet, MAX_NODES};
+use words::LineWords;
+pub(crate) use words::MalformedCase;
+
+pub(crate) const TEAM_NAMES: [&str; 3] = ["a", "b", "c"];
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ExploredCase {
+    /// The pools and nodes, before any event.
+    pub(crate) cluster: TinyCluster,
+    pub(crate) supplies: Vec<PoolSupply>,
+    pub(crate) events: Vec<CaseEvent>,
+    pub(crate) report_order: ReportOrder,
+    /// A rule with which the case is played again, and which must change nothing.
+    pub(crate) inert_rule: Option<InertRule>,
+}
+
+/// Where a pool's nodes come from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum PoolSupply {
+    #[default]
+    Machines,
+    /// Machines in a pool that states the size of its nodes.
+    SizedMachines,
+    FixedVms,
+    /// VMs that are rented on demand, and released when they are idle.
+    ScalingVms,
+}
+
+/// The order in which attempts report that have stopped at the same time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReportOrder {
+    #[default]
+    OldestFirst,
+    NewestFirst,
+    /// All reports are in one log entry, so that no planning pass lies between them.
+    Together,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum InertRule {
+    /// Each user may hold all GPUs of the first pool.
+    Limit,
+    /// A team without runs has booked a GPU for next month.
+    Booking,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CaseEvent {
+    pub(crate) action: CaseAction,
+    /// Whether the event follows the previous one at once, while attempts may still be stopping.
+    pub(crate) is_soon: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CaseAction {
+    Submit(CaseSubmission),
+    Save {
+        run: usize,
+    },
+    Cancel {
+        run: usize,
+    },
+    Wait(Seconds),
+    TeamQuota {
+        team: usize,
+        guarantee: Option<u32>,
+        limit: Option<u32>,
+        lends: Option<u32>,
+        a100s: Option<u32>,
+    },
+    UserQuota {
+        gpus: Option<u32>,
+        runs: Option<u32>,
+    },
+    Book {
+        holder: Option<usize>,
+        target: BookedTarget,
+        after: Seconds,
+        length: Seconds,
+    },
+    DrainGpu {
+        node: usize,
+        device: u32,
+    },
+    FailGpu {
+        node: usize,
+        device: u32,
+    },
+    Drain {
+        node: usize,
+    },
+    Vacate {
+        node: usize,
+    },
+    Evict {
+        node: usize,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum BookedTarget {
+    Node(usize),
+    /// A number of GPUs in the first pool.
+    Gpus(u32),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CaseSubmission {
+    pub(crate) job: TinyJob,
+    pub(crate) model: Option<&'static str>,
+    pub(crate) machine: Option<usize>,
+    pub(crate) begin_after: Seconds,
+    /// Whether the program uses its whole grace period.
+    pub(crate) is_slow: bool,
+    /// Whether the program exits with an error at a notice, and as soon as another member gets one.
+    pub(crate) is_fragile: bool,
+}
+
+impl ExploredCase {
+    pub(crate) fn parse(text: &str) -> Result<ExploredCase, MalformedCase> {
+        let mut case = ExploredCase::default();
+        for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+            case.parse_line(LineWords::split(line)).ok_or_else(|| MalformedCase(line.to_owned()))?;
+        }
+        let has_nodes = |pool| !case.cluster.gpus_of_pool(pool).is_empty();
+        if case.supplies.is_empty() || !(0..case.supplies.len()).all(has_nodes) {
+            return Err(MalformedCase("pool".to_owned()));
+        }
+        Ok(case)
+    }
+
+    pub(crate) fn list_submissions(&self) -> impl Iterator<Item = &CaseSubmission> {
+        self.events.iter().filter_map(|event| match &event.action {
+            CaseAction::Submit(submission) => Some(submission),
+            _ => None,
+        })
+    }
+
+    fn parse_line(&mut self, mut words: LineWords<'_>) -> Option<()> {
+        match words.take_first()? {
+            "pool" => self.add_pool(&mut words),
+            "node" => self.add_node(&mut words)?,
+            "reports" => {
+                let orders =
+                    [("newest-first", ReportOrder::NewestFirst), ("together", ReportOrder::Together)];
+                self.report_order = words.take_choice("order", &orders)?;
+            }
+            "compare" => {
+                let rules = [("limit", InertRule::Limit), ("booking", InertRule::Booking)];
+                self.inert_rule = Some(words.take_choice("with", &rules)?);
+            }
+            verb => {
+                let is_soon = words.take_flag("soon");
+                let action = self.parse_action(verb, &mut words)?;
+                self.events.push(CaseEvent { action, is_soon });
+            }
+        }
+        words.is_empty().then_some(())
+    }
+
+    fn add_pool(&mut self, words: &mut LineWords<'_>) {
+        use PoolSupply::{FixedVms, ScalingVms, SizedMachines};
+        let supplies = [("sized", SizedMachines), ("vms", FixedVms), ("scaling", ScalingVms)];
+        let supply = words.take_choice("kind", &supplies).unwrap_or_default();
+        let by_share = words.take_choice("preemption", &[("bands", false), ("shares", true)]);
+        let orders = [("fair", TinyOrder::Fair), ("strict", TinyOrder::Strict)];
+        let backfills = [("conservative", TinyBackfill::Conservative), ("none", TinyBackfill::None)];
+        self.supplies.push(supply);
+        self.cluster.pools.push(TinyPool {
+            is_rented: matches!(supply, FixedVms | ScalingVms),
+            order: words.take_choice("order", &orders).unwrap_or_default(),
+            backfill: words.take_choice("backfill", &backfills).unwrap_or_default(),
+            preempts_by_band: by_share.is_some(),
+            preempts_by_share: by_share == Some(true),
+            min_run_time: words.take_number("min-run-time").unwrap_or(0),
+            yield_after: words.take_number("yield-after").filter(|turn| *turn > 0),
+            defragments: words.take_flag("defragment"),
+            fallback_after: words.take_number("fallback-after").unwrap_or(0),
+        });
+    }
+
+    /// Adds a node to the last pool. Only unequal machines have sizes of their own, and only machines have V100s.
+    fn add_node(&mut self, words: &mut LineWords<'_>) -> Option<()> {
+        let (pool, node) = (self.supplies.len().checked_sub(1)?, self.cluster.nodes.len());
+        let mut count: u32 = words.take_number("gpus").filter(|count| (1..=GPUS_PER_NODE).contains(count))?;
+        if self.supplies[pool] != PoolSupply::Machines {
+            let first = self.cluster.nodes.iter().find(|node| node.pool == pool);
+            count = first.map_or(count, |first| first.gpus.count());
+        }
+        let v100s = words.take_number("v100s").filter(|_| !self.cluster.pools[pool].is_rented).unwrap_or(0);
+        (node < MAX_NODES && self.events.is_empty()).then(|| {
+            self.cluster.v100s =
+                self.cluster.v100s | GpuSet::on_node(node, count.saturating_sub(v100s)..count);
+            self.cluster.nodes.push(TinyNode { pool, gpus: GpuSet::on_node(node, 0..count) });
+        })
+    }
+
+    fn parse_action(&self, verb: &str, words: &mut LineWords<'_>) -> Option<CaseAction> {
+        let node = match words.take_number::<usize>("node") {
+            Some(number) => Some(number.checked_sub(1).filter(|node| *node < self.cluster.nodes.len())?),
+            None => None,
+        };
+        let team = words
+            .take_choice("team", &[(TEAM_NAMES[0], 0), (TEAM_NAMES[1], 1), (TEAM_NAMES[2], 2)])
+            .unwrap_or(0);
+        let find_run =
+            |name: &str| self.list_submissions().position(|known| name.chars().eq([known.job.name]));
+        Some(match verb {
+            "submit" => CaseAction::Submit(self.parse_submission(words, team, node)?),
+            "save" => CaseAction::Save { run: find_run(words.take_first()?)? },
+            "cancel" => CaseAction::Cancel { run: find_run(words.take_first()?)? },
+            "wait" => CaseAction::Wait(words.take_number("for")?),
+            "quota" => CaseAction::TeamQuota {
+                team,
+                guarantee: words.take_number("guarantee"),
+                limit: words.take_number("limit"),
+                lends: words.take_number("lends"),
+                a100s: words.take_number("a100s"),
+            },
+            "each-user" => {
+                CaseAction::UserQuota { gpus: words.take_number("gpus"), runs: words.take_number("runs") }
+            }
+            "book" | "maintain" => CaseAction::Book {
+                holder: (verb == "book").then_some(team),
+                target: node
+                    .map(BookedTarget::Node)
+                    .or_else(|| words.take_number("gpus").map(BookedTarget::Gpus))?,
+                after: words.take_number("in").unwrap_or(0),
+                length: words.take_number("for").unwrap_or(7200),
+            },
+            "drain-gpu" | "fail-gpu" => {
+                let (node, device) = (node?, words.take_number("gpu").unwrap_or(0));
+                let action = if verb == "drain-gpu" {
+                    CaseAction::DrainGpu { node, device }
+                } else {
+                    CaseAction::FailGpu { node, device }
+                };
+                (device < self.cluster.nodes[node].gpus.count()).then_some(action)?
+            }
+            "drain" => CaseAction::Drain { node: node? },
+            "vacate" => CaseAction::Vacate { node: node? },
+            "evict" => CaseAction::Evict { node: node? },
+            _ => return None,
+        })
+    }
+
+    fn parse_submission(
+        &self,
+        words: &mut LineWords<'_>,
+        team: usize,
+        node: Option<usize>,
+    ) -> Option<CaseSubmission> {
+        let name = words
+            .take_first()?
+            .parse()
+            .ok()
+            .filter(|name| self.list_submissions().all(|known| known.job.name != *name))?;
+        let cluster = &self.cluster;
+        let model = words.take_choice("model", &[("a100", "A100"), ("v100", "V100")]);
+        // VMs have no names by which a job could choose them.
+        let machine = node.filter(|node| !cluster.pools[cluster.nodes[*node].pool].is_rented);
+        let of_model = match model {
+            Some("V100") => cluster.v100s,
+            Some(_) => GpuSet::ALL - cluster.v100s,
+            None => GpuSet::ALL,
+        };
+        let min_size = words.take_number("nodes").unwrap_or(1).max(1);
+        let max_size = words.take_number("max-nodes").unwrap_or(1).max(min_size);
+        let job = TinyJob {
+            name,
+            home: words
+                .take_number::<usize>("pool")
+                .unwrap_or(1)
+                .checked_sub(1)
+                .filter(|pool| *pool < cluster.pools.len())?,
+            team,
+            user: 2 * team + usize::from(words.take_flag("colleague")),
+            band: words.take_choice("priority", &[("low", 0), ("high", 2)]).unwrap_or(1),
+            gpus_per_member: words.take_number("gpus").unwrap_or(1).max(1),
+            min_size,
+            max_size,
+            elements: words.take_number("count").filter(|_| max_size == 1).unwrap_or(1).max(1),
+            time: words.take_number("time").filter(|time| *time > 0),
+            grace: words.take_number("grace").unwrap_or(30).max(1),
+            is_protected: words.take_flag("protected"),
+            crosses_bookings: words.take_choice("crosses", &[("yes", true), ("no", false)]),
+            suitable: of_model & machine.map_or(GpuSet::ALL, |node| cluster.nodes[node].gpus),
+            names_model: model.is_some(),
+            needs_one_model: words.take_flag("one-model"),
+            needs_distinct_nodes: words.take_flag("distinct"),
+        };
+        let begin_after = words.take_number("begin").unwrap_or(0);
+        Some(CaseSubmission {
+            job,
+            model,
+            machine,
+            begin_after,
+            is_slow: words.take_flag("slow"),
+            is_fragile: words.take_flag("fragile"),
+        })
+    }
+}
+
+#[test]
+fn a_line_with_an_unknown_word_or_name_is_rejected() {
+    let parse = |line: &str| ExploredCase::parse(&format!("pool\nnode gpus=2\n{line}")).is_ok();
+    assert!(parse("submit x gpus=2 priority=high"));
+    for line in
+        ["submit x gpu=2", "submit x priority=top", "submit x gpus=two", "save y", "drain node=2", "pool"]
+    {
+        assert!(!parse(line), "{line} was accepted");
+    }
+}

@@ -1,0 +1,222 @@
+//! Turns the events of a case into commands, and tells the specification what each has changed.
+
+use super::provider::{VM_SIZE, name_machine, name_pool, size_for};
+use super::{CaseDriver, to_wall};
+use crate::case::{BookedTarget, CaseAction, CaseSubmission, TEAM_NAMES};
+use crate::spec::cluster::{TinyBooking, TinyRun};
+use crate::spec::gpu_set::GpuSet;
+use crate::spec::{HOUR, Seconds};
+use tidegate_scheduler::Outcome;
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::booking::{BookedResources, Booking, BookingCommand, BookingHolder, BookingWindow};
+use tidegate_scheduler::command::{ClientCommand, RunSelector, Submit};
+use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE};
+use tidegate_scheduler::job::{Elasticity, Job};
+use tidegate_scheduler::machine::GPU_LABEL;
+use tidegate_scheduler::policy::Gang;
+use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
+use tidegate_scheduler::time::Millis;
+
+impl<'a> CaseDriver<'a> {
+    pub(super) fn perform(&mut self, action: &'a CaseAction) {
+        if !matches!(action, CaseAction::Submit(_) | CaseAction::Save { .. }) {
+            self.cluster.release_promises();
+        }
+        match *action {
+            CaseAction::Submit(ref submission) => self.submit(submission),
+            CaseAction::Save { run } => self.save(run),
+            CaseAction::Cancel { run } => {
+                let run = self.cluster.job(run).name.to_string();
+                self.request(ClientCommand::Cancel(RunSelector {
+                    workspace: DEFAULT_WORKSPACE.into(),
+                    run,
+                    element: None,
+                }));
+            }
+            CaseAction::Wait(_) => {}
+            CaseAction::TeamQuota { team, guarantee, limit, lends, a100s } => {
+                let quota = &mut self.cluster.teams[team];
+                quota.guarantee = guarantee.unwrap_or(quota.guarantee);
+                quota.limit = limit.or(quota.limit).map(|limit| limit.max(quota.guarantee));
+                quota.lending_limit = lends.or(quota.lending_limit).map(|lent| lent.min(quota.guarantee));
+                quota.a100_limit = a100s.or(quota.a100_limit);
+                self.send_team_quota(team);
+            }
+            CaseAction::UserQuota { gpus, runs } => {
+                let quota = &mut self.cluster.user_quota;
+                (quota.gpus, quota.runs) = (gpus.or(quota.gpus), runs.or(quota.runs));
+                self.send_limit(QuotaUnit::Gpus, QuotaHolder::EachUser, gpus);
+                self.send_limit(QuotaUnit::RunningRuns, QuotaHolder::EachUser, runs);
+            }
+            CaseAction::Book { holder, target, after, length } => self.book(holder, target, after, length),
+            CaseAction::DrainGpu { node, .. }
+            | CaseAction::FailGpu { node, .. }
+            | CaseAction::Drain { node }
+            | CaseAction::Vacate { node }
+            | CaseAction::Evict { node } => self.take_out_of_service(node, action),
+        }
+    }
+
+    fn submit(&mut self, submission: &'a CaseSubmission) {
+        let queued = self.cluster.now + submission.begin_after;
+        let id = match self.request(ClientCommand::SubmitJob(Box::new(self.build_job(submission)))) {
+            Some(Outcome::Submitted { run, .. }) => Some(run),
+            _ => None,
+        };
+        let (job, run) = (submission.job, self.runs.len());
+        let pending = if id.is_some() { job.elements } else { 0 };
+        self.runs.push((id, submission));
+        self.cluster.runs.push(TinyRun {
+            job,
+            pool: job.home,
+            pending,
+            queued,
+            waits_since: queued,
+            has_checkpoint: false,
+            served: 0,
+            promise: None,
+        });
+        self.cluster.release_promises_for(run);
+    }
+
+    fn build_job(&self, submission: &CaseSubmission) -> Job {
+        let tiny = &submission.job;
+        let mut job =
+            Job::from(Submit::new(tiny.name, Need::Part(size_for(tiny.gpus_per_member)), ContentId([0; 32])));
+        let (submit, settings) = (&mut job.submit, &mut job.settings);
+        submit.pool = Some(name_pool(tiny.home));
+        submit.count = tiny.min_size * tiny.elements;
+        submit.priority = 25 * (tiny.band + 1);
+        submit.grace = Millis::seconds(tiny.grace);
+        submit.scheduling.team = Some(TEAM_NAMES[tiny.team].to_owned());
+        submit.scheduling.gang = (tiny.max_size > 1).then(Gang::default);
+        submit.scheduling.expected_time = tiny.time.map(Millis::seconds);
+        submit.scheduling.protected = tiny.is_protected;
+        settings.owner = Some(format!("user{}", tiny.user));
+        settings.elasticity = (tiny.max_size > tiny.min_size).then(|| Elasticity::new(tiny.max_size));
+        settings.crosses_bookings = tiny.crosses_bookings;
+        settings.begin =
+            (submission.begin_after > 0).then(|| to_wall(self.cluster.now + submission.begin_after));
+        settings.gpus.is_uniform = tiny.needs_one_model;
+        settings.machines.is_distinct = tiny.needs_distinct_nodes;
+        settings.machines.only.extend(submission.machine.map(name_machine));
+        settings.require.extend(submission.model.map(|model| (GPU_LABEL.to_owned(), model.to_owned())));
+        // Admission names the pools whose VM size has the required GPUs. All VMs have A100s.
+        if submission.model == Some("A100") || (submission.model.is_none() && tiny.needs_one_model) {
+            let rented = self.pool_ids.iter().zip(&self.cluster.pools).filter(|(_, pool)| pool.is_rented);
+            settings.matching_pools = rented.map(|(id, _)| *id).collect();
+        }
+        job
+    }
+
+    fn send_team_quota(&mut self, team: usize) {
+        let (quota, holder) = (self.cluster.teams[team], QuotaHolder::Team(TEAM_NAMES[team].to_owned()));
+        if quota.guarantee > 0 || quota.limit.is_some() || quota.lending_limit.is_some() {
+            let allowance = Allowance {
+                nominal: quota.guarantee.into(),
+                borrowing_limit: quota.limit.map(|limit| (limit - quota.guarantee).into()),
+                lending_limit: quota.lending_limit.map(u64::from),
+                ..Allowance::default()
+            };
+            self.send_allowance(
+                RunQuotaKey::new(DEFAULT_WORKSPACE, QuotaUnit::Gpus, holder.clone()),
+                allowance,
+            );
+        }
+        self.send_limit(QuotaUnit::GpusOfModel("A100".into()), holder, quota.a100_limit);
+    }
+
+    fn send_limit(&mut self, unit: QuotaUnit, holder: QuotaHolder, limit: Option<u32>) {
+        if let Some(limit) = limit {
+            self.send_allowance(
+                RunQuotaKey::new(DEFAULT_WORKSPACE, unit, holder),
+                Allowance::capped(limit.into()),
+            );
+        }
+    }
+
+    pub(super) fn send_allowance(&mut self, key: RunQuotaKey, allowance: Allowance) {
+        let mut change = RunQuotaChange::new(key, Some(allowance));
+        if matches!(change.key.scope.unit, QuotaUnit::GpusOfModel(_)) {
+            change.vm_sizes.push(VM_SIZE.to_owned());
+        }
+        self.request(ClientCommand::SetRunQuota(Box::new(change))).expect("the quota is accepted");
+    }
+
+    /// Requests a booking. It may be refused, for example because it conflicts with another one.
+    pub(super) fn book(
+        &mut self,
+        holder: Option<usize>,
+        target: BookedTarget,
+        after: Seconds,
+        length: Seconds,
+    ) {
+        let (from, until) = (self.cluster.now + after, self.cluster.now + after + length);
+        let mut tiny = TinyBooking { holder, pool: 0, gpus: GpuSet::NONE, count: None, from, until };
+        let resources = match target {
+            BookedTarget::Gpus(count) => {
+                tiny.count = Some(count);
+                BookedResources::Gpus { count, model: None }
+            }
+            BookedTarget::Node(node) => {
+                (tiny.pool, tiny.gpus) = (self.cluster.nodes[node].pool, self.cluster.nodes[node].gpus);
+                if self.cluster.pools[tiny.pool].is_rented {
+                    BookedResources::Nodes(self.node_ids[node].into_iter().collect())
+                } else {
+                    BookedResources::Machines([name_machine(node)].into())
+                }
+            }
+        };
+        let name = format!("booking{}", self.state.applied());
+        let holder =
+            holder.map_or(BookingHolder::Nobody, |team| BookingHolder::Team(TEAM_NAMES[team].to_owned()));
+        let mut booking = Booking::new(DEFAULT_WORKSPACE, &name, &name_pool(tiny.pool), holder, resources);
+        booking.windows.push(BookingWindow { from: to_wall(from), until: to_wall(until) });
+        if self.request(ClientCommand::Booking(Box::new(BookingCommand::Put(booking)))).is_some() {
+            self.cluster.bookings.push(tiny);
+            self.booking_names.push(name);
+        }
+    }
+
+    pub(super) fn drop_ended_bookings(&mut self) {
+        while let Some(ended) =
+            self.cluster.bookings.iter().position(|booking| booking.until <= self.cluster.now)
+        {
+            self.cluster.bookings.remove(ended);
+            self.booking_names.remove(ended);
+        }
+    }
+
+    /// Performs a drain, a failure or an eviction. It has no effect on a VM that is not rented at the moment.
+    fn take_out_of_service(&mut self, node: usize, action: &CaseAction) {
+        let Some(id) = self.node_ids[node] else { return };
+        let (before, mut gpus) = (self.cluster.leaving, self.cluster.nodes[node].gpus);
+        let reason = String::new();
+        let command = match *action {
+            CaseAction::FailGpu { device, .. } => {
+                let gpu = GpuSet::on_node(node, [device]);
+                (self.unhealthy, self.cluster.out_of_service) =
+                    (self.unhealthy | gpu, self.cluster.out_of_service | gpu);
+                self.apply(vec![self.build_gpu_report(node, id)]);
+                return;
+            }
+            CaseAction::DrainGpu { device, .. } => {
+                gpus = GpuSet::on_node(node, [device]);
+                ClientCommand::SetGpuDrain { node: id, device: device as u8, reason: Some(reason) }
+            }
+            CaseAction::Vacate { .. } => ClientCommand::DrainNodeWithin { node: id, reason, time: Millis(0) },
+            CaseAction::Evict { .. } => ClientCommand::EvictNode { node: id, notice: Millis::seconds(HOUR) },
+            _ => ClientCommand::DrainNode { node: id, reason },
+        };
+        // The notices of an eviction are judged as soon as the command is applied, so the specification must know first.
+        if matches!(action, CaseAction::Vacate { .. } | CaseAction::Evict { .. }) {
+            self.cluster.leaving = before | gpus;
+        }
+        if self.request(command).is_some() {
+            self.cluster.out_of_service = self.cluster.out_of_service | gpus;
+        } else {
+            self.cluster.leaving = before;
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Creates a case's pools and machines, and plays the provider of its VMs, which boot and vanish at once.
+
+use super::CaseDriver;
+use crate::case::PoolSupply;
+
+use crate::spec::cluster::{TinyBackfill, TinyOrder};
+use crate::spec::gpu_set::GpuSet;
+use tidegate_scheduler::Outcome;
+use tidegate_scheduler::command::{ClientCommand, Command, Observation, PoolSettings, QueueOrder};
+use tidegate_scheduler::gpu_record::{GpuHealth, GpuRecord};
+use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE, NodeId};
+use tidegate_scheduler::machine::{Admits, JoinToken, JoiningMachine, Labels};
+use tidegate_scheduler::policy::{Backfill, PoolOptions, Preemption};
+use tidegate_scheduler::resources::{Resources, VmSize};
+use tidegate_scheduler::state::apply::Changes;
+use tidegate_scheduler::time::{Millis, WallMicros};
+
+pub(super) const VM_SIZE: &str = "gpus";
+
+pub(super) fn name_pool(pool: usize) -> String {
+    format!("p{}", pool + 1)
+}
+
+pub(super) fn name_machine(node: usize) -> String {
+    format!("m{}", node + 1)
+}
+
+/// Returns `gpus` GPUs with their share of CPUs and memory, so that GPUs are the only resource that can run out.
+pub(super) fn size_for(gpus: u32) -> Resources {
+    Resources { vcpu: 4 * gpus, memory_mib: 4096 * u64::from(gpus), gpu_milli: 1000 * gpus }
+}
+
+impl CaseDriver<'_> {
+    pub(super) fn create_pools(&mut self) {
+        for pool in 0..self.case.supplies.len() {
+            let settings = Box::new(self.build_pool_settings(pool));
+            let rules = self.cluster.pools[pool];
+            let command = if rules.is_rented {
+                ClientCommand::ApplyPool(settings)
+            } else {
+                ClientCommand::ApplyMachinePool(settings)
+            };
+            self.request(command).expect("the pool is accepted");
+            self.pool_ids.extend(self.state.pools().map(|(id, _)| id).max());
+            let mut options = Box::<PoolOptions>::default();
+            options.yield_after = rules.yield_after.map(Millis::seconds);
+            options.defragments = rules.defragments;
+            options.fallback_after = Millis::seconds(rules.fallback_after);
+            if !options.is_empty() {
+                let command = ClientCommand::SetPoolOptions {
+                    workspace: DEFAULT_WORKSPACE.into(),
+                    pool: name_pool(pool),
+                    options,
+                };
+                self.request(command).expect("the pool's options are accepted");
+            }
+            if !rules.is_rented {
+                self.join_machines(pool);
+            }
+        }
+        if self.case.supplies.contains(&PoolSupply::FixedVms) {
+            self.plan_until_quiet();
+        }
+    }
+
+    fn build_pool_settings(&self, pool: usize) -> PoolSettings {
+        let (rules, supply) = (&self.cluster.pools[pool], self.case.supplies[pool]);
+        let nodes: Vec<_> = self.cluster.nodes.iter().filter(|node| node.pool == pool).collect();
+        let capacity = size_for(if supply == PoolSupply::Machines { 0 } else { nodes[0].gpus.count() });
+        let size = VmSize { name: VM_SIZE.into(), family: name_pool(pool), capacity, hourly_price_micros: 0 };
+        let mut settings = PoolSettings::new(name_pool(pool), size, nodes.len() as u32);
+        if supply == PoolSupply::FixedVms {
+            settings.min_instances = settings.max_instances;
+        }
+        settings.order = match rules.order {
+            TinyOrder::People => QueueOrder::People,
+            TinyOrder::Fair => QueueOrder::Fair,
+            TinyOrder::Strict => QueueOrder::Strict,
+        };
+        settings.policy.backfill = match rules.backfill {
+            TinyBackfill::Easy => Backfill::Easy,
+            TinyBackfill::Conservative => Backfill::Conservative,
+            TinyBackfill::None => Backfill::None,
+        };
+        settings.policy.preemption = match (rules.preempts_by_band, rules.preempts_by_share) {
+            (_, true) => Preemption::Shares,
+            (true, false) => Preemption::Bands,
+            (false, false) => Preemption::None,
+        };
+        settings.policy.min_run_time = Millis::seconds(rules.min_run_time);
+        if pool == 0 {
+            settings.policy.fallbacks = (1..self.cluster.pools.len()).map(name_pool).collect();
+        }
+        settings
+    }
+
+    fn join_machines(&mut self, pool: usize) {
+        let id = ContentId([pool as u8; 32]);
+        let admits =
+            Admits::Workers { workspace: DEFAULT_WORKSPACE.into(), pool: name_pool(pool), node: None };
+        let token = JoinToken { admits, expires: WallMicros(u64::MAX), uses: u32::MAX };
+        self.request(ClientCommand::AddJoinToken { id, token }).expect("the token is accepted");
+        let case = self.case;
+        for (node, tiny) in case.cluster.nodes.iter().enumerate().filter(|(_, node)| node.pool == pool) {
+            let (name, key, capacity) =
+                (name_machine(node), ContentId([node as u8; 32]), size_for(tiny.gpus.count()));
+            let machine = JoiningMachine { token: id, name, key, capacity, labels: Labels::new() };
+            match self.request(ClientCommand::JoinMachine(Box::new(machine))) {
+                Some(Outcome::Machine { nodes }) => self.boot(node, nodes[0]),
+                outcome => panic!("a machine that joins gets the reply {outcome:?}"),
+            }
+        }
+    }
+
+    fn boot(&mut self, node: usize, id: NodeId) {
+        self.node_ids[node] = Some(id);
+        let ready = Observation::NodeReady { node: id, incarnation: 1 };
+        self.apply(vec![Command::Observed(ready), self.build_gpu_report(node, id)]);
+    }
+
+    pub(super) fn build_gpu_report(&self, node: usize, id: NodeId) -> Command {
+        let build_record = |device| {
+            let (gpu, mut record) = (GpuSet::on_node(node, [device]), GpuRecord::default());
+            record.model =
+                if self.cluster.v100s.contains(gpu) { "Tesla V100" } else { "NVIDIA A100" }.to_owned();
+            record.health = if self.unhealthy.contains(gpu) {
+                GpuHealth::Unhealthy("ECC".into())
+            } else {
+                GpuHealth::Healthy
+            };
+            record
+        };
+        let records = (0..self.cluster.nodes[node].gpus.count()).map(build_record).collect();
+        Command::Observed(Observation::GpusReported { node: id, records })
+    }
+
+    pub(super) fn provide_nodes(&mut self, changes: &Changes) {
+        for id in &changes.release {
+            // A new VM inherits nothing from the one that it replaces.
+            let node = self.find_node(*id);
+            let gpus = self.cluster.nodes[node].gpus;
+            self.node_ids[node] = None;
+            for set in [&mut self.unhealthy, &mut self.cluster.out_of_service, &mut self.cluster.leaving] {
+                *set = *set - gpus;
+            }
+            self.cluster.bookings.iter_mut().for_each(|booking| booking.gpus = booking.gpus - gpus);
+            self.apply(vec![Command::Observed(Observation::NodeGone { node: *id })]);
+        }
+        for id in &changes.provision {
+            let pool = self.state.node(*id).map(|node| node.pool);
+            let is_vacant = |node: &usize| {
+                self.node_ids[*node].is_none() && Some(self.pool_ids[self.cluster.nodes[*node].pool]) == pool
+            };
+            let node = (0..self.node_ids.len()).find(is_vacant).expect("a pool stays within `max_instances`");
+            self.boot(node, *id);
+        }
+    }
+}

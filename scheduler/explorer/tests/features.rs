@@ -1,0 +1,140 @@
+//! The features from which cases are made. Each changes a draft without regard to the others.
+//!
+//! A feature draws from two lists of values: those of the scope that is enumerated completely, and further ones that
+//! only samples use. A word that does not apply to the finished case, such as a V100 in a VM, has no effect.
+
+use crate::draft::CaseDraft;
+
+pub(crate) type DraftFeature = fn(&mut CaseDraft<'_>);
+
+/// Each feature has a name, and the percentage of samples that have it on average. Those that lead to stops are frequent.
+pub(crate) const FEATURES: [(&str, u64, DraftFeature); 34] = [
+    ("gang", 30, |draft| draft.mark_run(&["nodes=2"], &["nodes=3", "nodes=2 distinct", "nodes=2 fragile"])),
+    ("array", 15, |draft| draft.mark_run(&["count=3"], &["count=2", "count=5 time=600"])),
+    ("elastic", 45, |draft| {
+        draft.mark_run(&["max-nodes=3"], &["max-nodes=2", "max-nodes=4", "nodes=2 max-nodes=3"])
+    }),
+    ("protection", 25, |draft| draft.mark_run(&["protected"], &[])),
+    ("crossing", 30, |draft| draft.mark_run(&["crosses=yes"], &["crosses=yes", "crosses=no"])),
+    ("deferral", 5, |draft| draft.mark_run(&["begin=900"], &["begin=300"])),
+    ("long run", 15, |draft| draft.mark_run(&["time=259200"], &[])),
+    ("machine choice", 5, |draft| draft.mark_run(&["node=1"], &["distinct"])),
+    ("slow stop", 5, |draft| draft.mark_run(&["slow grace=900"], &["slow", "grace=900"])),
+    ("failing ranks", 5, |draft| draft.mark_run(&["nodes=2 fragile"], &["fragile"])),
+    ("times", 35, add_times),
+    ("one user", 15, |draft| draft.mark_all_runs(&["team=a"], &["team=b"])),
+    ("priorities", 10, |draft| {
+        draft.mark_pool(&["", "order=strict"], &["order=fair"]);
+        add_priorities(draft);
+    }),
+    ("preemption", 45, |draft| {
+        draft.mark_pool(&["preemption=bands"], &["preemption=bands", "preemption=shares"]);
+        add_priorities(draft);
+    }),
+    ("minimum run time", 5, |draft| draft.mark_pool(&["min-run-time=300"], &[])),
+    ("backfill", 10, |draft| draft.mark_pool(&["backfill=none", "backfill=conservative"], &[])),
+    ("pool kind", 10, |draft| draft.mark_pool(&["kind=sized", "kind=vms", "kind=scaling"], &[])),
+    ("fallback", 10, add_fallback),
+    ("models", 5, |draft| {
+        draft.mark_node(&["v100s=1"], &["v100s=2", "v100s=4"]);
+        draft.mark_run(&["model=a100"], &["model=v100", "one-model", ""]);
+    }),
+    ("guarantee", 25, |draft| {
+        let team = draft.pick(&["a", "b"], &[]);
+        let amount = draft.pick(&["2", "4"], &["1", "3", "2 limit=2", "4 limit=4", "2 lends=0", "3 lends=1"]);
+        draft.add_early_event(format!("quota team={team} guarantee={amount}"));
+    }),
+    ("limit", 15, |draft| {
+        let more = [
+            "quota limit=0",
+            "quota team=b limit=0",
+            "quota limit=3",
+            "each-user gpus=3",
+            "each-user runs=1",
+            "each-user runs=2",
+        ];
+        let line = draft.pick(&["quota limit=1", "each-user gpus=2"], &more);
+        draft.add_event(line.to_owned());
+    }),
+    ("model limit", 5, |draft| {
+        draft.mark_node(&["v100s=1"], &["v100s=2", "v100s=4"]);
+        let limit = draft.pick(&[0, 1], &[2]);
+        draft.add_early_event(format!("quota a100s={limit}"));
+    }),
+    ("booked machine", 15, |draft| {
+        let node = draft.pick_node();
+        add_booking(draft, &format!("node={node}"));
+    }),
+    ("booked GPUs", 15, |draft| {
+        let count = draft.pick(&[2], &[1, 3, 4]);
+        add_booking(draft, &format!("gpus={count}"));
+    }),
+    ("maintenance", 15, |draft| {
+        let (node, window) =
+            (draft.pick_node(), draft.pick(&["", "in=900"], &["in=7200 for=3600", "for=600"]));
+        draft.add_event(format!("maintain node={node} {window}"));
+    }),
+    ("GPU outage", 10, |draft| {
+        let (verb, node) = (draft.pick(&["drain-gpu"], &["fail-gpu"]), draft.pick_node());
+        let device = draft.pick_device(node);
+        draft.add_event(format!("{verb} node={node} gpu={device}"));
+    }),
+    ("drain", 5, |draft| {
+        let (verb, node) = (draft.pick(&["vacate"], &["drain"]), draft.pick_node());
+        draft.add_event(format!("{verb} node={node}"));
+    }),
+    ("eviction", 5, |draft| {
+        draft.mark_pool(&["kind=vms"], &["kind=scaling"]);
+        let node = draft.pick_node();
+        draft.add_event(format!("evict node={node}"));
+    }),
+    ("checkpoints", 10, add_checkpoints),
+    ("yield", 15, |draft| {
+        draft.mark_pool(&["yield-after=300"], &[]);
+        add_checkpoints(draft);
+    }),
+    ("defragmentation", 10, |draft| {
+        draft.mark_pool(&["defragment"], &[]);
+        add_checkpoints(draft);
+    }),
+    ("cancel", 5, |draft| draft.add_event_of_run(|names| format!("cancel {}", names[0]))),
+    ("race", 20, |draft| {
+        let order = draft.pick(&["newest-first", "together"], &[]);
+        draft.add_header(format!("reports order={order}"));
+        draft.hurry();
+    }),
+    ("inert rule", 5, |draft| {
+        let rule = draft.pick(&["limit", "booking"], &[]);
+        draft.add_header(format!("compare with={rule}"));
+    }),
+];
+
+fn add_times(draft: &mut CaseDraft<'_>) {
+    let patterns = [["time=600", "time=3600", "time=300"], ["time=600", "time=600", "time=3600"]];
+    draft.mark_each_run(&patterns, &["time=50", "time=300", "time=600", "time=3600", "time=3600", ""]);
+}
+
+fn add_priorities(draft: &mut CaseDraft<'_>) {
+    let patterns = [["priority=low", "priority=low", "priority=high"], ["priority=low", "priority=high", ""]];
+    draft.mark_each_run(&patterns, &["priority=low", "", "priority=high"]);
+}
+
+fn add_fallback(draft: &mut CaseDraft<'_>) {
+    draft.mark_pool(&[""], &["", "fallback-after=300"]);
+    let kind = draft.pick(&["", "kind=sized"], &["kind=vms", "kind=scaling", "preemption=bands"]);
+    let gpus = draft.pick(&[2], &[1, 4]);
+    draft.add_pool(kind, gpus);
+}
+
+fn add_booking(draft: &mut CaseDraft<'_>, target: &str) {
+    let (team, window) =
+        (draft.pick(&["a"], &["b"]), draft.pick(&["", "in=900"], &["", "in=300 for=600", "in=7200"]));
+    draft.add_event(format!("book team={team} {target} {window}"));
+}
+
+/// Runs save once they have had a turn, and time passes again so that the checkpoint is old for later events.
+fn add_checkpoints(draft: &mut CaseDraft<'_>) {
+    let pause = draft.pick(&["\nwait for=300"], &[""]);
+    let list_saves = |names: &[char]| names.iter().map(|name| format!("\nsave {name}")).collect::<String>();
+    draft.add_event_of_run(|names| format!("wait for=600{}{pause}", list_saves(names)));
+}

@@ -1,0 +1,15 @@
+//! Checks the planner against an executable specification of the scheduling rules. See `docs/design/explorer.md`.
+
+mod case;
+mod draft;
+mod driver;
+mod exploration;
+mod features;
+mod fixed_cases;
+mod known_failures;
+#[cfg(feature = "mutants")]
+mod mutants;
+mod regressions;
+mod shrink;
+mod soak;
+mod spec;

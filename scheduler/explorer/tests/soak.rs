@@ -1,0 +1,32 @@
+//! The searches of `make explore`, which take too long for every test run.
+
+use crate::draft::{list_pair_cases, sample};
+use crate::exploration::{assert_no_new_failure, describe};
+use std::str::FromStr;
+use std::time::{Duration, Instant, SystemTime};
+
+fn read_variable<T: FromStr>(name: &str) -> Option<T> {
+    let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
+    Some(value.parse().unwrap_or_else(|_| panic!("{name} must be a number, and is `{value}`")))
+}
+
+#[test]
+fn the_properties_hold_in_all_cases_of_each_pair() {
+    assert_no_new_failure(list_pair_cases());
+}
+
+#[test]
+fn the_properties_hold_in_chosen_or_fresh_cases() {
+    if let Some(path) = read_variable::<String>("EXPLORE_CASE") {
+        let text =
+            std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("cannot read {path}: {error}"));
+        println!("{}", describe(&text));
+        return assert_no_new_failure(std::iter::once(text));
+    }
+    let length = Duration::from_secs_f64(60.0 * read_variable("EXPLORE_MINUTES").unwrap_or(1.0));
+    let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let first: u64 = read_variable("EXPLORE_SEED").unwrap_or(since_1970.as_micros() as u64);
+    println!("exploring from SEED={first}");
+    let start = Instant::now();
+    assert_no_new_failure((first..).take_while(|_| start.elapsed() < length).map(sample));
+}

@@ -1,0 +1,262 @@
+//! Everything that the rules know about a cluster at one moment. Pools, nodes, runs and teams are indexes.
+
+use super::Seconds;
+use super::gpu_set::GpuSet;
+
+pub(crate) const TEAMS: usize = 3;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TinyCluster {
+    pub(crate) now: Seconds,
+    /// The other pools are the fallbacks of the first, in order.
+    pub(crate) pools: Vec<TinyPool>,
+    pub(crate) nodes: Vec<TinyNode>,
+    /// All other GPUs are A100s.
+    pub(crate) v100s: GpuSet,
+    /// The GPUs that are unhealthy or drained, or whose node is drained.
+    pub(crate) out_of_service: GpuSet,
+    /// The GPUs of nodes that are evicted, or past the deadline of a drain.
+    pub(crate) leaving: GpuSet,
+    pub(crate) teams: [TeamQuota; TEAMS],
+    pub(crate) user_quota: UserQuota,
+    pub(crate) bookings: Vec<TinyBooking>,
+    /// The runs, in order of submission.
+    pub(crate) runs: Vec<TinyRun>,
+    /// What is on the nodes, in order of start.
+    pub(crate) units: Vec<RunningUnit>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TinyPool {
+    /// Whether the nodes are VMs. A VM that the pool could rent counts as an idle node.
+    pub(crate) is_rented: bool,
+    pub(crate) order: TinyOrder,
+    pub(crate) backfill: TinyBackfill,
+    pub(crate) preempts_by_band: bool,
+    pub(crate) preempts_by_share: bool,
+    pub(crate) min_run_time: Seconds,
+    pub(crate) yield_after: Option<Seconds>,
+    pub(crate) defragments: bool,
+    pub(crate) fallback_after: Seconds,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum TinyOrder {
+    #[default]
+    People,
+    Fair,
+    Strict,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum TinyBackfill {
+    #[default]
+    Easy,
+    Conservative,
+    None,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TinyNode {
+    pub(crate) pool: usize,
+    pub(crate) gpus: GpuSet,
+}
+
+/// A team's quota of GPUs, in all pools together.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TeamQuota {
+    pub(crate) guarantee: u32,
+    pub(crate) limit: Option<u32>,
+    pub(crate) lending_limit: Option<u32>,
+    pub(crate) a100_limit: Option<u32>,
+}
+
+/// The limits that each user has separately.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct UserQuota {
+    pub(crate) gpus: Option<u32>,
+    pub(crate) runs: Option<u32>,
+}
+
+/// A booking whose window has not ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TinyBooking {
+    /// The team that holds the booking, or `None` for maintenance.
+    pub(crate) holder: Option<usize>,
+    pub(crate) pool: usize,
+    pub(crate) gpus: GpuSet,
+    /// The number of GPUs, if the scheduler chooses them.
+    pub(crate) count: Option<u32>,
+    pub(crate) from: Seconds,
+    pub(crate) until: Seconds,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TinyJob {
+    pub(crate) name: char,
+    pub(crate) home: usize,
+    pub(crate) team: usize,
+    /// Users of different teams have different numbers.
+    pub(crate) user: usize,
+    /// The priority band, from 0 for low to 2 for high. All runs of a band have the same priority.
+    pub(crate) band: u8,
+    pub(crate) gpus_per_member: u32,
+    /// The number of members that start together. It is less than `max_size` if the run is elastic.
+    pub(crate) min_size: u32,
+    pub(crate) max_size: u32,
+    /// The number of elements of an array, and otherwise 1.
+    pub(crate) elements: u32,
+    /// The true duration of every attempt. A run that states no time never ends.
+    pub(crate) time: Option<Seconds>,
+    pub(crate) grace: Seconds,
+    pub(crate) is_protected: bool,
+    pub(crate) crosses_bookings: Option<bool>,
+    /// The GPUs that have the required model and are on an allowed machine.
+    pub(crate) suitable: GpuSet,
+    pub(crate) names_model: bool,
+    pub(crate) needs_one_model: bool,
+    pub(crate) needs_distinct_nodes: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TinyRun {
+    pub(crate) job: TinyJob,
+    pub(crate) pool: usize,
+    /// The number of units that are not on nodes and have not ended.
+    pub(crate) pending: u32,
+    /// The time of the submission, or the earliest start if that is later.
+    pub(crate) queued: Seconds,
+    /// The last time at which the run was queued, started, stopped or moved to another pool.
+    pub(crate) waits_since: Seconds,
+    pub(crate) has_checkpoint: bool,
+    /// The time that the run has spent in interrupted attempts.
+    pub(crate) served: Seconds,
+    pub(crate) promise: Option<StartPromise>,
+}
+
+/// A start that the scheduler owes a run because of an earlier decision.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StartPromise {
+    pub(crate) reason: PromiseReason,
+    pub(crate) since: Seconds,
+    /// The least number of members with which the run must start.
+    pub(crate) size: u32,
+    /// Whether the promise still holds. Events that the scheduler could not foresee release it.
+    pub(crate) is_binding: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PromiseReason {
+    OthersStopped,
+    Restart,
+    ChangedPool,
+}
+
+/// What starts and stops as a whole: a single run, an element of an array, or a gang.
+#[derive(Clone, Debug)]
+pub(crate) struct RunningUnit {
+    /// A number that no other unit ever has.
+    pub(crate) id: u64,
+    pub(crate) run: usize,
+    /// The GPUs of each member, by rank.
+    pub(crate) members: Vec<GpuSet>,
+    pub(crate) started: Seconds,
+    /// The time of the last checkpoint since the start.
+    pub(crate) saved: Option<Seconds>,
+    pub(crate) notice: Option<UnitNotice>,
+}
+
+/// The request to a unit to stop.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UnitNotice {
+    pub(crate) kind: NoticeKind,
+    /// The run for which the unit is stopped.
+    pub(crate) beneficiary: Option<usize>,
+    pub(crate) reaches_all_members: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoticeKind {
+    Cancel,
+    NodeLeaves,
+    Booking,
+    Preempt,
+    Yield,
+    Move,
+    Shrink,
+    Grow,
+    /// A cause for which no case gives an occasion.
+    Other,
+}
+
+impl NoticeKind {
+    /// Returns whether the unit starts again at once, instead of going back to the queue.
+    pub(super) fn restarts(self) -> bool {
+        matches!(self, NoticeKind::Move | NoticeKind::Shrink | NoticeKind::Grow)
+    }
+}
+
+impl RunningUnit {
+    pub(crate) fn gpus(&self) -> GpuSet {
+        self.members.iter().copied().collect()
+    }
+
+    pub(crate) fn size(&self) -> u32 {
+        self.members.len() as u32
+    }
+
+    /// Returns the time since which work is lost if the unit stops.
+    pub(super) fn unsaved_since(&self) -> Seconds {
+        self.saved.unwrap_or(self.started)
+    }
+}
+
+impl TinyCluster {
+    pub(crate) fn job(&self, run: usize) -> &TinyJob {
+        &self.runs[run].job
+    }
+
+    pub(super) fn pool_of(&self, run: usize) -> &TinyPool {
+        &self.pools[self.runs[run].pool]
+    }
+
+    pub(crate) fn gpus_of_pool(&self, pool: usize) -> GpuSet {
+        self.nodes.iter().filter(|node| node.pool == pool).map(|node| node.gpus).collect()
+    }
+
+    /// Returns the GPUs that the selected jobs hold, also while they stop.
+    pub(super) fn held_by(&self, selects: impl Fn(&TinyJob) -> bool) -> GpuSet {
+        self.units.iter().filter(|unit| selects(self.job(unit.run))).map(RunningUnit::gpus).collect()
+    }
+
+    /// Lists the runs that have something to start now.
+    pub(crate) fn list_waiting(&self) -> impl Iterator<Item = usize> {
+        (0..self.runs.len()).filter(|run| self.runs[*run].pending > 0 && self.runs[*run].queued <= self.now)
+    }
+
+    pub(crate) fn find_end(&self, unit: &RunningUnit) -> Option<Seconds> {
+        Some(unit.started + self.job(unit.run).time?)
+    }
+
+    /// Returns the cluster without the selected units.
+    pub(super) fn without(&self, selects: impl Fn(&RunningUnit) -> bool) -> TinyCluster {
+        let mut cluster = self.clone();
+        cluster.units.retain(|unit| !selects(unit));
+        cluster
+    }
+
+    /// Returns the cluster with one more unit of `run`, on `gpus`.
+    pub(super) fn with_start(&self, run: usize, gpus: GpuSet) -> TinyCluster {
+        let mut cluster = self.clone();
+        let (members, started) = (vec![gpus], self.now);
+        cluster.units.push(RunningUnit { id: u64::MAX, run, members, started, saved: None, notice: None });
+        cluster
+    }
+
+    /// Returns the cluster at a later time, if nothing starts or is stopped until then.
+    pub(super) fn advance_to(&self, time: Seconds) -> TinyCluster {
+        let mut cluster = self.without(|unit| self.find_end(unit).is_some_and(|end| end <= time));
+        cluster.bookings.retain(|booking| booking.until > time);
+        TinyCluster { now: time, ..cluster }
+    }
+}

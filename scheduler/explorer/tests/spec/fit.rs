@@ -1,0 +1,157 @@
+//! Where a run may start: the rules of capacity, health, models, bookings and quota.
+
+use super::cluster::{RunningUnit, TEAMS, TinyBooking, TinyCluster};
+use super::gpu_set::GpuSet;
+use super::{DAY, RuleReading};
+
+impl TinyCluster {
+    /// Lists every set of GPUs on which `size` members of `run` may start now.
+    pub(super) fn list_placements(
+        &self,
+        run: usize,
+        size: u32,
+        reading: RuleReading,
+    ) -> impl Iterator<Item = GpuSet> {
+        let free = self.gpus_of_pool(self.runs[run].pool) - self.held_by(|_| true);
+        let sets = free.list_subsets(size * self.job(run).gpus_per_member);
+        sets.filter(move |gpus| self.find_barrier(run, *gpus, reading).is_none())
+    }
+
+    pub(super) fn fits(&self, run: usize, reading: RuleReading) -> bool {
+        self.list_placements(run, self.job(run).min_size, reading).next().is_some()
+    }
+
+    /// Returns whether one unit of each of `runs` can start now, all on GPUs of `within`.
+    pub(super) fn fit_together(&self, runs: &[usize], within: GpuSet, reading: RuleReading) -> bool {
+        let Some((&first, others)) = runs.split_first() else { return true };
+        self.list_placements(first, self.job(first).min_size, reading).any(|gpus| {
+            within.contains(gpus) && self.with_start(first, gpus).fit_together(others, within, reading)
+        })
+    }
+
+    /// Names the rule that forbids `run` to start on `gpus` now, if there is one.
+    pub(super) fn find_barrier(
+        &self,
+        run: usize,
+        gpus: GpuSet,
+        reading: RuleReading,
+    ) -> Option<&'static str> {
+        if !(self.gpus_of_pool(self.runs[run].pool) - self.held_by(|_| true)).contains(gpus) {
+            Some("capacity")
+        } else if gpus.overlaps(self.out_of_service) {
+            Some("health")
+        } else if !self.suits(run, gpus) {
+            Some("requirements")
+        } else if self.bookings.iter().any(|booking| self.is_barred_by(booking, run, gpus, reading)) {
+            Some("booking")
+        } else if self.exceeds_quota(run, gpus, reading) {
+            Some("quota")
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether `gpus` are of the right models and machines, and divide into members that each have one node.
+    fn suits(&self, run: usize, gpus: GpuSet) -> bool {
+        let job = self.job(run);
+        let is_distinct = job.needs_distinct_nodes && !self.pool_of(run).is_rented;
+        let divides =
+            self.nodes.iter().map(|node| (gpus & node.gpus).count()).all(|count| {
+                count % job.gpus_per_member == 0 && (count <= job.gpus_per_member || !is_distinct)
+            });
+        let is_mixed = gpus.overlaps(self.v100s) && !self.v100s.contains(gpus);
+        divides && job.suitable.contains(gpus) && !(job.needs_one_model && is_mixed)
+    }
+
+    fn is_barred_by(&self, booking: &TinyBooking, run: usize, gpus: GpuSet, reading: RuleReading) -> bool {
+        let job = self.job(run);
+        if !booking.gpus.overlaps(gpus) || booking.holder == Some(job.team) {
+            return false;
+        }
+        let may_cross = self.may_cross_bookings(run);
+        if booking.from <= self.now {
+            return booking.holder.is_none() || !may_cross;
+        }
+        let ends_in_time = self.now + reading.round(job.time.unwrap_or(DAY)) <= booking.from;
+        // The scheduler need not start a run that would get its notice at once.
+        let is_pointless =
+            reading == RuleReading::Must && self.now + reading.round(job.grace + 1) > booking.from;
+        // A later booking does not keep a holder from its own.
+        let is_entitled = may_cross || self.booked_for(run).contains(gpus);
+        !ends_in_time && (!is_entitled || is_pointless)
+    }
+
+    pub(super) fn may_cross_bookings(&self, run: usize) -> bool {
+        let job = self.job(run);
+        job.crosses_bookings.unwrap_or(self.runs[run].has_checkpoint && !job.is_protected)
+    }
+
+    /// Returns the GPUs of the active bookings that the team of `run` holds.
+    pub(super) fn booked_for(&self, run: usize) -> GpuSet {
+        let own = self.bookings.iter().filter(|booking| booking.holder == Some(self.job(run).team));
+        own.filter(|booking| booking.from <= self.now).map(|booking| booking.gpus).collect()
+    }
+
+    /// Returns whether `run` may use an active booking in its pool.
+    pub(super) fn is_holder(&self, run: usize) -> bool {
+        self.booked_for(run).overlaps(self.gpus_of_pool(self.runs[run].pool))
+    }
+
+    pub(super) fn exceeds_quota(&self, run: usize, gpus: GpuSet, reading: RuleReading) -> bool {
+        if self.booked_for(run).contains(gpus) {
+            return false;
+        }
+        let job = self.job(run);
+        let exceeds =
+            |limit: Option<u32>, held: u32, more: u32| more > 0 && limit.is_some_and(|max| held + more > max);
+        let of_team = self.held_by(|other| other.team == job.team);
+        let of_user = self.held_by(|other| other.user == job.user);
+        let running = self.units.iter().filter(|unit| self.job(unit.run).user == job.user).count() as u32;
+        let quota = &self.teams[job.team];
+        exceeds(quota.limit, of_team.count(), gpus.count())
+            || exceeds(quota.a100_limit, (of_team - self.v100s).count(), (gpus - self.v100s).count())
+            || exceeds(self.user_quota.gpus, of_user.count(), gpus.count())
+            || exceeds(self.user_quota.runs, running, 1)
+            || (!self.is_guaranteed(run, gpus.count()) && self.takes_unlent_gpus(run, gpus, reading))
+    }
+
+    /// Returns whether a start would leave too few GPUs for what other teams own, do not use and do not lend.
+    fn takes_unlent_gpus(&self, run: usize, gpus: GpuSet, reading: RuleReading) -> bool {
+        let count_unlent = |team: usize| {
+            let quota = &self.teams[team];
+            let unlent = quota.lending_limit.map_or(0, |lent| quota.guarantee.saturating_sub(lent));
+            unlent.saturating_sub(self.held_by(|job| job.team == team).count())
+        };
+        let unlent: u32 = (0..TEAMS).filter(|team| *team != self.job(run).team).map(count_unlent).sum();
+        let in_service = self.nodes.iter().map(|node| node.gpus).collect::<GpuSet>() - self.out_of_service;
+        let taken: GpuSet = match reading {
+            RuleReading::May => {
+                self.units.iter().filter(|unit| unit.notice.is_none()).map(RunningUnit::gpus).collect()
+            }
+            // The manual does not say whether booked GPUs count as left for an owner.
+            RuleReading::Must => {
+                self.held_by(|_| true) | self.bookings.iter().map(|booking| booking.gpus).collect()
+            }
+        };
+        unlent > 0 && (in_service - taken).count() < unlent + gpus.count()
+    }
+
+    /// Returns whether the team of `run` stays within its guarantee if it gets `more` GPUs.
+    pub(super) fn is_guaranteed(&self, run: usize, more: u32) -> bool {
+        let team = self.job(run).team;
+        self.held_by(|job| job.team == team).count() + more <= self.teams[team].guarantee
+    }
+
+    /// Returns whether quota alone would keep `run` waiting, even if all GPUs of its pool were free.
+    pub(super) fn is_at_limit(&self, run: usize, reading: RuleReading) -> bool {
+        let usable = self.gpus_of_pool(self.runs[run].pool) - self.out_of_service;
+        let mut sets =
+            usable.list_subsets(self.count_needed(run)).filter(|gpus| self.suits(run, *gpus)).peekable();
+        sets.peek().is_some() && sets.all(|gpus| self.exceeds_quota(run, gpus, reading))
+    }
+
+    /// Returns the number of GPUs that `run` needs to start.
+    pub(super) fn count_needed(&self, run: usize) -> u32 {
+        self.job(run).min_size * self.job(run).gpus_per_member
+    }
+}

@@ -1,0 +1,89 @@
+//! A set of a small cluster's GPUs, as a bit mask.
+
+use std::fmt;
+use std::ops::{BitAnd, BitOr, Sub};
+
+pub(crate) const GPUS_PER_NODE: u32 = 4;
+pub(crate) const MAX_NODES: usize = 8;
+
+/// Device `d` of node `n` is bit `4 * n + d`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GpuSet(u32);
+
+impl GpuSet {
+    pub(crate) const NONE: GpuSet = GpuSet(0);
+    pub(crate) const ALL: GpuSet = GpuSet(u32::MAX);
+
+    pub(crate) fn on_node(node: usize, devices: impl IntoIterator<Item = u32>) -> GpuSet {
+        devices.into_iter().map(|device| GpuSet(1 << (node as u32 * GPUS_PER_NODE + device))).collect()
+    }
+
+    pub(crate) fn count(self) -> u32 {
+        self.0.count_ones()
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(crate) fn overlaps(self, other: GpuSet) -> bool {
+        self.0 & other.0 != 0
+    }
+
+    pub(crate) fn contains(self, other: GpuSet) -> bool {
+        (other - self).is_empty()
+    }
+
+    /// Lists all subsets that have `count` GPUs.
+    pub(crate) fn list_subsets(self, count: u32) -> impl Iterator<Item = GpuSet> {
+        let first = (self.count() >= count).then_some(self.0);
+        let masks = std::iter::successors(first, move |mask| Some(mask.checked_sub(1)? & self.0));
+        masks.map(GpuSet).filter(move |subset| subset.count() == count)
+    }
+}
+
+impl BitOr for GpuSet {
+    type Output = GpuSet;
+
+    fn bitor(self, other: GpuSet) -> GpuSet {
+        GpuSet(self.0 | other.0)
+    }
+}
+
+impl BitAnd for GpuSet {
+    type Output = GpuSet;
+
+    fn bitand(self, other: GpuSet) -> GpuSet {
+        GpuSet(self.0 & other.0)
+    }
+}
+
+impl Sub for GpuSet {
+    type Output = GpuSet;
+
+    fn sub(self, other: GpuSet) -> GpuSet {
+        GpuSet(self.0 & !other.0)
+    }
+}
+
+impl FromIterator<GpuSet> for GpuSet {
+    fn from_iter<I: IntoIterator<Item = GpuSet>>(sets: I) -> GpuSet {
+        sets.into_iter().fold(GpuSet::NONE, GpuSet::bitor)
+    }
+}
+
+impl fmt::Display for GpuSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let bits = (0..u32::BITS).filter(|bit| self.0 >> bit & 1 == 1);
+        let names = bits.map(|bit| format!("m{}.{}", bit / GPUS_PER_NODE + 1, bit % GPUS_PER_NODE));
+        f.write_str(&names.collect::<Vec<_>>().join(" "))
+    }
+}
+
+#[test]
+fn subsets_of_a_size_are_listed_once_each() {
+    let set = GpuSet::on_node(0, [0, 2]) | GpuSet::on_node(2, [1, 3]);
+    let counts: Vec<usize> = (0..=5).map(|count| set.list_subsets(count).count()).collect();
+    assert_eq!(counts, [1, 4, 6, 4, 1, 0]);
+    assert!(set.list_subsets(2).all(|subset| set.contains(subset)));
+}

@@ -1,0 +1,139 @@
+//! Which waiting run is ahead of which, and whether a start delays a run that is ahead.
+//!
+//! The order is partial. Shares depend on a week of history, so either of two people may be ahead within a band.
+
+use super::cluster::{TinyBackfill, TinyCluster, TinyOrder};
+use super::gpu_set::GpuSet;
+use super::{RESERVATION_WAIT, RuleReading, Seconds};
+
+/// The effect of a start on the runs that may be ahead of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum StartEffect {
+    Harmless,
+    /// No run has to start later, but the scheduler may have reserved these GPUs when others would have done.
+    MayCollide,
+    Delays,
+}
+
+impl TinyCluster {
+    /// Returns whether `first` is ahead of `second`, whatever their shares are.
+    pub(super) fn is_surely_ahead(&self, first: usize, second: usize) -> bool {
+        let [one, other] = [first, second].map(|run| &self.runs[run]);
+        let has_same_share = match self.pool_of(first).order {
+            TinyOrder::People => one.job.user == other.job.user,
+            TinyOrder::Fair => one.job.team == other.job.team,
+            TinyOrder::Strict => true,
+        };
+        // A deferred run has its place from its earliest start, but strict order goes by submission. Either may win.
+        let is_older = (one.queued, first) < (other.queued, second)
+            && (first < second || self.pool_of(first).order != TinyOrder::Strict);
+        let is_ahead_in_queue =
+            one.job.band > other.job.band || (one.job.band == other.job.band && has_same_share && is_older);
+        self.is_ahead_given(first, second, is_ahead_in_queue)
+    }
+
+    /// Applies the rules that go before the order of the queue: fallbacks, bookings and guarantees.
+    pub(super) fn is_ahead_given(&self, first: usize, second: usize, is_ahead_in_queue: bool) -> bool {
+        let [is_guest, is_other_guest] = [first, second].map(|run| self.runs[run].pool != self.job(run).home);
+        let [is_owner, is_other_owner] =
+            [first, second].map(|run| self.is_guaranteed(run, self.count_needed(run)));
+        if is_guest && !is_other_guest {
+            false
+        } else if self.is_holder(second) {
+            // A holder's run comes first on the booked GPUs, and has its ordinary place on the others.
+            self.job(first).team == self.job(second).team && is_owner >= is_other_owner && is_ahead_in_queue
+        } else if is_owner == is_other_owner {
+            is_ahead_in_queue
+        } else {
+            is_owner
+        }
+    }
+
+    /// Returns the earliest time at which `run` fits if nothing else starts, and all GPUs that it could take then.
+    pub(super) fn forecast(&self, run: usize, reading: RuleReading) -> Option<(Seconds, GpuSet)> {
+        let ends = self.units.iter().filter_map(|unit| self.find_end(unit));
+        let windows = self.bookings.iter().flat_map(|booking| [booking.from, booking.until]);
+        let mut times: Vec<Seconds> =
+            ends.chain(windows).chain([self.now]).filter(|time| *time >= self.now).collect();
+        times.sort_unstable();
+        times.dedup();
+        times.into_iter().find_map(|time| {
+            let gpus: GpuSet =
+                self.advance_to(time).list_placements(run, self.job(run).min_size, reading).collect();
+            (!gpus.is_empty()).then_some((time, gpus))
+        })
+    }
+
+    /// Returns the cluster once all its units and bookings have ended.
+    pub(super) fn emptied(&self) -> TinyCluster {
+        TinyCluster { units: Vec::new(), bookings: Vec::new(), ..self.clone() }
+    }
+
+    fn without_quota(&self) -> TinyCluster {
+        TinyCluster { teams: Default::default(), user_quota: Default::default(), ..self.clone() }
+    }
+
+    /// Rates a start of `run` on `gpus`, which leads to the cluster `after`.
+    pub(super) fn rate_start(&self, run: usize, gpus: GpuSet, after: &TinyCluster) -> StartEffect {
+        let is_ahead = |rival: usize| {
+            let is_waiting = self.list_waiting().any(|waiting| waiting == rival);
+            self.runs[rival].promise.is_some() || (is_waiting && !self.is_surely_ahead(run, rival))
+        };
+        let rivals = (0..self.runs.len())
+            .filter(|rival| *rival != run && self.runs[*rival].pool == self.runs[run].pool);
+        let ahead: Vec<usize> = rivals.filter(|rival| is_ahead(*rival)).collect();
+        // Each further reservation has to fit around the earlier ones, so it can be anywhere.
+        let is_anywhere = ahead.len() > 1 && self.pool_of(run).backfill == TinyBackfill::Conservative;
+        let effects = ahead.iter().map(|rival| self.rate_effect_on(*rival, run, gpus, after, is_anywhere));
+        effects.max().unwrap_or(StartEffect::Harmless)
+    }
+
+    fn rate_effect_on(
+        &self,
+        rival: usize,
+        run: usize,
+        gpus: GpuSet,
+        after: &TinyCluster,
+        is_anywhere: bool,
+    ) -> StartEffect {
+        let is_at_limit = self.is_at_limit(rival, RuleReading::May);
+        let is_own = self.job(rival).user == self.job(run).user;
+        // A run that waits only for quota holds up no other person.
+        if is_at_limit && !is_own && self.without_quota().fits(rival, RuleReading::Must) {
+            return StartEffect::Harmless;
+        }
+        if self.pool_of(run).backfill == TinyBackfill::None {
+            return StartEffect::Delays;
+        }
+        let usable = || -> GpuSet {
+            let unbooked =
+                self.emptied().forecast(rival, RuleReading::May).map_or(GpuSet::NONE, |(_, gpus)| gpus);
+            unbooked | self.booked_for(rival)
+        };
+        if self.runs[rival].promise.is_some() && gpus.overlaps(usable()) {
+            return StartEffect::Delays;
+        }
+        let end = self.job(run).time.map_or(Seconds::MAX, |time| self.now + RuleReading::Must.round(time));
+        let rate = |reading| match self.forecast(rival, reading) {
+            Some((start, _)) if after.forecast(rival, reading).is_none_or(|(later, _)| later > start) => {
+                StartEffect::Delays
+            }
+            Some((start, _)) if end <= start => StartEffect::Harmless,
+            Some((_, reserved)) if gpus.overlaps(if is_anywhere { usable() } else { reserved }) => {
+                StartEffect::MayCollide
+            }
+            None if self.collects_gpus(rival) && (gpus.overlaps(usable()) || (is_at_limit && is_own)) => {
+                StartEffect::Delays
+            }
+            Some(_) | None => StartEffect::Harmless,
+        };
+        rate(RuleReading::May).max(rate(RuleReading::Must))
+    }
+
+    /// Returns whether GPUs are reserved for `run` as they become free, although its start is unknown.
+    fn collects_gpus(&self, run: usize) -> bool {
+        self.runs[run].queued + RESERVATION_WAIT <= self.now
+            || self.is_guaranteed(run, self.count_needed(run))
+            || self.is_holder(run)
+    }
+}

@@ -1,0 +1,162 @@
+//! The properties of a cluster at rest, where nothing is stopping and the scheduler has no more to decide: 6, 10, and
+//! the promises of 4 and 8.
+
+use super::cluster::{NoticeKind, RunningUnit, TinyBackfill, TinyBooking, TinyCluster, TinyRun};
+use super::finding::{BreachKind, PropertyBreach};
+use super::gpu_set::GpuSet;
+use super::order::StartEffect;
+use super::rights::{GivingWay, list_selections};
+use super::{LONG_GRACE, RuleReading, SETTLING_TIME};
+
+/// Whether a waiting run could start.
+pub(crate) enum StartChance {
+    None,
+    /// The run could start, but only if the scheduler rearranged running runs or a reservation, which it need not try.
+    GreedyMiss,
+    Certain(PropertyBreach),
+}
+
+impl TinyCluster {
+    /// Checks everything but the chances of waiting runs, and ends all promises.
+    pub(crate) fn check_rest(&mut self, breaches: &mut Vec<PropertyBreach>) {
+        for run in 0..self.runs.len() {
+            if let Some(promise) = self.runs[run].promise.take().filter(|promise| promise.is_binding) {
+                breaches.push(self.report_broken(run, promise));
+            }
+        }
+        for unit in &self.units {
+            if unit.gpus().overlaps(self.leaving)
+                || self.bookings.iter().any(|booking| self.must_clear(unit, booking))
+            {
+                breaches.push(self.report(BreachKind::MissingNotice, unit.run));
+            }
+        }
+        for booking in &self.bookings {
+            let usable = (booking.gpus - self.out_of_service).count();
+            if booking.count.is_some_and(|count| usable < count)
+                && !self.find_unbooked_idle(booking).is_empty()
+            {
+                breaches.push(PropertyBreach::new(BreachKind::BookingMisshapen, self.now).with(["too-few"]));
+            }
+        }
+    }
+
+    /// Returns whether `unit` needs its notice by now, so that its GPUs are free for maintenance, or for a run of the
+    /// holder when the window begins. During the window, [`TinyCluster::find_chance`] covers the holder's runs.
+    fn must_clear(&self, unit: &RunningUnit, booking: &TinyBooking) -> bool {
+        let job = self.job(unit.run);
+        let is_in_the_way = |unit: &RunningUnit| {
+            unit.gpus().overlaps(booking.gpus) && booking.holder != Some(self.job(unit.run).team)
+        };
+        let ends_in_time = self.find_end(unit).is_some_and(|end| end <= booking.from);
+        if !is_in_the_way(unit) || ends_in_time || self.now + job.grace < booking.from {
+            return false;
+        }
+        if booking.holder.is_none() || (job.grace > *LONG_GRACE.end() && self.now < booking.from) {
+            return true;
+        }
+        let cleared = self.advance_to(self.now.max(booking.from)).without(is_in_the_way);
+        let spared = cleared.with_start(unit.run, unit.gpus());
+        let runs = self.list_units_of_holder(booking, booking.from);
+        self.now < booking.from
+            && runs.iter().any(|run| cleared.fit_together(&[*run], booking.gpus, RuleReading::Must))
+            && !runs.iter().any(|run| spared.fits(*run, RuleReading::May))
+    }
+
+    fn find_unbooked_idle(&self, booking: &TinyBooking) -> GpuSet {
+        let booked = self.bookings.iter().map(|other| other.gpus).collect();
+        self.gpus_of_pool(booking.pool) - self.out_of_service - self.held_by(|_| true) - booked
+    }
+
+    /// Checks the replacement of the GPUs of `old` by `gpus`. A booking that was on few nodes stays on as few if idle GPUs
+    /// allow that, unless its holder is using it.
+    pub(crate) fn check_replacement(&self, old: &TinyBooking, gpus: GpuSet) -> Option<PropertyBreach> {
+        let count_nodes = |gpus: GpuSet| self.nodes.iter().filter(|node| node.gpus.overlaps(gpus)).count();
+        let is_used = self.held_by(|job| old.holder == Some(job.team)).overlaps(old.gpus);
+        let available = self.find_unbooked_idle(old) | (old.gpus - self.out_of_service);
+        let keeps_shape = |gpus: GpuSet| count_nodes(gpus) <= count_nodes(old.gpus);
+        let count = old.count.filter(|count| old.gpus.count() == *count)?;
+        (!is_used && !keeps_shape(gpus) && available.list_subsets(count).any(keeps_shape))
+            .then(|| PropertyBreach::new(BreachKind::BookingMisshapen, self.now).with(["scattered"]))
+    }
+
+    /// Searches all placements and sets of victims for a start of the waiting `run` that delays no run ahead of it.
+    pub(crate) fn find_chance(&self, run: usize) -> StartChance {
+        let size = self.job(run).min_size;
+        let options: Vec<_> =
+            self.units.iter().map(|unit| self.list_ways(unit, run, size, RuleReading::Must)).collect();
+        let mut chance = StartChance::None;
+        for ways in list_selections(&options).iter().filter(|ways| self.respects_guarantees(ways, run, size))
+        {
+            for outcome in self.list_outcomes(ways, run, size, RuleReading::Must) {
+                let effect = self.rate_start(run, outcome.gpus, &outcome.cluster);
+                let is_plain = outcome.is_in_place && ways.iter().all(|way| way.kind != NoticeKind::Move);
+                if effect == StartEffect::Harmless && is_plain {
+                    return StartChance::Certain(self.report_chance(run, ways, outcome.gpus));
+                } else if effect != StartEffect::Delays {
+                    chance = StartChance::GreedyMiss;
+                }
+            }
+        }
+        self.list_other_pools(run)
+            .find_map(|pool| self.check_fallback(run, pool))
+            .map_or(chance, StartChance::Certain)
+    }
+
+    fn report_chance(&self, run: usize, ways: &[GivingWay<'_>], gpus: GpuSet) -> PropertyBreach {
+        let is_in_one_booking = self.bookings.iter().any(|booking| booking.gpus.contains(gpus));
+        let waits_for_booking = |rival: usize| {
+            let start = self.forecast(rival, RuleReading::Must).map(|(start, _)| start);
+            rival != run && self.bookings.iter().any(|booking| Some(booking.until) == start)
+        };
+        let shape = |run: usize| (self.job(run).user, self.job(run).gpus_per_member, self.job(run).min_size);
+        self.report(BreachKind::CouldStart, run)
+            .with_if(
+                self.list_waiting().any(|rival| rival != run && shape(rival) == shape(run)),
+                "equal-rival",
+            )
+            .with_if(ways.iter().any(|way| self.job(way.unit.run).is_protected), "protected-victim")
+            .with_if(ways.iter().any(|way| way.unit.size() > 1), "gang-victim")
+            .with(ways.iter().map(|way| way.kind.name()))
+            .with_if(ways.is_empty(), "directly")
+            .with_if(self.bookings.len() > 1, "two-bookings")
+            .with_if(ways.len() > 1, "several")
+            .with_if(self.exceeds_quota(run, gpus, RuleReading::Must), "needs-refund")
+            .with_if(gpus.overlaps(self.booked_for(run)) && !is_in_one_booking, "beyond-booking")
+            .with_if(self.list_waiting().any(waits_for_booking), "rival-waits-for-booking")
+    }
+
+    /// A run that can start at once in another of its pools has to move there, unless that pool has a queue of its own.
+    fn check_fallback(&self, run: usize, pool: usize) -> Option<PropertyBreach> {
+        let has_queue = self.list_waiting().any(|other| self.runs[other].pool == pool);
+        let mut moved = self.clone();
+        moved.runs[run].pool = pool;
+        (!has_queue && moved.fits(run, RuleReading::Must))
+            .then(|| moved.report(BreachKind::CouldStart, run).with(["in-fallback"]))
+    }
+
+    /// Lists the pools to which `run` has to move by now if it can start there.
+    fn list_other_pools(&self, run: usize) -> impl Iterator<Item = usize> {
+        let TinyRun { job, pool, .. } = self.runs[run];
+        // A run may have to wait for a newer one that is ahead of it.
+        let rivals = self.list_waiting().filter(|other| self.runs[*other].pool == pool);
+        let waits_since = rivals.map(|other| self.runs[other].waits_since).max().unwrap_or(self.now);
+        let delay = self.pools[0].fallback_after.max(if pool == job.home { 0 } else { SETTLING_TIME });
+        let is_due =
+            job.home == 0 && self.now >= waits_since + delay && self.units.iter().all(|unit| unit.run != run);
+        (0..self.pools.len()).filter(move |other| is_due && *other != pool)
+    }
+
+    /// Returns whether the waiting `run` starts once all units and bookings have ended.
+    pub(crate) fn can_start_eventually(&self, run: usize) -> bool {
+        let empty = self.emptied();
+        let is_stuck_ahead = |other: usize| {
+            self.runs[other].pool == self.runs[run].pool
+                && !empty.is_surely_ahead(run, other)
+                && !empty.fits(other, RuleReading::Must)
+        };
+        let is_held_up =
+            self.pool_of(run).backfill == TinyBackfill::None && self.list_waiting().any(is_stuck_ahead);
+        empty.fits(run, RuleReading::Must) && !is_held_up
+    }
+}

@@ -1,0 +1,227 @@
+//! Who may stop whom, and what the cluster looks like after a set of stops.
+
+use super::cluster::{NoticeKind, RunningUnit, TEAMS, TinyCluster, TinyNode, TinyOrder};
+use super::gpu_set::GpuSet;
+use super::{DAY, FRESH_FOR_RESIZE, RuleReading, SHRINK_WAIT, Seconds};
+
+/// One way in which a unit can give way to a waiting run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct GivingWay<'a> {
+    pub(super) unit: &'a RunningUnit,
+    pub(super) kind: NoticeKind,
+    /// The number of members with which the unit starts again at once. It is 0 if the unit goes back to the queue.
+    pub(super) restart_size: u32,
+}
+
+/// A cluster in which the victims have stopped or restarted, and the run for which they did has started.
+pub(super) struct StopOutcome {
+    pub(super) cluster: TinyCluster,
+    /// The GPUs on which the run has started.
+    pub(super) gpus: GpuSet,
+    /// Whether every unit that restarts does so on the GPUs that its first members had.
+    pub(super) is_in_place: bool,
+}
+
+impl TinyCluster {
+    /// Lists the ways in which `unit` can give way to `size` members of `run`. This is the table of ranks.
+    pub(super) fn list_ways<'a>(
+        &self,
+        unit: &'a RunningUnit,
+        run: usize,
+        size: u32,
+        reading: RuleReading,
+    ) -> Vec<GivingWay<'a>> {
+        let way = |kind, restart_size| GivingWay { unit, kind, restart_size };
+        let mut ways = Vec::new();
+        if unit.notice.is_some() || unit.run == run || self.runs[unit.run].pool != self.runs[run].pool {
+            return ways;
+        }
+        let is_recalled =
+            self.job(unit.run).team != self.job(run).team && unit.gpus().overlaps(self.booked_for(run));
+        if is_recalled {
+            ways.push(way(NoticeKind::Booking, 0));
+        }
+        if self.now < unit.started + self.pool_of(run).min_run_time {
+            return ways;
+        }
+        let own_booking = self.booked_for(unit.run);
+        let booked_members = unit.members.iter().filter(|gpus| own_booking.contains(**gpus)).count() as u32;
+        let may_preempt = booked_members == 0 && self.may_preempt(unit, run, size, reading);
+        if may_preempt {
+            ways.push(way(NoticeKind::Preempt, 0));
+        }
+        if may_preempt || is_recalled || self.is_time_to_shrink(unit, run, reading) {
+            // Only the holder's own runs get the members that are within a booking.
+            let is_colleague = self.job(unit.run).team == self.job(run).team;
+            let min_size = self.job(unit.run).min_size.max(if is_colleague { 0 } else { booked_members });
+            ways.extend((min_size..unit.size()).map(|size| way(NoticeKind::Shrink, size)));
+        }
+        let victim = &self.runs[unit.run];
+        if booked_members == 0
+            && victim.has_checkpoint
+            && !victim.job.is_protected
+            && victim.job.band <= self.job(run).band
+        {
+            if self.may_yield(unit, run, reading) {
+                ways.push(way(NoticeKind::Yield, 0));
+            }
+            if self.pool_of(run).defragments && victim.job.elements == 1 && unit.size() == 1 {
+                ways.push(way(NoticeKind::Move, 1));
+            }
+        }
+        ways
+    }
+
+    /// Returns whether `run` may preempt `unit`, to reclaim a guarantee or by the pool's policy.
+    pub(super) fn may_preempt(
+        &self,
+        unit: &RunningUnit,
+        run: usize,
+        size: u32,
+        reading: RuleReading,
+    ) -> bool {
+        let (job, victim, pool) = (self.job(run), self.job(unit.run), self.pool_of(run));
+        let is_of_other_team = victim.team != job.team;
+        let reclaims = is_of_other_team && self.is_guaranteed(run, size * job.gpus_per_member);
+        let wins_by_band = pool.preempts_by_band && victim.band < job.band;
+        let may_win_by_share = pool.preempts_by_share && victim.band == job.band && is_of_other_team;
+        let wins = reclaims || wins_by_band || (may_win_by_share && reading == RuleReading::May);
+        wins && !self.is_protected(unit)
+    }
+
+    /// Returns whether `preemptible: false` protects `unit`. Where teams own GPUs, it does so only within the guarantee,
+    /// which covers a team's oldest units.
+    fn is_protected(&self, unit: &RunningUnit) -> bool {
+        let job = self.job(unit.run);
+        let older =
+            self.units.iter().take_while(|other| other.id != unit.id).filter(|other| other.notice.is_none());
+        let held: u32 = older
+            .filter(|other| self.job(other.run).team == job.team)
+            .map(|other| other.gpus().count())
+            .sum();
+        let has_owners = self.teams.iter().any(|quota| quota.guarantee > 0);
+        job.is_protected && (!has_owners || held + unit.gpus().count() <= self.teams[job.team].guarantee)
+    }
+
+    /// An elastic run that saves checkpoints shrinks at its next one, or after a bounded wait. Others shrink at once.
+    fn is_time_to_shrink(&self, unit: &RunningUnit, run: usize, reading: RuleReading) -> bool {
+        let is_due = match reading {
+            RuleReading::May => {
+                self.now <= unit.unsaved_since() + FRESH_FOR_RESIZE
+                    || self.now >= self.runs[run].queued + SHRINK_WAIT.start()
+            }
+            RuleReading::Must => {
+                let waits_since = self.runs[run].waits_since.max(unit.unsaved_since());
+                unit.saved == Some(self.now) || self.now >= waits_since + SHRINK_WAIT.end()
+            }
+        };
+        is_due || !self.runs[unit.run].has_checkpoint
+    }
+
+    fn may_yield(&self, unit: &RunningUnit, run: usize, reading: RuleReading) -> bool {
+        let Some((turn, saved)) = self.pool_of(run).yield_after.zip(unit.saved) else { return false };
+        let find_level =
+            |served: Seconds| (served / turn).checked_ilog2().map_or(0, |doublings| doublings + 1);
+        let (waiting, ran) = (&self.runs[run], self.now - unit.started);
+        let is_due = ran >= turn
+            && self.now <= saved + (turn / 60).clamp(2, 60)
+            && find_level(waiting.served) < find_level(self.runs[unit.run].served + ran);
+        is_due
+            && match reading {
+                // A yield does not pay if most of its GPUs would stand idle for days.
+                RuleReading::May => {
+                    let is_endless =
+                        waiting.job.time.is_some_and(|time| time > DAY) && !waiting.has_checkpoint;
+                    !is_endless || unit.gpus().count() <= 2 * self.count_needed(run)
+                }
+                // Between two people the shares decide, for a run with a time the scheduler weighs the cost, and a pool that
+                // can grow lets no run yield.
+                RuleReading::Must => {
+                    let is_own = waiting.job.user == self.job(unit.run).user;
+                    let is_idle = |node: &TinyNode| {
+                        node.pool == waiting.pool && !node.gpus.overlaps(self.held_by(|_| true))
+                    };
+                    let may_grow = self.pool_of(run).is_rented && self.nodes.iter().any(is_idle);
+                    !may_grow
+                        && waiting.job.time.is_none()
+                        && (is_own || self.pool_of(run).order == TinyOrder::Strict)
+                }
+            }
+    }
+
+    /// Returns whether every other team keeps its guarantee. A unit cannot stop in part, so an owner that reclaims may
+    /// take one unit or member more than a team has borrowed.
+    pub(super) fn respects_guarantees(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
+        let is_owner = self.is_guaranteed(run, size * self.job(run).gpus_per_member);
+        (0..TEAMS).filter(|team| *team != self.job(run).team).all(|team| {
+            let (mut lost, mut largest) = (0, 0);
+            for way in ways
+                .iter()
+                .filter(|way| self.job(way.unit.run).team == team && way.kind != NoticeKind::Booking)
+            {
+                let per_member = self.job(way.unit.run).gpus_per_member;
+                lost += (way.unit.size() - way.restart_size) * per_member;
+                largest =
+                    largest.max(if way.restart_size == 0 { way.unit.gpus().count() } else { per_member });
+            }
+            let borrowed = self.count_borrowed(team);
+            lost <= borrowed || (is_owner && lost < borrowed + largest)
+        })
+    }
+
+    /// Returns the number of GPUs that a team holds beyond its guarantee, without those that it is giving up.
+    fn count_borrowed(&self, team: usize) -> u32 {
+        let staying =
+            self.units.iter().filter(|unit| unit.notice.is_none() && self.job(unit.run).team == team);
+        staying.map(|unit| unit.gpus().count()).sum::<u32>().saturating_sub(self.teams[team].guarantee)
+    }
+
+    /// Lists every outcome of giving way to `size` members of `run`. There is none if a unit that has to restart
+    /// cannot, or if the run then does not fit.
+    pub(super) fn list_outcomes(
+        &self,
+        ways: &[GivingWay<'_>],
+        run: usize,
+        size: u32,
+        reading: RuleReading,
+    ) -> Vec<StopOutcome> {
+        let mut restarted = vec![(self.without(|unit| ways.iter().any(|way| way.unit.id == unit.id)), true)];
+        for &GivingWay { unit, restart_size, .. } in ways.iter().filter(|way| way.restart_size > 0) {
+            let place: GpuSet = unit.members.iter().copied().take(restart_size as usize).collect();
+            let restart = |(cluster, is_in_place): &(TinyCluster, bool)| -> Vec<_> {
+                let placements = cluster.list_placements(unit.run, restart_size, reading);
+                placements
+                    .map(|gpus| (cluster.with_start(unit.run, gpus), *is_in_place && gpus == place))
+                    .collect()
+            };
+            restarted = restarted.iter().flat_map(restart).collect();
+        }
+        // A booking stops a run only for the booked GPUs.
+        let recalled = || ways.iter().filter(|way| way.kind == NoticeKind::Booking);
+        let needs_booked =
+            |gpus: &GpuSet| recalled().all(|way| gpus.overlaps(way.unit.gpus() & self.booked_for(run)));
+        let mut outcomes = Vec::new();
+        for &(ref cluster, is_in_place) in &restarted {
+            let placements = cluster.list_placements(run, size, reading).filter(needs_booked);
+            outcomes.extend(placements.map(|gpus| StopOutcome {
+                cluster: cluster.with_start(run, gpus),
+                gpus,
+                is_in_place,
+            }));
+        }
+        outcomes
+    }
+}
+
+/// Lists every selection of at most one item from each list, the shortest selections first.
+pub(super) fn list_selections<T: Copy>(lists: &[Vec<T>]) -> Vec<Vec<T>> {
+    let mut selections = vec![Vec::new()];
+    for list in lists {
+        let extend = |selection: &Vec<T>| {
+            list.iter().map(|item| [selection.as_slice(), &[*item]].concat()).collect::<Vec<_>>()
+        };
+        selections.extend(selections.iter().flat_map(extend).collect::<Vec<_>>());
+    }
+    selections.sort_by_key(Vec::len);
+    selections
+}

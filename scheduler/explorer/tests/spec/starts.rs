@@ -1,0 +1,177 @@
+//! The properties of starts and of moves between pools: 1, 7, and parts of 4 and 8.
+
+use super::cluster::{PromiseReason, RunningUnit, StartPromise, TinyBackfill, TinyCluster, TinyRun};
+use super::finding::{BreachKind, PropertyBreach};
+use super::gpu_set::GpuSet;
+use super::order::StartEffect;
+use super::{IMMINENT, RuleReading};
+
+/// Checks the starts and moves that lead from `before` to `after`, and updates the promises in `after`.
+pub(crate) fn check_starts(
+    before: &TinyCluster,
+    after: &mut TinyCluster,
+    breaches: &mut Vec<PropertyBreach>,
+) {
+    let is_new = |unit: &RunningUnit| before.units.iter().all(|old| old.id != unit.id);
+    let started: Vec<RunningUnit> = after.units.iter().filter(|unit| is_new(unit)).cloned().collect();
+    for (position, unit) in started.iter().enumerate() {
+        let earlier = after.without(|other| started[position..].iter().any(|later| later.id == other.id));
+        breaches.extend(earlier.check_legality(unit));
+        breaches.extend(after.check_model_choice(unit));
+    }
+    if !started.is_empty() {
+        breaches.extend(after.list_waiting().filter_map(|run| after.check_reservation(run, &started)));
+    }
+    for unit in &started {
+        let promise = after.runs[unit.run].promise.take();
+        if promise.is_some_and(|promise| promise.is_binding && unit.size() < promise.size) {
+            breaches.push(after.report(BreachKind::BrokenPromise, unit.run).with(["too-small"]));
+        }
+    }
+    for run in 0..before.runs.len() {
+        if before.runs[run].pool != after.runs[run].pool {
+            breaches.extend(before.check_move(run, after.runs[run].pool));
+            after.promise(run, PromiseReason::ChangedPool, after.job(run).min_size, true);
+        }
+    }
+}
+
+impl TinyCluster {
+    fn check_legality(&self, unit: &RunningUnit) -> Option<PropertyBreach> {
+        let job = self.job(unit.run);
+        let is_whole = (job.min_size..=job.max_size).contains(&unit.size())
+            && unit.gpus().count() == unit.size() * job.gpus_per_member;
+        let barrier = if !is_whole {
+            "size"
+        } else if self.now < self.runs[unit.run].queued {
+            "deferred"
+        } else {
+            self.find_barrier(unit.run, unit.gpus(), RuleReading::May)?
+        };
+        Some(self.report(BreachKind::IllegalStart, unit.run).with([barrier]))
+    }
+
+    /// A run that names no model takes the model of which its pool has fewer GPUs last.
+    fn check_model_choice(&self, unit: &RunningUnit) -> Option<PropertyBreach> {
+        let (run, pool) = (unit.run, self.gpus_of_pool(self.runs[unit.run].pool));
+        let mut models = [pool & self.v100s, pool - self.v100s];
+        models.sort_by_key(|gpus| gpus.count());
+        let [scarce, plentiful] = models;
+        // A promise may be for particular GPUs, and bookings go before the choice of a model.
+        let is_free_to_choose =
+            !self.job(run).names_model && self.runs[run].promise.is_none() && !self.is_holder(run);
+        if !is_free_to_choose || scarce.count() == plentiful.count() || !unit.gpus().overlaps(scarce) {
+            return None;
+        }
+        let before = self.without(|other| other.id == unit.id);
+        let preferred = plentiful - self.bookings.iter().map(|booking| booking.gpus).collect();
+        let is_better = |gpus: GpuSet| {
+            preferred.contains(gpus)
+                && before.rate_start(run, gpus, &before.with_start(run, gpus)) == StartEffect::Harmless
+        };
+        let has_better = before.list_placements(run, unit.size(), RuleReading::Must).any(is_better);
+        has_better.then(|| before.report(BreachKind::ScarceModelTaken, run))
+    }
+
+    /// If `first` is ahead of all waiting runs of its pool, the units that have `started` behind it must not delay it.
+    fn check_reservation(&self, first: usize, started: &[RunningUnit]) -> Option<PropertyBreach> {
+        let is_rival = |run: &usize| *run != first && self.runs[*run].pool == self.runs[first].pool;
+        let is_new = |unit: &RunningUnit| started.iter().any(|new| new.id == unit.id);
+        // The property assumes true estimates, and there is none of when a stopping unit ends or a promised run starts.
+        let is_uncertain = self.units.iter().any(|unit| unit.notice.is_some())
+            || self.list_waiting().any(|run| self.runs[run].promise.is_some());
+        if is_uncertain || !started.iter().any(|unit| is_rival(&unit.run)) {
+            return None;
+        }
+        // Each start can end a team's standing as an owner, so the order has to hold before and after the starts.
+        let before = self.without(is_new);
+        let (earliest, _) = before.forecast(first, RuleReading::Must)?;
+        let is_behind = |run: usize| {
+            [&before, self].iter().all(|cluster| {
+                let is_latecomer = self.runs[run].queued + IMMINENT >= earliest
+                    && self.runs[run].queued > self.runs[first].waits_since
+                    && self.job(run).band == self.job(first).band;
+                cluster.is_surely_ahead(first, run)
+                    || (is_latecomer && cluster.is_ahead_given(first, run, true))
+            })
+        };
+        if !self.list_waiting().filter(is_rival).all(is_behind) {
+            return None;
+        }
+        // A run that waits for quota holds up only its own user's runs.
+        let is_at_limit = self.is_at_limit(first, RuleReading::Must);
+        let must_wait = |run: usize| {
+            is_rival(&run) && is_behind(run) && (!is_at_limit || self.job(run).user == self.job(first).user)
+        };
+        let mut undisturbed = self.clone();
+        for unit in undisturbed.units.iter_mut().filter(|unit| is_new(unit) && must_wait(unit.run)) {
+            let promised = self.runs[unit.run].promise.map_or(0, |promise| promise.size);
+            unit.members.truncate(promised as usize);
+        }
+        undisturbed.units.retain(|unit| unit.size() > 0);
+        let (reserved, _) = undisturbed.forecast(first, RuleReading::Must)?;
+        let is_delayed = self.forecast(first, RuleReading::May).is_none_or(|(start, _)| start > reserved);
+        let is_passed =
+            self.pool_of(first).backfill == TinyBackfill::None && undisturbed.units.len() < self.units.len();
+        let later = || started.iter().map(|unit| unit.run).filter(|run| must_wait(*run));
+        (is_delayed || is_passed).then(|| {
+            self.report(BreachKind::FirstRunDelayed, first)
+                .with_if(
+                    later()
+                        .chain(self.list_waiting().filter(is_rival))
+                        .any(|run| !before.is_surely_ahead(first, run)),
+                    "by-share",
+                )
+                .with_if(later().any(|run| self.job(run).max_size > self.job(run).min_size), "by-elastic")
+                .with_if(self.advance_to(reserved).is_holder(first), "in-booking")
+        })
+    }
+
+    /// A run may return to its own pool at any time, and may use the first pool's fallbacks after `fallback_after`.
+    fn check_move(&self, run: usize, to: usize) -> Option<PropertyBreach> {
+        let moved = &self.runs[run];
+        let is_due = moved.job.home == 0 && self.now >= moved.queued + self.pools[0].fallback_after;
+        if to != moved.job.home && !is_due {
+            return Some(self.report(BreachKind::ForbiddenMove, run));
+        }
+        let promise = moved
+            .promise
+            .filter(|promise| promise.is_binding && promise.reason == PromiseReason::ChangedPool);
+        promise.map(|promise| self.report_broken(run, promise))
+    }
+
+    pub(super) fn report_broken(&self, run: usize, promise: StartPromise) -> PropertyBreach {
+        let is_usurper = |unit: &RunningUnit| {
+            unit.started >= promise.since && self.job(unit.run).band > self.job(run).band
+        };
+        let breach = match promise.reason {
+            PromiseReason::OthersStopped => self.report(BreachKind::BrokenPromise, run).with(["beneficiary"]),
+            PromiseReason::Restart => self.report(BreachKind::BrokenPromise, run).with(["restart"]),
+            PromiseReason::ChangedPool => self.report(BreachKind::NoStartAfterMove, run),
+        };
+        breach.with_if(self.units.iter().any(is_usurper), "higher-band-started")
+    }
+
+    /// Releases all promises, because a client or a provider has changed the cluster.
+    pub(crate) fn release_promises(&mut self) {
+        self.runs
+            .iter_mut()
+            .filter_map(|run| run.promise.as_mut())
+            .for_each(|promise| promise.is_binding = false);
+    }
+
+    /// Releases the promises that `rival` may take over. It has just been queued, or its chances have changed.
+    pub(crate) fn release_promises_for(&mut self, rival: usize) {
+        let is_privileged = self.is_holder(rival) || self.teams[self.job(rival).team].guarantee > 0;
+        let (band, has_owners) = (self.job(rival).band, self.teams.iter().any(|quota| quota.guarantee > 0));
+        for (run, TinyRun { job, promise, .. }) in self.runs.iter_mut().enumerate() {
+            let Some(promise) = promise.as_mut().filter(|_| run != rival) else { continue };
+            let is_safe = job.is_protected && !has_owners && promise.reason == PromiseReason::Restart;
+            let is_outranked = is_privileged
+                || (band > job.band && !is_safe)
+                || promise.reason == PromiseReason::ChangedPool;
+            promise.is_binding &= !is_outranked;
+            promise.size = job.min_size;
+        }
+    }
+}

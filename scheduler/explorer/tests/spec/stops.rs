@@ -1,0 +1,264 @@
+//! The properties of stops: 2, 3, 5, and the part of 4 that is known when the notice is given.
+
+use super::cluster::{NoticeKind, PromiseReason, RunningUnit, StartPromise, TinyBooking, TinyCluster};
+use super::finding::{BreachKind, PropertyBreach};
+use super::gpu_set::GpuSet;
+use super::order::StartEffect;
+use super::rights::{GivingWay, list_selections};
+use super::{DAY, FRESH_FOR_RESIZE, GATHERING_TIME, LONG_GRACE, RuleReading, Seconds};
+
+/// Checks the notices that lead from `before` to `after`, and adds the resulting promises to `after`.
+pub(crate) fn check_stops(before: &TinyCluster, after: &mut TinyCluster, breaches: &mut Vec<PropertyBreach>) {
+    let is_new =
+        |unit: &&RunningUnit| before.units.iter().all(|old| old.id != unit.id || old.notice.is_none());
+    let noticed: Vec<_> =
+        after.units.iter().filter(is_new).filter_map(|unit| Some((unit.clone(), unit.notice?))).collect();
+    let mut victims_by_run = vec![Vec::new(); after.runs.len()];
+    for (unit, notice) in &noticed {
+        if !notice.reaches_all_members {
+            breaches.push(after.report(BreachKind::PartialNotice, unit.run).with([notice.kind.name()]));
+        }
+        let is_permitted = match (notice.kind, notice.beneficiary) {
+            (NoticeKind::Cancel, _) => true,
+            (NoticeKind::NodeLeaves, _) => unit.gpus().overlaps(after.leaving),
+            (NoticeKind::Booking, _) => after.bookings.iter().any(|booking| after.may_clear(unit, booking)),
+            (NoticeKind::Grow, _) => before.may_grow(unit) || after.may_grow(unit),
+            (_, Some(run)) => {
+                victims_by_run[run].push((unit.id, notice.kind));
+                true
+            }
+            (_, None) => false,
+        };
+        if !is_permitted {
+            breaches.push(after.report_forbidden(unit, notice.kind));
+        } else if notice.kind == NoticeKind::Grow {
+            after.promise_restart(unit, after.job(unit.run).min_size, None);
+        }
+    }
+    for (run, victims) in victims_by_run.iter().enumerate().filter(|(_, victims)| !victims.is_empty()) {
+        breaches.extend(check_stops_for(run, victims, before, after));
+    }
+}
+
+/// Checks the stops of `victims` for `run`, and adds the resulting promises to `after`.
+fn check_stops_for(
+    run: usize,
+    victims: &[(u64, NoticeKind)],
+    before: &TinyCluster,
+    after: &mut TinyCluster,
+) -> Option<PropertyBreach> {
+    let mut undecided = after.clone();
+    let is_victim = |unit: &&mut RunningUnit| victims.iter().any(|(id, _)| *id == unit.id);
+    undecided.units.iter_mut().filter(is_victim).for_each(|unit| unit.notice = None);
+    let verdict = undecided.check_decision(run, victims).or_else(|breach| {
+        // The entry may have decided the stops before its starts, which change who is within a guarantee.
+        let is_about_rights = matches!(breach.kind, BreachKind::ForbiddenStop | BreachKind::GuaranteeTaken);
+        let earlier = undecided.without(|unit| before.units.iter().all(|old| old.id != unit.id));
+        earlier.check_decision(run, victims).ok().filter(|_| is_about_rights).ok_or(breach)
+    });
+    // The scheduler keeps GPUs for the runs even after a wrong decision, which must not count as a second breach.
+    after.promise(run, PromiseReason::OthersStopped, after.job(run).min_size, verdict.is_ok());
+    let (restarts, breach) = match verdict {
+        Ok(restarts) => (restarts, None),
+        Err(breach) => (Vec::new(), Some(breach)),
+    };
+    let is_restarting =
+        |unit: &&RunningUnit| victims.iter().any(|(id, kind)| *id == unit.id && kind.restarts());
+    for unit in undecided.units.iter().filter(is_restarting) {
+        match restarts.iter().find(|(id, _)| *id == unit.id) {
+            Some((_, size)) => after.promise_restart(unit, *size, Some(run)),
+            None => after.promise(unit.run, PromiseReason::Restart, after.job(unit.run).min_size, false),
+        }
+    }
+    breach
+}
+
+/// The ids of the units that have to start again at once, each with its least size.
+type OwedRestarts = Vec<(u64, u32)>;
+
+impl TinyCluster {
+    pub(super) fn promise(&mut self, run: usize, reason: PromiseReason, size: u32, is_binding: bool) {
+        self.runs[run].promise = Some(StartPromise { reason, since: self.now, size, is_binding });
+    }
+
+    /// A unit that is resized or moved restarts, unless another waiting run could have preempted it anyway.
+    fn promise_restart(&mut self, unit: &RunningUnit, size: u32, beneficiary: Option<usize>) {
+        let may_preempt =
+            |rival: usize| self.may_preempt(unit, rival, self.job(rival).min_size, RuleReading::May);
+        let is_served = |rival: usize| Some(rival) == beneficiary && self.runs[rival].pending == 1;
+        let is_exposed = self.list_waiting().any(|rival| !is_served(rival) && may_preempt(rival));
+        self.promise(unit.run, PromiseReason::Restart, size, !is_exposed);
+    }
+
+    fn report_forbidden(&self, unit: &RunningUnit, kind: NoticeKind) -> PropertyBreach {
+        let bookings = || self.bookings.iter().filter(|booking| booking.gpus.overlaps(unit.gpus()));
+        let is_before_window = |booking: &TinyBooking| {
+            unit.started <= booking.from && booking.holder != Some(self.job(unit.run).team)
+        };
+        self.report(BreachKind::ForbiddenStop, unit.run)
+            .with([kind.name()])
+            .with_if(bookings().any(|booking| booking.holder.is_some()), "on-booked-gpus")
+            .with_if(bookings().any(is_before_window), "started-before-window")
+            .with_if(self.may_cross_bookings(unit.run), "crosses")
+            .with_if(self.runs[unit.run].has_checkpoint, "saves")
+    }
+
+    /// Returns whether `booking` may stop `unit`: for maintenance, or because runs of its holder need the unit's GPUs.
+    fn may_clear(&self, unit: &RunningUnit, booking: &TinyBooking) -> bool {
+        let job = self.job(unit.run);
+        let ends_in_time = self.find_end(unit).is_some_and(|end| end <= booking.from);
+        let is_due = self.now + job.grace >= booking.from && !ends_in_time;
+        if !is_due || !booking.gpus.overlaps(unit.gpus()) || booking.holder == Some(job.team) {
+            return false;
+        }
+        if booking.holder.is_none() || (job.grace > *LONG_GRACE.start() && unit.started < booking.from) {
+            return true;
+        }
+        // The other units that are stopping count as gone, but those that restart cannot make this stop needless.
+        let window = self.advance_to(self.now.max(booking.from));
+        let cleared = window.without(|other| other.notice.is_some());
+        let spared = window.without(|other| {
+            other.id != unit.id && other.notice.is_some_and(|notice| !notice.kind.restarts())
+        });
+        let own_units: Vec<_> =
+            self.list_units_of_holder(booking, booking.until).into_iter().map(|run| vec![run]).collect();
+        list_selections(&own_units).iter().any(|runs| {
+            [booking.gpus, GpuSet::ALL].into_iter().any(|within| {
+                cleared.fit_together(runs, within, RuleReading::May)
+                    && !spared.fit_together(runs, within, RuleReading::Must)
+            })
+        })
+    }
+
+    /// Lists the runs of a booking's holder that are queued by `time`, once for each unit that could fit.
+    pub(super) fn list_units_of_holder(&self, booking: &TinyBooking, time: Seconds) -> Vec<usize> {
+        let mut units = Vec::new();
+        for (index, run) in self.runs.iter().enumerate() {
+            if booking.holder == Some(run.job.team) && run.pool == booking.pool && run.queued <= time {
+                units.extend(std::iter::repeat_n(index, run.pending.min(booking.gpus.count()) as usize));
+            }
+        }
+        units
+    }
+
+    /// An elastic run restarts to grow just after a checkpoint, or just after its start on VMs, if a larger size fits.
+    fn may_grow(&self, unit: &RunningUnit) -> bool {
+        let is_gathering = self.pool_of(unit.run).is_rented && self.now <= unit.started + GATHERING_TIME;
+        let stopped = self.without(|other| other.id == unit.id || other.notice.is_some());
+        (is_gathering || unit.saved.is_some_and(|saved| self.now <= saved + FRESH_FOR_RESIZE))
+            && unit.size() < self.job(unit.run).max_size
+            && stopped.list_placements(unit.run, unit.size() + 1, RuleReading::May).next().is_some()
+    }
+
+    /// Checks that `victims` may be stopped for `run`, that this helps, and that no fewer would do.
+    fn check_decision(
+        &self,
+        run: usize,
+        victims: &[(u64, NoticeKind)],
+    ) -> Result<OwedRestarts, PropertyBreach> {
+        let job = self.job(run);
+        let mut verdict = self.check_decision_at(run, job.min_size, victims);
+        // An elastic run may also reclaim the further members that its team's guarantee covers.
+        let restarting = self.without(|unit| unit.run == run);
+        for size in job.min_size + 1..=job.max_size {
+            if restarting.is_guaranteed(run, size * job.gpus_per_member) {
+                verdict = verdict
+                    .or_else(|breach| restarting.check_decision_at(run, size, victims).or(Err(breach)));
+            }
+        }
+        verdict
+    }
+
+    fn check_decision_at(
+        &self,
+        run: usize,
+        size: u32,
+        victims: &[(u64, NoticeKind)],
+    ) -> Result<OwedRestarts, PropertyBreach> {
+        let report = |kind| self.report(kind, run).with(victims.iter().map(|(_, kind)| kind.name()));
+        // What is stopping already counts as gone, so that decisions need not wait for each other.
+        let stopped = self.without(|unit| unit.notice.is_some());
+        let mut options = Vec::new();
+        for unit in &self.units {
+            let Some((_, kind)) = victims.iter().find(|(id, _)| *id == unit.id) else { continue };
+            let mut ways = stopped.list_ways(unit, run, size, RuleReading::May);
+            ways.retain(|way| way.kind == *kind);
+            if ways.is_empty() {
+                let is_long = self.job(run).time.is_some_and(|time| time > DAY);
+                return Err(self.report_forbidden(unit, *kind).with_if(is_long, "for-long-run"));
+            }
+            options.push(ways);
+        }
+        // A notice does not say to which size a run shrinks, so any permitted one will do. The smallest come first.
+        let mut decisions = list_selections(&options);
+        decisions.retain(|ways| ways.len() == victims.len());
+        decisions.retain(|ways| !stopped.list_outcomes(ways, run, size, RuleReading::May).is_empty());
+        if decisions.is_empty() {
+            let is_stuck = |ways: &Vec<GivingWay<'_>>| {
+                ways[0].restart_size > 0
+                    && !stopped
+                        .without(|unit| unit.id == ways[0].unit.id)
+                        .fits(ways[0].unit.run, RuleReading::May)
+            };
+            return Err(report(BreachKind::FutileStop).with_if(options.iter().any(is_stuck), "no-restart"));
+        }
+        decisions.retain(|ways| stopped.respects_guarantees(ways, run, size));
+        let Some(ways) = decisions.first() else { return Err(report(BreachKind::GuaranteeTaken)) };
+        if let Some(relief) = self.find_needless_victim(ways, run, size) {
+            let has_gang = ways.iter().any(|way| way.unit.size() > 1);
+            let breach = report(BreachKind::NeedlessVictim).with([relief]);
+            return Err(breach.with_if(has_gang, "gang-victim").with_if(ways.len() > 1, "several"));
+        }
+        if let Some(cheaper) = self.find_cheaper_victim(ways, run, size) {
+            return Err(report(BreachKind::CostlierVictim)
+                .with_if(self.job(cheaper.run).is_protected, "spares-protected"));
+        }
+        let find_least_size = |way: &GivingWay<'_>| {
+            let of_unit = decisions.iter().flatten().filter(|other| other.unit.id == way.unit.id);
+            (way.unit.id, of_unit.map(|other| other.restart_size).min().unwrap_or(0))
+        };
+        Ok(ways.iter().map(find_least_size).filter(|(_, size)| *size > 0).collect())
+    }
+
+    /// Returns whether `ways` let `run` start beyond doubt: nothing else has to be rearranged, and no run is delayed.
+    fn surely_suffices(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
+        self.respects_guarantees(ways, run, size)
+            && self.list_outcomes(ways, run, size, RuleReading::Must).iter().any(|outcome| {
+                outcome.is_in_place
+                    && self.rate_start(run, outcome.gpus, &outcome.cluster) == StartEffect::Harmless
+            })
+    }
+
+    /// Returns whether one of the victims could be spared, or could shrink instead of being stopped, as a fact.
+    fn find_needless_victim(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> Option<&'static str> {
+        ways.iter().enumerate().find_map(|(position, victim)| {
+            let others = [&ways[..position], &ways[position + 1..]].concat();
+            if self.surely_suffices(&others, run, size) {
+                return Some("could-spare");
+            }
+            let mut milder = self.list_ways(victim.unit, run, size, RuleReading::Must);
+            milder.retain(|way| way.kind == NoticeKind::Shrink && victim.restart_size == 0);
+            let suffices = |way| self.surely_suffices(&[others.as_slice(), &[way]].concat(), run, size);
+            milder.into_iter().any(suffices).then_some("could-shrink")
+        })
+    }
+
+    /// Finds a unit that could replace the only victim of a preemption, and that is cheaper in priority or lost work
+    /// without being dearer in any respect.
+    fn find_cheaper_victim(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> Option<&RunningUnit> {
+        let &[GivingWay { unit: victim, kind: NoticeKind::Preempt, .. }] = ways else { return None };
+        let measure = |unit: &RunningUnit| {
+            [self.job(unit.run).band.into(), self.now - unit.unsaved_since(), unit.gpus().count().into()]
+        };
+        self.units.iter().find(|unit| {
+            let [cost, actual] = [measure(unit), measure(victim)];
+            let is_cheaper =
+                cost[..2] != actual[..2] && cost.iter().zip(actual).all(|(cost, actual)| *cost <= actual);
+            is_cheaper
+                && self
+                    .list_ways(unit, run, size, RuleReading::Must)
+                    .into_iter()
+                    .any(|way| way.kind == NoticeKind::Preempt && self.surely_suffices(&[way], run, size))
+        })
+    }
+}
