@@ -415,3 +415,4 @@ $(TOOLS)/deny:
 	touch $@
 
 include tests/soak/parts.mk
+include scheduler/explorer/explore.mk
