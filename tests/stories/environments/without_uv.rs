@@ -19,25 +19,6 @@ with zipfile.ZipFile(project / name, "w") as wheel:
 "#;
 
 #[test]
-fn venv_installs_packages_of_the_environment_option_but_not_of_a_job_file() -> Result<()> {
-    let cluster = TestCluster::up()?;
-    let wheels = tempfile::tempdir()?;
-    ensure!(Command::new("python3").args(["-c", MAKE_INDEX]).arg(wheels.path()).status()?.success());
-    let list = format!("--index-url file://{}\ngreeting\n", wheels.path().display());
-    let list = cluster.home().write("requirements.txt", &list)?.display().to_string();
-
-    let job = cluster.job("command: python3 -c 'import greeting'")?;
-    let typed = cluster.tidegate(["submit", &job, "--stream", "--environment", &list])?.succeeded()?;
-    ensure!(typed.stdout.contains("venv is building") && typed.stdout.ends_with("hello\n"), "{typed}");
-    ensure!(!typed.stderr.contains("host's own programs"), "{typed}");
-
-    let job = cluster.job(&format!("command: python3 -c 'import greeting'\nenvironment: file:{list}"))?;
-    let from_file = cluster.tidegate(["submit", &job, "--stream"])?.ended_with(1)?;
-    ensure!(from_file.stderr.contains("host's own programs"), "{from_file}");
-    Ok(())
-}
-
-#[test]
 fn a_run_uses_the_hosts_programs_if_python_lacks_venv() -> Result<()> {
     let programs = tempfile::tempdir()?;
     let python = programs.path().join("python3");
@@ -66,4 +47,27 @@ fn no_environment_is_built_if_the_python_version_does_not_match() -> Result<()> 
     let shown = super::show(&cluster, "other")?;
     ensure!(shown.contains("no Python 3.1 with `venv`"), "{shown}");
     Ok(())
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn venv_installs_packages_of_the_environment_option_but_not_of_a_job_file() -> Result<()> {
+        let cluster = TestCluster::up()?;
+        let wheels = tempfile::tempdir()?;
+        ensure!(Command::new("python3").args(["-c", MAKE_INDEX]).arg(wheels.path()).status()?.success());
+        let list = format!("--index-url file://{}\ngreeting\n", wheels.path().display());
+        let list = cluster.home().write("requirements.txt", &list)?.display().to_string();
+
+        let job = cluster.job("command: python3 -c 'import greeting'")?;
+        let typed = cluster.tidegate(["submit", &job, "--stream", "--environment", &list])?.succeeded()?;
+        ensure!(typed.stdout.contains("venv is building") && typed.stdout.ends_with("hello\n"), "{typed}");
+        ensure!(!typed.stderr.contains("host's own programs"), "{typed}");
+
+        let job = cluster.job(&format!("command: python3 -c 'import greeting'\nenvironment: file:{list}"))?;
+        let from_file = cluster.tidegate(["submit", &job, "--stream"])?.ended_with(1)?;
+        ensure!(from_file.stderr.contains("host's own programs"), "{from_file}");
+        Ok(())
+    }
 }

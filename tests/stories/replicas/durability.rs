@@ -95,58 +95,62 @@ pub(super) fn upload(caller: &TestCaller, content: &str) -> Result<String> {
     Ok(path)
 }
 
-#[test]
-fn data_acknowledged_by_a_killed_leader_is_identical_on_the_other_controllers() -> Result<()> {
-    let (mut replicas, model) = cluster(3)?;
-    model.submit_during(2, || {
-        let before = replicas.wait_for_all()?;
-        let old = replicas.caller(before.at);
-        let mut known = Vec::new();
-        for run in 0..RUNS {
-            // Any controller may accept the run: an acknowledged run is known to all.
-            let name = submit(&replicas, run % 3, run)?;
-            wait_for_end(&old, &name)?;
-            known.push((responses(&old, &name).context("reading from the old leader")?, name));
-        }
-        let both = known[0]
-            .0
-            .get("/outputs/default/outputs/both.bin")
-            .context("the output `both.bin` is missing")?;
-        assert!(*both == made_by(0), "the output differs from what the command wrote");
+mod soak {
+    use super::*;
 
-        // This run and these uploads are acknowledged immediately before the leader is killed.
-        let last = submit(&replicas, before.at, RUNS)?;
-        let uploads: Vec<String> = (100..110).map(content).collect();
-        let paths = uploads.iter().map(|content| upload(&old, content)).collect::<Result<Vec<_>>>()?;
-        replicas.kill(before.at)?;
-        replicas.wait_for_lead_after(before.term)?;
-
-        let next = replicas.leader()?;
-        assert_ne!(next.at, before.at);
-        for at in (0..3).filter(|at| *at != before.at) {
-            let caller = replicas.caller(at);
-            for (path, upload) in paths.iter().zip(&uploads) {
-                assert!(caller.get(path)?.body == *upload, "{path} differs on controller {at}");
+    #[test]
+    fn data_acknowledged_by_a_killed_leader_is_identical_on_the_other_controllers() -> Result<()> {
+        let (mut replicas, model) = cluster(3)?;
+        model.submit_during(2, || {
+            let before = replicas.wait_for_all()?;
+            let old = replicas.caller(before.at);
+            let mut known = Vec::new();
+            for run in 0..RUNS {
+                // Any controller may accept the run: an acknowledged run is known to all.
+                let name = submit(&replicas, run % 3, run)?;
+                wait_for_end(&old, &name)?;
+                known.push((responses(&old, &name).context("reading from the old leader")?, name));
             }
-            for (before, name) in &known {
-                let now = responses(&caller, name)
-                    .with_context(|| format!("reading from controller {at} after the fail-over"))?;
-                for (path, body) in before {
-                    assert_eq!(Some(body), now.get(path), "{name}{path} differs on controller {at}");
+            let both = known[0]
+                .0
+                .get("/outputs/default/outputs/both.bin")
+                .context("the output `both.bin` is missing")?;
+            assert!(*both == made_by(0), "the output differs from what the command wrote");
+
+            // This run and these uploads are acknowledged immediately before the leader is killed.
+            let last = submit(&replicas, before.at, RUNS)?;
+            let uploads: Vec<String> = (100..110).map(content).collect();
+            let paths = uploads.iter().map(|content| upload(&old, content)).collect::<Result<Vec<_>>>()?;
+            replicas.kill(before.at)?;
+            replicas.wait_for_lead_after(before.term)?;
+
+            let next = replicas.leader()?;
+            assert_ne!(next.at, before.at);
+            for at in (0..3).filter(|at| *at != before.at) {
+                let caller = replicas.caller(at);
+                for (path, upload) in paths.iter().zip(&uploads) {
+                    assert!(caller.get(path)?.body == *upload, "{path} differs on controller {at}");
+                }
+                for (before, name) in &known {
+                    let now = responses(&caller, name)
+                        .with_context(|| format!("reading from controller {at} after the fail-over"))?;
+                    for (path, body) in before {
+                        assert_eq!(Some(body), now.get(path), "{name}{path} differs on controller {at}");
+                    }
                 }
             }
-        }
-        let next = replicas.caller(next.at);
-        wait_for_end(&next, &last)?;
-        let made = responses(&next, &last)?
-            .remove("/outputs/default/outputs/both.bin")
-            .context("the output `both.bin` is missing")?;
-        assert!(made == made_by(RUNS));
-        println!("{} runs and {} uploads are unchanged", known.len(), uploads.len());
-        replicas.start(before.at)?;
-        replicas.wait_for_all()?;
-        Ok(())
-    })?;
-    demand_all(&replicas, &model)?;
-    replicas.finish()
+            let next = replicas.caller(next.at);
+            wait_for_end(&next, &last)?;
+            let made = responses(&next, &last)?
+                .remove("/outputs/default/outputs/both.bin")
+                .context("the output `both.bin` is missing")?;
+            assert!(made == made_by(RUNS));
+            println!("{} runs and {} uploads are unchanged", known.len(), uploads.len());
+            replicas.start(before.at)?;
+            replicas.wait_for_all()?;
+            Ok(())
+        })?;
+        demand_all(&replicas, &model)?;
+        replicas.finish()
+    }
 }

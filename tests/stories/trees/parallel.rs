@@ -23,55 +23,6 @@ def run(paths):
 ";
 
 #[test]
-fn output_rows_are_complete_and_ordered_after_an_eviction_and_a_failover() -> Result<()> {
-    let mut replicas = Replicas::create(3)?;
-    replicas.start_all()?;
-    replicas
-        .caller(0)
-        .apply_pool("three", &json!({"type": "amlcompute", "size": "Standard_D2s_v3", "max_instances": 3}))?;
-    let home = replicas.home().path().to_owned();
-    for file in 0..200_u64 {
-        let rows: String = (file * 500..(file + 1) * 500).map(|row| format!("{row}\n")).collect();
-        replicas.home().write(&format!("rows/{file:03}"), rows)?;
-    }
-    replicas.home().write("src/squares.py", SQUARES)?;
-    let job = json!({
-        "type": "parallel", "compute": "three", "resources": {"instance_count": 3}, "mini_batch_size": 1,
-        "inputs": {"rows": {"path": "rows"}}, "input_data": "${{inputs.rows}}", "environment_variables": {"TALLY": home},
-        "outputs": {"squares": {"type": "uri_file"}, "notes": {}},
-        "task": {"code": "src", "entry_script": "squares.py", "program_arguments": "${{outputs.notes}}",
-            "append_row_to": "${{outputs.squares}}"},
-    });
-    let file = replicas.home().write("job.yml", job.to_string())?.display().to_string();
-    replicas.tidegate(0, &["submit", &file, "--name", "p"])?.succeeded()?;
-    let started = || fs::read_to_string(home.join("begun")).unwrap_or_default();
-    wait::until("all shards to wait", || Ok((started().lines().count() == 153).then_some(())))?;
-    let node = replicas.caller(0).attempts("p-shards", 1)?[0]["node"].as_str().context("no node")?.to_owned();
-    assert_eq!(
-        replicas.caller(0).post(&format!("/nodes/{node}/evict"), &json!({"notice_s": 20}))?.status,
-        202
-    );
-    wait::until("the shard to begin again", || Ok((started().lines().count() > 153).then_some(())))?;
-    let leader = replicas.leader()?.at;
-    replicas.kill(leader)?;
-    fs::write(home.join("go"), "")?;
-    replicas.start(leader)?;
-    replicas.wait_for_all()?;
-
-    let ended = replicas.tidegate(0, &["run", "wait", "p"])?.succeeded()?;
-    assert!(ended.to_string().contains("200 items read, 200 scored, 0 failed"), "{ended}");
-    replicas
-        .tidegate(0, &["run", "download", "p", "--path", &home.join("got").display().to_string()])?
-        .succeeded()?;
-    let squares: String = (0..100_000_u64).map(|row| format!("{}\n", row * row)).collect();
-    assert!(fs::read_to_string(home.join("got/named/squares/squares"))? == squares);
-    assert_eq!(fs::read_dir(home.join("got/named/notes"))?.count(), 200);
-    // Only the mini-batch that the eviction interrupted was started twice.
-    assert_eq!((started().lines().count(), started().matches("151").count()), (201, 2));
-    replicas.finish()
-}
-
-#[test]
 fn the_parallel_example_runs_and_is_reused() -> Result<()> {
     let cluster = TestCluster::up()?;
     let file = crate::examples::files::folder().join("batch/score.yml").display().to_string();
@@ -212,4 +163,59 @@ fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
     let job = &cluster.json(["batch-deployment", "show", "e.d"])?["definition"]["job"];
     assert_eq!(job["task"]["environment"]["conda_file"]["dependencies"], json!(["python"]), "{job}");
     Ok(())
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn output_rows_are_complete_and_ordered_after_an_eviction_and_a_failover() -> Result<()> {
+        let mut replicas = Replicas::create(3)?;
+        replicas.start_all()?;
+        replicas.caller(0).apply_pool(
+            "three",
+            &json!({"type": "amlcompute", "size": "Standard_D2s_v3", "max_instances": 3}),
+        )?;
+        let home = replicas.home().path().to_owned();
+        for file in 0..200_u64 {
+            let rows: String = (file * 500..(file + 1) * 500).map(|row| format!("{row}\n")).collect();
+            replicas.home().write(&format!("rows/{file:03}"), rows)?;
+        }
+        replicas.home().write("src/squares.py", SQUARES)?;
+        let job = json!({
+            "type": "parallel", "compute": "three", "resources": {"instance_count": 3}, "mini_batch_size": 1,
+            "inputs": {"rows": {"path": "rows"}}, "input_data": "${{inputs.rows}}", "environment_variables": {"TALLY": home},
+            "outputs": {"squares": {"type": "uri_file"}, "notes": {}},
+            "task": {"code": "src", "entry_script": "squares.py", "program_arguments": "${{outputs.notes}}",
+                "append_row_to": "${{outputs.squares}}"},
+        });
+        let file = replicas.home().write("job.yml", job.to_string())?.display().to_string();
+        replicas.tidegate(0, &["submit", &file, "--name", "p"])?.succeeded()?;
+        let started = || fs::read_to_string(home.join("begun")).unwrap_or_default();
+        wait::until("all shards to wait", || Ok((started().lines().count() == 153).then_some(())))?;
+        let node =
+            replicas.caller(0).attempts("p-shards", 1)?[0]["node"].as_str().context("no node")?.to_owned();
+        assert_eq!(
+            replicas.caller(0).post(&format!("/nodes/{node}/evict"), &json!({"notice_s": 20}))?.status,
+            202
+        );
+        wait::until("the shard to begin again", || Ok((started().lines().count() > 153).then_some(())))?;
+        let leader = replicas.leader()?.at;
+        replicas.kill(leader)?;
+        fs::write(home.join("go"), "")?;
+        replicas.start(leader)?;
+        replicas.wait_for_all()?;
+
+        let ended = replicas.tidegate(0, &["run", "wait", "p"])?.succeeded()?;
+        assert!(ended.to_string().contains("200 items read, 200 scored, 0 failed"), "{ended}");
+        replicas
+            .tidegate(0, &["run", "download", "p", "--path", &home.join("got").display().to_string()])?
+            .succeeded()?;
+        let squares: String = (0..100_000_u64).map(|row| format!("{}\n", row * row)).collect();
+        assert!(fs::read_to_string(home.join("got/named/squares/squares"))? == squares);
+        assert_eq!(fs::read_dir(home.join("got/named/notes"))?.count(), 200);
+        // Only the mini-batch that the eviction interrupted was started twice.
+        assert_eq!((started().lines().count(), started().matches("151").count()), (201, 2));
+        replicas.finish()
+    }
 }

@@ -102,58 +102,68 @@ fn assert_previous_key_refused(home: &StoryHome, up: &UpProcess<'_>, previous: &
     }
 }
 
-#[test]
-fn cluster_ca_is_rotated_without_interrupting_runs() {
-    let home = StoryHome::new();
-    home.write("tls.toml", "http.tls = true\nworkers.leave_after = 20\n");
-    let up = home.up("--controllers 3 --config tls.toml");
-    let previous = ClusterCa::load(&up.data.join("c1/tls")).unwrap();
-    let frequent = laptop(&up, &previous);
-    let seldom = laptop(&up, &previous);
-    let value = File::open(home.write("value", "hunter2")).unwrap();
-    assert!(home.command("secret set service").stdin(value).status().unwrap().success());
-    let machine = MachineAgents::join(&home);
-    let gate = start_runs(&home);
+mod soak {
+    use super::*;
 
-    let renewed = home.run("controller renew-authority -o json").json();
-    assert_eq!(renewed["renewal"]["former"], previous.fingerprint().to_string(), "{renewed}");
-    assert_ne!(renewed["fingerprint"], renewed["renewal"]["former"]);
-    let again = home.run("controller renew-authority -o json").json();
-    assert_eq!(again["fingerprint"], renewed["fingerprint"], "one renewal at a time");
-    home.until("status -o json", |status| status["authority"]["renewal"]["missing_count"] == 0);
-    // A client that knows only the previous CA still works, and learns the new CA.
-    let learnt = frequent.run("run list");
-    assert!(learnt.code == 0 && learnt.err.contains("has a new authority"), "{learnt:?}");
-    // Start following only at this point. A client started earlier could not reconnect after the renewal ends, which a
-    // leader change requires.
-    let mut follow = home.command("run logs -f joined").stdout(Stdio::piped()).spawn().unwrap();
-    follow.stdout.as_mut().unwrap().read_exact(&mut [0; "one\n".len()]).unwrap();
+    #[test]
+    fn cluster_ca_is_rotated_without_interrupting_runs() {
+        let home = StoryHome::new();
+        home.write("tls.toml", "http.tls = true\nworkers.leave_after = 20\n");
+        let up = home.up("--controllers 3 --config tls.toml");
+        let previous = ClusterCa::load(&up.data.join("c1/tls")).unwrap();
+        let frequent = laptop(&up, &previous);
+        let seldom = laptop(&up, &previous);
+        let value = File::open(home.write("value", "hunter2")).unwrap();
+        assert!(home.command("secret set service").stdin(value).status().unwrap().success());
+        let machine = MachineAgents::join(&home);
+        let gate = start_runs(&home);
 
-    let ended = home.run("controller renew-authority --now -o json").json();
-    assert_eq!((&ended["fingerprint"], &ended["renewal"]), (&renewed["fingerprint"], &Value::Null));
-    assert_previous_key_refused(&home, &up, &previous);
-    until("the server has its last certificate", || !is_accepted(&up.server, &previous));
-    frequent.run("run list").ok();
-    let late = seldom.run("run list");
-    assert!(late.code == 4 && late.err.contains("repeat `tidegate login"), "{late:?}");
+        let renewed = home.run("controller renew-authority -o json").json();
+        assert_eq!(renewed["renewal"]["former"], previous.fingerprint().to_string(), "{renewed}");
+        assert_ne!(renewed["fingerprint"], renewed["renewal"]["former"]);
+        let again = home.run("controller renew-authority -o json").json();
+        assert_eq!(again["fingerprint"], renewed["fingerprint"], "one renewal at a time");
+        home.until("status -o json", |status| status["authority"]["renewal"]["missing_count"] == 0);
+        // A client that knows only the previous CA still works, and learns the new CA.
+        let learnt = frequent.run("run list");
+        assert!(learnt.code == 0 && learnt.err.contains("has a new authority"), "{learnt:?}");
+        // Start following only at this point. A client started earlier could not reconnect after the renewal ends, which a
+        // leader change requires.
+        let mut follow = home.command("run logs -f joined").stdout(Stdio::piped()).spawn().unwrap();
+        follow.stdout.as_mut().unwrap().read_exact(&mut [0; "one\n".len()]).unwrap();
 
-    // A restarted controller finds the new CA on its disk.
-    kill(&pid(&up, "c2"));
-    home.until("controller list -o json", |list| {
-        list["items"].as_array().is_some_and(|all| all.iter().all(|controller| controller["heard"] == true))
-    });
-    fs::write(&gate, "").unwrap();
-    for name in ["local", "joined"] {
-        assert_eq!(home.run(&format!("run wait {name}")).code, 0, "{name}");
-        let run = home.run(&format!("run show {name} -o json")).json();
-        assert_eq!(run["attempts"].as_array().unwrap().len(), 1, "the run must not be executed twice: {run}");
+        let ended = home.run("controller renew-authority --now -o json").json();
+        assert_eq!((&ended["fingerprint"], &ended["renewal"]), (&renewed["fingerprint"], &Value::Null));
+        assert_previous_key_refused(&home, &up, &previous);
+        until("the server has its last certificate", || !is_accepted(&up.server, &previous));
+        frequent.run("run list").ok();
+        let late = seldom.run("run list");
+        assert!(late.code == 4 && late.err.contains("repeat `tidegate login"), "{late:?}");
+
+        // A restarted controller finds the new CA on its disk.
+        kill(&pid(&up, "c2"));
+        home.until("controller list -o json", |list| {
+            list["items"]
+                .as_array()
+                .is_some_and(|all| all.iter().all(|controller| controller["heard"] == true))
+        });
+        fs::write(&gate, "").unwrap();
+        for name in ["local", "joined"] {
+            assert_eq!(home.run(&format!("run wait {name}")).code, 0, "{name}");
+            let run = home.run(&format!("run show {name} -o json")).json();
+            assert_eq!(
+                run["attempts"].as_array().unwrap().len(),
+                1,
+                "the run must not be executed twice: {run}"
+            );
+        }
+        assert_eq!(String::from_utf8_lossy(&follow.wait_with_output().unwrap().stdout), "two\n");
+        home.job(
+            "secret.yml",
+            "test \"$KEY\" = hunter2",
+            "environment_variables: {KEY: \"${{secrets.service}}\"}",
+        );
+        assert_eq!(home.run("submit secret.yml --wait").code, 0, "the secret is still readable");
+        drop(machine);
     }
-    assert_eq!(String::from_utf8_lossy(&follow.wait_with_output().unwrap().stdout), "two\n");
-    home.job(
-        "secret.yml",
-        "test \"$KEY\" = hunter2",
-        "environment_variables: {KEY: \"${{secrets.service}}\"}",
-    );
-    assert_eq!(home.run("submit secret.yml --wait").code, 0, "the secret is still readable");
-    drop(machine);
 }

@@ -32,38 +32,6 @@ fn fetch_stable(server: &TestGateway, path: &str) -> (u16, Value) {
 }
 
 #[test]
-fn all_controllers_give_the_same_responses_right_after_a_write() {
-    let cluster = GatewayCluster::start();
-    cluster.leader();
-    let routes = operations(cluster.any()).into_iter().filter(|(method, _, _)| method == "GET");
-    let shared = routes.filter(|(_, path, _)| !OWN.iter().any(|own| path.ends_with(own)));
-    let paths: Vec<String> =
-        shared.map(|(_, path, _)| format!("/~{path}?").replace("wait?", "wait?timeout_s=0")).collect();
-    assert!(paths.len() > 20, "{paths:?}");
-    let changes: [(&str, Value); 7] = [
-        ("/runs", json!({"name": "r", "job": crate::harness::job(), "count": 3})),
-        ("/runs/r/cancel?element=1", json!({})),
-        ("/drain", json!({})),
-        ("/runs/r/hold", json!({})),
-        ("/resume", json!({})),
-        ("/runs/r/cancel", json!({})),
-        ("/~/api/2.0/mlflow/runs/log-metric", json!({"run_id": "r", "key": "a", "value": 1, "timestamp": 1})),
-    ];
-    for (at, (path, body)) in changes.iter().enumerate() {
-        let changed = cluster.server(at as u64 % 3 + 1).post(path, body);
-        assert!(changed.status < 300, "{path}: {changed:?}");
-        for path in &paths {
-            let responses = [1, 2, 3].map(|id| fetch_stable(cluster.server(id), path));
-            assert!(responses[0] == responses[1] && responses[1] == responses[2], "{path}: {responses:#?}");
-        }
-        let run = cluster.server((at as u64 + 1) % 3 + 1).get("/runs/r").json();
-        assert_eq!(run["elements"]["canceled"], [0, 1, 1, 1, 1, 3, 3][at], "{run}");
-        let draining = cluster.server((at as u64 + 2) % 3 + 1).get("/status").json()["draining"].clone();
-        assert_eq!(draining, (2..4).contains(&at));
-    }
-}
-
-#[test]
 fn reads_and_writes_succeed_when_the_leader_dies_before_responding() {
     let cluster = GatewayCluster::start();
     let leader = cluster.leader();
@@ -96,5 +64,47 @@ fn reads_and_writes_succeed_when_the_leader_dies_before_responding() {
     assert_ne!(cluster.leader(), leader);
     for id in 1..=3 {
         assert_eq!(cluster.server(id).get("/runs/one").json()["elements"]["canceled"], 1);
+    }
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn all_controllers_give_the_same_responses_right_after_a_write() {
+        let cluster = GatewayCluster::start();
+        cluster.leader();
+        let routes = operations(cluster.any()).into_iter().filter(|(method, _, _)| method == "GET");
+        let shared = routes.filter(|(_, path, _)| !OWN.iter().any(|own| path.ends_with(own)));
+        let paths: Vec<String> =
+            shared.map(|(_, path, _)| format!("/~{path}?").replace("wait?", "wait?timeout_s=0")).collect();
+        assert!(paths.len() > 20, "{paths:?}");
+        let changes: [(&str, Value); 7] = [
+            ("/runs", json!({"name": "r", "job": crate::harness::job(), "count": 3})),
+            ("/runs/r/cancel?element=1", json!({})),
+            ("/drain", json!({})),
+            ("/runs/r/hold", json!({})),
+            ("/resume", json!({})),
+            ("/runs/r/cancel", json!({})),
+            (
+                "/~/api/2.0/mlflow/runs/log-metric",
+                json!({"run_id": "r", "key": "a", "value": 1, "timestamp": 1}),
+            ),
+        ];
+        for (at, (path, body)) in changes.iter().enumerate() {
+            let changed = cluster.server(at as u64 % 3 + 1).post(path, body);
+            assert!(changed.status < 300, "{path}: {changed:?}");
+            for path in &paths {
+                let responses = [1, 2, 3].map(|id| fetch_stable(cluster.server(id), path));
+                assert!(
+                    responses[0] == responses[1] && responses[1] == responses[2],
+                    "{path}: {responses:#?}"
+                );
+            }
+            let run = cluster.server((at as u64 + 1) % 3 + 1).get("/runs/r").json();
+            assert_eq!(run["elements"]["canceled"], [0, 1, 1, 1, 1, 3, 3][at], "{run}");
+            let draining = cluster.server((at as u64 + 2) % 3 + 1).get("/status").json()["draining"].clone();
+            assert_eq!(draining, (2..4).contains(&at));
+        }
     }
 }

@@ -169,23 +169,27 @@ mod tests {
         }
     }
 
-    #[test]
-    fn reservations_move_up_to_the_earliest_free_slot() {
-        let mut random = Random::new(11);
-        let mut at = 0;
-        let (requests, runs): (Vec<Request>, Vec<Micros>) = (0..2000)
-            .map(|_| {
-                at += random.below(30);
-                let estimate = random.between(1..=200);
-                let cpus = random.between(1..=16) as u32;
-                let request = Request { submitted: Micros(at), cpus, estimate: Micros(estimate) };
-                (request, Micros(random.between(1..=estimate)))
-            })
-            .unzip();
-        let mut quick = ReferenceMachine::new(16, &requests, &runs, Micros(0));
-        simulate(&mut quick, &requests, &mut Conservative::new(&requests, 16), None);
-        let mut thorough = ReferenceMachine::new(16, &requests, &runs, Micros(0));
-        simulate(&mut thorough, &requests, &mut Thorough(Conservative::new(&requests, 16)), None);
-        assert_eq!(quick.into_outcomes(), thorough.into_outcomes());
+    mod soak {
+        use super::*;
+
+        #[test]
+        fn reservations_move_up_to_the_earliest_free_slot() {
+            let mut random = Random::new(11);
+            let mut at = 0;
+            let (requests, runs): (Vec<Request>, Vec<Micros>) = (0..2000)
+                .map(|_| {
+                    at += random.below(30);
+                    let estimate = random.between(1..=200);
+                    let cpus = random.between(1..=16) as u32;
+                    let request = Request { submitted: Micros(at), cpus, estimate: Micros(estimate) };
+                    (request, Micros(random.between(1..=estimate)))
+                })
+                .unzip();
+            let mut quick = ReferenceMachine::new(16, &requests, &runs, Micros(0));
+            simulate(&mut quick, &requests, &mut Conservative::new(&requests, 16), None);
+            let mut thorough = ReferenceMachine::new(16, &requests, &runs, Micros(0));
+            simulate(&mut thorough, &requests, &mut Thorough(Conservative::new(&requests, 16)), None);
+            assert_eq!(quick.into_outcomes(), thorough.into_outcomes());
+        }
     }
 }

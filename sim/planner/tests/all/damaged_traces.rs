@@ -30,34 +30,40 @@ fn damage(text: &[u8], random: &mut Random) -> Vec<u8> {
     text
 }
 
-#[test]
-fn damaged_traces_are_read_or_refused() {
-    let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds/trace");
-    let mut files: Vec<_> = seeds.read_dir().expect("the seeds").map(|file| file.unwrap().path()).collect();
-    files.sort();
-    assert!(files.len() >= 20, "{files:?}");
-    let mut read_well = 0;
-    let mut refused = 0;
-    for file in files {
-        let text = std::fs::read(&file).unwrap();
-        let mut random = Random::stream(1, &file.file_name().unwrap().to_string_lossy());
-        for _ in 0..DAMAGES {
-            let damaged = damage(&text, &mut random);
-            let saved = Some(WallMicros(1_800_000_000_000_000));
-            let options = TraceOptions { dates: Some(DateOrder::DayFirst), saved, ..TraceOptions::default() };
-            let _spot = read_spot(&damaged[..]);
-            match read(&damaged[..], &options) {
-                Ok(workload) => {
-                    read_well += 1;
-                    assert!(workload.jobs.is_sorted_by_key(|job| job.submitted));
-                    assert!(workload.jobs.iter().all(|job| job.instances > 0 && job.runs.0 > 0));
-                }
-                Err(error) => {
-                    refused += 1;
-                    assert!(error.to_string().len() < 2000, "{error}");
+mod soak {
+    use super::*;
+
+    #[test]
+    fn damaged_traces_are_read_or_refused() {
+        let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds/trace");
+        let mut files: Vec<_> =
+            seeds.read_dir().expect("the seeds").map(|file| file.unwrap().path()).collect();
+        files.sort();
+        assert!(files.len() >= 20, "{files:?}");
+        let mut read_well = 0;
+        let mut refused = 0;
+        for file in files {
+            let text = std::fs::read(&file).unwrap();
+            let mut random = Random::stream(1, &file.file_name().unwrap().to_string_lossy());
+            for _ in 0..DAMAGES {
+                let damaged = damage(&text, &mut random);
+                let saved = Some(WallMicros(1_800_000_000_000_000));
+                let options =
+                    TraceOptions { dates: Some(DateOrder::DayFirst), saved, ..TraceOptions::default() };
+                let _spot = read_spot(&damaged[..]);
+                match read(&damaged[..], &options) {
+                    Ok(workload) => {
+                        read_well += 1;
+                        assert!(workload.jobs.is_sorted_by_key(|job| job.submitted));
+                        assert!(workload.jobs.iter().all(|job| job.instances > 0 && job.runs.0 > 0));
+                    }
+                    Err(error) => {
+                        refused += 1;
+                        assert!(error.to_string().len() < 2000, "{error}");
+                    }
                 }
             }
         }
+        assert!(read_well > 500 && refused > 500, "{read_well} were read and {refused} refused");
     }
-    assert!(read_well > 500 && refused > 500, "{read_well} were read and {refused} refused");
 }

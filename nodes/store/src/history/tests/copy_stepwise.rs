@@ -58,32 +58,41 @@ fn fixture_with_removed_rows() -> HistoryFixture {
     fixture
 }
 
-#[test]
-fn copying_works_from_every_position_while_the_sender_adds_events() {
-    let fixture = fixture_with_removed_rows();
-    let events = &fixture.events;
-    let expected = rows(&fixture);
-    let blobs = &fixture.history().inner.blobs;
-    for step in [0, 1] {
-        // To save time, test only every third position in the variant where the sender keeps adding events.
-        for behind in (0..=events.len()).step_by(1 + 2 * step) {
-            let sender = HistoryReplica::with(blobs);
-            let receiver = HistoryReplica::with(blobs);
-            receiver.history().apply(&events[..behind]).unwrap();
-            let mut given = if step == 0 { events.len() } else { behind };
-            sender.history().apply(&events[..given]).unwrap();
-            loop {
-                // Use one row per chunk, so that the sender adds events after each row.
-                let chunk = sender.history().export_up_to(&receiver.history().copy_cursor(), 1).unwrap();
-                receiver.history().import(&chunk).unwrap();
-                if chunk.is_last() && given == events.len() {
-                    break;
+mod soak {
+    use super::*;
+
+    #[test]
+    fn copying_works_from_every_position_while_the_sender_adds_events() {
+        let fixture = fixture_with_removed_rows();
+        let events = &fixture.events;
+        let expected = rows(&fixture);
+        let blobs = &fixture.history().inner.blobs;
+        for step in [0, 1] {
+            // To save time, test only every third position in the variant where the sender keeps adding events.
+            for behind in (0..=events.len()).step_by(1 + 2 * step) {
+                let sender = HistoryReplica::with(blobs);
+                let receiver = HistoryReplica::with(blobs);
+                receiver.history().apply(&events[..behind]).unwrap();
+                let mut given = if step == 0 { events.len() } else { behind };
+                sender.history().apply(&events[..given]).unwrap();
+                loop {
+                    // Use one row per chunk, so that the sender adds events after each row.
+                    let chunk = sender.history().export_up_to(&receiver.history().copy_cursor(), 1).unwrap();
+                    receiver.history().import(&chunk).unwrap();
+                    if chunk.is_last() && given == events.len() {
+                        break;
+                    }
+                    let next = events.len().min(given + step);
+                    sender.history().apply(&events[given..next]).unwrap();
+                    given = next;
                 }
-                let next = events.len().min(given + step);
-                sender.history().apply(&events[given..next]).unwrap();
-                given = next;
+                assert_eq!(
+                    receiver.rows(),
+                    expected,
+                    "{behind} of {} events, {step} at a time",
+                    events.len()
+                );
             }
-            assert_eq!(receiver.rows(), expected, "{behind} of {} events, {step} at a time", events.len());
         }
     }
 }

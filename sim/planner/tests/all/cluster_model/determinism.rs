@@ -52,31 +52,6 @@ fn outcomes_do_not_depend_on_the_number_of_threads() {
 }
 
 #[test]
-fn stopping_early_keeps_the_results_of_finished_seeds() {
-    let (jobs, scenario) = mixed_workload();
-    let jobs = Workload { jobs: vec![jobs.jobs; 3].concat(), ..Workload::default() };
-    let reports = AtomicU64::new(0);
-    let stop_after = |max: u64| {
-        let reports = &reports;
-        reports.store(0, Ordering::Relaxed);
-        move |_: SimulationProgress| {
-            if reports.fetch_add(1, Ordering::Relaxed) + 1 >= max {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        }
-    };
-    let stopped = |watch: &(dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync)| {
-        simulate_seeds(&jobs, &scenario, 1, watch, |outcome| (outcome.seed, outcome.is_complete))
-            .expect("no error")
-    };
-    // Each seed reports its progress twice.
-    assert_eq!(stopped(&stop_after(6)), [(7, true), (8, true)]);
-    assert_eq!(stopped(&stop_after(1)), [(7, false)]);
-}
-
-#[test]
 fn a_larger_pool_draws_the_same_random_vms_plus_more() {
     let (jobs, scenario) = mixed_workload();
     let mut larger = scenario.clone();
@@ -91,4 +66,33 @@ fn a_larger_pool_draws_the_same_random_vms_plus_more() {
     let early = |outcome: &ClusterOutcome| outcome.jobs[..5].to_vec();
     assert_eq!(early(&small), early(&large), "the first jobs find the same cluster");
     assert!(small.jobs != large.jobs);
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn stopping_early_keeps_the_results_of_finished_seeds() {
+        let (jobs, scenario) = mixed_workload();
+        let jobs = Workload { jobs: vec![jobs.jobs; 3].concat(), ..Workload::default() };
+        let reports = AtomicU64::new(0);
+        let stop_after = |max: u64| {
+            let reports = &reports;
+            reports.store(0, Ordering::Relaxed);
+            move |_: SimulationProgress| {
+                if reports.fetch_add(1, Ordering::Relaxed) + 1 >= max {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            }
+        };
+        let stopped = |watch: &(dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync)| {
+            simulate_seeds(&jobs, &scenario, 1, watch, |outcome| (outcome.seed, outcome.is_complete))
+                .expect("no error")
+        };
+        // Each seed reports its progress twice.
+        assert_eq!(stopped(&stop_after(6)), [(7, true), (8, true)]);
+        assert_eq!(stopped(&stop_after(1)), [(7, false)]);
+    }
 }
