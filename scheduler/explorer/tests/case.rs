@@ -14,7 +14,7 @@ pub(crate) const TEAM_NAMES: [&str; 3] = ["a", "b", "c"];
 pub(crate) struct ExploredCase {
     /// The pools and nodes, before any event.
     pub(crate) cluster: TinyCluster,
-    pub(crate) supplies: Vec<PoolSupply>,
+    pub(crate) supplies: Vec<CaseSupply>,
     pub(crate) events: Vec<CaseEvent>,
     pub(crate) report_order: ReportOrder,
     /// A rule with which the case is played again, and which must change nothing.
@@ -23,7 +23,7 @@ pub(crate) struct ExploredCase {
 
 /// Where a pool's nodes come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum PoolSupply {
+pub(crate) enum CaseSupply {
     #[default]
     Machines,
     /// Machines in a pool that states the size of its nodes.
@@ -166,7 +166,7 @@ impl ExploredCase {
     }
 
     fn add_pool(&mut self, words: &mut LineWords<'_>) {
-        use PoolSupply::{FixedVms, ScalingVms, SizedMachines};
+        use CaseSupply::{FixedVms, ScalingVms, SizedMachines};
         let supplies = [("sized", SizedMachines), ("vms", FixedVms), ("scaling", ScalingVms)];
         let supply = words.take_choice("kind", &supplies).unwrap_or_default();
         let by_share = words.take_choice("preemption", &[("bands", false), ("shares", true)]);
@@ -190,7 +190,7 @@ impl ExploredCase {
     fn add_node(&mut self, words: &mut LineWords<'_>) -> Option<()> {
         let (pool, node) = (self.supplies.len().checked_sub(1)?, self.cluster.nodes.len());
         let mut count: u32 = words.take_number("gpus").filter(|count| (1..=GPUS_PER_NODE).contains(count))?;
-        if self.supplies[pool] != PoolSupply::Machines {
+        if self.supplies[pool] != CaseSupply::Machines {
             let first = self.cluster.nodes.iter().find(|node| node.pool == pool);
             count = first.map_or(count, |first| first.gpus.count());
         }

@@ -45,6 +45,9 @@ const VISIBLE: &[Mutant] = &[
     Mutant::ResizeWithoutClaim,
     Mutant::RiseEarly,
     Mutant::ShortArray,
+    Mutant::LeaveHome,
+    Mutant::ProtectGuests,
+    Mutant::MoveWithoutClaim,
 ];
 
 const MAX_CASES: u64 = 30_000;

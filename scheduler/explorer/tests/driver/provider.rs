@@ -1,7 +1,7 @@
 //! Creates a case's pools and machines, and plays the provider of its VMs, which boot and vanish at once.
 
 use super::CaseDriver;
-use crate::case::PoolSupply;
+use crate::case::CaseSupply;
 
 use crate::spec::cluster::{TinyBackfill, TinyOrder};
 use crate::spec::gpu_set::GpuSet;
@@ -58,7 +58,7 @@ impl CaseDriver<'_> {
                 self.join_machines(pool);
             }
         }
-        if self.case.supplies.contains(&PoolSupply::FixedVms) {
+        if self.case.supplies.contains(&CaseSupply::FixedVms) {
             self.plan_until_quiet();
         }
     }
@@ -66,10 +66,10 @@ impl CaseDriver<'_> {
     fn build_pool_settings(&self, pool: usize) -> PoolSettings {
         let (rules, supply) = (&self.cluster.pools[pool], self.case.supplies[pool]);
         let nodes: Vec<_> = self.cluster.nodes.iter().filter(|node| node.pool == pool).collect();
-        let capacity = size_for(if supply == PoolSupply::Machines { 0 } else { nodes[0].gpus.count() });
+        let capacity = size_for(if supply == CaseSupply::Machines { 0 } else { nodes[0].gpus.count() });
         let size = VmSize { name: VM_SIZE.into(), family: name_pool(pool), capacity, hourly_price_micros: 0 };
         let mut settings = PoolSettings::new(name_pool(pool), size, nodes.len() as u32);
-        if supply == PoolSupply::FixedVms {
+        if supply == CaseSupply::FixedVms {
             settings.min_instances = settings.max_instances;
         }
         settings.order = match rules.order {

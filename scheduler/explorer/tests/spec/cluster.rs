@@ -253,6 +253,13 @@ impl TinyCluster {
         cluster
     }
 
+    /// Returns the cluster with `run` queued in `pool`.
+    pub(super) fn with_move(&self, run: usize, pool: usize) -> TinyCluster {
+        let mut cluster = self.clone();
+        cluster.runs[run].pool = pool;
+        cluster
+    }
+
     /// Returns the cluster at a later time, if nothing starts or is stopped until then.
     pub(super) fn advance_to(&self, time: Seconds) -> TinyCluster {
         let mut cluster = self.without(|unit| self.find_end(unit).is_some_and(|end| end <= time));

@@ -1,6 +1,6 @@
 //! The ways in which a scheduler can break the ten properties, and the facts that tell such failures apart.
 
-use super::cluster::{NoticeKind, TinyBackfill, TinyCluster};
+use super::cluster::{NoticeKind, TinyBackfill, TinyCluster, TinyOrder};
 use super::{RuleReading, Seconds};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -54,7 +54,7 @@ impl BreachKind {
             }
             BreachKind::BookingMisshapen => (6, "gives a booking fewer or more scattered GPUs than it could"),
             BreachKind::FirstRunDelayed => (7, "is first in the queue, and is delayed by a later run"),
-            BreachKind::ForbiddenMove => (8, "moves to a pool that it may not use yet"),
+            BreachKind::ForbiddenMove => (8, "moves to another pool too early, or without need"),
             BreachKind::NoStartAfterMove => (8, "moves to a pool in which it does not start"),
             BreachKind::Restless => (8, "never comes to rest"),
             BreachKind::InertRuleMatters => (9, "is treated differently under a rule that cannot bind"),
@@ -127,6 +127,7 @@ impl TinyCluster {
             .with_if(job.max_size > job.min_size, "elastic")
             .with_if(job.elements > 1, "array")
             .with_if(job.is_protected, "protected")
+            .with_if(job.needs_one_model, "one-model")
             .with_if(self.is_holder(run), "holder")
             .with_if(self.is_guaranteed(run, self.count_needed(run)), "owner")
             .with_if(self.is_at_limit(run, RuleReading::Must), "at-limit")
@@ -135,6 +136,8 @@ impl TinyCluster {
             .with_if(self.pool_of(run).backfill == TinyBackfill::Conservative, "conservative")
             .with_if(has_mixed_node, "mixed-node")
             .with_if(has_rival, "rival")
+            .with_if(self.pools.len() > 1, "fallbacks")
+            .with_if(self.pool_of(run).order == TinyOrder::Strict, "strict")
             .with_if(self.pool_of(run).is_rented, "vms")
             .with_if(self.bookings.iter().any(|booking| booking.gpus.overlaps(pool)), "booked-pool")
             .with_if(!self.out_of_service.is_empty(), "outage")

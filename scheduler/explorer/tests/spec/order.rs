@@ -96,6 +96,15 @@ impl TinyCluster {
         after: &TinyCluster,
         is_anywhere: bool,
     ) -> StartEffect {
+        let usable = || -> GpuSet {
+            let unbooked =
+                self.emptied().forecast(rival, RuleReading::May).map_or(GpuSet::NONE, |(_, gpus)| gpus);
+            unbooked | self.booked_for(rival)
+        };
+        // The scheduler may keep any suitable GPUs for a run to which it owes a start.
+        if self.runs[rival].promise.is_some() && gpus.overlaps(usable()) {
+            return StartEffect::Delays;
+        }
         let is_at_limit = self.is_at_limit(rival, RuleReading::May);
         let is_own = self.job(rival).user == self.job(run).user;
         // A run that waits only for quota holds up no other person.
@@ -103,14 +112,6 @@ impl TinyCluster {
             return StartEffect::Harmless;
         }
         if self.pool_of(run).backfill == TinyBackfill::None {
-            return StartEffect::Delays;
-        }
-        let usable = || -> GpuSet {
-            let unbooked =
-                self.emptied().forecast(rival, RuleReading::May).map_or(GpuSet::NONE, |(_, gpus)| gpus);
-            unbooked | self.booked_for(rival)
-        };
-        if self.runs[rival].promise.is_some() && gpus.overlaps(usable()) {
             return StartEffect::Delays;
         }
         let end = self.job(run).time.map_or(Seconds::MAX, |time| self.now + RuleReading::Must.round(time));

@@ -109,16 +109,25 @@ impl TinyCluster {
             let start = self.forecast(rival, RuleReading::Must).map(|(start, _)| start);
             rival != run && self.bookings.iter().any(|booking| Some(booking.until) == start)
         };
+        let could_be_covered = |way: &GivingWay<'_>| {
+            let job = self.job(way.unit.run);
+            job.is_protected && way.unit.gpus().count() <= self.teams[job.team].guarantee
+        };
+        let is_of_other_owner = |team: usize| team != self.job(run).team && self.teams[team].guarantee > 0;
         let shape = |run: usize| (self.job(run).user, self.job(run).gpus_per_member, self.job(run).min_size);
         self.report(BreachKind::CouldStart, run)
             .with_if(
                 self.list_waiting().any(|rival| rival != run && shape(rival) == shape(run)),
                 "equal-rival",
             )
-            .with_if(ways.iter().any(|way| self.job(way.unit.run).is_protected), "protected-victim")
+            .with_if(ways.iter().any(could_be_covered), "protected-victim-fits-guarantee")
             .with_if(ways.iter().any(|way| way.unit.size() > 1), "gang-victim")
             .with(ways.iter().map(|way| way.kind.name()))
             .with_if(ways.is_empty(), "directly")
+            .with_if(
+                ways.iter().any(|way| is_of_other_owner(self.job(way.unit.run).team)),
+                "victim-team-has-guarantee",
+            )
             .with_if(self.bookings.len() > 1, "two-bookings")
             .with_if(ways.len() > 1, "several")
             .with_if(self.exceeds_quota(run, gpus, RuleReading::Must), "needs-refund")
@@ -129,8 +138,7 @@ impl TinyCluster {
     /// A run that can start at once in another of its pools has to move there, unless that pool has a queue of its own.
     fn check_fallback(&self, run: usize, pool: usize) -> Option<PropertyBreach> {
         let has_queue = self.list_waiting().any(|other| self.runs[other].pool == pool);
-        let mut moved = self.clone();
-        moved.runs[run].pool = pool;
+        let moved = self.with_move(run, pool);
         (!has_queue && moved.fits(run, RuleReading::Must))
             .then(|| moved.report(BreachKind::CouldStart, run).with(["in-fallback"]))
     }
@@ -150,13 +158,14 @@ impl TinyCluster {
     /// Returns whether the waiting `run` starts once all units and bookings have ended.
     pub(crate) fn can_start_eventually(&self, run: usize) -> bool {
         let empty = self.emptied();
-        let is_stuck_ahead = |other: usize| {
-            self.runs[other].pool == self.runs[run].pool
-                && !empty.is_surely_ahead(run, other)
-                && !empty.fits(other, RuleReading::Must)
+        let is_open =
+            |other: &usize| self.runs[*other].pending > 0 || self.units.iter().any(|unit| unit.run == *other);
+        // Any run can get ahead of another by waiting for days.
+        let is_stuck = |other: usize| {
+            self.runs[other].pool == self.runs[run].pool && !empty.fits(other, RuleReading::Must)
         };
-        let is_held_up =
-            self.pool_of(run).backfill == TinyBackfill::None && self.list_waiting().any(is_stuck_ahead);
+        let is_held_up = self.pool_of(run).backfill == TinyBackfill::None
+            && (0..self.runs.len()).filter(is_open).any(is_stuck);
         empty.fits(run, RuleReading::Must) && !is_held_up
     }
 }

@@ -44,16 +44,22 @@ impl TinyCluster {
         if self.now < unit.started + self.pool_of(run).min_run_time {
             return ways;
         }
-        let own_booking = self.booked_for(unit.run);
-        let booked_members = unit.members.iter().filter(|gpus| own_booking.contains(**gpus)).count() as u32;
+        let is_booked = |gpus: &GpuSet| self.booked_for(unit.run).contains(*gpus);
+        let booked_members = unit.members.iter().filter(|gpus| is_booked(gpus)).count() as u32;
         let may_preempt = booked_members == 0 && self.may_preempt(unit, run, size, reading);
         if may_preempt {
             ways.push(way(NoticeKind::Preempt, 0));
         }
         if may_preempt || is_recalled || self.is_time_to_shrink(unit, run, reading) {
-            // Only the holder's own runs get the members that are within a booking.
-            let is_colleague = self.job(unit.run).team == self.job(run).team;
-            let min_size = self.job(unit.run).min_size.max(if is_colleague { 0 } else { booked_members });
+            // Only the holder's own runs get the members that are within a booking. The last ranks are given up first.
+            let kept = match reading {
+                _ if self.job(unit.run).team == self.job(run).team => 0,
+                RuleReading::May => booked_members,
+                RuleReading::Must => {
+                    unit.members.iter().rposition(is_booked).map_or(0, |rank| rank as u32 + 1)
+                }
+            };
+            let min_size = self.job(unit.run).min_size.max(kept);
             ways.extend((min_size..unit.size()).map(|size| way(NoticeKind::Shrink, size)));
         }
         let victim = &self.runs[unit.run];
@@ -170,7 +176,7 @@ impl TinyCluster {
     }
 
     /// Returns the number of GPUs that a team holds beyond its guarantee, without those that it is giving up.
-    fn count_borrowed(&self, team: usize) -> u32 {
+    pub(super) fn count_borrowed(&self, team: usize) -> u32 {
         let staying =
             self.units.iter().filter(|unit| unit.notice.is_none() && self.job(unit.run).team == team);
         staying.map(|unit| unit.gpus().count()).sum::<u32>().saturating_sub(self.teams[team].guarantee)

@@ -15,8 +15,7 @@ pub(crate) fn check_starts(
     let is_new = |unit: &RunningUnit| before.units.iter().all(|old| old.id != unit.id);
     let started: Vec<RunningUnit> = after.units.iter().filter(|unit| is_new(unit)).cloned().collect();
     for (position, unit) in started.iter().enumerate() {
-        let earlier = after.without(|other| started[position..].iter().any(|later| later.id == other.id));
-        breaches.extend(earlier.check_legality(unit));
+        breaches.extend(after.without_units(&started[position..]).check_legality(unit));
         breaches.extend(after.check_model_choice(unit));
     }
     if !started.is_empty() {
@@ -30,13 +29,17 @@ pub(crate) fn check_starts(
     }
     for run in 0..before.runs.len() {
         if before.runs[run].pool != after.runs[run].pool {
-            breaches.extend(before.check_move(run, after.runs[run].pool));
+            breaches.extend(before.check_move(run, after));
             after.promise(run, PromiseReason::ChangedPool, after.job(run).min_size, true);
         }
     }
 }
 
 impl TinyCluster {
+    fn without_units(&self, units: &[RunningUnit]) -> TinyCluster {
+        self.without(|unit| units.iter().any(|other| other.id == unit.id))
+    }
+
     fn check_legality(&self, unit: &RunningUnit) -> Option<PropertyBreach> {
         let job = self.job(unit.run);
         let is_whole = (job.min_size..=job.max_size).contains(&unit.size())
@@ -80,19 +83,25 @@ impl TinyCluster {
         // The property assumes true estimates, and there is none of when a stopping unit ends or a promised run starts.
         let is_uncertain = self.units.iter().any(|unit| unit.notice.is_some())
             || self.list_waiting().any(|run| self.runs[run].promise.is_some());
-        if is_uncertain || !started.iter().any(|unit| is_rival(&unit.run)) {
+        // A deferred run enters the queue in the same instant as another run starts, and either may come first.
+        if is_uncertain
+            || self.runs[first].queued == self.now
+            || !started.iter().any(|unit| is_rival(&unit.run))
+        {
             return None;
         }
-        // Each start can end a team's standing as an owner, so the order has to hold before and after the starts.
-        let before = self.without(is_new);
+        // Each start can end a team's standing as an owner, so the order has to hold before and after every one.
+        let stages: Vec<TinyCluster> =
+            (0..=started.len()).map(|count| self.without_units(&started[count..])).collect();
+        let before = &stages[0];
         let (earliest, _) = before.forecast(first, RuleReading::Must)?;
         let is_behind = |run: usize| {
-            [&before, self].iter().all(|cluster| {
-                let is_latecomer = self.runs[run].queued + IMMINENT >= earliest
-                    && self.runs[run].queued > self.runs[first].waits_since
-                    && self.job(run).band == self.job(first).band;
-                cluster.is_surely_ahead(first, run)
-                    || (is_latecomer && cluster.is_ahead_given(first, run, true))
+            // A reservation that is about to begin is not lost to the lower share of a run that has come since.
+            let is_latecomer = self.runs[run].queued + IMMINENT >= earliest
+                && self.runs[run].queued > self.runs[first].waits_since
+                && self.job(run).band == self.job(first).band;
+            stages.iter().all(|stage| {
+                stage.is_surely_ahead(first, run) || (is_latecomer && stage.is_ahead_given(first, run, true))
             })
         };
         if !self.list_waiting().filter(is_rival).all(is_behind) {
@@ -122,17 +131,21 @@ impl TinyCluster {
                         .any(|run| !before.is_surely_ahead(first, run)),
                     "by-share",
                 )
-                .with_if(later().any(|run| self.job(run).max_size > self.job(run).min_size), "by-elastic")
                 .with_if(self.advance_to(reserved).is_holder(first), "in-booking")
         })
     }
 
-    /// A run may return to its own pool at any time, and may use the first pool's fallbacks after `fallback_after`.
-    fn check_move(&self, run: usize, to: usize) -> Option<PropertyBreach> {
+    /// A run may return to its own pool at any time. It may use the first pool's fallbacks after `fallback_after`, unless
+    /// it can start where it is.
+    fn check_move(&self, run: usize, after: &TinyCluster) -> Option<PropertyBreach> {
         let moved = &self.runs[run];
         let is_due = moved.job.home == 0 && self.now >= moved.queued + self.pools[0].fallback_after;
-        if to != moved.job.home && !is_due {
-            return Some(self.report(BreachKind::ForbiddenMove, run));
+        // The entry's other decisions may come before or after the move.
+        let could_stay = [self, &after.with_move(run, moved.pool)]
+            .iter()
+            .all(|cluster| cluster.surely_suffices(&[], run, moved.job.min_size));
+        if after.runs[run].pool != moved.job.home && (!is_due || could_stay) {
+            return Some(self.report(BreachKind::ForbiddenMove, run).with_if(is_due, "could-stay"));
         }
         let promise = moved
             .promise

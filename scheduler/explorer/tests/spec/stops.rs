@@ -13,6 +13,11 @@ pub(crate) fn check_stops(before: &TinyCluster, after: &mut TinyCluster, breache
         |unit: &&RunningUnit| before.units.iter().all(|old| old.id != unit.id || old.notice.is_none());
     let noticed: Vec<_> =
         after.units.iter().filter(is_new).filter_map(|unit| Some((unit.clone(), unit.notice?))).collect();
+    for old in before.units.iter().filter(|old| after.units.iter().all(|unit| unit.id != old.id)) {
+        if old.notice.is_none() && before.find_end(old) != Some(before.now) {
+            breaches.push(after.report(BreachKind::ForbiddenStop, old.run).with(["without-notice"]));
+        }
+    }
     let mut victims_by_run = vec![Vec::new(); after.runs.len()];
     for (unit, notice) in &noticed {
         if !notice.reaches_all_members {
@@ -221,7 +226,7 @@ impl TinyCluster {
     }
 
     /// Returns whether `ways` let `run` start beyond doubt: nothing else has to be rearranged, and no run is delayed.
-    fn surely_suffices(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
+    pub(super) fn surely_suffices(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
         self.respects_guarantees(ways, run, size)
             && self.list_outcomes(ways, run, size, RuleReading::Must).iter().any(|outcome| {
                 outcome.is_in_place
@@ -254,7 +259,11 @@ impl TinyCluster {
             let [cost, actual] = [measure(unit), measure(victim)];
             let is_cheaper =
                 cost[..2] != actual[..2] && cost.iter().zip(actual).all(|(cost, actual)| *cost <= actual);
+            let team = self.job(unit.run).team;
+            let keeps_guarantee =
+                team == self.job(run).team || self.count_borrowed(team) >= unit.gpus().count();
             is_cheaper
+                && keeps_guarantee
                 && self
                     .list_ways(unit, run, size, RuleReading::Must)
                     .into_iter()
