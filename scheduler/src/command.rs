@@ -6,6 +6,7 @@ mod configuration;
 mod machine_version;
 mod observation;
 mod plan;
+mod rearrangement;
 mod rental;
 mod tree;
 mod webhook;
@@ -17,6 +18,8 @@ pub use client::{ClientCommand, ClusterDrain, Outcome, RunSelector, UserRequest}
 pub use configuration::{ConfigCommand, ConfigFile};
 pub use observation::Observation;
 pub use plan::{Place, PlanCommand};
+pub(crate) use rearrangement::count_by_node;
+pub use rearrangement::{PlannedStop, Rearrangement, StopRule};
 pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingLimits};
 pub use tidegate_types::settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
 pub use tree::{LoanOffer, RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};

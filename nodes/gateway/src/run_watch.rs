@@ -120,6 +120,7 @@ pub(crate) fn event_run(what: &What) -> Option<RunId> {
         | What::Abandoned { slot, .. }
         | What::Checkpointed { slot, .. }
         | What::Spent { slot, .. }
+        | What::StopRequested { slot, .. }
         | What::Preempted { slot, .. } => Some(slot.run),
         What::Forgotten { .. }
         | What::Requested { .. }

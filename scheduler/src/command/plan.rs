@@ -1,5 +1,6 @@
 //! The commands that record the planner's decisions.
 
+use super::Rearrangement;
 use crate::event::ReleaseReason;
 use crate::gpus::Devices;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RunId, Slot};
@@ -125,6 +126,14 @@ pub enum PlanCommand {
         run: RunId,
         /// The waiting run that needs the borrowed members' places or quota, or `None` if the run is to grow.
         by: Option<RunId>,
+    },
+    /// Stops runs and stores claims, either all of them or none. From machine version 6 on, it replaces `Preempt`,
+    /// `Displace`, `Resize` and `Claim`.
+    Rearrange(Box<Rearrangement>),
+    /// Sets or clears the [pinned run](crate::State::pinned_run) of a pool.
+    Pin {
+        pool: PoolId,
+        run: Option<RunId>,
     },
 }
 

@@ -540,4 +540,14 @@ pub enum Blocker {
     Milestones {
         awaited: Vec<AfterMilestone>,
     },
+    /// The run would fit if the elastic `runs` gave borrowed instances back, which each does at its next checkpoint.
+    #[non_exhaustive]
+    AwaitsShrink {
+        pool: String,
+        runs: Vec<String>,
+        /// The number of further runs that `runs` does not name.
+        others: u64,
+        /// The milliseconds until `runs` shrink even without a checkpoint.
+        left_ms: u64,
+    },
 }

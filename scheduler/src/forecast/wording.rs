@@ -147,6 +147,7 @@ impl Blocker {
             | Blocker::Preempting { .. }
             | Blocker::Yielded { .. }
             | Blocker::AwaitsYield { .. }
+            | Blocker::AwaitsShrink { .. }
             | Blocker::KeptForGpus { .. } => write_sharing_reason(f, self),
             Blocker::GpuOutOfService { .. } | Blocker::NoSuchGpus { .. } | Blocker::MixedGpuModels { .. } => {
                 write_gpu_reason(f, self)

@@ -29,11 +29,13 @@ mod outcome;
 mod passing_down;
 mod plan;
 mod pool_options;
+mod rearrangement;
 mod rentals;
 mod rights;
 mod run_changes;
 mod serverless;
 mod stalls;
+mod stops;
 mod submit;
 mod trees;
 mod unequal_machines;
@@ -47,6 +49,7 @@ use crate::ids::{Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
 use crate::message::ToWorker;
 use crate::refusal::Refusal;
 use crate::time::Millis;
+use std::collections::BTreeSet;
 
 /// The consequences of an applied entry, which the core turns into effects and index updates.
 #[derive(Debug, Default)]
@@ -67,6 +70,8 @@ pub struct Changes {
     attempts: usize,
     /// Ended runs whose dependent runs must still be handled.
     closed: Vec<RunId>,
+    /// The nodes on which the entry has given an attempt its notice.
+    notified_nodes: BTreeSet<NodeId>,
 }
 
 /// A part of the state that the index must read again.

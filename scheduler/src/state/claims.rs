@@ -5,13 +5,14 @@
 
 use super::State;
 use super::runs::Run;
+use crate::command::Place;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::message::StopCause;
 use crate::time::Millis;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 /// A waiting run's claim on the nodes where it will start: for one element of an array, or for all members of a gang.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct PreemptionClaim {
     pub pool: PoolId,
@@ -19,6 +20,12 @@ pub struct PreemptionClaim {
     pub since: Millis,
     /// The claimed nodes, each with the number of members that it will host.
     pub nodes: Vec<(NodeId, u32)>,
+    /// The node and the GPUs of each member. It is empty if the claim was made before machine version 6.
+    #[serde(default)]
+    pub places: Vec<Place>,
+    /// Whether the command that made the claim also stopped the run, in order to move or resize it.
+    #[serde(default)]
+    pub is_restart: bool,
 }
 
 impl State {
@@ -39,5 +46,11 @@ impl State {
     /// Returns all claims, in the order of their runs.
     pub fn claims(&self) -> impl Iterator<Item = (RunId, &PreemptionClaim)> {
         self.claims.iter()
+    }
+
+    /// Returns the run whose reservation in `pool` is about to begin, and which therefore keeps its turn when shares
+    /// change. The run may have been held or cancelled since it was pinned.
+    pub fn pinned_run(&self, pool: PoolId) -> Option<RunId> {
+        self.pool(pool)?.pinned_run
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::command::{PoolSettings, QueueOrder};
 use crate::gpus::Gpus;
-use crate::ids::WorkspaceId;
+use crate::ids::{RunId, WorkspaceId};
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
@@ -73,6 +73,9 @@ pub struct Pool {
     /// [`QueueOrder::People`].
     #[serde(default)]
     pub people: BTreeMap<Box<str>, BTreeMap<Box<str>, DecayingUse>>,
+    /// The [pinned run](crate::State::pinned_run).
+    #[serde(default)]
+    pub pinned_run: Option<RunId>,
 }
 
 impl Pool {
@@ -98,6 +101,7 @@ impl Pool {
             origin: None,
             stall_rules: StallRules::default(),
             people: BTreeMap::new(),
+            pinned_run: None,
         }
     }
 

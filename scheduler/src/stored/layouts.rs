@@ -2,6 +2,7 @@
 //! read them.
 
 use crate::state::State;
+use crate::state::claims::PreemptionClaim;
 use crate::state::elements::{Elements, Tries};
 use crate::state::failures::PastAttempts;
 use crate::state::nodes::Node;
@@ -53,6 +54,12 @@ layout!(Pool always {
     origin if origin.is_some(),
     stall_rules if !stall_rules.is_empty(),
     people if !people.is_empty(),
+    pinned_run if pinned_run.is_some(),
+});
+
+layout!(PreemptionClaim always { pool, since, nodes } then {
+    places if !places.is_empty(),
+    is_restart if *is_restart,
 });
 
 layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain, address, attempts, incarnation } then {

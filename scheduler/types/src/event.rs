@@ -214,6 +214,14 @@ pub enum What {
         run: RunId,
         count: u32,
     },
+    /// An attempt got its notice for the sake of another run, a booking, a quota or a node. Emitted from machine version
+    /// [`REARRANGEMENTS`](crate::version::REARRANGEMENTS) on.
+    StopRequested {
+        slot: Slot,
+        fence: Fence,
+        /// A phrase that names the rule, and what the stop serves unless that is in another workspace.
+        reason: String,
+    },
 }
 
 /// A change in a node's life cycle, as reported by `What::Node`.

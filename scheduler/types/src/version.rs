@@ -282,8 +282,15 @@ pub const ELASTIC_RUNS: u32 = 5;
 /// Adds runs that name their machines or need distinct ones, and dependencies on a start or on one element.
 pub const MACHINE_CHOICES: u32 = 5;
 
+/// The first machine version in which one command applies all stops and claims of a decision, all members of a gang get
+/// their notice together, history records the reason for a stop, and a pool can pin a run.
+pub const REARRANGEMENTS: u32 = 6;
+
+/// The first machine version in which a change of a run's expected time also applies to its running attempts.
+pub const UPDATED_ENDS: u32 = 6;
+
 /// The highest machine version that this build supports. The build also supports all earlier versions.
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;
 
 /// The error returned when the cluster's machine version requires a later release than this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]

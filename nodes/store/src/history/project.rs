@@ -69,7 +69,7 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
             at.record_event(Some(*run), None, event)
         }
         What::Checkpointed { slot, content, fence: _ } => at.record_checkpoint(*slot, *content),
-        What::Preempted { slot, .. } | What::Spent { slot, .. } => {
+        What::Preempted { slot, .. } | What::Spent { slot, .. } | What::StopRequested { slot, .. } => {
             at.record_event(Some(slot.run), None, event)
         }
         What::Incomplete { run, node, .. } => at.record_event(Some(*run), Some(*node), event),

@@ -1,7 +1,7 @@
-//! Applies the creation and removal of claims.
+//! Applies the creation and removal of claims and pins.
 
 use super::{ApplyContext, IndexUpdate, State};
-use crate::ids::{NodeId, RunId};
+use crate::ids::{NodeId, PoolId, RunId};
 use crate::state::claims::PreemptionClaim;
 
 impl State {
@@ -17,7 +17,14 @@ impl State {
         if self.version < crate::version::CLAIMS || !nodes.iter().all(|(node, _)| is_usable(*node)) {
             return None;
         }
-        self.claims.insert(id, PreemptionClaim { pool, since: self.now, nodes: nodes.to_vec() });
+        let claim = PreemptionClaim {
+            pool,
+            since: self.now,
+            nodes: nodes.to_vec(),
+            places: Vec::new(),
+            is_restart: false,
+        };
+        self.claims.insert(id, claim);
         context.touch(IndexUpdate::Pool(pool));
         Some(())
     }
@@ -34,6 +41,23 @@ impl State {
     pub(super) fn redeem_claim(&mut self, run: RunId, on: NodeId) {
         if self.claim(run).is_some_and(|claim| claim.nodes.iter().any(|(node, _)| *node == on)) {
             self.claims.remove(&run);
+        }
+    }
+
+    /// Sets or clears the pinned run of a pool. A pin only preserves the present order, so the pool needs no new pass.
+    pub(super) fn pin_run(&mut self, pool: PoolId, run: Option<RunId>) -> Option<()> {
+        let is_waiting = |id| self.run(id).is_some_and(|run| run.pool == pool && run.startable() > 0);
+        if self.version < crate::version::REARRANGEMENTS || !run.is_none_or(is_waiting) {
+            return None;
+        }
+        self.pools.get_mut(&pool)?.pinned_run = run;
+        Some(())
+    }
+
+    /// Clears the pin of a run that starts in `pool`, or leaves it.
+    pub(super) fn unpin_run(&mut self, pool: PoolId, run: RunId) {
+        if self.pinned_run(pool) == Some(run) {
+            self.pin_run(pool, None);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Applies the commands of clients.
 
+use super::stops::StopRequest;
 use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::access::Act;
 use crate::command::{
@@ -264,8 +265,8 @@ impl State {
         if only.is_none() && !over {
             run.cancel_requested = true;
         }
-        let placed: Vec<_> =
-            run.elements.placed().filter(|(element, _)| only.is_none_or(|only| only == *element)).collect();
+        let placed = run.elements.placed().filter(|(element, _)| only.is_none_or(|only| only == *element));
+        let placed: Vec<_> = placed.map(|(_, fence)| fence).collect();
         let mut touched: u64 = ranges.iter().map(|(from, to)| u64::from(to - from)).sum();
         if touched > 0 || !placed.is_empty() {
             context.event(What::CancelRequested { run: id, element: only });
@@ -273,9 +274,7 @@ impl State {
         for (from, to) in ranges {
             context.event(What::Canceled { run: id, from, to });
         }
-        for (_, fence) in placed {
-            touched += u64::from(self.request_stop(fence, StopCause::Canceled, context));
-        }
+        touched += self.stop_attempts(&placed, &StopRequest::new(StopCause::Canceled), context);
         if only.is_none() {
             touched += self.cancel_children(id, context);
         }

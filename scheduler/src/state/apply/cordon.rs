@@ -2,16 +2,16 @@
 //! deadline.
 
 use super::client::CommandReply;
+use super::stops::StopRequest;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{ClusterDrain, Outcome};
 use crate::event::NodeChange;
-use crate::ids::{Fence, NodeId, PoolId, RunId};
+use crate::ids::{Fence, NodeId, PoolId};
 use crate::limits::agreed;
 use crate::message::StopCause;
 use crate::refusal::Refusal;
 use crate::state::nodes::{Node, NodePhase};
 use crate::time::{Millis, WallMicros};
-use std::collections::BTreeSet;
 
 /// Truncates a reason for storage.
 fn shortened(reason: &str) -> String {
@@ -85,20 +85,10 @@ impl State {
     pub(super) fn vacate(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> Option<()> {
         let node =
             self.nodes.get(&id).filter(|node| node.drain_deadline.is_some_and(|at| at <= self.wall))?;
-        let mut fences: Vec<Fence> = node.attempts.iter().copied().collect();
-        // Stop the gang's members on other nodes too. Otherwise they would fail, and use up one of the run's retries.
-        let runs = fences
-            .iter()
-            .filter_map(|fence| self.attempts.get(fence))
-            .filter(|attempt| attempt.stopping.is_none());
-        let runs: BTreeSet<RunId> = runs.map(|attempt| attempt.slot.run).collect();
-        let gangs = runs.into_iter().filter_map(|run| self.runs.get(run)).filter(|run| run.gang().is_some());
-        fences.extend(gangs.flat_map(|run| run.elements.placed()).map(|(_, fence)| fence));
-        for fence in fences {
-            if self.attempts.get(&fence).is_some_and(|attempt| attempt.stopping.is_none()) {
-                self.request_stop(fence, StopCause::Drained, context);
-            }
-        }
+        let fences: Vec<Fence> =
+            node.attempts.iter().copied().filter(|fence| self.is_running(*fence)).collect();
+        let reason = format!("stopped at the deadline for draining node {id}");
+        self.stop_attempts(&fences, &StopRequest::new(StopCause::Drained).with_reason(reason), context);
         Some(())
     }
 

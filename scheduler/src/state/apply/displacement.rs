@@ -2,15 +2,14 @@
 //! to know about a run: whether it has a checkpoint, how long it has run, and how long it may still run.
 
 use super::client::CommandReply;
+use super::stops::StopRequest;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;
-use crate::event::What;
 use crate::ids::{Fence, PoolId, RunId};
 use crate::message::{End, StopCause};
 use crate::state::runs::{Attempt, RunExtras, find_service_level};
 use crate::time::Millis;
 use crate::version;
-use std::collections::BTreeSet;
 
 impl State {
     /// Stops attempts together with the other members of their gangs. `by` is the run that gets their resources.
@@ -33,19 +32,11 @@ impl State {
                     && runs().filter(|run| !run.is_protected()).count() == victims.len()
             }
         };
-        let members = runs().filter(|run| run.gang().is_some()).flat_map(|run| run.elements.placed());
-        let fences = victims.iter().copied().chain(members.map(|(_, fence)| fence));
-        let stopped: BTreeSet<_> =
-            fences.filter_map(|fence| Some((fence, find_running(&fence)?.slot))).collect();
         if !is_valid || self.version < version::BOOKINGS {
             return None;
         }
-        for (fence, slot) in stopped {
-            if let Some(by) = by {
-                context.event(What::Preempted { slot, fence, by });
-            }
-            self.request_stop(fence, cause, context);
-        }
+        let running: Vec<Fence> = victims.iter().copied().filter(|fence| self.is_running(*fence)).collect();
+        self.stop_attempts(&running, &StopRequest { by, ..StopRequest::new(cause) }, context);
         if cause == StopCause::Relocated {
             self.pools.get_mut(&pool)?.preempted = self.now;
         }
@@ -55,12 +46,7 @@ impl State {
     /// Removes an element's yields and moves from its count of preemptions, because the element has shown that it loads
     /// its checkpoint.
     pub(super) fn confirm_progress(&mut self, fence: Fence) -> CommandReply {
-        let gang = self
-            .attempt(fence)
-            .and_then(|attempt| self.run(attempt.slot.run))
-            .filter(|run| run.gang().is_some());
-        let members = gang.into_iter().flat_map(|run| run.elements.placed()).map(|(_, fence)| fence);
-        for fence in members.chain([fence]).collect::<Vec<_>>() {
+        for fence in self.gang_members(fence).map(|(member, _)| member).collect::<Vec<_>>() {
             if let Some(tries) = self.attempts.get_mut(&fence).map(|attempt| &mut attempt.tries) {
                 tries.earlier = tries.earlier.saturating_add(std::mem::take(&mut tries.yielded).into());
             }

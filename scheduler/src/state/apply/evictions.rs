@@ -1,6 +1,7 @@
 //! Applies drains of nodes, preemptions, checkpoints and refusals of providers.
 
 use super::client::CommandReply;
+use super::stops::StopRequest;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;
 use crate::event::requeue_reason;
@@ -36,24 +37,22 @@ impl State {
         context.send(id, ToWorker::Evicted { notice });
         self.record_node(id, NodeChange::Evicted { notice_ms: notice.0 }, context);
         self.drain_node(id, Draining::Evicted, context);
+        let request = StopRequest::new(StopCause::Evicted)
+            .with_reason(format!("stopped because node {id} was evicted"));
+        self.stop_attempts(
+            &self.fences_on(id),
+            &StopRequest { is_node_gone: notice.0 == 0, ..request },
+            context,
+        );
         if notice.0 == 0 {
             self.lose_attempts(id, requeue_reason::EVICTED_AT_ONCE, context);
         }
     }
 
-    /// Drains a node: no run starts there any more, and its runs are requested to stop. In a fair-share drain they are
-    /// left to finish instead.
+    /// Drains a node, so that no run starts there any more.
     fn drain_node(&mut self, id: NodeId, why: Draining, context: &mut ApplyContext<'_>) {
         if !mutants::is(Mutant::StayReady) {
             self.set_phase(id, NodePhase::Draining { why }, context);
-        }
-        let cause = match why {
-            Draining::Evicted => StopCause::Evicted,
-            Draining::Reclaimed => StopCause::Preempted,
-            Draining::GivesWay => return,
-        };
-        for fence in self.fences_on(id) {
-            self.request_stop(fence, cause, context);
         }
     }
 
@@ -91,11 +90,18 @@ impl State {
             return None;
         }
         let for_pool = self.pools.get(&to)?.settings.name.clone();
+        let reason = if self.pools.get(&to)?.workspace == self.pools.get(&node.pool)?.workspace {
+            format!("stopped because pool {for_pool} reclaimed the quota of node {id}")
+        } else {
+            format!("stopped because another workspace reclaimed the quota of node {id}")
+        };
         if let Some(pool) = self.pools.get_mut(&node.pool) {
             pool.preempted = self.now;
         }
         self.record_node(id, NodeChange::Reclaimed { for_pool }, context);
         self.drain_node(id, Draining::Reclaimed, context);
+        let request = StopRequest::new(StopCause::Preempted).with_reason(reason);
+        self.stop_attempts(&self.fences_on(id), &request, context);
         Some(())
     }
 
@@ -144,15 +150,8 @@ impl State {
             return None;
         }
         self.pools.get_mut(&pool)?.preempted = self.now;
-        for fence in victims {
-            if let Some(attempt) = self.attempts.get(fence) {
-                context.event(What::Preempted { slot: attempt.slot, fence: *fence, by });
-            }
-            self.request_stop(*fence, StopCause::Preempted, context);
-            if mutants::is(Mutant::KillAtOnce) {
-                self.attempt_lost(*fence, "it was preempted", context);
-            }
-        }
+        let request = StopRequest { by: Some(by), ..StopRequest::new(StopCause::Preempted) };
+        self.stop_attempts(victims, &request, context);
         context.touch(IndexUpdate::Pool(pool));
         Some(())
     }

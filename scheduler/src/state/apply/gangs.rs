@@ -3,6 +3,7 @@
 pub(super) mod resizing;
 
 use super::outcome::AttemptVerdict;
+use super::stops::StopRequest;
 use super::{ApplyContext, State};
 use crate::command::Place;
 use crate::event::{Ending, What};
@@ -123,9 +124,7 @@ impl State {
         let Some(run) = self.runs.get(except.run) else { return };
         let others = run.elements.placed().filter(|(element, _)| *element != except.element);
         let others: Vec<Fence> = others.map(|(_, fence)| fence).collect();
-        for fence in others {
-            self.request_stop(fence, StopCause::GangBroken, context);
-        }
+        self.stop_attempts(&others, &StopRequest::new(StopCause::GangBroken), context);
     }
 
     /// Ends the restart of the gang `id` if none of its members is on a node any more, so that it may start again.

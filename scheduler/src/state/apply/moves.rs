@@ -1,5 +1,6 @@
 //! Applies moves of runs to other pools.
 
+use super::stops::StopRequest;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::event::What;
 use crate::ids::{Fence, PoolId, RunId};
@@ -12,14 +13,10 @@ impl State {
         let run = self.runs.get(id).filter(|run| run.ended.is_none() && !run.cancel_requested)?;
         run.terms.as_ref()?.cheaper.filter(|cheaper| self.may_choose_pool(*cheaper))?;
         let placed: Vec<Fence> = run.elements.placed().map(|(_, fence)| fence).collect();
-        let is_running =
-            |fence: &Fence| self.attempts.get(fence).is_some_and(|attempt| attempt.stopping.is_none());
-        if placed.is_empty() || !placed.iter().all(is_running) {
+        if placed.is_empty() || !placed.iter().all(|fence| self.is_running(*fence)) {
             return None;
         }
-        for fence in placed {
-            self.request_stop(fence, StopCause::Postponed, context);
-        }
+        self.stop_attempts(&placed, &StopRequest::new(StopCause::Postponed), context);
         Some(())
     }
 
@@ -62,6 +59,7 @@ impl State {
             extras.cheaper = Some(from);
         }
         self.record_move(id, from);
+        self.unpin_run(from, id);
         context.touch(IndexUpdate::Moved(id, from));
         context.event(What::Moved { run: id, pool: name });
         self.drop_pool_if_empty(from, context);

@@ -4,7 +4,7 @@ use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::event::{Ending, What, requeue_reason};
 use crate::ids::{Fence, RunId};
 use crate::limits::agreed;
-use crate::message::{End, Report, StopCause, ToWorker};
+use crate::message::{End, Report, StopCause};
 use crate::mutants::{self, Mutant};
 use crate::state::elements::{ElementState, Tries};
 use crate::state::runs::{Attempt, Run};
@@ -282,33 +282,6 @@ impl State {
         if let Some(pool) = self.pools.get_mut(&pool) {
             pool.run_times.add(self.now.since(attempt.placed));
         }
-    }
-
-    /// Requests the agent to stop an attempt. Returns `true` if this is the first request to stop it, or the first
-    /// cancel.
-    pub(super) fn request_stop(
-        &mut self,
-        fence: Fence,
-        cause: StopCause,
-        context: &mut ApplyContext<'_>,
-    ) -> bool {
-        let Some(attempt) = self.attempts.get_mut(&fence) else {
-            return false;
-        };
-        let first = attempt.stopping.is_none();
-        // A cancellation overrides any other stop cause, and is never overridden itself.
-        let is_cancel = cause == StopCause::Canceled && !mutants::is(Mutant::ForgetCancel);
-        let is_new = first || (is_cancel && attempt.stopping != Some(cause));
-        if is_new {
-            attempt.stopping = Some(cause);
-        }
-        let node = attempt.node;
-        let slot = attempt.slot;
-        context.send(node, ToWorker::Stop { fence, cause: cause.for_agent() });
-        if first && let Some(grace) = self.runs.get(slot.run).map(|run| run.grace) {
-            self.expect_end(fence, self.now.after(grace), context);
-        }
-        is_new
     }
 
     /// Ends a run if all its elements and children have ended.

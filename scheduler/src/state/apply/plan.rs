@@ -1,5 +1,6 @@
 //! Applies the planner's decisions. Each is checked again, because other entries may have been applied since.
 
+use super::stops::StopRequest;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{Place, PlanCommand, ReleaseReason};
 use crate::event::{NodeChange, What, requeue_reason};
@@ -53,6 +54,8 @@ impl State {
                 self.assign_booking(*pool, name, *revision, gpus, context).is_some()
             }
             PlanCommand::Resize { run, by } => self.resize(*run, *by, context).is_some(),
+            PlanCommand::Rearrange(decision) => self.rearrange(decision, context).is_some(),
+            PlanCommand::Pin { pool, run } => self.pin_run(*pool, *run).is_some(),
             PlanCommand::Begin { runs } => self.begin_runs(runs, context),
             PlanCommand::StopStalled { fence } => self.stop_stalled(*fence, context).is_some(),
         }
@@ -195,6 +198,7 @@ impl State {
         self.add_use(&attempt);
         self.attempts.insert(fence, attempt);
         self.redeem_claim(slot.run, node);
+        self.unpin_run(pool, slot.run);
         if until != Millis::NEVER {
             context.touch(IndexUpdate::End { pool, fence, before: Millis::NEVER });
         }
@@ -333,14 +337,13 @@ impl State {
         }
     }
 
-    /// Requests all attempts on a node to stop. Returns whether any of them was not already stopping.
+    /// Requests all attempts on a node to stop. Returns whether any of them has only now got its notice.
     fn request_stop_all(&mut self, id: NodeId, cause: StopCause, context: &mut ApplyContext<'_>) -> bool {
         let mut fences = self.fences_on(id);
-        fences.retain(|fence| self.attempts.get(fence).is_some_and(|attempt| attempt.stopping.is_none()));
-        for fence in &fences {
-            self.request_stop(*fence, cause, context);
-        }
-        !fences.is_empty()
+        fences.retain(|fence| self.is_running(*fence));
+        // The release of another node in this entry may have stopped a gang, whose members here need their grace period too.
+        self.stop_attempts(&fences, &StopRequest::new(cause), context) > 0
+            || context.changes.notified_nodes.contains(&id)
     }
 
     fn promote(&mut self, runs: &[RunId], context: &mut ApplyContext<'_>) -> bool {

@@ -1,6 +1,7 @@
 //! Applies what agents report about stalls, and the stops that rules decide.
 
 use super::client::CommandReply;
+use super::stops::StopRequest;
 use super::{ApplyContext, State};
 use crate::command::Outcome;
 use crate::duration;
@@ -135,9 +136,9 @@ impl State {
         for member in self.gang_members(fence).map(|(member, _)| member).collect::<Vec<_>>() {
             if let Some(stalls) = self.stalls.get_mut(&member) {
                 stalls.stop = Some(stop.clone());
-                self.request_stop(member, StopCause::Stalled, context);
             }
         }
+        self.stop_attempts(&[fence], &StopRequest::new(StopCause::Stalled), context);
         Some(())
     }
 

@@ -157,6 +157,7 @@ impl Checker for AllocationsFit {
                 | What::Tracked(_)
                 | What::OwnerRenamed { .. }
                 | What::Spent { .. }
+                | What::StopRequested { .. }
                 | What::Resized { .. }
                 | What::Concluded { .. }
                 | What::Moved { .. }

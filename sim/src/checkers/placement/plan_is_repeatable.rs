@@ -80,6 +80,8 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::AssignBooking { .. }
         | PlanCommand::Begin { .. }
         | PlanCommand::Resize { .. }
+        | PlanCommand::Rearrange(_)
+        | PlanCommand::Pin { .. }
         | PlanCommand::Move { .. } => DecisionDeadline::Soon,
         PlanCommand::Forget { .. }
         | PlanCommand::Vacate { .. }

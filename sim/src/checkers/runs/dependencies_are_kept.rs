@@ -174,6 +174,7 @@ impl DependenciesAreKept {
             | What::Tracked(_)
             | What::OwnerRenamed { .. }
             | What::Spent { .. }
+            | What::StopRequested { .. }
             | What::Resized { .. }
             | What::Concluded { .. }
             | What::Moved { .. }

@@ -118,6 +118,7 @@ impl Checker for OneAttemptIsAccepted {
                 | What::Tracked(_)
                 | What::OwnerRenamed { .. }
                 | What::Spent { .. }
+                | What::StopRequested { .. }
                 | What::Resized { .. }
                 | What::Concluded { .. }
                 | What::Moved { .. }

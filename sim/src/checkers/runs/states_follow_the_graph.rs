@@ -213,6 +213,7 @@ impl StatesFollowTheGraph {
             | What::Tracked(_)
             | What::OwnerRenamed { .. }
             | What::Spent { .. }
+            | What::StopRequested { .. }
             | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }

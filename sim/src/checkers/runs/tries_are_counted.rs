@@ -204,6 +204,7 @@ impl TriesAreCounted {
             | What::Tracked(_)
             | What::OwnerRenamed { .. }
             | What::Spent { .. }
+            | What::StopRequested { .. }
             | What::Resized { .. }
             | What::Concluded { .. }
             | What::Moved { .. }

@@ -4,15 +4,16 @@
 //! then starts like any elastic run, with everything that the waiting runs have left.
 
 use crate::event::What;
-use crate::ids::{Fence, NodeId, RunId, Slot};
+use crate::ids::{Fence, NodeId, RunId};
 use crate::job::Elasticity;
 use crate::limits::agreed;
 use crate::message::StopCause;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::state::State;
+use crate::state::apply::stops::StopRequest;
 use crate::state::apply::{ApplyContext, IndexUpdate};
-use crate::state::runs::Attempt;
+use crate::state::runs::{Attempt, Run};
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
@@ -33,6 +34,18 @@ pub(in crate::state::apply) fn check_range(run: &str, min: u32, range: &Elastici
 }
 
 impl State {
+    /// Returns whether an elastic run may be stopped in order to grow or to shrink, as `cause` says.
+    pub(in crate::state::apply) fn allows_resize(&self, run: &Run, cause: StopCause) -> bool {
+        let Some(elastic) = run.elastic().filter(|_| self.list_steady_members(run).is_some()) else {
+            return false;
+        };
+        if cause == StopCause::Shrinking {
+            return run.elements.count() > elastic.min;
+        }
+        // A client may have held the run since this was planned, in which case it would not restart.
+        elastic.find_growth_pause(self.now).is_none() && !run.elements.is_held()
+    }
+
     /// Stops all members of an elastic run, so that it can grow, or so that the waiting run `by` gets its borrowed places.
     pub(in crate::state::apply) fn resize(
         &mut self,
@@ -42,29 +55,17 @@ impl State {
     ) -> Option<()> {
         let (run, now) = (self.run(id)?, self.now);
         let (elastic, members) = (run.elastic()?, self.list_steady_members(run)?);
-        let is_valid = match by {
-            Some(by) => self.run(by)?.startable() > 0 && run.elements.count() > elastic.min,
-            // A client may have held the run since this was planned, in which case it would not restart.
-            None => elastic.find_growth_pause(now).is_none() && !run.elements.is_held(),
-        };
-        if !is_valid {
+        let cause = if by.is_some() { StopCause::Shrinking } else { StopCause::Growing };
+        let is_waiting = |by| self.run(by).is_some_and(|by| by.startable() > 0);
+        if !self.allows_resize(run, cause) || !by.is_none_or(is_waiting) {
             return None;
         }
         let mut kept: BTreeMap<NodeId, u32> = BTreeMap::new();
         for attempt in members.iter().take(elastic.min as usize) {
             *kept.entry(attempt.node).or_default() += 1;
         }
-        let (min, members): (u32, Vec<(u32, Fence)>) = (elastic.min, run.elements.placed().collect());
-        for (element, fence) in members {
-            if let Some(by) = by.filter(|_| element >= min) {
-                context.event(What::Preempted { slot: Slot { run: id, element }, fence, by });
-            }
-            self.request_stop(
-                fence,
-                if by.is_some() { StopCause::Shrinking } else { StopCause::Growing },
-                context,
-            );
-        }
+        let fences: Vec<Fence> = run.elements.placed().map(|(_, fence)| fence).collect();
+        self.stop_attempts(&fences, &StopRequest { by, ..StopRequest::new(cause) }, context);
         self.runs.get_mut(id)?.elastic_mut()?.record_resize(now);
         // If one of these nodes is being drained, no claim is created and the run waits in the queue.
         if !mutants::is(Mutant::ResizeWithoutClaim) {
