@@ -27,6 +27,7 @@ mod queue_position;
 mod quota_blockers;
 mod quota_increase;
 mod run_time_distribution;
+mod scattered_runs;
 mod sharing_blockers;
 mod shortage;
 mod simulation;

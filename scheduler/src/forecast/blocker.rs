@@ -550,4 +550,12 @@ pub enum Blocker {
         /// The milliseconds until `runs` shrink even without a checkpoint.
         left_ms: u64,
     },
+    /// The run is within the guarantee of `team`, but other guaranteed runs leave too few GPUs together on any node.
+    #[non_exhaustive]
+    Scattered {
+        pool: String,
+        team: String,
+        /// Whether the pool has `defragment` set.
+        defragments: bool,
+    },
 }

@@ -10,7 +10,7 @@ use super::quota_blockers::{find_quota_blockers, list_suitable_nodes};
 use super::sharing_blockers::{
     find_gpu_reserve, find_order_blockers, find_preemption_blocker, find_yield_blocker,
 };
-use super::shortage::{ClosestNode, count_missing_machines, to_resources};
+use super::shortage::{ClosestNode, count_missing_machines, list_busiest_runs, to_resources};
 use super::usable_capacity::{UsableCapacity, count_places};
 use super::wording::{amount, format_free};
 use super::workspace_view::pool_name;
@@ -28,11 +28,7 @@ use crate::state::quota::{Allowance, Exhausted, Now, Ratio, Why};
 use crate::state::runs::Run;
 use crate::state::scarce::Source;
 use crate::time::Millis;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The maximum number of runs on busy nodes that a blocker names.
-const NAMED: usize = 3;
 
 /// Returns every reason why elements of `run` are waiting. The list is empty if no element is waiting.
 pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
@@ -138,6 +134,7 @@ fn add_capacity_reasons(
     if would_preempt {
         reasons.extend(find_preemption_blocker(present, run, found, pool));
         reasons.extend(find_yield_blocker(present, run, found, pool));
+        reasons.extend(super::scattered_runs::find_scattered_runs(state, run, reasons));
     }
 }
 
@@ -272,21 +269,6 @@ fn add_earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons
     }
 }
 
-/// Returns the names of the runs with the most elements on `nodes`, and the number of other runs there.
-fn runs_on_nodes(state: &State, nodes: impl Iterator<Item = NodeId>) -> (Vec<String>, u64) {
-    let nodes = nodes.filter_map(|node| state.node(node));
-    let attempts = nodes.flat_map(|node| &node.attempts).filter_map(|fence| state.attempt(*fence));
-    let mut elements: BTreeMap<RunId, u64> = BTreeMap::new();
-    for attempt in attempts {
-        *elements.entry(attempt.slot.run).or_default() += 1;
-    }
-    let mut runs: Vec<(Reverse<u64>, RunId)> =
-        elements.into_iter().map(|(run, count)| (Reverse(count), run)).collect();
-    runs.sort_unstable();
-    let name = |(_, run): &(_, RunId)| state.run(*run).map(|run| run.name.to_string());
-    (runs.iter().take(NAMED).filter_map(name).collect(), runs.len().saturating_sub(NAMED) as u64)
-}
-
 /// Adds why the free capacity of nodes is not enough, and returns how many nodes are missing.
 fn explain_missing_nodes(
     present: &mut IndexedFork,
@@ -358,7 +340,7 @@ fn add_shortage(
         let amounts = open.iter().map(|(_, free)| to_resources(free));
         let emptiest = || amounts.max_by_key(|free| (free.vcpu, free.memory_mib));
         let best = closest.as_ref().map(|node| node.free).or_else(emptiest);
-        let (runs, others) = runs_on_nodes(state, open.iter().map(|(node, _)| *node));
+        let (runs, others) = list_busiest_runs(state, open.iter().map(|(node, _)| *node));
         let best_free = best.map(|free| format_free(&free, &demand.need.on(&free)));
         let (ready, labels) = (open.len() as u64, list_required_labels(state, capacity.who.run));
         let holds = |size: &Resources| size.fits(&demand.need.on(size));

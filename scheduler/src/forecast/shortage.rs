@@ -12,6 +12,7 @@ use crate::state::nodes::{Node, NodePhase};
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// The node that comes closest to fitting one more element of a run, with the resources that it is missing.
 pub(super) struct ClosestNode {
@@ -138,4 +139,22 @@ pub(super) fn format_shortage(
     let amounts: Vec<String> = missing.iter().map(format_amounts).collect();
     let machine = machine.map(|name| format!(" on machine {name}")).unwrap_or_default();
     format!("it lacks {names}: node {node}{machine} comes closest{goal} ({})", amounts.join("; "))
+}
+
+/// The maximum number of runs on busy nodes that a blocker names.
+const NAMED: usize = 3;
+
+/// Returns the names of the runs with the most elements on `nodes`, and the number of other runs there.
+pub(super) fn list_busiest_runs(state: &State, nodes: impl Iterator<Item = NodeId>) -> (Vec<String>, u64) {
+    let nodes = nodes.filter_map(|node| state.node(node));
+    let attempts = nodes.flat_map(|node| &node.attempts).filter_map(|fence| state.attempt(*fence));
+    let mut elements: BTreeMap<RunId, u64> = BTreeMap::new();
+    for attempt in attempts {
+        *elements.entry(attempt.slot.run).or_default() += 1;
+    }
+    let mut runs: Vec<(Reverse<u64>, RunId)> =
+        elements.into_iter().map(|(run, count)| (Reverse(count), run)).collect();
+    runs.sort_unstable();
+    let name = |(_, run): &(_, RunId)| state.run(*run).map(|run| run.name.to_string());
+    (runs.iter().take(NAMED).filter_map(name).collect(), runs.len().saturating_sub(NAMED) as u64)
 }

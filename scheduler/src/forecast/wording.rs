@@ -164,6 +164,7 @@ impl Blocker {
                 super::misfits::write_named_machines(f, only, except, *leaves_none)
             }
             Blocker::Milestones { awaited } => write!(f, "it starts once {}", format_milestones(awaited)),
+            Blocker::Scattered { pool, team, .. } => super::scattered_runs::write_reason(f, pool, team),
             Blocker::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
             Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
             Blocker::Spending { limit_of, kind, limit, used } => {
@@ -200,6 +201,7 @@ impl Blocker {
                 Hint::around("", UserAction::ShowShares, " shows who holds what")
             }
             Blocker::KeptForGpus { .. } => Hint::plain("a smaller run, or one with a GPU, may start sooner"),
+            Blocker::Scattered { defragments, .. } => super::scattered_runs::build_hint(*defragments),
             Blocker::Standby => Hint::around("", UserAction::TakeOver, " ends that"),
             Blocker::Stopping => {
                 Hint::around("unless it is being stopped, ", UserAction::ResumeCluster, " ends that")

@@ -11,6 +11,7 @@ mod machine_choices;
 mod milestones;
 mod pool_rules;
 mod shares;
+mod stops;
 mod support;
 mod waits;
 

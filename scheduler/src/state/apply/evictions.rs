@@ -156,7 +156,7 @@ impl State {
         Some(())
     }
 
-    /// Sets the expected end of an attempt that was requested to stop.
+    /// Sets the expected end of an attempt that was requested to stop, or whose run has a new expected time.
     pub(super) fn expect_end(&mut self, fence: Fence, by: Millis, context: &mut ApplyContext<'_>) {
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
         let before = std::mem::replace(&mut attempt.until, by);

@@ -1,5 +1,6 @@
 //! Gives a job the defaults of its pool or class, and checks it against their limits.
 
+use crate::duration::format_exact;
 use crate::job::{JobSettings, Submit};
 use crate::resources::Need;
 use crate::run_rules::{RunRules, RunValues};
@@ -31,6 +32,14 @@ pub(super) fn apply_rules(
         settings.find_time_limit(),
     );
     values.on_idle_gpus = settings.stall_rules.as_ref().and_then(|rules| rules.idle_gpus);
+    if let Some(max) = limits.time.filter(|max| settings.is_service && values.time > Some(*max)) {
+        // A deployment has no time limit that its user could lower.
+        return Some(format!(
+            "allows a run time of at most {}, and a deployment runs until it is deleted; choose a pool without \
+             `limits.time`, or ask an operator to deploy it",
+            format_exact(max.0)
+        ));
+    }
     limits.describe_violation(values)
 }
 

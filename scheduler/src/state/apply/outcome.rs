@@ -7,6 +7,7 @@ use crate::limits::agreed;
 use crate::message::{End, Report, StopCause};
 use crate::mutants::{self, Mutant};
 use crate::state::elements::{ElementState, Tries};
+use crate::state::nodes::{Draining, NodePhase};
 use crate::state::runs::{Attempt, Run};
 use crate::state::stalls::StallStop;
 use crate::time::Millis;
@@ -209,9 +210,10 @@ impl State {
             run.waits_since = self.now;
         }
         let (reason, report) = match source {
-            EndSource::Reported(report) => {
-                (requeue_reason::write(&report.end, attempt.stopping), Some(Box::new(report.clone())))
-            }
+            EndSource::Reported(report) => (
+                requeue_reason::write(&report.end, self.find_recorded_cause(attempt)),
+                Some(Box::new(report.clone())),
+            ),
             EndSource::Lost(reason) => (reason.to_owned(), None),
         };
         context.event(What::Requeued { slot, fence, reason, report });
@@ -220,6 +222,16 @@ impl State {
         if attempt.stopping == Some(StopCause::Postponed) {
             self.move_postponed(slot.run, context);
         }
+    }
+
+    /// Returns the cause that history records for a stopped attempt. Rates of eviction are estimated from history, so
+    /// only the members on the evicted node count as evicted there.
+    fn find_recorded_cause(&self, attempt: &Attempt) -> Option<StopCause> {
+        let evicted = NodePhase::Draining { why: Draining::Evicted };
+        let is_peer = self.version >= version::REARRANGEMENTS
+            && attempt.stopping == Some(StopCause::Evicted)
+            && self.node(attempt.node).is_some_and(|node| node.phase != evicted);
+        if is_peer { Some(StopCause::GangBroken) } else { attempt.stopping }
     }
 
     /// Removes an attempt from the state and from its node, and returns it. Later reports with its fencing number are

@@ -133,7 +133,7 @@ impl State {
             StopRule::Yield => format!("gave its turn to {served} at a checkpoint (`yield_after`)"),
             StopRule::Move => format!("moved to make room for {served} (`defragment`)"),
             StopRule::Shrink => format!("stopped to give borrowed instances back for {served}"),
-            StopRule::Grow => "stopped to restart with more instances".to_owned(),
+            StopRule::Grow => "stopped because it restarts with more instances".to_owned(),
         }
     }
 }

@@ -4,10 +4,12 @@ use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State, submit};
 use crate::command::Outcome;
 use crate::event::What;
+use crate::ids::{Fence, RunId};
 use crate::job::{Ending, RunSetting};
 use crate::message::ToWorker;
 use crate::refusal::{BrokenRule, Refusal};
 use crate::state::runs::{Band, Run, RunExtras};
+use crate::version;
 use std::collections::BTreeSet;
 use tidegate_types::names::check_name;
 
@@ -59,6 +61,7 @@ impl State {
         }
         let previous_priority = run.priority;
         let previous_team = run.team().to_owned();
+        let previous_time = run.expected_time();
         let mut priority = run.priority;
         let mut time_limit = None;
         let mut extras = run.terms.as_deref().cloned().unwrap_or_default();
@@ -87,9 +90,24 @@ impl State {
                 }
             }
         }
+        if run.expected_time() != previous_time && self.version >= version::UPDATED_ENDS {
+            self.update_expected_ends(id, context);
+        }
         context.event(What::RunSet { run: id, settings: settings.to_vec() });
         self.set_descendants(id, previous_priority, &previous_team, context);
         Ok(Outcome::Done)
+    }
+
+    /// Applies a run's new expected time to its running attempts. It replaces any prediction, which rested on the old time.
+    fn update_expected_ends(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
+        let Some(run) = self.run(id) else { return };
+        let time = run.expected_time();
+        let fences: Vec<Fence> = run.elements.placed().map(|(_, fence)| fence).collect();
+        for fence in fences {
+            if let Some(attempt) = self.attempt(fence).filter(|attempt| attempt.stopping.is_none()) {
+                self.expect_end(fence, attempt.placed.after(time), context);
+            }
+        }
     }
 
     /// Removes an ended run. History removes its logs and outputs.

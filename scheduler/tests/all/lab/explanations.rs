@@ -294,3 +294,22 @@ fn shares_are_listed_by_team_and_person() {
         [("ann", 1, 0.125, 0.25, true), ("ben", 3, 0.375, 0.0, false), ("cem", 1, 0.5, 0.75, false)]
     );
 }
+
+#[test]
+fn an_owner_behind_scattered_guaranteed_runs_hears_of_defragment() {
+    let mut cluster = create_lab(&[(4, A100), (4, A100)]);
+    for team in ["nlp", "vision"] {
+        let allowance = Allowance { nominal: 4, ..Allowance::default() };
+        set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Team(team.into()), allowance);
+    }
+    for (name, owner, gpus) in [("first", "ben@vision", 1), ("filler", "cem", 3), ("second", "ben@vision", 2)]
+    {
+        submit(&mut cluster, build_job(name, owner, gpus));
+    }
+    complete(&mut cluster, "filler");
+    submit(&mut cluster, build_job("owner", "ann@nlp", 4));
+    submit(&mut cluster, build_job("guest", "cem", 4));
+    assert_reason(&cluster, "owner", "it is within the guarantee of team nlp, but");
+    let mentions_setting = |name| list_reasons(&cluster, name, "ann").concat().contains("`defragment: true`");
+    assert!(mentions_setting("owner") && !mentions_setting("guest"));
+}

@@ -87,6 +87,15 @@ fn a_job_over_a_limit_is_refused_unless_an_operator_submits_it() {
 }
 
 #[test]
+fn a_deployment_is_not_told_to_lower_its_time_limit() {
+    let mut job = build_job("server", "ann", 1);
+    job.settings.is_service = true;
+    job.settings.stated.time_limit = Some(Millis(0));
+    let refusal = try_submit(&mut create_ruled_lab(), job).unwrap_err().to_string();
+    assert!(refusal.contains("ask an operator to deploy it") && !refusal.contains("lower"), "{refusal}");
+}
+
+#[test]
 fn changing_a_run_is_subject_to_the_pool_limits() {
     let mut cluster = create_ruled_lab();
     submit(&mut cluster, build_job("train", "ann", 1));
