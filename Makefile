@@ -311,7 +311,7 @@ bench: $(STORES) $(SERVERS) $(TOOLS)/bin/nginx $(NOMAD) $(TOOLS)/slurm/installed
 	cargo build --release --locked -p tidegate -p tidegate-bench
 	$(TARGET)/release/tidegate-bench $(ONLY)
 
-mutants: ## Switch on known bugs one by one; the simulator must find each; prints by which seed
+mutants: explore-mutants ## Switch on known bugs one by one; the explorer or the simulator must find each
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 	cargo test --release --locked -p tidegate-sim-tests --features mutants --test sim mutants::
 

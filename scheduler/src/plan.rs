@@ -1,13 +1,14 @@
 //! What the leader decides: pure functions of state, index and time, bounded by steps and never by a clock.
 //!
-//! The stages, in order: shed nodes above a quota; clear booked resources; place queued runs on ready nodes; move runs away
-//! from pools that can get no node; release nodes that are not needed; let running attempts give way to waiting runs, or elastic runs
-//! grow; request nodes for the remaining runs, and reclaim lent quota for them; drop runs that ended long ago.
+//! The stages, in order: shed nodes above a quota; assign booked GPUs; place queued runs on ready nodes; move runs away
+//! from pools that can get no node; let running attempts give way to bookings and waiting runs, or elastic runs grow;
+//! release nodes that are not needed; request nodes for the remaining runs, and reclaim lent quota for them; drop runs that ended long ago.
 
 pub mod admission;
 pub(crate) mod bookings;
 mod cluster;
 pub mod deadlocks;
+mod fit;
 pub mod growth;
 mod moves;
 mod pass;
@@ -15,6 +16,7 @@ mod placement;
 mod queue;
 mod quota;
 mod scaling;
+mod scenario;
 mod stopping;
 
 use crate::ids::PoolId;
@@ -43,13 +45,13 @@ pub(crate) use queue::shares::PoolShares;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
 use scaling::pool_growth::{Growth, PoolsView};
 use scaling::scale::ScaledPool;
+pub(crate) use scenario::Scenario;
 use std::collections::BTreeSet;
-pub(crate) use stopping::ranking::Challenger;
+use stopping::StopStage;
+pub(crate) use stopping::prospects::{ProspectiveStop, list_prospective_stops};
+pub(crate) use stopping::rights::StopOutlook;
 pub(crate) use stopping::stalls;
-pub(crate) use stopping::tenure::{Tenure, Tenures};
-pub(crate) use stopping::victims::{Protection, list_victims};
 pub use stopping::yielding::find_fresh_time;
-pub(crate) use stopping::yielding::find_yielding_level;
 
 /// Runs one planning pass over the pools in `dirty`, and returns the plan. The index is left as it was.
 pub fn plan(input: &PlanInput<'_>, index: &mut Index, dirty: &BTreeSet<PoolId>) -> Plan {
@@ -74,12 +76,12 @@ pub(crate) fn plan_ahead(
     let mut requests = Vec::new();
     let mut limits = RunningLimits::default();
     let mut growth = Growth::of(input);
-    let mut run_quota = input.state.copy_quota_for_plan(input.moment());
     quota::over_quota::shed(input, &mut plan);
     quota::over_quota::enforce_caps(input, index, &mut plan);
     quota::over_quota::shed_unpaid(input, index, &mut plan);
     placement::claims::release_unused(input, &mut plan);
     queue::deferred::begin_due_runs(input, &mut plan);
+    let arrivals = moves::fallback::list_arrivals(input, index);
     let (first, empty_queue) = (input.state.turn(input.now), Queue::default());
     for id in dirty.range(first..).chain(dirty.range(..first)) {
         let Some(pool) = input.state.pool(*id) else {
@@ -89,32 +91,56 @@ pub(crate) fn plan_ahead(
         let bookings = bookings::list_planned(input, *id);
         bookings::enforce(input, &bookings, &mut plan);
         if input.drain > DrainMode::No {
+            stopping::notices::give_notices(
+                PoolInPass { input, id: *id, pool, nodes: index.nodes() },
+                None,
+                &bookings,
+                &mut plan,
+            );
             scaling::scale::drain(input, index.pool_nodes(*id), &mut plan);
             continue;
         }
         let limit = limits.of(input, index, &mut growth, pool.workspace, &plan.over_quota);
         let elastic = index.list_running_elastic(*id);
         let (queues, nodes) = index.parts_mut();
-        let mut unplaced = Unplaced::default();
+        let (mut unplaced, taken_before) = (Unplaced::default(), taken.len());
         // Elastic runs may be able to grow even if the queue is empty.
         let queue = queues.get(id).or((!elastic.is_empty()).then_some(&empty_queue));
         if let Some(queue) = queue.filter(|_| !pool.deleting) {
             queue::band_promotion::promote(input, queue, &mut plan);
             let open = u32::try_from(growth.nodes(*id, pool)).unwrap_or(u32::MAX);
-            let constraints = PoolConstraints::find(input, *id, &run_quota);
-            let queued = QueuedPool { id: *id, pool, queue, growth: open, constraints, bookings };
+            let constraints = PoolConstraints::find(input, *id, &growth.quota);
+            let queued =
+                QueuedPool { id: *id, pool, queue, growth: open, constraints, bookings: bookings.clone() };
             unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&elastic, &mut plan);
             unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(id));
-            unplaced.hand_over_quota(input, pool, &mut run_quota, &mut plan);
+            unplaced.hand_over_quota(input, pool, &mut growth.quota, &mut plan);
             let pools = PoolsView { queues, nodes };
             moves::fallback::fall_back(input, *id, pool, pools, &unplaced, &mut growth, &mut plan);
         }
-        let scaled = ScaledPool { id: *id, pool, nodes: nodes.pool(*id), growth: growth.nodes(*id, pool) };
-        requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
-        if !plan.unfinished.contains(id) {
-            let view = PoolInPass { input, id: *id, pool, nodes };
-            stopping::stop_runs(view, &unplaced, &taken, &elastic, growth.nodes(*id, pool), &mut plan);
+        let (view, open) = (PoolInPass { input, id: *id, pool, nodes }, growth.nodes(*id, pool));
+        if !stopping::notices::give_notices(view, queue, &bookings, &mut plan)
+            && !plan.unfinished.contains(id)
+        {
+            let has_started = taken.len() > taken_before;
+            let stage = StopStage {
+                view,
+                unplaced: &unplaced,
+                elastic: &elastic,
+                growth: open,
+                has_started,
+                quota: &growth.quota,
+                arrivals: &arrivals,
+            };
+            let effects = stage.decide(&mut plan);
+            unplaced.elastic_nodes += effects.missing_nodes;
+            for (run, places) in &effects.claims {
+                unplaced.kept.extend(places.iter().map(|place| place.node));
+                growth.charge_claim(*run, pool, places);
+            }
         }
+        let scaled = ScaledPool { id: *id, pool, nodes, growth: open };
+        requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing
         // happens.
         if !unplaced.is_empty() || unplaced.has_blocked {

@@ -11,6 +11,24 @@ use std::time::Instant;
 use tidegate_scheduler::mutants::Mutant;
 use tidegate_sim::{SimulationOptions, SimulationResult, SimulationVerdict, Sweep};
 
+/// The bugs of scheduling policy that only the explorer looks for. They are skipped unless they are named.
+const LEFT_TO_EXPLORER: &[Mutant] = &[
+    Mutant::PreemptTooMany,
+    Mutant::PreemptProtected,
+    Mutant::NeverReclaim,
+    Mutant::PreemptOwners,
+    Mutant::ProtectGuests,
+    Mutant::KeepBookingLent,
+    Mutant::LimitHolders,
+    Mutant::YieldAnyTime,
+    Mutant::YieldToAnyone,
+    Mutant::MoveWithoutClaim,
+    Mutant::KeepBorrowed,
+    Mutant::BorrowReserved,
+    Mutant::GrowAnyTime,
+    Mutant::ResizeWithoutClaim,
+];
+
 fn main() -> ExitCode {
     let mut args = std::env::args().skip(1);
     let number = |arg: Option<String>, default| arg.map_or(Ok(default), |arg| arg.parse::<u64>());
@@ -27,7 +45,9 @@ fn main() -> ExitCode {
         eprintln!("there is no mutant `{unknown}`; choose from {}", known.join(", "));
         return ExitCode::from(2);
     }
-    let wanted = |mutant: &Mutant| names.is_empty() || names.iter().any(|name| *name == mutant.to_string());
+    let wanted = |mutant: &Mutant| {
+        names.contains(&mutant.to_string()) || (names.is_empty() && !LEFT_TO_EXPLORER.contains(mutant))
+    };
     let mutants: Vec<Mutant> = Mutant::ALL.into_iter().filter(wanted).collect();
     println!("{:24} {:>6} {:>8}  shown as", "mutant", "seed", "seconds");
     let mut missed = Vec::new();

@@ -6,6 +6,8 @@ mod elastic;
 mod gpus;
 mod overdue;
 pub(crate) mod placement;
+mod planned_stops;
+mod policy_coverage;
 pub(crate) mod pools;
 mod quota;
 pub(crate) mod replication;
@@ -48,34 +50,27 @@ pub(crate) trait Checker {
 /// Creates all checkers that need only the committed history.
 pub(crate) fn all() -> Vec<Box<dyn Checker>> {
     vec![
-        // These come first, so that a failure is reported by its effect rather than as a difference from a model.
         Box::new(gpus::gpus_are_usable::GpusAreUsable),
         Box::new(placement::machine_choices_are_kept::MachineChoicesAreKept),
         Box::new(gpus::best_gpus_are_taken::BestGpusAreTaken),
         Box::new(bookings::bookings_are_respected::BookingsAreRespected::default()),
         Box::new(bookings::bookings_are_cleared::BookingsAreCleared::default()),
-        Box::new(bookings::holders_are_served::HoldersAreServed::default()),
         Box::new(bookings::booked_gpus_work::BookedGpusWork::default()),
         Box::new(runs::earliest_starts_are_kept::EarliestStartsAreKept::default()),
         Box::new(sharing::yields_are_justified::YieldsAreJustified::default()),
         Box::new(elastic::sizes_are_in_range::SizesAreInRange::default()),
-        Box::new(elastic::resizes_are_justified::ResizesAreJustified::default()),
-        Box::new(elastic::resizes_have_effect::ResizesHaveEffect::default()),
-        Box::new(elastic::borrowed_members_are_returned::BorrowedMembersAreReturned::default()),
-        Box::new(placement::fitting_runs_start::FittingRunsStart::default()),
+        Box::new(elastic::resizes_are_bounded::ResizesAreBounded::default()),
+        Box::new(elastic::growth_has_effect::GrowthHasEffect::default()),
         Box::new(placement::freed_capacity_is_kept::FreedCapacityIsKept::default()),
         Box::new(placement::backfill_delays_nothing::BackfillDelaysNothing),
         Box::new(placement::harmless_runs_start::HarmlessRunsStart::default()),
         Box::new(placement::latest_starts_are_met::LatestStartsAreMet::default()),
         Box::new(sharing::run_quota_is_counted::RunQuotaIsCounted::default()),
         Box::new(sharing::run_quota_is_kept::RunQuotaIsKept),
-        Box::new(sharing::guarantees_hold::GuaranteesHold),
-        Box::new(sharing::owners_are_served::OwnersAreServed::default()),
-        Box::new(sharing::reclaims_do_not_cycle::ReclaimsDoNotCycle::default()),
         Box::new(sharing::gpus_keep_their_cpus::GpusKeepTheirCpus),
-        Box::new(sharing::people_take_turns::PeopleTakeTurns),
+        Box::new(sharing::shares_decide_turns::SharesDecideTurns),
         Box::new(placement::plan_is_repeatable::PlanIsRepeatable::default()),
-        Box::new(placement::placement_matches_naive_pass::PlacementMatchesNaivePass),
+        Box::new(placement::best_nodes_are_taken::BestNodesAreTaken),
         Box::new(quota::quota_is_kept::QuotaIsKept::default()),
         Box::new(quota::budgets_restart::BudgetsRestart),
         Box::new(quota::limits_are_kept::LimitsAreKept),
@@ -111,6 +106,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(replication::state_is_consistent::StateIsConsistent),
         Box::new(replication::old_releases_can_read::OldReleasesCanRead),
         Box::new(stops_cease::StopsCease::default()),
+        Box::new(policy_coverage::PolicyCoverage),
     ]
 }
 

@@ -84,7 +84,8 @@ marks! {
     RunBudgetUsedUp = "runs used up a budget", false;
     GuestStopped = "a guest was stopped for an owner", true;
     ProtectedGuestStopped = "a guest that was not preemptible was stopped", true;
-    OwnerWaitJudged = "the wait of an owner was checked", true;
+    /// The explorer checks these waits. The count is always 0, and exists because its JSON key is released.
+    OwnerWaitJudged = "the wait of an owner was checked", false;
     StartedBesideGpus = "a run without GPUs started on what GPUs leave", true;
     StrictOrder = "something started in strict order", true;
     Backfilled = "something passed a run for which nodes are kept", true;
@@ -136,7 +137,8 @@ marks! {
     KeptToOneGpuModel = "a run kept to one model on a machine with several", true;
     ForeignGpuJudged = "the choice between a foreign GPU and others was checked", true;
     LinkedGpusJudged = "the choice of a linked pair of GPUs was checked", true;
-    RestrictedWaitJudged = "a wait beside bookings or restricted GPUs was checked", true;
+    /// The explorer checks these waits. The count is always 0, and exists because its JSON key is released.
+    RestrictedWaitJudged = "a wait beside bookings or restricted GPUs was checked", false;
     BookingRefused = "a booking was refused for a conflict", true;
     BookingMoved = "a booking by number got other GPUs", true;
     StartedBeforeBooking = "a run started that was to end before a booking", true;
@@ -164,6 +166,10 @@ marks! {
     ContinuedAfterLoss = "an elastic run went on with fewer members after it had lost a node", true;
     ResizesUsedUp = "an elastic run was resized so often that it could not grow", true;
     SettlingJudged = "a stop in an undisturbed copy of the cluster was checked for cycles", true;
+    NodeChoiceJudged = "the choice of a node was checked", true;
+    ReservationPinned = "a reservation was pinned against changes of shares", true;
+    /// Not required, because few seeds stop a run for another before all controllers are upgraded.
+    StoppedByOldCommand = "a run was stopped by a command of an earlier machine version", false;
     NeverFits = "a run that fits nowhere was refused", true;
     Forgotten = "an old run was forgotten", true;
     PlanRefused = "a planned command no longer fitted", false;
@@ -180,6 +186,11 @@ pub struct Coverage {
 impl Coverage {
     pub(crate) fn mark(&mut self, mark: Mark) {
         *self.seen.entry(mark).or_default() += 1;
+    }
+
+    /// Counts the marks whose conditions hold.
+    pub(crate) fn mark_each(&mut self, cases: &[(Mark, bool)]) {
+        cases.iter().filter(|(_, applies)| *applies).for_each(|(mark, _)| self.mark(*mark));
     }
 
     pub(crate) fn fault(&mut self, name: &'static str) {

@@ -6,9 +6,17 @@ fn assert_properties_hold(text: &str) {
     assert!(play_text(text).breaches.is_empty(), "\n{}", describe(text));
 }
 
+#[test]
+fn the_properties_hold_in_the_cases_of_fixed_faults() {
+    let lines = include_str!("../fixed-faults.txt").lines();
+    let cases = lines.filter(|line| line.starts_with("pool")).map(|line| line.replace("; ", "\n"));
+    let failures: String =
+        cases.filter(|text| !play_text(text).breaches.is_empty()).map(|text| describe(&text)).collect();
+    assert!(failures.is_empty(), "\n{failures}");
+}
+
 /// When `v` ends, the owner `y` starts and uses what its team does not lend. From then on `w` waits for GPUs and not for
-/// quota, so `x` must not pass it. The simulator's naive pass expects `x` to start, because it asks about quota only
-/// before the owners have started.
+/// quota, so `x` must not pass it.
 #[test]
 fn a_run_that_an_owners_start_frees_from_a_lending_limit_holds_up_the_queue() {
     let text = "
@@ -38,4 +46,21 @@ fn a_holder_recalls_only_the_borrower_that_it_needs() {
         submit w
         ",
     );
+}
+
+/// The specification permits this growth, but does not demand it.
+#[test]
+fn an_elastic_owner_reclaims_its_guarantee_at_a_save() {
+    let text = "
+        pool
+        node gpus=2
+        quota guarantee=2
+        submit u team=b
+        submit v max-nodes=2
+        wait for=300
+        save v
+    ";
+    assert_properties_hold(text);
+    let last = play_text(text).decisions.pop().unwrap().to_string();
+    assert!(last.ends_with("v starts on m1.0 m1.1"), "{}", describe(text));
 }

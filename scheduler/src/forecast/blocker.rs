@@ -540,6 +540,11 @@ pub enum Blocker {
     Milestones {
         awaited: Vec<AfterMilestone>,
     },
+    /// The run would take quota that the same user's earlier `run` waits for.
+    #[non_exhaustive]
+    OwnRunFirst {
+        run: String,
+    },
     /// The run would fit if the elastic `runs` gave borrowed instances back, which each does at its next checkpoint.
     #[non_exhaustive]
     AwaitsShrink {

@@ -32,16 +32,10 @@ pub(super) struct QuotaFindings {
 
 /// Returns a copy of the run quota ledger as a planning pass would use it for `run`. A pass charges claims in advance,
 /// so the run's own claim is refunded.
-pub(super) fn copy_ledger(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> RunQuotas {
+pub(super) fn copy_ledger(present: &IndexedFork, id: RunId) -> RunQuotas {
     let (state, now) = (present.state(), present.moment());
     let mut quota = state.copy_quota_for_plan(now);
-    if let Some(claim) = state.claim(id).filter(|claim| claim.pool == run.pool && run.startable() > 0) {
-        quota.refund(
-            &state.find_subject(id, pool),
-            &state.list_holdings(id, pool, run.need, &claim.nodes),
-            now,
-        );
-    }
+    state.refund_claim(&mut quota, id, now);
     quota
 }
 
@@ -63,7 +57,7 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
     let Some((run, pool)) = found.filter(|(_, pool)| state.run_quota().covers(&pool.settings)) else {
         return QuotaFindings::default();
     };
-    let quota = copy_ledger(present, id, run, pool);
+    let quota = copy_ledger(present, id);
     let describe = |obstacle, nodes| build_blocker(state, &quota, (id, run), obstacle, nodes, now);
     let everywhere = state.list_obstacles_on(&quota, id, &[], now);
     if !everywhere.is_empty() {

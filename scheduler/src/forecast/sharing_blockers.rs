@@ -4,20 +4,18 @@
 use super::blocker::{Blocker, PersonShare};
 use super::fork::IndexedFork;
 use super::queue_position::QueuePosition;
-use super::quota_blockers::{copy_ledger, list_suitable_nodes};
+use super::quota_blockers::copy_ledger;
 use super::usable_capacity::UsableCapacity;
 use super::wording::{amount, count, format_free, list_runs};
 use crate::access::principal;
+use crate::command::StopRule;
 use crate::duration::format_span;
-use crate::ids::{NodeId, RunId};
+use crate::ids::RunId;
 use crate::index::{Queue, Rank};
-use crate::plan::{
-    Challenger, PoolConstraints, PoolShares, Protection, Tenure, Tenures, find_yielding_level, list_victims,
-};
+use crate::plan::{PoolConstraints, PoolShares, ProspectiveStop, StopOutlook, list_prospective_stops};
 use crate::resources::Need;
 use crate::sorting::CompactSort;
 use crate::state::pools::Pool;
-use crate::state::quota::Now;
 use crate::state::runs::Run;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -38,6 +36,22 @@ pub(super) fn find_order_blockers(
         Some(Blocker::OwnerFirst { pool: pool.settings.name.clone(), team, run })
     });
     owner.into_iter().chain(position.by_person.then(|| compare_people(present, id, run, pool)))
+}
+
+/// Returns a `Blocker::OwnRunFirst` if the planner keeps the quota of the run's user for an earlier run.
+pub(super) fn find_own_run_first(
+    present: &mut IndexedFork,
+    id: RunId,
+    run: &Run,
+    pool: &Pool,
+) -> Option<Blocker> {
+    let input =
+        Some(present.fork.plan_input()).filter(|input| input.state.run_quota().covers(&pool.settings))?;
+    let promised = crate::plan::plan(&input, &mut present.index, &BTreeSet::from([run.pool])).promised;
+    let (state, shares) = (input.state, PoolShares::new(&input, pool));
+    let is_own = |first: RunId| principal::user_of(state.owner(first)) == principal::user_of(state.owner(id));
+    let first = promised.into_iter().find(|first| is_own(*first) && shares.is_ahead(*first, id))?;
+    Some(Blocker::OwnRunFirst { run: state.run(first)?.name.to_string() })
 }
 
 fn compare_people(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Blocker {
@@ -89,120 +103,45 @@ pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool
     })
 }
 
-/// Returns a blocker that names the borrowers that `run` will preempt, or else the runs that it could preempt if they
-/// were not protected. This is for a run that does not fit in a pool that cannot grow.
-pub(super) fn find_preemption_blocker(
-    present: &IndexedFork,
-    id: RunId,
-    run: &Run,
-    pool: &Pool,
-) -> Option<Blocker> {
-    let (state, input, demand) = (present.state(), present.fork.plan_input(), run.demand());
-    let constraints = PoolConstraints::find(&input, run.pool, &copy_ledger(present, id, run, pool));
-    let nodes = list_open_nodes(present, (id, run), pool, constraints.as_ref());
-    let (challenger, tenures) = (Challenger::new(&input, pool, id, run), Tenures::new(state, pool));
-    // `min_run_time` protects an attempt only temporarily, so the attempt still counts as a possible victim.
-    let min_run_time = pool.settings.policy.min_run_time;
-    let (mut exposed, mut protected, mut borrowers) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-    for &node in &nodes {
-        let is_owner =
-            constraints.as_ref().is_some_and(|pool| pool.is_guaranteed_on(id, &demand, Some(node)));
-        for victim in
-            list_victims(state, node, Now { time: present.now().after(min_run_time), wall: input.wall })?
-        {
-            let attempt = state.attempt(victim.fence)?;
-            let tenure = tenures.find(attempt);
-            if challenger.may_stop(attempt, tenure, victim.protection, is_owner) {
-                exposed.insert(victim.fence);
-                let is_guest = state.charged_team(attempt.slot.run) != state.charged_team(id);
-                if is_owner && is_guest && matches!(tenure, Tenure::Borrowed(_)) {
-                    borrowers.push(attempt);
-                }
-            } else if victim.protection == Protection::Requested
-                && challenger.may_stop(attempt, tenure, Protection::None, is_owner)
-            {
-                protected.insert(victim.fence);
-            }
-        }
-    }
+/// Returns blockers that name the runs which will give way to `run`, and those that it could preempt if they were not
+/// protected. This is for a run that does not fit in a pool that cannot grow.
+pub(super) fn find_stop_blockers(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Vec<Blocker> {
+    let (state, input) = (present.state(), present.fork.plan_input());
+    let constraints = PoolConstraints::find(&input, run.pool, &copy_ledger(present, id));
     let capacity = UsableCapacity::new(&input, &present.index, (id, run), pool);
-    let pool_name = pool.settings.name.clone();
-    if capacity.fits_without(&nodes, &|fence| exposed.contains(&fence)) {
-        let left = borrowers.iter().map(|attempt| attempt.placed.after(min_run_time)).min()?;
-        let teams: BTreeSet<&str> =
-            borrowers.iter().map(|other| state.charged_team(other.slot.run)).collect();
-        return Some(Blocker::Reclaims {
-            pool: pool_name,
-            team: state.charged_team(id).to_owned(),
-            borrowers: teams.into_iter().map(str::to_owned).collect(),
-            left_ms: left.since(present.now()).0,
-        });
-    }
-    capacity.fits_without(&nodes, &|fence| exposed.contains(&fence) || protected.contains(&fence)).then(
-        || {
-            let runs: BTreeSet<RunId> =
-                protected.iter().filter_map(|fence| Some(state.attempt(*fence)?.slot.run)).collect();
-            let names = runs.iter().take(NAMED).filter_map(|run| Some(state.run(*run)?.name.to_string()));
-            let others = runs.len().saturating_sub(NAMED) as u64;
-            Blocker::Protected { pool: pool_name, runs: names.collect(), others }
-        },
-    )
-}
-
-/// Returns a blocker that names the long-running runs that may yield to `run`. This is for a run that does not fit in a
-/// pool that cannot grow.
-pub(super) fn find_yield_blocker(
-    present: &IndexedFork,
-    id: RunId,
-    run: &Run,
-    pool: &Pool,
-) -> Option<Blocker> {
-    let (state, input, now) = (present.state(), present.fork.plan_input(), present.now());
-    let share = state.pool_options.get(&run.pool)?.yield_after?;
-    let constraints = PoolConstraints::find(&input, run.pool, &copy_ledger(present, id, run, pool));
-    let nodes = list_open_nodes(present, (id, run), pool, constraints.as_ref());
-    let (challenger, tenures) = (Challenger::new(&input, pool, id, run), Tenures::new(state, pool));
-    let (own_level, min_run_time) =
-        (run.service().find_waiting_level(now), pool.settings.policy.min_run_time);
-    let later = Now { time: now.after(min_run_time), wall: input.wall };
-    let victims = nodes.iter().filter_map(|node| list_victims(state, *node, later)).flatten();
-    let mut yielding = BTreeMap::new();
-    for victim in victims.filter(|victim| victim.protection == Protection::None) {
-        let attempt = state.attempt(victim.fence)?;
-        let (slot, due) = (attempt.slot, attempt.placed.after(share.max(min_run_time)).max(now));
-        // Expect a yield only from a run that has already saved a checkpoint, and that will not end before its turn is
-        // over.
-        let may_yield = state.run(slot.run)?.checkpoint(slot.element).is_some()
-            && !(now..=due).contains(&attempt.stated_end())
-            && find_yielding_level(state, attempt, share, due).is_some_and(|level| level > own_level)
-            && challenger.may_take_turn_from(attempt, tenures.find(attempt));
-        yielding.extend(may_yield.then_some((victim.fence, (due, slot.run))));
-    }
-    let (first, _) = *yielding.values().min()?;
-    let capacity = UsableCapacity::new(&input, &present.index, (id, run), pool);
-    capacity.fits_without(&nodes, &|fence| yielding.contains_key(&fence)).then(|| {
-        let runs: BTreeSet<RunId> = yielding.values().map(|(_, run)| *run).collect();
+    let (scenario, pool) = (capacity.to_scenario(constraints.as_ref()), || pool.settings.name.clone());
+    let name_runs = |stops: &[&ProspectiveStop]| {
+        let runs = BTreeSet::from_iter(stops.iter().map(|stop| stop.run));
         let names = runs.iter().take(NAMED).filter_map(|run| Some(state.run(*run)?.name.to_string()));
-        Blocker::AwaitsYield {
-            pool: pool.settings.name.clone(),
-            runs: names.collect(),
-            others: runs.len().saturating_sub(NAMED) as u64,
-            left_ms: first.since(now).0,
-        }
-    })
-}
-
-/// Lists the nodes on which `run` could start if they were empty.
-fn list_open_nodes(
-    present: &IndexedFork,
-    (id, run): (RunId, &Run),
-    pool: &Pool,
-    constraints: Option<&PoolConstraints<'_>>,
-) -> Vec<NodeId> {
-    let forbidden = constraints.map(|pool| pool.find_forbidden(id, run.need)).unwrap_or_default();
-    let mut nodes = list_suitable_nodes(present.state(), id, run, pool);
-    nodes.retain(|node| !forbidden.contains(node) && !present.fork.silent.contains(node));
-    nodes
+        (Vec::from_iter(names), runs.len().saturating_sub(NAMED) as u64)
+    };
+    let Some(stops) = list_prospective_stops(&scenario, id, StopOutlook::Later) else {
+        let stops = list_prospective_stops(&scenario, id, StopOutlook::Unprotected).unwrap_or_default();
+        let (runs, others) = name_runs(&Vec::from_iter(
+            stops.iter().filter(|stop| state.run(stop.run).is_some_and(Run::is_protected)),
+        ));
+        return Vec::from_iter((!runs.is_empty()).then(|| Blocker::Protected { pool: pool(), runs, others }));
+    };
+    let describe = |rule: StopRule| {
+        let stops = Vec::from_iter(stops.iter().filter(|stop| stop.rule == rule));
+        let left_ms = stops.iter().map(|stop| stop.from).min()?.since(input.now).0;
+        let (pool, (runs, others)) = (pool(), name_runs(&stops));
+        Some(match rule {
+            StopRule::Yield => Blocker::AwaitsYield { pool, runs, others, left_ms },
+            StopRule::Shrink => Blocker::AwaitsShrink { pool, runs, others, left_ms },
+            _ => {
+                let teams =
+                    BTreeSet::from_iter(stops.iter().map(|stop| state.charged_team(stop.run).to_owned()));
+                Blocker::Reclaims {
+                    pool,
+                    team: state.charged_team(id).to_owned(),
+                    borrowers: Vec::from_iter(teams),
+                    left_ms,
+                }
+            }
+        })
+    };
+    [StopRule::Guarantee, StopRule::Shrink, StopRule::Yield].into_iter().filter_map(describe).collect()
 }
 
 /// Formats the names in `runs`, followed by the number of `others` that are not named.
@@ -249,6 +188,9 @@ pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
             let verb = if runs.len() == 1 { "has" } else { "have" };
             write!(f, "it cannot preempt {}, which {verb} `preemptible: false`", format_runs(runs, *others))
         }
+        Blocker::OwnRunFirst { run } => {
+            write!(f, "its user's quota is kept for run {run}, which is ahead of it")
+        }
         Blocker::Preempting { runs } => {
             write!(f, "it waits for {} to stop; what that frees is kept for it", format_runs(runs, 0))
         }
@@ -262,6 +204,13 @@ pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
             match left_ms {
                 0 => write!(f, "the next checkpoint"),
                 left => write!(f, "a checkpoint, in {} at the earliest (`yield_after`)", format_span(*left)),
+            }
+        }
+        Blocker::AwaitsShrink { runs, others, left_ms, .. } => {
+            write!(f, "elastic {} can shrink for it", format_runs(runs, *others))?;
+            match left_ms {
+                0 => Ok(()),
+                left => write!(f, ", at a checkpoint or else in {}", format_span(*left)),
             }
         }
         Blocker::KeptForGpus { pool, need, per_gpu, nodes, best_spare } => write!(

@@ -3,14 +3,14 @@
 //! The planner's timeline is queried, so that an explanation counts as free exactly what placement does.
 
 use crate::demand::Demand;
-use crate::ids::{Fence, NodeId, RunId};
+use crate::ids::{NodeId, RunId};
 use crate::index::Index;
-use crate::message::StopCause;
 use crate::packing::FreeCapacity;
 use crate::plan::bookings::{self, PlannedBooking};
 use crate::plan::{Eligibility, PlanInput, PoolInPass, PoolTimeline};
+use crate::plan::{PoolConstraints, Scenario};
 use crate::state::pools::Pool;
-use crate::state::runs::{Attempt, Run};
+use crate::state::runs::Run;
 
 /// The capacity of a pool that one run may use, ignoring the reservations of other runs.
 pub(super) struct UsableCapacity<'a> {
@@ -32,13 +32,7 @@ impl<'a> UsableCapacity<'a> {
         (id, run): (RunId, &Run),
         pool: &'a Pool,
     ) -> UsableCapacity<'a> {
-        let mut timeline = PoolTimeline::new(bookings::list_planned(input, run.pool));
-        for booking in &mut timeline.bookings {
-            // Only a planner pass knows whether a booking's holder is waiting. Infer it from borrowers that are being
-            // stopped for the booking.
-            let mut attempts = booking.parts.keys().flat_map(|node| input.state.attempts_on(*node));
-            booking.is_recalled = attempts.any(|(_, attempt)| attempt.stopping == Some(StopCause::Booked));
-        }
+        let timeline = PoolTimeline::new(bookings::list_planned(input, run.pool));
         let (view, demand) = (PoolInPass { input, id: run.pool, pool, nodes: index.nodes() }, run.demand());
         UsableCapacity { view, who: Eligibility::new(id, &demand), demand, timeline }
     }
@@ -70,21 +64,8 @@ impl<'a> UsableCapacity<'a> {
         alternatives.map(narrow).max_by_key(|hosts| count_places(hosts)).unwrap_or_default()
     }
 
-    /// Returns whether the run would fit on `nodes` without the attempts that are stopping and those that `is_gone`
-    /// selects.
-    pub(super) fn fits_without(&self, nodes: &[NodeId], is_gone: &dyn Fn(Fence) -> bool) -> bool {
-        let now = self.view.input.now;
-        let leaves = |fence: Fence, attempt: &Attempt| attempt.stopping.is_some() || is_gone(fence);
-        let find_window = |node: &NodeId| {
-            Some((*node, self.timeline.build_node(self.view, *node, &leaves)?.find_window(&[], now, now)))
-        };
-        let windows: Vec<_> = nodes.iter().filter_map(find_window).collect();
-        self.who.list_alternatives(self.view).iter().any(|who| {
-            let usable = windows
-                .iter()
-                .map(|(node, window)| self.timeline.restrict(self.view, *node, *window, who, now));
-            let places: u64 = usable.map(|window| u64::from(window.count_fitting(&self.demand.need))).sum();
-            places >= self.demand.members.into()
-        })
+    /// Returns the pool as it will be once the attempts that are stopping have ended.
+    pub(super) fn to_scenario<'s>(&'s self, constraints: Option<&'s PoolConstraints<'s>>) -> Scenario<'s> {
+        Scenario::new(self.view, &self.timeline, self.view.input.silent, constraints).finish_stops()
     }
 }

@@ -148,6 +148,7 @@ impl Blocker {
             | Blocker::Yielded { .. }
             | Blocker::AwaitsYield { .. }
             | Blocker::AwaitsShrink { .. }
+            | Blocker::OwnRunFirst { .. }
             | Blocker::KeptForGpus { .. } => write_sharing_reason(f, self),
             Blocker::GpuOutOfService { .. } | Blocker::NoSuchGpus { .. } | Blocker::MixedGpuModels { .. } => {
                 write_gpu_reason(f, self)

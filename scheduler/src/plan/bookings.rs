@@ -5,12 +5,13 @@
 //! may be stopped.
 
 mod assignment;
-mod notices;
+mod intruders;
 
 use super::pass::{Plan, PlanInput};
 use super::placement::eligibility::Eligibility;
 use crate::command::PlanCommand;
 use crate::ids::{NodeId, PoolId};
+use crate::message::StopCause;
 use crate::mutants::{self, Mutant};
 use crate::state::State;
 use crate::state::bookings::{BookedPart, StoredBooking};
@@ -45,7 +46,13 @@ pub(crate) fn list_planned(input: &PlanInput<'_>, pool: PoolId) -> Vec<PlannedBo
             .collect();
         let key = (periods.first()?.start, stored.booking.name.clone());
         let (stored, parts) = (Arc::clone(stored), input.state.list_booked_parts(stored));
-        Some((key, PlannedBooking { stored, periods, parts, is_recalled: false, is_reassigned: false }))
+        let is_recalled = periods[0].contains(&input.now)
+            && parts.iter().any(|(node, part)| {
+                input.state.attempts_on(*node).any(|(_, attempt)| {
+                    attempt.stopping == Some(StopCause::Booked) && part.overlaps(attempt.devices)
+                })
+            });
+        Some((key, PlannedBooking { stored, periods, parts, is_recalled, is_reassigned: false }))
     };
     let sorted: BTreeMap<_, _> = input.state.list_pool_bookings(pool).filter_map(plan_booking).collect();
     let mut bookings: Vec<PlannedBooking> = sorted.into_values().collect();
@@ -53,8 +60,7 @@ pub(crate) fn list_planned(input: &PlanInput<'_>, pool: PoolId) -> Vec<PlannedBo
     bookings
 }
 
-/// Adds commands to `plan` that store newly chosen GPUs and stop the runs that must leave, and schedules a pass for
-/// when a window starts or ends.
+/// Adds commands to `plan` that store newly chosen GPUs, and schedules a pass for when a window starts or ends.
 pub(super) fn enforce(input: &PlanInput<'_>, bookings: &[PlannedBooking], plan: &mut Plan) {
     for booking in bookings {
         if booking.is_reassigned {
@@ -65,12 +71,11 @@ pub(super) fn enforce(input: &PlanInput<'_>, bookings: &[PlannedBooking], plan: 
         let Range { start, end } = booking.periods[0];
         plan.look_again_at(if start > input.now { start } else { end });
     }
-    notices::give_notice(input, bookings, plan);
 }
 
 impl PlannedBooking {
-    pub(crate) fn is_active(&self, now: Millis) -> bool {
-        self.periods[0].contains(&now)
+    pub(crate) fn is_active(&self, at: Millis) -> bool {
+        self.periods.iter().any(|period| period.contains(&at))
     }
 
     /// Returns `true` if the booking forbids the run `who` to start on the booked resources at `start`.

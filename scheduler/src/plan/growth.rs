@@ -132,6 +132,12 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
     })
 }
 
+/// Returns whether an elastic run loses little if it stops now, because its `members` have just saved or just started.
+pub(super) fn has_just_saved(run: &Run, members: &[&Attempt], now: Millis) -> bool {
+    let interval = run.elastic().and_then(|elastic| elastic.save_interval).unwrap_or_default();
+    now.since(find_last_save(members, interval).unwrap_or(members[0].placed)) <= find_fresh_time(interval)
+}
+
 /// Returns the time of the oldest among the latest checkpoints of the members that save regularly in this attempt.
 ///
 /// A member that has missed two of the others' saves does not count. It may only have written a file when it started.

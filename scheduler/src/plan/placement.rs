@@ -11,6 +11,7 @@ pub(super) mod place;
 pub(super) mod probe;
 pub(super) mod reservation;
 pub(super) mod running_limit;
+mod scarcity;
 pub(super) mod timeline;
 pub(super) mod topology;
 pub(super) mod unplaced;

@@ -166,11 +166,21 @@ impl State {
         active.filter_map(move |stored| Some((&**stored, self.find_booked_part(stored, node)?)))
     }
 
-    /// Returns whether an element of `run` on `devices` of `node` lies within a booking that is active at `wall`, and
+    /// Returns whether an element of `run` on `devices` of `node` lies within the bookings that are active at `wall`, and
     /// of which the run is a holder.
     pub fn is_within_booking(&self, run: RunId, node: NodeId, devices: Devices, wall: WallMicros) -> bool {
-        self.list_active_bookings(node, wall)
-            .any(|(stored, part)| part.covers(devices) && self.is_booking_holder(run, &stored.booking))
+        let mut own = self
+            .list_active_bookings(node, wall)
+            .filter(|(stored, _)| self.is_booking_holder(run, &stored.booking));
+        let mut rest = devices;
+        own.any(|(_, part)| {
+            let is_covered = part.covers(rest);
+            // In earlier machine versions, one booking has to cover all of the element's GPUs.
+            if self.version >= crate::version::REARRANGEMENTS {
+                rest = rest.difference(part.devices);
+            }
+            is_covered
+        })
     }
 
     /// Returns whether `node` is booked for maintenance at `wall`.

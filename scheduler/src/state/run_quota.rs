@@ -29,6 +29,10 @@ pub struct RunQuotas {
     /// The amount that each waiting run is charged to the meters of queued runs, so that exactly this amount can be
     /// refunded.
     queued: PageMap<RunId, QueuedCharge>,
+    /// In the planner's copy, the most that the nodes can provide of each meter. A limit at or above that cannot bind,
+    /// and must not cost a run its reservation.
+    #[serde(skip)]
+    ceilings: Vec<u64>,
 }
 
 /// The waiting elements for which a run is charged, and the accounts that pay for them.
@@ -131,19 +135,55 @@ impl RunQuotas {
             return u64::MAX;
         }
         let mut count = u64::MAX;
-        for meter in &self.meters {
-            if let needed @ 1.. = meter.measure(subject, holdings) {
-                meter.visit_bounds(subject, now, &mut |bound| count = count.min(bound.available / needed));
-            }
-        }
+        self.visit_bounds(subject, holdings, now, &mut |needed, available| {
+            count = count.min(available / needed)
+        });
         count
+    }
+
+    /// Returns a measure of how much of its remaining quota `subject` uses with `holdings`, for comparing them.
+    pub(crate) fn measure_strain(
+        &self,
+        subject: &QuotaSubject<'_>,
+        holdings: &[Holding<'_>],
+        now: Now,
+    ) -> u64 {
+        let mut strain = 0;
+        self.visit_bounds(subject, holdings, now, &mut |needed, available| {
+            strain += (needed << 20) / available.max(1)
+        });
+        strain
+    }
+
+    /// Calls `visit` with the needed and the available amount of each bound that applies to `holdings`.
+    fn visit_bounds(
+        &self,
+        subject: &QuotaSubject<'_>,
+        holdings: &[Holding<'_>],
+        now: Now,
+        visit: &mut dyn FnMut(u64, u64),
+    ) {
+        for (at, meter) in self.meters.iter().enumerate() {
+            let needed @ 1.. = meter.measure(subject, holdings) else { continue };
+            let ceiling = self.ceilings.get(at).copied().unwrap_or(u64::MAX);
+            meter.visit_bounds(subject, now, &mut |bound| {
+                if !matches!(bound.cause, QuotaCause::Limit(limit) if limit >= ceiling) {
+                    visit(needed, bound.available);
+                }
+            });
+        }
+    }
+
+    /// Returns whether this copy of the ledger keeps what a team does not lend from other teams.
+    pub(crate) fn may_withhold(&self) -> bool {
+        self.meters.iter().any(|meter| meter.knows_capacity())
     }
 
     /// Returns the number of times that `subject` could start `holding` within the guarantee of its team.
     pub(crate) fn count_guaranteed(&self, subject: &QuotaSubject<'_>, holding: Holding<'_>) -> u64 {
         let Some(meter) = self.find_owning_meter(subject.pool, &holding) else { return 0 };
         let unused = meter.nominal(subject.team).saturating_sub(meter.used_by_team(subject.team));
-        unused.checked_div(meter.measure(subject, &[holding])).unwrap_or(0)
+        unused.checked_div(meter.measure(subject, &[Holding { spare_devices: 0, ..holding }])).unwrap_or(0)
     }
 
     /// Lists the accounts that forbid a subject to start `holdings`.
@@ -189,6 +229,11 @@ impl RunQuotas {
     /// Removes `holdings` from the usage of `subject`.
     pub(crate) fn refund(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], now: Now) {
         self.count(subject, holdings, -1, now);
+    }
+
+    /// Sets the usage of all accounts to zero.
+    pub(crate) fn clear_use(&mut self, now: Now) {
+        self.meters.iter_mut().for_each(|meter| Arc::make_mut(meter).clear_use(now));
     }
 
     fn count(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], sign: i64, now: Now) {

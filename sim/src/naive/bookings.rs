@@ -78,13 +78,6 @@ impl<'a> NaiveBooking<'a> {
             && self.is_used_by(node, devices)
             && self.parts.get(&node).is_some_and(|part| devices.is_subset(*part))
     }
-
-    /// Lists the waiting runs of the booking's holder.
-    pub(crate) fn list_waiting_holders(&self) -> impl Iterator<Item = RunId> {
-        let of_pool =
-            self.state.runs().iter().filter(|(_, run)| run.pool == self.pool && run.ended.is_none());
-        of_pool.filter(|(id, run)| self.is_held_by(*id) && super::runs::startable(run) > 0).map(|(id, _)| id)
-    }
 }
 
 /// Lists the bookings that have a window that has not ended at `wall`. GPUs that `commands` assign to a booking replace

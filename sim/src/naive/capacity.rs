@@ -7,11 +7,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::Place;
-use tidegate_scheduler::ids::{Fence, NodeId, PoolId};
+use tidegate_scheduler::ids::{NodeId, PoolId};
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::pools::Pool;
-use tidegate_scheduler::time::Millis;
 
 /// Returns how many elements with `need` fit on an empty node of `size`, but at least 1.
 pub(crate) fn hosted(size: &Resources, need: &Need) -> u32 {
@@ -38,16 +37,6 @@ pub(crate) struct NaivePoolCapacity<'a> {
 
 impl<'a> NaivePoolCapacity<'a> {
     pub(crate) fn of(state: &'a State, pool: PoolId, silent: &BTreeSet<NodeId>) -> NaivePoolCapacity<'a> {
-        NaivePoolCapacity::without(state, pool, silent, &BTreeSet::new())
-    }
-
-    /// Computes the capacity of `pool` as if the attempts in `gone` had ended. Nodes in `silent` are left out.
-    pub(crate) fn without(
-        state: &'a State,
-        pool: PoolId,
-        silent: &BTreeSet<NodeId>,
-        gone: &BTreeSet<Fence>,
-    ) -> NaivePoolCapacity<'a> {
         let size = state.pool(pool).map(|pool| pool.settings.size.capacity).unwrap_or_default();
         let usable =
             state.nodes().filter(|(id, node)| node.pool == pool && node.is_ready() && !silent.contains(id));
@@ -58,7 +47,7 @@ impl<'a> NaivePoolCapacity<'a> {
                 .nodes()
                 .any(|(id, node)| node.pool == pool && !state.gpu_records(id).is_empty()),
             nodes: usable
-                .map(|(id, node)| (id, NaiveNode::new(state, node, node.size.unwrap_or(size), gone)))
+                .map(|(id, node)| (id, NaiveNode::new(state, node, node.size.unwrap_or(size))))
                 .collect(),
         }
     }
@@ -68,21 +57,9 @@ impl<'a> NaivePoolCapacity<'a> {
         hosted(&self.size, need)
     }
 
-    /// Returns how many elements with `need` fit on `node` when it is empty.
-    pub(crate) fn count_when_empty(&self, node: NodeId, need: &Need) -> u32 {
-        let own = self.nodes.get(&node).filter(|_| self.is_unequal);
-        own.map_or(self.hosted(need), |node| count_fitting(&node.size, need))
-    }
-
     /// Lists the resources that are free on each node now, ignoring reservations.
     pub(crate) fn list_free(&self) -> Vec<(NodeId, NaiveFree)> {
         self.nodes.iter().map(|(id, node)| (*id, node.free.clone())).collect()
-    }
-
-    /// Returns how many elements may start on each node now without delaying a reservation.
-    pub(crate) fn count_openings(&self, demand: &NaiveDemand, now: Millis) -> NodeCounts {
-        let count = |node: &NaiveNode<'_>| node.find_opening(now, demand.time).count_fitting(&demand.need);
-        self.nodes.iter().map(|(id, node)| (*id, count(node))).filter(|(_, count)| *count > 0).collect()
     }
 
     /// Returns how many elements with `need` fit on each node that is not in `barred`, ignoring reservations.
@@ -148,20 +125,19 @@ impl<'a> NaivePoolCapacity<'a> {
         self.nodes.get(&node).map_or("", |node| node.domain)
     }
 
-    /// Places an element on a node; returns whether it fits there without delaying a reservation.
-    pub(crate) fn take(&mut self, place: &Place, demand: &NaiveDemand, now: Millis) -> bool {
-        self.nodes
-            .get_mut(&place.node)
-            .is_some_and(|node| node.start(&demand.need, place.devices, now, demand.time))
+    /// Places an element, if its node is one of the pool's.
+    pub(crate) fn take(&mut self, place: &Place, need: &Need) {
+        if let Some(node) = self.nodes.get_mut(&place.node) {
+            node.free.subtract(&need.on(&node.size), place.devices);
+        }
     }
 
     /// Returns the `surplus` nodes that count as beyond the pool's maximum size, which are those that should be free
     /// first.
     pub(crate) fn surplus(&self, surplus: usize) -> BTreeSet<NodeId> {
         let mut nodes: Vec<(&NodeId, &NaiveNode<'_>)> = self.nodes.iter().collect();
-        nodes.sort_by_key(|(id, node)| {
-            (node.find_last_until(), Reverse((node.free.vcpu, node.free.memory_mib)), **id)
-        });
+        nodes
+            .sort_by_key(|(id, node)| (node.last_end, Reverse((node.free.vcpu, node.free.memory_mib)), **id));
         nodes.into_iter().map(|(id, _)| *id).take(surplus).collect()
     }
 }

@@ -6,10 +6,10 @@ use super::demand::NaiveDemand;
 use super::gpus::is_mixed;
 use super::run_quota::{NaiveRunQuota, find_part};
 use super::run_rules::{find_share_of_gpu, find_spare, is_without_gpus};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
-use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_scheduler::state::pools::Pool;
 
@@ -29,8 +29,6 @@ pub(crate) struct NaiveConstraints<'a> {
     has_models: bool,
     /// The ready nodes, or none if the pool is not constrained.
     nodes: Vec<NodeId>,
-    /// The resources that runs without GPUs have been given in this pass, with their nodes.
-    started: Vec<(NodeId, Resources)>,
 }
 
 impl<'a> NaiveConstraints<'a> {
@@ -51,7 +49,7 @@ impl<'a> NaiveConstraints<'a> {
             );
         }
         let has_models = names_model && state.machines().has_pool(id);
-        NaiveConstraints { state, pool, quota, share_of_gpu, has_models, nodes, started: Vec::new() }
+        NaiveConstraints { state, pool, quota, share_of_gpu, has_models, nodes }
     }
 
     pub(crate) fn has_owners(&self) -> bool {
@@ -77,7 +75,7 @@ impl<'a> NaiveConstraints<'a> {
         self.nodes.iter().copied().filter(fits)
     }
 
-    /// Returns whether quota forbids `run` on all nodes, so that the planner ignores the run.
+    /// Returns whether quota forbids `run` on all nodes.
     pub(crate) fn is_limited(&self, run: RunId, demand: &NaiveDemand) -> bool {
         if self.quota.forbids(self.state, run, self.pool) {
             return true;
@@ -91,24 +89,6 @@ impl<'a> NaiveConstraints<'a> {
             kinds.insert(kind, self.quota.count_members_allowed(run, self.pool, part));
         }
         kinds.into_values().reduce(u64::saturating_add).is_some_and(|allowed| allowed < demand.members.into())
-    }
-
-    /// Returns whether a run stays within its team's guarantee on some node.
-    pub(crate) fn is_guaranteed(&self, run: RunId, need: Need) -> bool {
-        if !self.depends_on_node(need) {
-            return self.quota.is_guaranteed(self.state, run, None);
-        }
-        self.list_suitable(need).any(|node| self.quota.is_guaranteed(self.state, run, Some(node)))
-    }
-
-    /// Lists the suitable nodes on which a run would borrow.
-    pub(crate) fn list_borrowed(&self, run: RunId, need: Need) -> impl Iterator<Item = NodeId> {
-        self.list_suitable(need).filter(move |node| !self.quota.is_guaranteed(self.state, run, Some(*node)))
-    }
-
-    /// Returns the nodes on which not even one element of a run may start.
-    pub(crate) fn find_forbidden(&self, run: RunId, need: Need) -> BTreeSet<NodeId> {
-        self.nodes.iter().copied().filter(|node| !self.admits(run, need, &[*node])).collect()
     }
 
     /// Returns whether `run` may start one element on each of `nodes`. A node may be listed several times.
@@ -131,7 +111,7 @@ impl<'a> NaiveConstraints<'a> {
         };
         let running = self.state.attempts().map(|(_, attempt)| (attempt.node, attempt.resources));
         let mut spare = find_spare(size, share);
-        for (node, held) in running.chain(self.started.iter().copied()) {
+        for (node, held) in running {
             if Some(node) == id && held.gpu_milli == 0 {
                 spare.vcpu = spare.vcpu.saturating_sub(held.vcpu);
                 spare.memory_mib = spare.memory_mib.saturating_sub(held.memory_mib);
@@ -164,13 +144,5 @@ impl<'a> NaiveConstraints<'a> {
             }
         }
         taken.len() >= demand.members as usize
-    }
-
-    /// Charges one element of `run`, or one gang, that starts on `nodes`.
-    pub(crate) fn charge(&mut self, run: RunId, need: Need, nodes: &[NodeId]) {
-        self.quota.charge(self.state, run, nodes);
-        if let Need::Part(part) = need {
-            self.started.extend(nodes.iter().map(|node| (*node, part)));
-        }
     }
 }

@@ -1,8 +1,5 @@
-//! Identifies the passes that the naive pass does not model, because runs differ in which resources of a node they may
-//! use.
-//!
-//! The checkers that consider only free amounts skip these passes. Those in `checkers/gpus/` and `checkers/bookings/`,
-//! and `fitting_runs_start`, judge them instead.
+//! Identifies the pools in which runs differ in which resources of a node they may use. The checkers that consider only
+//! free amounts leave these pools to the explorer.
 
 use super::elastic::{is_resizing, list_elastic, may_gather};
 use super::gpus::{count_gpus, find_outage};

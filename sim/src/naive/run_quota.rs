@@ -3,13 +3,13 @@
 
 use super::demand::NaiveDemand;
 use super::elastic::is_resizing;
-use super::gpus::{count_gpus, find_model_name, is_mixed, is_suitable};
+use super::gpus::{count_gpus, find_model_name, find_outage, is_mixed, is_suitable};
 use super::runs::{count_elements, is_gang, startable};
 use std::collections::BTreeMap;
 use tidegate_scheduler::State;
-use tidegate_scheduler::command::PoolSettings;
+use tidegate_scheduler::command::{Place, PoolSettings};
 use tidegate_scheduler::gpus::Devices;
-use tidegate_scheduler::ids::{Fence, NodeId, RunId};
+use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{PoolSelector, QuotaHolder, QuotaScope, QuotaUnit};
 use tidegate_scheduler::state::machines::MACHINES_REGION;
@@ -33,6 +33,15 @@ pub(crate) fn find_part(state: &State, pool: &Pool, need: Need, node: Option<Nod
         node,
         Devices::ALL,
     )
+}
+
+/// Returns what elements with `need` hold in `places`.
+pub(crate) fn list_parts(state: &State, pool: &Pool, need: Need, places: &[Place]) -> Vec<HeldPart> {
+    let find = |place: &Place| {
+        let (resources, node, any) = find_part(state, pool, need, Some(place.node));
+        (resources, node, if place.devices.is_empty() { any } else { place.devices })
+    };
+    places.iter().map(find).collect()
 }
 
 fn find_held_part(attempt: &Attempt) -> HeldPart {
@@ -59,10 +68,7 @@ pub(crate) fn list_member_nodes(counts: &[(NodeId, u32)]) -> Vec<NodeId> {
 pub(crate) struct AttemptGroup<'a> {
     pub(crate) run: RunId,
     pub(crate) pool: &'a Pool,
-    pub(crate) fences: Vec<Fence>,
     pub(crate) parts: Vec<HeldPart>,
-    pub(crate) is_protected: bool,
-    pub(crate) is_stopping: bool,
 }
 
 pub(crate) fn group_attempts(state: &State) -> Vec<AttemptGroup<'_>> {
@@ -75,14 +81,9 @@ pub(crate) fn group_attempts(state: &State) -> Vec<AttemptGroup<'_>> {
         let group = groups.entry((id, (!is_gang(run)).then_some(fence))).or_insert_with(|| AttemptGroup {
             run: id,
             pool,
-            fences: Vec::new(),
             parts: Vec::new(),
-            is_protected: run.terms.as_ref().is_some_and(|terms| terms.protected),
-            is_stopping: false,
         });
-        group.fences.push(fence);
         group.parts.push(find_held_part(attempt));
-        group.is_stopping |= attempt.stopping.is_some();
     }
     groups.into_values().collect()
 }
@@ -106,6 +107,8 @@ pub(crate) struct NaiveMeter<'a> {
     charges: Vec<NaiveCharge<'a>>,
     /// The total capacity of all nodes in the scope, or `None` where lending is not enforced.
     capacity: Option<u64>,
+    /// The part of `capacity` that is idle but out of service, and so is not left for an owner.
+    outage: u64,
 }
 
 impl<'a> NaiveMeter<'a> {
@@ -261,7 +264,8 @@ impl<'a> NaiveMeter<'a> {
             self.count_unused(owner).saturating_sub(lent * self.scope.unit.scale())
         };
         let kept: u64 = self.list_owners().filter(|(owner, _)| *owner != team).map(count_kept).sum();
-        let shared = limit.unwrap_or(capacity).saturating_sub(self.count_held(&QuotaHolder::Everyone) + kept);
+        let usable = capacity.saturating_sub(self.outage).min(limit.unwrap_or(capacity));
+        let shared = usable.saturating_sub(self.count_held(&QuotaHolder::Everyone) + kept);
         (kept > 0).then(|| shared.max(self.count_unused(team)))
     }
 
@@ -279,17 +283,23 @@ impl<'a> NaiveMeter<'a> {
         self.count_room(self.state.charged_team(run), self.state.owner(run))
     }
 
-    /// Returns what a team holds beyond its guarantee once its stopping attempts have ended.
-    pub(crate) fn count_borrowed(&self, groups: &[AttemptGroup<'_>], team: &str) -> u64 {
-        let own =
-            groups.iter().filter(|group| !group.is_stopping && self.state.charged_team(group.run) == team);
-        own.map(|group| self.measure_group(group)).sum::<u64>().saturating_sub(self.find_nominal(team))
-    }
-
     /// Returns a sort key among the scopes that count the same node. The scope with the greatest key decides.
     fn rank(&self) -> (bool, bool, bool, &QuotaScope) {
         let QuotaScope { unit, pools, .. } = &self.scope;
         (matches!(unit, QuotaUnit::GpusOfModel(_)), unit.is_gpus(), *pools != PoolSelector::All, &self.scope)
+    }
+
+    fn sum_outage(&self) -> u64 {
+        let state = self.state;
+        let amounts = state.nodes().filter(|(_, node)| node.is_up()).filter_map(|(id, node)| {
+            let pool = state.pool(node.pool).filter(|pool| self.covers(&pool.settings))?;
+            let idle = (0..count_gpus(state, id)).filter(|gpu| node.gpus.free()[*gpu] == 1000);
+            let gpus: Devices =
+                idle.filter(|gpu| !node.is_ready() || find_outage(state, id, *gpu).is_some()).collect();
+            let resources = Resources { gpu_milli: 1000 * gpus.count() as u32, ..Resources::default() };
+            Some(self.measure_resource(None, pool, &[(resources, Some(id), gpus)]))
+        });
+        amounts.sum()
     }
 
     fn sum_capacity(&self) -> u64 {
@@ -323,7 +333,8 @@ impl<'a> NaiveRunQuota<'a> {
         let (accounts, groups) = (state.run_quota().list_accounts(now), group_attempts(state));
         let count = |accounts: &[RunQuotaAccount]| {
             let (scope, accounts) = (accounts[0].key.scope.clone(), accounts.to_vec());
-            let mut meter = NaiveMeter { state, scope, accounts, charges: Vec::new(), capacity: None };
+            let mut meter =
+                NaiveMeter { state, scope, accounts, charges: Vec::new(), capacity: None, outage: 0 };
             groups.iter().for_each(|group| meter.add(group.run, meter.measure_group(group), None));
             if meter.scope.unit == QuotaUnit::QueuedRuns {
                 meter.add_queued_runs();
@@ -339,6 +350,7 @@ impl<'a> NaiveRunQuota<'a> {
     pub(crate) fn with_lending(mut self) -> NaiveRunQuota<'a> {
         for meter in self.meters.iter_mut().filter(|meter| meter.has_owners()) {
             meter.capacity = Some(meter.sum_capacity());
+            meter.outage = meter.sum_outage();
         }
         self
     }
@@ -346,33 +358,14 @@ impl<'a> NaiveRunQuota<'a> {
     /// Returns the quota with which a pass begins: lending is enforced, and claims count as if their runs had started.
     pub(crate) fn for_pass(state: &'a State, now: Now) -> NaiveRunQuota<'a> {
         let mut quota = NaiveRunQuota::of(state, now).with_lending();
-        state.claims().for_each(|(run, _)| quota.charge_claim(state, run));
+        for (run, _) in state.claims() {
+            quota.charge_claim(state, run);
+        }
         quota
     }
 
     pub(crate) fn list_meters(&self, pool: &Pool) -> impl Iterator<Item = &NaiveMeter<'a>> {
         self.meters.iter().filter(|meter| meter.covers(&pool.settings))
-    }
-
-    /// Returns the meter whose owning teams own `devices` of `node`, if any.
-    pub(crate) fn find_owning(
-        &self,
-        pool: &Pool,
-        node: Option<NodeId>,
-        devices: Devices,
-    ) -> Option<&NaiveMeter<'a>> {
-        let owning = self
-            .list_meters(pool)
-            .filter(|meter| meter.has_owners() && meter.count_of_model(pool, node, devices) > 0);
-        owning.max_by_key(|meter| meter.rank())
-    }
-
-    /// Returns the meter whose owning teams own the resources that the attempt `fence` holds, if any.
-    pub(crate) fn find_owning_of(&self, state: &State, fence: Fence) -> Option<&NaiveMeter<'a>> {
-        let attempt = state.attempt(fence)?;
-        let (pool, part @ (_, node, devices)) =
-            (state.pool(state.node(attempt.node)?.pool)?, find_held_part(attempt));
-        self.find_owning(pool, node, devices).filter(|meter| meter.measure_resource(None, pool, &[part]) > 0)
     }
 
     /// Returns the weight that the most specific scope gives a team or a user.
@@ -413,57 +406,37 @@ impl<'a> NaiveRunQuota<'a> {
         counts.min().unwrap_or(u64::MAX)
     }
 
-    /// Returns whether run `id` stays within its team's guarantee if all its members are charged as if they ran on
-    /// `node`.
-    pub(crate) fn is_guaranteed(&self, state: &State, id: RunId, node: Option<NodeId>) -> bool {
-        let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
-            return false;
-        };
-        self.find_owning(pool, node, list_possible_gpus(state, id, node)).is_some_and(|meter| {
-            let each = meter.measure_resource(Some(id), pool, &[find_part(state, pool, run.need, node)]);
-            let needed = each * u64::from(NaiveDemand::of(run).members);
-            (1..=meter.count_unused(state.charged_team(id))).contains(&needed)
-        })
-    }
-
-    /// Charges one element of `run`, or one gang, that starts on `nodes`.
-    pub(crate) fn charge(&mut self, state: &State, run: RunId, nodes: &[NodeId]) {
-        self.add(state, run, nodes, None);
+    /// Charges one element of `run`, or one gang, that takes `parts`. `claimant` is the run if it only claims them.
+    pub(crate) fn charge(&mut self, run: RunId, pool: &Pool, parts: &[HeldPart], claimant: Option<RunId>) {
+        self.meters.iter_mut().for_each(|meter| meter.add(run, meter.measure(run, pool, parts), claimant));
     }
 
     /// Counts one further member of a gang that is counted as a run already.
-    pub(crate) fn charge_member(&mut self, state: &State, id: RunId, node: Option<NodeId>) {
-        let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
-            return;
-        };
-        let part = find_part(state, pool, run.need, node);
-        for meter in self.meters.iter_mut().filter(|meter| meter.counts_run(id, pool)) {
-            meter.add(id, meter.measure_resource(Some(id), pool, &[part]), None);
+    pub(crate) fn charge_member(&mut self, run: RunId, pool: &Pool, part: HeldPart) {
+        for meter in self.meters.iter_mut().filter(|meter| meter.counts_run(run, pool)) {
+            meter.add(run, meter.measure_resource(Some(run), pool, &[part]), None);
         }
     }
 
-    /// Counts the claim of a run, if it has one for which it still waits. A run that is being resized keeps the quota of its minimum.
-    pub(crate) fn charge_claim(&mut self, state: &State, id: RunId) {
-        let claim = state
-            .claim(id)
-            .zip(state.run(id))
-            .filter(|(claim, run)| claim.pool == run.pool && startable(run) > 0);
-        if let Some((claim, _)) = claim {
-            self.add(state, id, &list_member_nodes(&claim.nodes), Some(id));
-        } else if let Some(run) = state.run(id).filter(|run| is_resizing(state, run)) {
-            (count_elements(run).1..run.submitted_count()).for_each(|_| self.charge_member(state, id, None));
+    /// Counts the claim of a run that still waits. A run that is being resized keeps the quota of its claimed members.
+    fn charge_claim(&mut self, state: &State, id: RunId) -> Option<()> {
+        let (claim, run) = (state.claim(id)?, state.run(id)?);
+        let pool = state.pool(run.pool).filter(|_| claim.pool == run.pool)?;
+        let mut parts = list_parts(state, pool, run.need, &claim.places);
+        if parts.is_empty() {
+            let nodes = list_member_nodes(&claim.nodes).into_iter();
+            parts.extend(nodes.map(|node| find_part(state, pool, run.need, Some(node))));
         }
+        if startable(run) > 0 {
+            self.charge(id, pool, &parts, Some(id));
+        } else if is_resizing(state, run) {
+            let (_, placed) = count_elements(run);
+            parts.into_iter().skip(placed as usize).for_each(|part| self.charge_member(id, pool, part));
+        }
+        Some(())
     }
 
     pub(crate) fn refund_claim(&mut self, run: RunId) {
         self.meters.iter_mut().for_each(|meter| meter.charges.retain(|charge| charge.claimant != Some(run)));
-    }
-
-    fn add(&mut self, state: &State, id: RunId, nodes: &[NodeId], claimant: Option<RunId>) {
-        let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
-            return;
-        };
-        let parts: Vec<_> = nodes.iter().map(|node| find_part(state, pool, run.need, Some(*node))).collect();
-        self.meters.iter_mut().for_each(|meter| meter.add(id, meter.measure(id, pool, &parts), claimant));
     }
 }

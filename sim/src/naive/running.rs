@@ -84,12 +84,6 @@ impl NaiveRunningLimit {
             _ => self.all,
         }
     }
-
-    /// Deducts `elements` starting elements of `run` from the limit, and ends any reservation for that run.
-    pub(crate) fn take(&mut self, run: RunId, elements: u32) {
-        self.all -= elements;
-        self.kept = self.kept.filter(|kept| kept.run != run);
-    }
 }
 
 /// Returns `true` if `run` has enough nodes or can get them. A run that is short of nodes must not keep others from

@@ -1,7 +1,6 @@
 //! The shares of teams and people in a pool, and the order that follows from them.
 
 use super::run_quota::NaiveRunQuota;
-use super::runs::{QueuePosition, queue_position};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use tidegate_scheduler::State;
@@ -136,45 +135,25 @@ pub(crate) fn find_person<'a>(state: &'a State, pool: &Pool, id: RunId, run: &'a
     }
 }
 
-struct NaiveTeam {
-    share: NaiveShare,
-    /// For a team of several people, the queue position of its first run when the pass started. This breaks ties
-    /// between equal shares.
-    first: Option<QueuePosition>,
-}
-
-/// The order of the waiting runs of a pool. Runs are identified by their index.
-pub(crate) struct NaiveOrder {
-    /// The position of each run, and the index of its person.
-    runs: Vec<(QueuePosition, usize)>,
+/// The shares that decide the turns of a pool's waiting runs. Runs are identified by their index.
+pub(crate) struct NaiveShares {
+    /// The index of each run's person.
+    runs: Vec<usize>,
     /// The share of each person, and the index of the team.
     people: Vec<(NaiveShare, usize)>,
-    teams: Vec<NaiveTeam>,
+    teams: Vec<NaiveShare>,
 }
 
-/// A run that competes for the next turn: its position, the share that counts, the position that breaks ties, and its index.
-type Contender = (QueuePosition, NaiveShare, QueuePosition, usize);
-
-/// Replaces `known` with `new` if `new` comes first: by higher band, or else by lower share, or else by earlier
-/// position.
-fn keep_first(known: &mut Option<Contender>, new: Contender) {
-    let is_before =
-        |old: Contender| new.0.0.cmp(&old.0.0).then(new.1.compare(old.1)).then(new.2.cmp(&old.2)).is_lt();
-    if known.is_none_or(is_before) {
-        *known = Some(new);
-    }
-}
-
-impl NaiveOrder {
+impl NaiveShares {
+    /// `waiting` must be in the order of the queue.
     pub(crate) fn new(
         state: &State,
         quota: &NaiveRunQuota<'_>,
         pool: &Pool,
         waiting: &[(RunId, &Run)],
         now: Millis,
-    ) -> NaiveOrder {
-        let mut runs: Vec<_> =
-            waiting.iter().map(|(id, run)| (queue_position(&pool.settings, *id, run), 0)).collect();
+    ) -> NaiveShares {
+        let mut runs = vec![0; waiting.len()];
         let mut by_team: BTreeMap<&str, BTreeMap<&str, Vec<usize>>> = BTreeMap::new();
         for (at, (id, run)) in waiting.iter().enumerate() {
             let (team, user) = find_person(state, pool, *id, run);
@@ -182,22 +161,24 @@ impl NaiveOrder {
         }
         let (mut people, mut teams) = (Vec::new(), Vec::new());
         for (team, users) in by_team {
-            let find_first = |own: &[usize]| Some(waiting[*own.iter().min_by_key(|at| runs[**at].0)?].1);
-            let firsts: Vec<_> =
-                users.iter().filter_map(|(user, own)| Some((*user, find_first(own)?))).collect();
+            let firsts: Vec<_> = users.iter().map(|(user, own)| (*user, waiting[own[0]].1)).collect();
             for (own, share) in users.values().zip(NaiveShare::of_people(quota, pool, team, &firsts, now)) {
-                own.iter().for_each(|at| runs[*at].1 = people.len());
+                own.iter().for_each(|at| runs[*at] = people.len());
                 people.push((share, teams.len()));
             }
-            let first = users.values().flatten().map(|at| runs[*at].0).min().filter(|_| users.len() > 1);
-            teams.push(NaiveTeam { share: NaiveShare::of_team(state, quota, pool, team, now), first });
+            teams.push(NaiveShare::of_team(state, quota, pool, team, now));
         }
-        NaiveOrder { runs, people, teams }
+        NaiveShares { runs, people, teams }
     }
 
-    /// Returns the share of the owner of the run with index `at`.
-    pub(crate) fn find_personal_share(&self, at: usize) -> NaiveShare {
-        self.people[self.runs[at].1].0
+    /// Returns whether the run `one` has a lower share than `other`: that of its team or, within a team, that of its user.
+    pub(crate) fn is_lower(&self, one: usize, other: usize) -> bool {
+        let [(own, team), (theirs, other_team)] = [one, other].map(|at| self.people[self.runs[at]]);
+        if team == other_team {
+            own.compare(theirs).is_lt()
+        } else {
+            self.teams[team].compare(self.teams[other_team]).is_lt()
+        }
     }
 
     pub(crate) fn has_rival_teams(&self) -> bool {
@@ -208,34 +189,10 @@ impl NaiveOrder {
         self.people.len() > self.teams.len()
     }
 
-    /// Returns which of `runs` is next. Finds the first run of each person, then of each team, and then of all.
-    pub(crate) fn find_next(&self, runs: impl Iterator<Item = usize>) -> Option<usize> {
-        let (mut of_people, mut of_teams, mut next) =
-            (vec![None; self.people.len()], vec![None; self.teams.len()], None);
-        for at in runs {
-            let (position, person) = self.runs[at];
-            keep_first(&mut of_people[person], (position, self.people[person].0, position, at));
-        }
-        for (first, (_, team)) in of_people.into_iter().zip(&self.people) {
-            first.into_iter().for_each(|first| keep_first(&mut of_teams[*team], first));
-        }
-        for (first, team) in of_teams.into_iter().zip(&self.teams) {
-            if let Some((position, .., at)) = first {
-                keep_first(&mut next, (position, team.share, team.first.unwrap_or(position), at));
-            }
-        }
-        next.map(|(.., at)| at)
-    }
-
-    /// Returns whether two runs have the same band, and whether they have the same person.
-    pub(crate) fn compare_runs(&self, one: usize, other: usize) -> (bool, bool) {
-        (self.runs[one].0.0 == self.runs[other].0.0, self.runs[one].1 == self.runs[other].1)
-    }
-
     /// Adds `part` millionths of a node to the shares of the person and the team of the run with index `at`.
     pub(crate) fn charge(&mut self, at: usize, part: u128) {
-        let (share, team) = &mut self.people[self.runs[at].1];
+        let (share, team) = &mut self.people[self.runs[at]];
         share.has += part * 1000;
-        self.teams[*team].share.has += part * 1000;
+        self.teams[*team].has += part * 1000;
     }
 }

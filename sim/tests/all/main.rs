@@ -3,5 +3,6 @@
 mod determinism;
 mod goodput;
 mod machines;
+mod mutant_lists;
 mod mutants;
 mod seeds;

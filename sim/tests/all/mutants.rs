@@ -73,10 +73,8 @@ fn each_sharing_mutant_is_caught_by_its_checker() {
             (Mutant::IgnoreRunQuota, "run quota is kept", 6),
             (Mutant::SkipRunQuotaCheck, "run quota is rechecked", 6),
             (Mutant::KeepRunCharge, "run quota is counted", 7),
+            (Mutant::IgnoreShares, "teams take turns", 1),
             (Mutant::IgnorePeople, "people take turns", 6),
-            (Mutant::NeverReclaim, "owners are served", 7),
-            (Mutant::PreemptOwners, "guarantees hold", 7),
-            (Mutant::ProtectGuests, "guests have no protection", 112),
             (Mutant::StrandGpus, "GPUs keep their CPUs", 62),
             (Mutant::SkipPoolLimits, "pool limits hold", 6),
         ],
@@ -88,6 +86,8 @@ fn each_sharing_mutant_is_caught_by_its_checker() {
 fn each_reservation_and_move_mutant_is_caught_by_its_checker() {
     assert_found_by(
         &[
+            (Mutant::WorstFit, "S2 placement", 1),
+            (Mutant::RetryOnSameNode, "S2 placement", 1),
             (Mutant::ForgetClaim, "S10 freed capacity", 51),
             (Mutant::ReserveEmptyNodes, "S2 backfill", 10),
             (Mutant::ReserveWholeNodes, "L3 harmless runs", 109),
@@ -117,7 +117,7 @@ fn keep_machines(seed: u64, mutant: Mutant) -> SimulationOptions {
 }
 
 #[test]
-fn each_gpu_booking_and_yield_mutant_is_caught_by_its_checker() {
+fn each_gpu_booking_yield_and_resize_mutant_is_caught_by_its_checker() {
     let cases = [
         (Mutant::UseSickGpu, "GPUs are usable", 4),
         (Mutant::UseExcludedGpu, "GPUs are usable", 2),
@@ -129,27 +129,11 @@ fn each_gpu_booking_and_yield_mutant_is_caught_by_its_checker() {
         (Mutant::CrossBookings, "bookings are respected", 7),
         (Mutant::IgnoreMaintenance, "maintenance is kept", 3),
         (Mutant::KeepIntruders, "bookings are cleared", 7),
-        (Mutant::KeepBookingLent, "loans are recalled", 194),
-        (Mutant::LimitHolders, "holders are served", 3),
         (Mutant::KeepFailedBookedGpus, "booked GPUs work", 19),
         (Mutant::AcceptOverlap, "bookings do not overlap", 7),
         (Mutant::BeginEarly, "earliest starts are kept", 1),
-        (Mutant::YieldAnyTime, "runs yield at checkpoints", 1),
-        (Mutant::YieldToAnyone, "runs yield to less service", 128),
         (Mutant::YieldBeyondShare, "yields keep shares", 3),
-        (Mutant::MoveWithoutClaim, "moved runs start again", 80),
-    ];
-    assert_found_by(&cases, keep_machines);
-}
-
-#[test]
-fn each_elastic_run_mutant_is_caught_by_its_checker() {
-    let cases = [
-        (Mutant::KeepBorrowed, "borrowed members are returned", 1),
-        (Mutant::BorrowReserved, "S2 placement", 1),
-        (Mutant::GrowAnyTime, "runs grow at checkpoints", 1),
         (Mutant::ResizeWithoutLimit, "resizes are bounded", 1),
-        (Mutant::ResizeWithoutClaim, "resized runs start again", 1),
     ];
     assert_found_by(&cases, keep_machines);
 }

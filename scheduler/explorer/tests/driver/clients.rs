@@ -76,6 +76,8 @@ impl<'a> CaseDriver<'a> {
             has_checkpoint: false,
             served: 0,
             promise: None,
+            reserved_since: None,
+            reserved_start: None,
         });
         self.cluster.release_promises_for(run);
     }

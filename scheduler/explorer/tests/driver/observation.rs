@@ -86,15 +86,15 @@ impl CaseDriver<'_> {
     }
 
     fn observe_bookings(&mut self) {
-        for index in 0..self.booking_names.len() {
-            let old = self.cluster.bookings[index];
+        let before = self.cluster.bookings.clone();
+        for (index, old) in before.iter().enumerate() {
             let stored = self.state.find_booking(DEFAULT_WORKSPACE, &self.booking_names[index]);
             let Some(stored) = stored.filter(|_| old.count.is_some()) else { continue };
             let gpus = stored.gpus.iter().map(|(node, devices)| self.to_gpu_set(*node, *devices)).collect();
-            if gpus != old.gpus {
-                self.cluster.check_replacement(&old, gpus).into_iter().for_each(|breach| self.record(breach));
-                self.cluster.bookings[index].gpus = gpus;
-            }
+            self.cluster.bookings[index].gpus = gpus;
+        }
+        for (index, old) in before.iter().enumerate() {
+            self.cluster.check_replacement(index, old).into_iter().for_each(|breach| self.record(breach));
         }
     }
 

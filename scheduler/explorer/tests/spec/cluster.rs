@@ -132,6 +132,9 @@ pub(crate) struct TinyRun {
     /// The time that the run has spent in interrupted attempts.
     pub(crate) served: Seconds,
     pub(crate) promise: Option<StartPromise>,
+    /// The time since which the run has had the first reservation of its pool, and the time at which that begins.
+    pub(crate) reserved_since: Option<Seconds>,
+    pub(crate) reserved_start: Option<Seconds>,
 }
 
 /// A start that the scheduler owes a run because of an earlier decision.

@@ -19,6 +19,7 @@ pub(crate) enum StartChance {
 impl TinyCluster {
     /// Checks everything but the chances of waiting runs, and ends all promises.
     pub(crate) fn check_rest(&mut self, breaches: &mut Vec<PropertyBreach>) {
+        self.note_reservations();
         for run in 0..self.runs.len() {
             if let Some(promise) = self.runs[run].promise.take().filter(|promise| promise.is_binding) {
                 breaches.push(self.report_broken(run, promise));
@@ -68,12 +69,15 @@ impl TinyCluster {
         self.gpus_of_pool(booking.pool) - self.out_of_service - self.held_by(|_| true) - booked
     }
 
-    /// Checks the replacement of the GPUs of `old` by `gpus`. A booking that was on few nodes stays on as few if idle GPUs
+    /// Checks the replacement of `old` by the booking at `index`. A booking that was on few nodes stays on as few if idle GPUs
     /// allow that, unless its holder is using it.
-    pub(crate) fn check_replacement(&self, old: &TinyBooking, gpus: GpuSet) -> Option<PropertyBreach> {
+    pub(crate) fn check_replacement(&self, index: usize, old: &TinyBooking) -> Option<PropertyBreach> {
+        let gpus = Some(self.bookings[index].gpus).filter(|gpus| *gpus != old.gpus)?;
+        let others = self.bookings.iter().enumerate().filter(|(other, _)| *other != index);
         let count_nodes = |gpus: GpuSet| self.nodes.iter().filter(|node| node.gpus.overlaps(gpus)).count();
         let is_used = self.held_by(|job| old.holder == Some(job.team)).overlaps(old.gpus);
-        let available = self.find_unbooked_idle(old) | (old.gpus - self.out_of_service);
+        let available = (self.find_unbooked_idle(old) | ((old.gpus | gpus) - self.out_of_service))
+            - others.map(|(_, other)| other.gpus).collect();
         let keeps_shape = |gpus: GpuSet| count_nodes(gpus) <= count_nodes(old.gpus);
         let count = old.count.filter(|count| old.gpus.count() == *count)?;
         (!is_used && !keeps_shape(gpus) && available.list_subsets(count).any(keeps_shape))

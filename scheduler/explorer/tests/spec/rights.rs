@@ -191,11 +191,23 @@ impl TinyCluster {
         size: u32,
         reading: RuleReading,
     ) -> Vec<StopOutcome> {
+        // The scheduler need not risk a start that a booking forbids once the victims have used their grace periods.
+        let grace = ways.iter().map(|way| self.job(way.unit.run).grace).max();
+        let delay = grace.filter(|_| reading == RuleReading::Must && !self.bookings.is_empty());
+        let list_placements = |cluster: &TinyCluster, run: usize, size: u32| {
+            let mut placements = Vec::from_iter(cluster.list_placements(run, size, reading));
+            if let Some(delay) = delay {
+                let later =
+                    TinyCluster { units: cluster.units.clone(), ..cluster.advance_to(self.now + delay) };
+                placements.retain(|gpus| later.find_barrier(run, *gpus, reading).is_none());
+            }
+            placements.into_iter()
+        };
         let mut restarted = vec![(self.without(|unit| ways.iter().any(|way| way.unit.id == unit.id)), true)];
         for &GivingWay { unit, restart_size, .. } in ways.iter().filter(|way| way.restart_size > 0) {
             let place: GpuSet = unit.members.iter().copied().take(restart_size as usize).collect();
             let restart = |(cluster, is_in_place): &(TinyCluster, bool)| -> Vec<_> {
-                let placements = cluster.list_placements(unit.run, restart_size, reading);
+                let placements = list_placements(cluster, unit.run, restart_size);
                 placements
                     .map(|gpus| (cluster.with_start(unit.run, gpus), *is_in_place && gpus == place))
                     .collect()
@@ -208,7 +220,7 @@ impl TinyCluster {
             |gpus: &GpuSet| recalled().all(|way| gpus.overlaps(way.unit.gpus() & self.booked_for(run)));
         let mut outcomes = Vec::new();
         for &(ref cluster, is_in_place) in &restarted {
-            let placements = cluster.list_placements(run, size, reading).filter(needs_booked);
+            let placements = list_placements(cluster, run, size).filter(needs_booked);
             outcomes.extend(placements.map(|gpus| StopOutcome {
                 cluster: cluster.with_start(run, gpus),
                 gpus,

@@ -22,6 +22,7 @@ pub(crate) fn check_starts(
         breaches.extend(after.list_waiting().filter_map(|run| after.check_reservation(run, &started)));
     }
     for unit in &started {
+        after.runs[unit.run].reserved_since = None;
         let promise = after.runs[unit.run].promise.take();
         if promise.is_some_and(|promise| promise.is_binding && unit.size() < promise.size) {
             breaches.push(after.report(BreachKind::BrokenPromise, unit.run).with(["too-small"]));
@@ -76,6 +77,31 @@ impl TinyCluster {
         has_better.then(|| before.report(BreachKind::ScarceModelTaken, run))
     }
 
+    /// Records which runs surely have a reservation for several GPUs. A run that needs one GPU may lose its turn to a lower
+    /// share, or else a newcomer would have to wait behind a whole series of short runs.
+    pub(super) fn note_reservations(&mut self) {
+        for run in 0..self.runs.len() {
+            let TinyRun { pool, waits_since, reserved_since, .. } = self.runs[run];
+            let is_waiting = self.count_needed(run) > 1 && self.list_waiting().any(|waiting| waiting == run);
+            let start = is_waiting.then(|| self.forecast(run, RuleReading::Must)).flatten();
+            let since = reserved_since.filter(|since| *since >= waits_since).unwrap_or(self.now);
+            let is_first = start.is_some_and(|(start, _)| {
+                let mut rivals =
+                    self.list_waiting().filter(|other| *other != run && self.runs[*other].pool == pool);
+                rivals.all(|other| {
+                    let TinyRun { queued, job, .. } = self.runs[other];
+                    let is_latecomer =
+                        queued > since && queued + IMMINENT >= start && job.band == self.job(run).band;
+                    self.is_surely_ahead(run, other)
+                        || (is_latecomer && self.is_ahead_given(run, other, true))
+                })
+            });
+            self.runs[run].reserved_since =
+                (is_first && !self.is_at_limit(run, RuleReading::Must)).then_some(since);
+            self.runs[run].reserved_start = start.map(|(start, _)| start);
+        }
+    }
+
     /// If `first` is ahead of all waiting runs of its pool, the units that have `started` behind it must not delay it.
     fn check_reservation(&self, first: usize, started: &[RunningUnit]) -> Option<PropertyBreach> {
         let is_rival = |run: &usize| *run != first && self.runs[*run].pool == self.runs[first].pool;
@@ -97,8 +123,10 @@ impl TinyCluster {
         let (earliest, _) = before.forecast(first, RuleReading::Must)?;
         let is_behind = |run: usize| {
             // A reservation that is about to begin is not lost to the lower share of a run that has come since.
-            let is_latecomer = self.runs[run].queued + IMMINENT >= earliest
-                && self.runs[run].queued > self.runs[first].waits_since
+            let is_latecomer = started.iter().all(|unit| unit.run != first)
+                && self.runs[first].reserved_since.is_some_and(|since| since < self.runs[run].queued)
+                && self.runs[first].reserved_start == Some(earliest)
+                && self.runs[run].queued + IMMINENT >= earliest
                 && self.job(run).band == self.job(first).band;
             stages.iter().all(|stage| {
                 stage.is_surely_ahead(first, run) || (is_latecomer && stage.is_ahead_given(first, run, true))

@@ -51,8 +51,15 @@ pub(super) fn assign_gpus(input: &PlanInput<'_>, bookings: &mut [PlannedBooking]
         });
         let mut chosen: Vec<(NodeId, usize)> = kept.take(*count as usize).collect();
         if chosen.len() < *count as usize {
-            let candidates = rank_candidates(input, &bookings[at], &chosen, &find_available);
+            let candidates =
+                rank_candidates(input, &bookings[at], &bookings[at + 1..], &chosen, &find_available);
+            let is_replacement = !chosen.is_empty();
             chosen.extend(candidates.into_iter().take(*count as usize - chosen.len()));
+            if is_replacement
+                && let Some(compact) = find_compact_choice(input, &bookings[at], &chosen, &find_available)
+            {
+                chosen = compact;
+            }
         }
         let mut gpus: BTreeMap<NodeId, Devices> = BTreeMap::new();
         for (node, device) in chosen {
@@ -65,6 +72,41 @@ pub(super) fn assign_gpus(input: &PlanInput<'_>, bookings: &mut [PlannedBooking]
             bookings[at] = PlannedBooking { stored, parts, is_reassigned: true, ..bookings[at].clone() };
         }
     }
+}
+
+/// Returns as many GPUs as in `patched` on fewer nodes, if the booking can move there without disturbing a further run.
+/// A run that was sized for the booking needs its shape. A booking that its holder is using stays where it is.
+fn find_compact_choice(
+    input: &PlanInput<'_>,
+    booking: &PlannedBooking,
+    patched: &[(NodeId, usize)],
+    find_available: &dyn Fn(NodeId) -> Devices,
+) -> Option<Vec<(NodeId, usize)>> {
+    let state = input.state;
+    let is_used = booking.is_active(input.now)
+        && booking.parts.iter().any(|(node, part)| {
+            state.attempts_on(*node).any(|(_, attempt)| {
+                attempt.stopping.is_none()
+                    && part.overlaps(attempt.devices)
+                    && state.is_booking_holder(attempt.slot.run, &booking.stored.booking)
+            })
+        });
+    let mut nodes = BTreeSet::new();
+    for (node, _) in state.nodes().filter(|(_, node)| node.pool == booking.stored.pool && !is_used) {
+        let is_free = |device: &usize| {
+            patched.contains(&(node, *device))
+                || rate_device(input, booking, node, *device) <= Disturbance::Stops
+        };
+        let devices = Vec::from_iter(find_available(node).iter().filter(is_free));
+        nodes.insert((Reverse(devices.len().min(patched.len())), node, devices));
+    }
+    let gpus = nodes
+        .into_iter()
+        .flat_map(|(_, node, devices)| devices.into_iter().map(move |device| (node, device)));
+    let compact = Vec::from_iter(gpus.take(patched.len()));
+    let count_nodes =
+        |gpus: &[(NodeId, usize)]| BTreeSet::from_iter(gpus.iter().map(|(node, _)| *node)).len();
+    (compact.len() == patched.len() && count_nodes(&compact) < count_nodes(patched)).then_some(compact)
 }
 
 /// Lists the GPUs that bookings with higher precedence hold during the next window of `bookings[at]`.
@@ -85,9 +127,11 @@ fn list_taken(input: &PlanInput<'_>, bookings: &[PlannedBooking], at: usize) -> 
 }
 
 /// Lists the available GPUs that are not chosen yet, the best first: those that disturb the least, on as few nodes as possible.
+/// GPUs of `later` bookings at the same time come last, so that those keep their shape.
 fn rank_candidates(
     input: &PlanInput<'_>,
     booking: &PlannedBooking,
+    later: &[PlannedBooking],
     chosen: &[(NodeId, usize)],
     find_available: &dyn Fn(NodeId) -> Devices,
 ) -> Vec<(NodeId, usize)> {
@@ -98,12 +142,19 @@ fn rank_candidates(
         let available = find_available(node).difference(own).iter();
         let rated: Vec<_> =
             available.map(|device| (rate_device(input, booking, node, device), device)).collect();
-        let undisturbed = rated.iter().filter(|(cost, _)| *cost == Disturbance::None).count();
-        ranked.extend(
-            rated
-                .into_iter()
-                .map(|(cost, device)| (cost, own.is_empty(), Reverse(undisturbed), node, device)),
-        );
+        let window = booking.stored.booking.list_windows_from(input.wall)[0];
+        let of_later = later
+            .iter()
+            .filter(|other| other.stored.booking.overlaps(window))
+            .filter_map(|other| other.stored.gpus.get(&node));
+        let assigned = of_later.copied().fold(Devices::NONE, Devices::union);
+        let undisturbed = rated
+            .iter()
+            .filter(|(cost, device)| *cost == Disturbance::None && !assigned.contains(*device))
+            .count();
+        ranked.extend(rated.into_iter().map(|(cost, device)| {
+            (cost, assigned.contains(device), own.is_empty(), Reverse(undisturbed), node, device)
+        }));
     }
     ranked.into_iter().map(|(.., node, device)| (node, device)).collect()
 }

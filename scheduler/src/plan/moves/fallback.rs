@@ -6,11 +6,16 @@ use super::run_moves::{MoveObstacle, find_dedicated_pools, find_obstacle, is_set
 use crate::ids::{PoolId, RunId};
 use crate::index::{Index, Queue, Rank, ShapeQueue};
 use crate::mutants::{self, Mutant};
+use crate::plan::bookings::list_planned;
 use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::probe::can_start_in;
+use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
 use crate::plan::placement::unplaced::Unplaced;
 use crate::plan::queue::queue_walk::QueueWalk;
+use crate::plan::scaling::pool_growth::is_served_by_new_nodes;
 use crate::plan::scaling::pool_growth::{Growth, PoolsView};
+use crate::plan::scenario::Scenario;
 use crate::resources::Tier;
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
@@ -44,7 +49,7 @@ pub(crate) fn fall_back(
     }
     if (!unplaced.is_empty() || unplaced.has_limited)
         && !pool.settings.policy.fallbacks.is_empty()
-        && !gets_nodes(id, pool, pools, growth)
+        && (unplaced.has_limited || unplaced.first_gang.is_some() || !gets_nodes(id, pool, pools, growth))
     {
         plan.waits = true;
         Mover::new(input, pools, growth, plan).move_queue(id, pool, queue);
@@ -60,25 +65,45 @@ pub(crate) fn move_guests(input: &PlanInput<'_>, index: &Index, growth: &mut Gro
     let find = |id| {
         let run = state.run(id)?;
         let host = state.pool(run.pool)?;
-        Some((Rank::of(id, run, host.settings.order), run, host))
+        Some((Rank::of(id, run, host.settings.order), run))
     };
     let mut guests: Vec<_> = index.waiting_guests(input.now).take(GUESTS_PER_PASS).filter_map(find).collect();
     if guests.is_empty() {
         return;
     }
-    guests.sort_unstable_by_key(|(rank, _, _)| *rank);
+    guests.sort_unstable_by_key(|(rank, _)| *rank);
     plan.waits = true;
     let mut mover = Mover::new(input, PoolsView::of(index), growth, plan);
-    for (rank, run, host) in guests {
-        mover.move_guest(rank.run(), run, host);
+    for (rank, run) in guests {
+        mover.move_guest(rank.run(), run);
     }
 }
 
-/// Returns `true` if `pool` has requested nodes that are not ready yet, or can request some. Those nodes are for the
-/// pool's waiting runs, which therefore do not move.
+/// Lists the runs that have just moved to another pool, and have not started there yet.
+pub(crate) fn list_arrivals(input: &PlanInput<'_>, index: &Index) -> Vec<RunId> {
+    let state = input.state;
+    let guests =
+        index.waiting_guests(input.now).take(if state.run_quota().is_empty() { 0 } else { GUESTS_PER_PASS });
+    guests.filter(|id| state.run(*id).is_some_and(|run| !is_settled(input, *id, run))).collect()
+}
+
+/// Returns `true` if `pool` has requested nodes that are not ready yet, or can request some.
 fn gets_nodes(id: PoolId, pool: &Pool, pools: PoolsView<'_>, growth: &mut Growth<'_>) -> bool {
     pools.nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some())
         || (growth.nodes(id, pool) > 0 && !mutants::is(Mutant::LeaveHome))
+}
+
+/// Returns `true` if new nodes of its present pool will let the run `id` start, which therefore does not move.
+fn awaits_nodes(input: &PlanInput<'_>, id: RunId, pools: PoolsView<'_>, growth: &mut Growth<'_>) -> bool {
+    let found = input.state.run(id).and_then(|run| Some((run, input.state.pool(run.pool)?)));
+    let Some((run, pool)) = found.filter(|(run, pool)| gets_nodes(run.pool, pool, pools, growth)) else {
+        return false;
+    };
+    let (timeline, demand) = (PoolTimeline::new(list_planned(input, run.pool)), run.demand());
+    let view = PoolInPass { input, id: run.pool, pool, nodes: pools.nodes };
+    let mut scenario = Scenario::new(view, &timeline, input.silent, None);
+    scenario.quota.clone_from(&growth.quota);
+    is_served_by_new_nodes(&scenario, Eligibility::new(id, &demand), &demand, growth.nodes(run.pool, pool))
 }
 
 /// Decides the moves of one stage of a pass.
@@ -142,6 +167,8 @@ impl<'a, 'g> Mover<'a, 'g> {
                 for side in sides {
                     walk.push(lane, side.bounds.first, side);
                 }
+            } else if awaits_nodes(input, first.run(), self.pools, self.growth) {
+                self.tries_left -= 1;
             } else if let Some(shape) = lane.shape(min) {
                 self.move_equal_runs(shape, fallbacks.len());
             }
@@ -175,7 +202,7 @@ impl<'a, 'g> Mover<'a, 'g> {
         }
     }
 
-    fn move_guest(&mut self, id: RunId, run: &Run, host: &Pool) {
+    fn move_guest(&mut self, id: RunId, run: &Run) {
         let (input, pools) = (self.input, self.pools);
         let state = input.state;
         self.plan.steps += 1;
@@ -187,10 +214,10 @@ impl<'a, 'g> Mover<'a, 'g> {
             return;
         }
         let mut to = self.find_due_pools(id, run);
-        if gets_nodes(run.pool, host, pools, self.growth) {
+        if awaits_nodes(input, id, pools, self.growth) {
             // A node is already on its way, so move the run only if it can start in its home pool.
             let home = state.home_pool(id);
-            to.retain(|(to, _)| Some(*to) == home && can_start_in(input, *to, id, pools, &self.growth.moved));
+            to.retain(|(to, _)| Some(*to) == home && can_start_in(input, *to, id, pools, self.growth));
         }
         move_run(input, id, &to, pools, self.growth, self.plan);
     }
@@ -226,7 +253,7 @@ pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: 
     let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
         return found;
     };
-    if gets_nodes(run.pool, pool, pools, &mut growth) {
+    if awaits_nodes(input, id, pools, &mut growth) {
         return found;
     }
     for FallbackRoute { to, due } in Routes::new(input).find(id, run) {

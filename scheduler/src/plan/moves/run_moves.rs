@@ -5,10 +5,13 @@ use crate::demand::Demand;
 use crate::ids::{PoolId, RunId};
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
+use crate::plan::bookings::list_planned;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::constraints::PoolConstraints;
+use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::probe::{can_start_in, may_start_in};
 use crate::plan::scaling::node_count::elements_per_node;
+use crate::plan::scaling::pool_growth::are_new_nodes_booked;
 use crate::plan::scaling::pool_growth::{Growth, PoolsView};
 use crate::resources::Tier;
 use crate::state::State;
@@ -74,6 +77,8 @@ pub(crate) fn move_run(
     let spare = growth.spare(*to, pool, pools);
     *spare = spare.saturating_sub(count_nodes(pool, &run.demand()));
     growth.moved.push((id, *to));
+    let holding = input.state.find_holding(id, pool, run.need, run.members(), None);
+    growth.quota.charge(&input.state.find_subject(id, pool), &[holding], input.moment());
     plan.commands.push(PlanCommand::Move { run: id, pool: *to });
     true
 }
@@ -99,12 +104,11 @@ pub(super) fn find_obstacle(
         Some(MoveObstacle::Labels)
     } else if !state.meets_limits_of(id, to) {
         Some(MoveObstacle::Limits)
-    } else if !has_quota_in(input, (&demand, id), to, growth) {
-        Some(MoveObstacle::Quota)
     } else {
-        let can_start = has_spare_nodes(input, &demand, (to, pool), pools, growth)
-            || (is_settled(input, id, run) && can_start_in(input, to, id, pools, &growth.moved));
-        (!can_start).then_some(MoveObstacle::Full)
+        let has_quota = has_quota_in(input, (&demand, id), to, growth);
+        let can_start = (has_quota && has_spare_nodes(input, (&demand, id), (to, pool), pools, growth))
+            || (is_settled(input, id, run) && can_start_in(input, to, id, pools, growth));
+        (!can_start).then_some(if has_quota { MoveObstacle::Full } else { MoveObstacle::Quota })
     }
 }
 
@@ -119,22 +123,25 @@ pub(super) fn may_take(
 ) -> bool {
     input.state.may_choose_pool(to)
         && pool.can_hold(&min.need)
-        && has_quota_in(input, (min, first), to, growth)
-        && (has_spare_nodes(input, min, (to, pool), pools, growth)
-            || may_start_in(input, to, min, first, pools))
+        && if has_quota_in(input, (min, first), to, growth) {
+            has_spare_nodes(input, (min, first), (to, pool), pools, growth)
+                || may_start_in(input, to, min, first, pools, growth)
+        } else {
+            // A run needs no quota within its own booking.
+            input.state.list_pool_bookings(to).next().is_some()
+                && may_start_in(input, to, min, first, pools, growth)
+        }
 }
 
-/// Returns whether quota would let a run start in a pool, even if all runs that this pass has moved there shared that quota.
+/// Returns whether quota would let a run start in a pool, after the starts and moves of this pass.
 fn has_quota_in(
     input: &PlanInput<'_>,
     (demand, id): (&Demand, RunId),
     to: PoolId,
     growth: &Growth<'_>,
 ) -> bool {
-    PoolConstraints::find(input, to, input.state.run_quota()).is_none_or(|constraints| {
-        let moved = growth.moved.iter().filter(|(_, pool)| *pool == to).count();
-        constraints.count_allowed(id, demand) > moved as u64
-    })
+    PoolConstraints::find(input, to, &growth.quota)
+        .is_none_or(|constraints| constraints.count_allowed(id, demand) > 0)
 }
 
 /// Returns `true` if `run` has started since its last move, has waited for [`SETTLE_TIME`] since then, or has never
@@ -148,20 +155,24 @@ pub(super) fn is_settled(input: &PlanInput<'_>, id: RunId, run: &Run) -> bool {
 /// needs.
 fn has_spare_nodes(
     input: &PlanInput<'_>,
-    demand: &Demand,
+    (demand, run): (&Demand, RunId),
     (id, pool): (PoolId, &Pool),
     pools: PoolsView<'_>,
     growth: &mut Growth<'_>,
 ) -> bool {
     let state = input.state;
-    // Counting nodes is meaningless if an idle machine may be too small or lack a required label.
-    let are_alike = !pool.is_unequal() && (demand.require == 0 || !state.machines().has_pool(id));
+    // Counting nodes is meaningless if an idle machine may be too small, or have the wrong label or GPU model.
+    let are_alike = !state.machines().has_pool(id)
+        || (!pool.is_unequal() && demand.require == 0 && !state.run_quota().covers(&pool.settings));
     // Avoid a pool that has failed recently. Long after the failure, let this run probe the pool, which may have no
     // runs of its own to do so.
     let is_healthy =
         !state.has_failed(pool) || state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) <= input.now;
     let needed = if mutants::is(Mutant::MoveToFullPool) { 0 } else { count_nodes(pool, demand) };
-    are_alike && is_healthy && needed <= *growth.spare(id, pool, pools)
+    are_alike
+        && is_healthy
+        && needed <= *growth.spare(id, pool, pools)
+        && !are_new_nodes_booked(input, &list_planned(input, id), &Eligibility::new(run, demand))
 }
 
 /// Returns the number of empty nodes of `pool` that `demand` needs to start.

@@ -1,24 +1,28 @@
 //! Turns stored [claims](PreemptionClaim) into reservations, and releases those that can no longer be met.
 
 use super::eligibility::Eligibility;
-use super::timeline::{PoolInPass, PoolTimeline, Reservation, predict_end};
+use super::node_timeline::NodeAmount;
+use super::timeline::ReservationKind;
+use super::timeline::{PoolTimeline, Reservation, predict_end};
+use crate::command::Place;
 use crate::command::PlanCommand;
-use crate::ids::{NodeId, PoolId, RunId};
+use crate::ids::{PoolId, RunId};
 use crate::plan::pass::{Plan, PlanInput};
-use crate::plan::stopping::ranking::{Stake, rank};
+use crate::plan::scenario::Scenario;
+use crate::plan::stopping::rights::find_challenging_band;
 use crate::state::State;
 use crate::state::claims::PreemptionClaim;
 use crate::state::runs::Run;
 use crate::time::Millis;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A claim whose run still waits in the claim's pool.
 #[derive(Clone, Copy)]
 pub(crate) struct LiveClaim<'a> {
     pub(crate) id: RunId,
     pub(crate) run: &'a Run,
-    pub(crate) nodes: &'a [(NodeId, u32)],
+    pub(crate) stored: &'a PreemptionClaim,
 }
 
 fn find_waiting_run<'a>(state: &'a State, run: RunId, claim: &PreemptionClaim) -> Option<&'a Run> {
@@ -33,60 +37,61 @@ pub(crate) fn release_unused(input: &PlanInput<'_>, plan: &mut Plan) {
     plan.commands.extend(unused.map(|(run, _)| PlanCommand::ReleaseClaim { run }));
 }
 
-/// Lists the claims in `pool` in the order in which they are served: by rank, and then the oldest first.
+/// Lists the claims in `pool` in the order in which they are served: restarts first, then by band and age.
 pub(crate) fn list_claims(state: &State, pool: PoolId) -> Vec<LiveClaim<'_>> {
     let ranked = state.claims().filter(|(_, claim)| claim.pool == pool).filter_map(|(id, claim)| {
         let run = find_waiting_run(state, id, claim)?;
         Some((
-            (Reverse(rank(Stake::Waiting(run), false)), claim.since, id),
-            LiveClaim { id, run, nodes: &claim.nodes },
+            (!claim.is_restart, Reverse(find_challenging_band(run)), claim.since, id),
+            LiveClaim { id, run, stored: claim },
         ))
     });
     ranked.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
 impl LiveClaim<'_> {
-    /// Returns whether the run may still be placed on all claimed nodes.
-    pub(crate) fn has_usable_nodes(&self, state: &State, excluded: &BTreeSet<NodeId>) -> bool {
-        self.nodes.iter().all(|(node, _)| !excluded.contains(node) && state.fulfils(*node, self.id))
+    /// Returns the claimed places, if the run fits there in `scenario`. Claims of earlier machine versions name only nodes.
+    pub(crate) fn find_places(&self, scenario: &Scenario<'_>) -> Option<Vec<Place>> {
+        let (demand, PreemptionClaim { places, nodes, .. }) = (self.run.demand(), self.stored);
+        if places.is_empty() {
+            let nodes = Vec::from_iter(nodes.iter().map(|(node, _)| *node));
+            return scenario.fit(Eligibility::new(self.id, &demand), &demand, &nodes);
+        }
+        scenario.fits_at(self.id, &demand, places).then(|| places.clone())
+    }
+
+    /// Returns the time by which the attempts on the claimed nodes have stopped, or `None` if none is stopping. A run
+    /// that moves also waits for itself.
+    pub(crate) fn find_start(&self, state: &State, now: Millis) -> Option<Millis> {
+        let on_nodes = self
+            .stored
+            .nodes
+            .iter()
+            .flat_map(|(node, _)| state.attempts_on(*node))
+            .map(|(_, attempt)| attempt);
+        let own = self.run.elements.placed().filter(|_| self.run.startable() == 0);
+        let attempts = on_nodes.chain(own.filter_map(|(_, fence)| state.attempt(fence)));
+        attempts
+            .filter(|attempt| attempt.stopping.is_some())
+            .map(|attempt| predict_end(attempt.until, now))
+            .max()
     }
 }
 
 impl PoolTimeline {
-    /// Returns the `Eligibility` under which the claiming run fits on its claimed nodes now, alongside the claims that
-    /// were served before, or `None` if it does not fit.
-    pub(crate) fn find_redemption(&self, view: PoolInPass<'_>, claim: LiveClaim<'_>) -> Option<Eligibility> {
-        let demand = claim.run.demand();
-        let mut alternatives = Eligibility::new(claim.id, &demand).list_alternatives(view).into_iter();
-        alternatives.find(|who| self.narrow_hosts(view, who, &demand, claim.nodes) == claim.nodes)
-    }
-
-    /// Reserves the resources of `claim` from now on, so that what one victim frees is kept until the other victims
-    /// have ended.
-    ///
-    /// Returns the time by which the last victim should have ended, or `None` if the attempts that are stopping free
-    /// too little. A run that moves is its own victim.
-    pub(crate) fn reserve_claim(&mut self, view: PoolInPass<'_>, claim: LiveClaim<'_>) -> Option<Millis> {
-        let (state, now, demand) = (view.input.state, view.input.now, claim.run.demand());
-        let on_nodes =
-            claim.nodes.iter().flat_map(|(node, _)| state.attempts_on(*node)).map(|(_, attempt)| attempt);
-        let own = claim.run.elements.placed().filter(|_| claim.run.startable() == 0);
-        let stopping = on_nodes.chain(own.filter_map(|(_, fence)| state.attempt(fence)));
-        let stopping = stopping.filter(|attempt| attempt.stopping.is_some());
-        let start = stopping.map(|attempt| predict_end(attempt.until, now)).max()?;
-        let to = start.after(demand.time).after(Millis(1));
-        let find_amounts = |who: Eligibility| {
-            let amounts = claim.nodes.iter().map(|&(id, members)| {
-                let node = self.build_node(view, id, &|_, attempt| attempt.stopping.is_some())?;
-                let window = self.restrict(view, id, node.find_window(self.holds(id), now, to), &who, now);
-                let fits = window.count_fitting(&demand.need) >= members;
-                fits.then(|| (id, node.choose_amount(&window, &demand.need, members)))
-            });
-            amounts.collect::<Option<_>>()
-        };
+    /// Reserves the `places` of a claim for the whole `wait` and the run after it, so that what one victim frees is kept
+    /// until the other victims have ended.
+    pub(crate) fn reserve_claim(
+        &mut self,
+        claim: LiveClaim<'_>,
+        places: &[Place],
+        wait: std::ops::Range<Millis>,
+        is_owner: bool,
+    ) {
+        let (from, to) = (wait.start, wait.end.after(claim.run.demand().time).after(Millis(1)));
         let amounts =
-            Eligibility::new(claim.id, &demand).list_alternatives(view).into_iter().find_map(find_amounts)?;
-        self.add(Reservation { run: claim.id, is_claim: true, from: now, to, future_nodes: 0 }, amounts);
-        Some(start)
+            places.iter().map(|place| (place.node, NodeAmount::from_need(&claim.run.need, place.devices)));
+        let kind = ReservationKind::Claim;
+        self.add(Reservation { run: claim.id, kind, is_owner, from, to, future_nodes: 0 }, amounts.collect());
     }
 }

@@ -5,17 +5,22 @@
 //! because all runs of a lane have the same accounts, and the results only get stricter for larger demands and as the
 //! pass proceeds.
 
+use super::eligibility::Eligibility;
+use crate::command::Place;
 use crate::demand::Demand;
+use crate::ids::Fence;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::PlanInput;
 use crate::plan::scaling::node_count::{count_fits_on, elements_on};
+use crate::policy::Backfill;
 use crate::resources::{Need, Resources};
 use crate::run_quota::QuotaUnit;
 use crate::run_rules::find_spare_capacity;
 use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, QuotaSubject, RunQuotas};
 use crate::state::runs::Attempt;
+use crate::time::Millis;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +40,20 @@ pub(crate) struct PoolConstraints<'a> {
     share_of_gpu: Option<Resources>,
     /// The resources that runs without GPUs may still take on each ready node that has GPUs.
     spare: OnceCell<BTreeMap<NodeId, Resources>>,
+    /// The starts of this pass that have a known end, each with that end.
+    started: Vec<(Millis, RunId, Vec<Holding<'a>>)>,
+    promises: Vec<QuotaPromise<'a>>,
+}
+
+/// Quota that is kept for a waiting run, against the later runs of its user.
+#[derive(Clone)]
+pub(crate) struct QuotaPromise<'a> {
+    pub(crate) run: RunId,
+    pub(crate) holdings: Vec<Holding<'a>>,
+    /// The time from which the quota is kept.
+    pub(crate) from: Millis,
+    /// The ledger as it will be at that time.
+    pub(crate) ledger: RunQuotas,
 }
 
 impl<'a> PoolConstraints<'a> {
@@ -63,11 +82,49 @@ impl<'a> PoolConstraints<'a> {
             kinds,
             share_of_gpu,
             spare,
+            started: Vec::new(),
+            promises: Vec::new(),
         })
     }
 
     pub(crate) fn has_owners(&self) -> bool {
         self.quota.has_owners(&self.pool.settings)
+    }
+
+    /// Returns whether quota depends on where a run with `need` starts, or can get tighter when another run ends. Only a
+    /// scenario then tells whether it allows a start.
+    pub(crate) fn is_intricate(&self, need: Need) -> bool {
+        self.find_kinds(need).is_some() || self.quota.may_withhold()
+    }
+
+    pub(crate) fn add_promise(&mut self, promise: QuotaPromise<'a>) {
+        self.promises.push(promise);
+    }
+
+    /// Returns whether `run` can hold `holdings` for `time`, without taking the quota that an earlier run of its user
+    /// waits for. Without backfill, it may not pass such a run at all.
+    pub(crate) fn keeps_promises(&self, run: RunId, time: Millis, holdings: &[Holding<'_>]) -> bool {
+        let now = self.input.moment();
+        self.promises.iter().all(|promise| {
+            let (subject, waiting) = (self.find_subject(run), self.find_subject(promise.run));
+            if promise.run == run || subject.user != waiting.user {
+                return true;
+            }
+            let mut ledger = promise.ledger.clone();
+            ledger.charge(&subject, holdings, now);
+            let list_obstacles = |ledger: &RunQuotas| ledger.list_obstacles(&waiting, &promise.holdings, now);
+            self.pool.settings.policy.backfill != Backfill::None
+                && (now.time.after(time) <= promise.from
+                    || ledger.count_allowed(&waiting, &promise.holdings, now) > 0
+                    || list_obstacles(&ledger) == list_obstacles(&promise.ledger))
+        })
+    }
+
+    /// Gives `quota` back what the starts of this pass free between the times `after` and `until`.
+    pub(crate) fn refund_starts(&self, quota: &mut RunQuotas, after: Millis, until: Millis) {
+        for (_, run, holdings) in self.started.iter().filter(|(end, ..)| after < *end && *end <= until) {
+            quota.refund(&self.find_subject(*run), holdings, self.input.moment());
+        }
     }
 
     fn find_subject(&self, run: RunId) -> QuotaSubject<'a> {
@@ -213,17 +270,6 @@ impl<'a> PoolConstraints<'a> {
         hosts
     }
 
-    /// Charges the constraints for a run that starts the given number of elements on each of `nodes`, or has a claim on
-    /// them.
-    pub(crate) fn charge(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
-        self.charge_holdings(run, need, nodes, true);
-    }
-
-    /// Counts further members of a gang whose start has been charged already.
-    pub(crate) fn charge_members(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
-        self.charge_holdings(run, need, nodes, false);
-    }
-
     /// Returns how many further members quota allows a gang, at most.
     pub(crate) fn count_allowed_members(&self, run: RunId, need: Need) -> u32 {
         let member = Holding { running: 0, ..self.find_holding(run, need, 1, None) };
@@ -231,32 +277,29 @@ impl<'a> PoolConstraints<'a> {
         u32::try_from(allowed).unwrap_or(u32::MAX)
     }
 
-    /// Takes back the quota that a running attempt uses, as if it had ended.
-    pub(crate) fn refund_attempt(&mut self, attempt: &Attempt) {
-        if let Some((subject, holding)) = self.input.state.find_charge(attempt) {
-            self.quota.refund(&subject, &[holding], self.input.moment());
+    /// Charges the constraints for the run `who`, which starts an element of `demand` in each of `places`.
+    pub(crate) fn charge(&mut self, who: &Eligibility, demand: &Demand, places: &[Place]) {
+        let (subject, now, end) =
+            (self.find_subject(who.run), self.input.moment(), self.input.now.after(demand.time));
+        let mut holdings = self.input.state.list_holdings_at(who.run, self.pool, demand.need, places);
+        holdings.iter_mut().for_each(|holding| holding.running *= u64::from(!who.is_started));
+        self.quota.charge(&subject, &holdings, now);
+        for promise in self.promises.iter_mut().filter(|promise| end > promise.from) {
+            promise.ledger.charge(&subject, &holdings, now);
         }
+        self.started.extend((end != Millis::NEVER).then_some((end, who.run, holdings)));
+        self.take_spare(demand.need, places);
     }
 
-    fn charge_holdings(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)], is_new_run: bool) {
-        let mut holdings = self.input.state.list_holdings(run, self.pool, need, nodes);
-        holdings.iter_mut().for_each(|holding| holding.running *= u64::from(is_new_run));
-        self.quota.charge(&self.find_subject(run), &holdings, self.input.moment());
+    /// Takes `places` from what runs without GPUs may use.
+    pub(crate) fn take_spare(&mut self, need: Need, places: &[Place]) {
         if self.find_spare(need).is_some()
             && let Some(spare) = self.spare.get_mut()
         {
-            for (node, members) in nodes {
-                if let Some(left) = spare.get_mut(node) {
-                    *left = (0..*members).fold(*left, |left, _| subtract(left, &need.on(&left)));
-                }
+            for place in places {
+                spare.entry(place.node).and_modify(|left| *left = subtract(*left, &need.on(left)));
             }
         }
-    }
-
-    /// Refunds the quota that the pass's ledger has charged in advance for the claim of `run`.
-    pub(crate) fn refund_claim(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
-        let holdings = self.input.state.list_holdings(run, self.pool, need, nodes);
-        self.quota.refund(&self.find_subject(run), &holdings, self.input.moment());
     }
 
     /// Charges the ledger for `count` runs with `demand` that will start on nodes which do not exist yet.
@@ -271,6 +314,36 @@ impl<'a> PoolConstraints<'a> {
     fn count_spare_fits(&self, node: NodeId, need: Need) -> u32 {
         let spare = self.find_spare(need).and_then(|spare| spare.get(&node));
         spare.map_or(u32::MAX, |spare| u32::try_from(spare.times(&need.on(spare))).unwrap_or(u32::MAX))
+    }
+
+    /// Counts like [`Self::count_spare_fits`], but as if the attempts that `is_gone` selects had ended.
+    pub(crate) fn count_spare_fits_without(
+        &self,
+        node: NodeId,
+        need: Need,
+        is_gone: &dyn Fn(Fence, &Attempt) -> bool,
+    ) -> u32 {
+        let count = || {
+            let (left, share) = (self.find_spare(need)?.get(&node)?, self.find_share_of_gpu(need)?);
+            let taken_in_pass = subtract(self.measure_spare(node, &share, &|_, _| false)?, left);
+            let spare = subtract(self.measure_spare(node, &share, is_gone)?, &taken_in_pass);
+            u32::try_from(spare.times(&need.on(&spare))).ok()
+        };
+        count().unwrap_or(u32::MAX)
+    }
+
+    fn measure_spare(
+        &self,
+        node: NodeId,
+        share: &Resources,
+        is_gone: &dyn Fn(Fence, &Attempt) -> bool,
+    ) -> Option<Resources> {
+        let state = self.input.state;
+        let held = state
+            .attempts_on(node)
+            .filter(|(fence, attempt)| attempt.granted().gpu_milli == 0 && !is_gone(*fence, attempt));
+        let all = find_spare_capacity(state.node(node)?.capacity(self.pool), share);
+        Some(held.fold(all, |left, (_, attempt)| subtract(left, &attempt.resources)))
     }
 
     /// Returns the number of elements of `need` that fit in the capacity of a new node that is not reserved for its
@@ -294,12 +367,9 @@ impl<'a> PoolConstraints<'a> {
             let state = self.input.state;
             let nodes = state.nodes().filter(|(_, node)| node.pool == self.id && node.is_ready());
             let with_gpus = nodes.filter(|(_, node)| node.capacity(self.pool).gpu_milli > 0);
-            let spare = with_gpus.map(|(id, node)| {
-                let held = state.attempts_on(id).filter(|(_, attempt)| attempt.granted().gpu_milli == 0);
-                let all = find_spare_capacity(node.capacity(self.pool), &share);
-                (id, held.fold(all, |left, (_, attempt)| subtract(left, &attempt.resources)))
-            });
-            spare.collect()
+            with_gpus
+                .filter_map(|(id, _)| Some((id, self.measure_spare(id, &share, &|_, _| false)?)))
+                .collect()
         }))
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct Eligibility {
     /// The run, or the first of several runs of one lane with the same requirements.
     pub(crate) run: RunId,
     pub(crate) has_requirement: bool,
-    needs_gpus: bool,
+    pub(super) needs_gpus: bool,
     /// The run's [`Demand::lead`].
     pub(crate) lead: Millis,
     /// Whether the run may start where a booking will stop it.
@@ -33,8 +33,10 @@ pub(crate) struct Eligibility {
     model: Option<u64>,
     /// Whether GPUs that a process outside Tidegate uses are excluded.
     pub(crate) avoids_foreign: bool,
-    /// The position of the booking within which the run must stay, while that booking's holder is served.
-    pub(crate) within: Option<usize>,
+    /// Whether the run must stay within the bookings that it holds, where it needs no quota.
+    pub(crate) is_within_booking: bool,
+    /// Whether the search is for further members of a run that already counts as running.
+    pub(crate) is_started: bool,
 }
 
 fn hash_model(state: &State, node: NodeId, device: usize) -> u64 {
@@ -51,8 +53,16 @@ impl Eligibility {
             may_cross: demand.may_cross,
             model: None,
             avoids_foreign: false,
-            within: None,
+            is_within_booking: false,
+            is_started: false,
         }
+    }
+
+    /// Narrows the eligibility to the run's own bookings. Later bookings must not keep a holder from using them, so the run
+    /// may cross those.
+    pub(crate) fn keep_to_bookings(self, state: &State) -> Eligibility {
+        let lead = state.run(self.run).map_or(self.lead, |run| self.lead.min(run.crossing_lead()));
+        Eligibility { is_within_booking: true, lead, ..self }
     }
 
     /// Returns whether all GPUs of the run must be of one model.
@@ -120,21 +130,34 @@ impl PoolTimeline {
         start: Millis,
     ) -> Window {
         let state = view.input.state;
-        let mut window = window.keep_gpus(who.select_gpus(state, node, window.gpus()));
+        let mut window = window;
+        for booking in &self.bookings {
+            if let Some(part) = booking.parts.get(&node).filter(|_| booking.excludes(state, who, start)) {
+                window = withhold(state, node, window, part);
+            }
+        }
+        if who.is_within_booking {
+            window = match self.find_own_gpus(state, node, who.run, start) {
+                Devices::ALL => window,
+                own if who.needs_gpus && !own.is_empty() => window.keep_gpus(own),
+                _ => window.close(),
+            };
+        }
         if who.has_requirement && state.holds_one_member(node, who.run) {
             window = window.keep_one_place();
         }
-        for (at, booking) in self.bookings.iter().enumerate() {
-            let is_own = who.within == Some(at);
-            window = match booking.parts.get(&node) {
-                Some(part) if is_own && part.is_whole => window,
-                Some(part) if is_own && who.needs_gpus => window.keep_gpus(part.devices),
-                _ if is_own => window.close(),
-                Some(part) if booking.excludes(state, who, start) => withhold(state, node, window, part),
-                _ => window,
-            };
-        }
-        window
+        window.keep_gpus(who.select_gpus(state, node, window.gpus()))
+    }
+
+    /// Returns the GPUs of `node` that are booked for `run` at the time `at`, or [`Devices::ALL`] if the whole node is.
+    pub(crate) fn find_own_gpus(&self, state: &State, node: NodeId, run: RunId, at: Millis) -> Devices {
+        let parts = self.list_own_bookings(state, run, at).filter_map(|booking| booking.parts.get(&node));
+        // Earlier machine versions do not let one element span two bookings.
+        let parts =
+            parts.take(if state.version() >= crate::version::REARRANGEMENTS { usize::MAX } else { 1 });
+        parts
+            .map(|part| if part.is_whole { Devices::ALL } else { part.devices })
+            .fold(Devices::NONE, Devices::union)
     }
 
     /// Returns the booked GPUs of `node` that the run `who` could only borrow: if it started on them now, it would have
@@ -159,16 +182,25 @@ impl PoolTimeline {
     }
 }
 
-/// Removes the booked `part` from `window`. The CPUs and memory that attempts on the booked GPUs already hold are not
-/// subtracted again.
+/// Removes the booked `part` from `window`. The CPUs and memory that attempts, reservations or another booking already
+/// hold together with the booked GPUs are not subtracted again.
 fn withhold(state: &State, node: NodeId, window: Window, part: &BookedPart) -> Window {
     if part.is_whole {
         return window.close();
     }
-    let mut kept = Resources { gpu_milli: 0, ..part.resources };
-    for (_, attempt) in state.attempts_on(node).filter(|(_, attempt)| part.overlaps(attempt.devices)) {
-        kept.vcpu = kept.vcpu.saturating_sub(attempt.resources.vcpu);
-        kept.memory_mib = kept.memory_mib.saturating_sub(attempt.resources.memory_mib);
+    let (booked, idle) = (part.devices.intersection(window.gpus()), window.list_gpus_with(1000));
+    let (mut counted, mut held) = (booked.intersection(idle), Resources::default());
+    for (_, attempt) in state.attempts_on(node) {
+        let busy = attempt.devices.intersection(booked).difference(idle);
+        if !busy.is_empty() {
+            (counted, held) = (counted.union(busy), held.plus(&attempt.resources));
+        }
     }
+    let share = |amount: u64| amount * counted.count() as u64 / part.devices.count().max(1) as u64;
+    let kept = Resources {
+        vcpu: (share(part.resources.vcpu.into()) as u32).saturating_sub(held.vcpu),
+        memory_mib: share(part.resources.memory_mib).saturating_sub(held.memory_mib),
+        gpu_milli: 0,
+    };
     window.keep_gpus(Devices::ALL.difference(part.devices)).subtract(&kept, Devices::NONE)
 }

@@ -17,13 +17,6 @@ pub(crate) fn hosts(nodes: &PoolNodes, need: &Need, without: &BTreeSet<NodeId>) 
     hosts
 }
 
-/// Counts how many members each node gets, given the node of each member.
-pub(crate) fn count_members(nodes: &[NodeId]) -> Vec<(NodeId, u32)> {
-    let mut counts: BTreeMap<NodeId, u32> = BTreeMap::new();
-    nodes.iter().for_each(|node| *counts.entry(*node).or_default() += 1);
-    counts.into_iter().collect()
-}
-
 /// Groups `hosts` by the domain of their nodes.
 fn by_domain(state: &State, hosts: Vec<(NodeId, u32)>) -> Vec<Vec<(NodeId, u32)>> {
     let mut domains: BTreeMap<&str, Vec<(NodeId, u32)>> = BTreeMap::new();

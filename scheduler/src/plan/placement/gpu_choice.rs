@@ -1,5 +1,10 @@
 //! Chooses among the free GPUs of a node. It prefers GPUs without foreign processes, of one model, and with links between them.
 
+use super::eligibility::Eligibility;
+use super::node_timeline::Window;
+use super::timeline::{PoolInPass, PoolTimeline};
+use crate::command::Place;
+use crate::demand::Demand;
 use crate::gpu_record::GpuRecord;
 use crate::gpus::Devices;
 use crate::mutants::{self, Mutant};
@@ -16,6 +21,42 @@ pub(crate) struct Drawbacks {
     has_several_models: bool,
     /// The number of GPUs that have no link to another GPU in the set, on a node that has links.
     unlinked: usize,
+    /// The scarcity of the scarcest model in the set.
+    scarcity: usize,
+}
+
+impl Drawbacks {
+    /// Returns the scarcity of the set, if that is its only drawback.
+    pub(crate) fn find_lone_scarcity(self) -> Option<usize> {
+        (Drawbacks { scarcity: 0, ..self } == Drawbacks::default()).then_some(self.scarcity)
+    }
+}
+
+impl PoolTimeline {
+    /// Chooses the GPUs for one element in the `window` of a node, and returns them with their drawbacks. Returns `None`
+    /// if the element does not fit.
+    pub(crate) fn choose_devices(
+        &self,
+        view: PoolInPass<'_>,
+        who: &Eligibility,
+        demand: &Demand,
+        preferred: Place,
+        window: &Window,
+    ) -> Option<(Drawbacks, Devices)> {
+        let (node, resources) = (preferred.node, view.find_resources(&demand.need, preferred.node));
+        let fitting = window.choose_devices(&resources, preferred.devices)?;
+        let rater = GpuRater {
+            records: view.input.state.gpu_records(node),
+            borrowed: self.find_borrowed_gpus(view, node, who),
+            scarcities: self.find_scarcity(view, who).map_or(&[], |scarcity| scarcity.list_rates(node)),
+        };
+        let (_, milli_per_gpu) = resources.gpus()?.parts();
+        // A run that shares a GPU keeps the GPU that packing chose, unless that GPU has a drawback.
+        let is_settled = resources.gpu_milli < 1000 && rater.rate(fitting) == Drawbacks::default();
+        let devices =
+            if is_settled { fitting } else { rater.choose(window.list_gpus_with(milli_per_gpu), fitting) };
+        Some((rater.rate(devices), devices))
+    }
 }
 
 /// Rates sets of GPUs on one node.
@@ -23,6 +64,8 @@ pub(crate) struct GpuRater<'a> {
     pub(crate) records: &'a [GpuRecord],
     /// The GPUs that the run could only borrow from a booking, or [`Devices::ALL`] if the whole node is booked.
     pub(crate) borrowed: Devices,
+    /// The scarcity of each GPU's model. It is empty if no model is scarce.
+    scarcities: &'a [usize],
 }
 
 impl GpuRater<'_> {
@@ -40,6 +83,12 @@ impl GpuRater<'_> {
             foreign: records.clone().filter(is_foreign).count(),
             is_borrowed: self.borrowed == Devices::ALL || !self.borrowed.intersection(devices).is_empty(),
             has_several_models: records.clone().any(|record| Some(&record.model) != first),
+            scarcity: devices
+                .iter()
+                .filter_map(|device| self.scarcities.get(device))
+                .copied()
+                .max()
+                .unwrap_or(0),
             unlinked: records
                 .filter(|record| wants_links && record.links.intersection(devices).is_empty())
                 .count(),
@@ -99,7 +148,7 @@ mod tests {
             }).collect();
             let free: Devices = (0..8).filter(|device| gpus[*device].0).collect();
             prop_assume!(free.count() >= count);
-            let rater = GpuRater { records: &records, borrowed: Devices::NONE };
+            let rater = GpuRater { records: &records, borrowed: Devices::NONE, scarcities: &[] };
             let chosen = rater.choose(free, free.iter().take(count).collect());
             let subsets = (0..256_usize).map(|bits| (0..8).filter(|device| bits >> device & 1 == 1).collect::<Devices>());
             let best = subsets.filter(|set| set.count() == count && set.is_subset(free)).map(|set| rater.rate(set)).min().unwrap();

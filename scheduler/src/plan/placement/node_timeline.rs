@@ -5,6 +5,7 @@ use crate::packing::{self, FreeCapacity};
 use crate::resources::{Need, Resources};
 use crate::time::Millis;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 /// The last representable time. By then every attempt with a known end has ended.
 pub(crate) const AFTER_KNOWN_ENDS: Millis = Millis(Millis::NEVER.0 - 1);
@@ -23,6 +24,22 @@ impl NodeAmount {
         let each = resources.gpus().map_or(0, |need| need.parts().1);
         let gpus = std::array::from_fn(|device| if devices.contains(device) { each } else { 0 });
         NodeAmount { cpu: resources.vcpu.into(), memory_mib: resources.memory_mib, gpus }
+    }
+
+    /// Returns the amount that an element with `need` takes on `devices`, or `None` for the whole node.
+    pub(crate) fn from_need(need: &Need, devices: Devices) -> Option<NodeAmount> {
+        if let Need::Part(part) = need { Some(NodeAmount::from_placement(part, devices)) } else { None }
+    }
+
+    /// Returns the part of the amount that is on `devices`, with its share of the CPUs and memory.
+    pub(crate) fn keep_gpus(self, devices: Devices) -> NodeAmount {
+        let gpus = std::array::from_fn(|device| if devices.contains(device) { self.gpus[device] } else { 0 });
+        let [kept, all] = [gpus, self.gpus].map(|gpus| gpus.into_iter().map(u64::from).sum::<u64>());
+        NodeAmount {
+            cpu: self.cpu * kept / all.max(1),
+            memory_mib: self.memory_mib * kept / all.max(1),
+            gpus,
+        }
     }
 
     fn from_free(free: &FreeCapacity) -> NodeAmount {
@@ -168,6 +185,14 @@ impl Window {
     /// Returns whether no run can start, however little it needs.
     pub(crate) fn is_closed(&self) -> bool {
         self.free.is_none()
+    }
+
+    /// Returns the devices for one element with `resources` that have the lowest cost, among those with room for it.
+    pub(crate) fn choose_lowest(&self, resources: &Resources, find_cost: &dyn Fn(usize) -> u64) -> Devices {
+        let (count, each) = resources.gpus().map_or((0, 0), |need| need.parts());
+        let rated: BTreeSet<_> =
+            self.list_gpus_with(each).iter().map(|device| (find_cost(device), device)).collect();
+        rated.into_iter().take(count).map(|(_, device)| device).collect()
     }
 
     /// Returns `preferred` if an element with `resources` fits on those devices, and otherwise the fullest devices on

@@ -9,6 +9,7 @@ mod borrowing;
 mod choosing;
 mod claimants;
 mod holders;
+mod own_order;
 mod skipping;
 mod spreading;
 mod turns;
@@ -23,15 +24,16 @@ use super::timeline::{Openings, PoolInPass, PoolTimeline};
 use super::unplaced::Unplaced;
 use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
-use crate::ids::{Fence, NodeId, PoolId, RunId, Slot};
+use crate::ids::{NodeId, PoolId, RunId, Slot};
 use crate::index::{Nodes, PoolNodes, Queue, TakenCapacity};
 use crate::mutants::{self, Mutant};
 use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::{Plan, PlanInput};
-use crate::resources::Need;
+use crate::plan::scenario::Scenario;
 use crate::state::pools::Pool;
 use crate::time::Millis;
 use holders::HolderTurn;
+use own_order::OwnOrder;
 use skipping::KnownFits;
 use spreading::SpreadChoice;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,9 +62,8 @@ pub(crate) struct PoolPlacement<'a, 'q> {
     is_owners_round: bool,
     /// The booking whose holder alone is currently being served, if any.
     holder_turn: Option<HolderTurn>,
-    /// The runs of booking holders that wait for resources that are lent out, each with the borrowing attempts that
-    /// must stop for it.
-    recalls: Vec<(RunId, Vec<Fence>)>,
+    /// The runs that each user's later runs may not keep from their quota.
+    own_orders: BTreeMap<&'q str, OwnOrder>,
     /// The runs that have started on their claims in this pass, and that the walk has not passed yet.
     started_claimants: BTreeSet<RunId>,
     /// The first elastic run that did not fit.
@@ -78,6 +79,8 @@ struct OpeningsKey {
     require: u64,
     /// For each booking, whether it excludes the run.
     exclusions: Vec<bool>,
+    /// The positions of the reservations that do not bind the run.
+    exemptions: Vec<usize>,
 }
 
 /// A pool that has queued runs.
@@ -129,7 +132,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             spread: BTreeMap::new(),
             is_owners_round: false,
             holder_turn: None,
-            recalls: Vec::new(),
+            own_orders: BTreeMap::new(),
             started_claimants: BTreeSet::new(),
             first_blocked_elastic: None,
             unplaced,
@@ -140,16 +143,18 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes }
     }
 
+    fn to_scenario(&self) -> Scenario<'_> {
+        Scenario::new(
+            self.view(),
+            &self.timeline,
+            &self.unplaced.excluded,
+            self.unplaced.constraints.as_ref(),
+        )
+    }
+
     fn find_eligibility(&self, run: RunId, demand: &Demand) -> Eligibility {
-        let mut who = Eligibility::new(run, demand);
-        if let Some((turn, found)) =
-            self.holder_turn.and_then(|turn| Some((turn, self.input.state.run(run)?)))
-        {
-            who.within = Some(turn.booking);
-            // Let the run cross later bookings, which must not keep a holder from using its own booking.
-            who.lead = who.lead.min(found.crossing_lead());
-        }
-        who
+        let who = Eligibility::new(run, demand);
+        if self.holder_turn.is_some() { who.keep_to_bookings(self.input.state) } else { who }
     }
 
     /// Computes where a run with `demand` may start, caches the result in `openings`, and returns its key.
@@ -160,13 +165,16 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         let (state, now) = (self.input.state, self.input.now);
         let exclusions =
             self.timeline.bookings.iter().map(|booking| booking.excludes(state, who, now)).collect();
+        let exemptions =
+            self.timeline.reservations().iter().enumerate().filter(|(_, other)| !other.binds(state, who.run));
         let key = OpeningsKey {
             time: self.timeline.normalize_time(demand.time, now),
             require: demand.require,
             exclusions,
+            exemptions: exemptions.map(|(position, _)| position).collect(),
         };
         // Bypass the cache within a booking, where the openings also depend on whether the run needs GPUs.
-        if who.within.is_some() || !self.openings.contains_key(&key) {
+        if who.is_within_booking || !self.openings.contains_key(&key) {
             let without = self.without_labels(who.run, demand);
             self.openings.insert(
                 key.clone(),
@@ -198,14 +206,17 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     pub(crate) fn place(mut self, elastic: &[RunId], plan: &mut Plan) -> Unplaced<'q> {
         self.unplaced.excluded.extend(&plan.over_quota);
         let (state, first) = (self.input.state, plan.commands.len());
-        let is_queue_outdated = self.serve_holders(plan) || self.serve_claims(plan);
+        let mut is_queue_outdated = self.serve_claims(plan);
         // An elastic run that started on its claim may borrow only what queued runs leave over, so walk the queue in
         // this same pass.
         let is_elastic = |id: &RunId| state.run(*id).is_some_and(|run| run.elastic().is_some());
         if !is_queue_outdated || self.started_claimants.iter().any(is_elastic) {
-            self.walk_queue(&|_| true, plan);
-            self.stop_borrowers(plan);
-            self.widen_starts(first, plan);
+            let has_holder_started = self.serve_holders(plan);
+            if !has_holder_started {
+                self.walk_queue(&|_| true, plan);
+            }
+            self.widen_starts(first, !has_holder_started, plan);
+            is_queue_outdated |= has_holder_started;
         }
         if is_queue_outdated {
             // The queue still lists the elements that have just started, so leave the remaining stages to the next
@@ -213,12 +224,14 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             plan.unfinished.insert(self.id);
             return Unplaced { constraints: self.unplaced.constraints, ..Unplaced::default() };
         }
+        self.pin_imminent_run(plan);
         self.plan_growth(elastic, plan);
         Unplaced { timeline: self.timeline, ..self.unplaced }
     }
 
+    /// Returns the constraints on the runs that are being served. Holders have none within their bookings.
     fn constraints(&self) -> Option<&PoolConstraints<'q>> {
-        self.unplaced.constraints.as_ref()
+        self.unplaced.constraints.as_ref().filter(|_| self.holder_turn.is_none())
     }
 
     fn is_guaranteed(&self, run: RunId, demand: &Demand) -> bool {
@@ -237,12 +250,6 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         let mut forbidden = forbidden.unwrap_or_default();
         forbidden.extend(self.list_borrowed_nodes(run, demand));
         forbidden
-    }
-
-    fn charge(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
-        if let Some(constraints) = &mut self.unplaced.constraints {
-            constraints.charge(run, need, nodes);
-        }
     }
 
     /// Places up to `max` elements of the group's current run.
@@ -293,10 +300,9 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             let Some(element) = group.next_element(self.input.state, run, is_suspect) else {
                 return PlaceResult::Placed(placed);
             };
-            if self.take_place(place, &demand).is_none() {
+            if self.take_places(&who, &demand, &[place]).is_none() {
                 return PlaceResult::Blocked(placed);
             }
-            self.charge(run, need, &[(node, 1)]);
             if let Some(spread) = spread {
                 *self.spread.entry((spread.group, node)).or_default() += 1;
             }
@@ -305,23 +311,17 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         PlaceResult::Placed(max)
     }
 
-    /// Takes the capacity for one element of `demand` from a node, for the rest of the pass.
-    fn take_place(&mut self, Place { node, devices }: Place, demand: &Demand) -> Option<()> {
-        let (resources, until) = (self.takes(&demand.need, node), self.input.now.after(demand.time));
-        self.taken.push(self.nodes.take_capacity(node, &resources, devices, until)?);
-        self.timeline.record_start(node, || NodeAmount::from_placement(&resources, devices), until);
-        self.openings.retain(|_, openings| !openings.limited.contains_key(&node));
+    /// Takes the capacity and the quota for an element of `demand` in each of `places`, for the rest of the pass.
+    fn take_places(&mut self, who: &Eligibility, demand: &Demand, places: &[Place]) -> Option<()> {
+        for &Place { node, devices } in places {
+            let (resources, until) =
+                (self.view().find_resources(&demand.need, node), self.input.now.after(demand.time));
+            self.taken.push(self.nodes.take_capacity(node, &resources, devices, until)?);
+            self.timeline.record_start(node, || NodeAmount::from_placement(&resources, devices), until);
+            self.openings.retain(|_, openings| !openings.limited.contains_key(&node));
+        }
+        self.unplaced.constraints.iter_mut().for_each(|constraints| constraints.charge(who, demand, places));
         Some(())
-    }
-
-    /// Takes the capacity for one element on each of `nodes`, which may repeat, and returns the resulting places.
-    fn take_places(&mut self, nodes: Vec<NodeId>, demand: &Demand, who: &Eligibility) -> Option<Vec<Place>> {
-        let take = |node| {
-            let (node, preferred) = self.nodes.pool(self.id)?.devices_on(node, &demand.need)?;
-            let (_, devices) = self.choose_devices(who, demand, node, preferred)?;
-            self.take_place(Place { node, devices }, demand).map(|()| Place { node, devices })
-        };
-        nodes.into_iter().map(take).collect()
     }
 
     /// Places all members of a gang, or none.
@@ -332,21 +332,16 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             self.openings[&key].limit_hosts(&demand.need, self.nodes.pool(self.id)?.hosts(&demand.need));
         let forbidden = self.find_forbidden(run, demand);
         hosts.retain(|(node, _)| !forbidden.contains(node));
-        // A run that requests distinct nodes may still get several members on one VM, but only if too few VMs have
-        // capacity.
-        let prefers_distinct = who.has_requirement && self.input.state.wants_distinct_nodes(run);
-        let choose = |hosts: Vec<(NodeId, u32)>| {
-            let distinct = prefers_distinct.then(|| hosts.iter().map(|(node, _)| (*node, 1)).collect());
-            let found = distinct.and_then(|distinct| self.choose_gang_nodes(who, demand, distinct));
-            found.or_else(|| self.choose_gang_nodes(who, demand, hosts))
+        if gang::members_that_fit(&hosts) < demand.members {
+            return None;
+        }
+        let fit = |avoided: &BTreeSet<NodeId>| {
+            let nodes = hosts.iter().map(|(node, _)| *node).filter(|node| !avoided.contains(node));
+            self.to_scenario().fit(who, demand, &Vec::from_iter(nodes))
         };
-        let elsewhere = self.find_avoided_nodes(run, &BTreeSet::new()).and_then(|avoided| {
-            choose(hosts.iter().copied().filter(|(node, _)| !avoided.contains(node)).collect())
-        });
-        let (who, chosen) = elsewhere.or_else(|| choose(hosts))?;
-        let members = gang::count_members(&chosen);
-        let places = self.take_places(chosen, demand, &who)?;
-        self.charge(run, demand.need, &members);
+        let elsewhere = self.find_avoided_nodes(run, &forbidden).and_then(|avoided| fit(&avoided));
+        let places = elsewhere.or_else(|| fit(&forbidden))?;
+        self.take_places(&who, demand, &places)?;
         plan.commands.push(PlanCommand::StartGang { run, places });
         Some(())
     }

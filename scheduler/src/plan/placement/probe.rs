@@ -4,8 +4,8 @@ use super::claims::list_claims;
 use super::constraints::PoolConstraints;
 use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
-use super::gang;
 use super::reservation::{ReservationRequest, StartSearch};
+use super::timeline::ReservationKind;
 use super::timeline::{PoolInPass, PoolTimeline};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
@@ -13,8 +13,11 @@ use crate::index::{PoolNodes, Queue};
 use crate::plan::bookings;
 use crate::plan::pass::PlanInput;
 use crate::plan::queue::queue_walk::QueueWalk;
+use crate::plan::scaling::pool_growth::Growth;
 use crate::plan::scaling::pool_growth::PoolsView;
+use crate::plan::scenario::Scenario;
 use crate::policy::{Backfill, Topology};
+use crate::state::run_quota::RunQuotas;
 use std::collections::BTreeSet;
 
 /// The maximum number of demands in a pool's own queue for which a probe tries to make reservations.
@@ -27,7 +30,7 @@ pub(crate) fn can_start_in(
     pool: PoolId,
     run: RunId,
     pools: PoolsView<'_>,
-    moved: &[(RunId, PoolId)],
+    growth: &Growth<'_>,
 ) -> bool {
     let state = input.state;
     let Some(found) = state.run(run) else { return false };
@@ -36,12 +39,19 @@ pub(crate) fn can_start_in(
         state.workspace_of(found.workspace).is_some_and(|workspace| workspace.room() < demand.members);
     // It is unknown which nodes the runs moved earlier in this pass will get, so only runs with the same demand may
     // follow them.
-    let earlier = || moved.iter().filter(|(_, to)| *to == pool).filter_map(|(run, _)| state.run(*run));
+    let earlier = || growth.moved.iter().filter(|(_, to)| *to == pool).filter_map(|(run, _)| state.run(*run));
     if is_limited || earlier().any(|other| other.demand() != demand) {
         return false;
     }
     let members = earlier().fold(demand.members, |sum, other| sum.saturating_add(other.startable()));
-    fits_behind_queue(input, pool, &Demand { members, ..demand }, run, pools).is_some()
+    let all = Demand { members, ..demand };
+    build_probe(input, pool, &all, pools, &growth.quota).is_some_and(|probe| {
+        // The ledger is already charged with the earlier runs.
+        let mut without_quota = probe.to_scenario();
+        without_quota.quota = RunQuotas::default();
+        probe.fits(&probe.to_scenario(), &demand, run)
+            && (all == demand || probe.fits(&without_quota, &all, run))
+    })
 }
 
 /// Returns whether [`can_start_in`] can hold for any run that demands at least `min`. `first` is a run that requires the
@@ -52,32 +62,42 @@ pub(crate) fn may_start_in(
     min: &Demand,
     first: RunId,
     pools: PoolsView<'_>,
+    growth: &Growth<'_>,
 ) -> bool {
-    fits_behind_queue(input, pool, &Demand { topology: Topology::Any, ..*min }, first, pools).is_some()
+    let min = Demand { topology: Topology::Any, ..*min };
+    build_probe(input, pool, &min, pools, &growth.quota)
+        .is_some_and(|probe| probe.fits(&probe.to_scenario(), &min, first))
 }
 
-fn fits_behind_queue(
-    input: &PlanInput<'_>,
+/// Returns `None` if `demand` surely does not start in the pool `id`.
+fn build_probe<'a>(
+    input: &'a PlanInput<'a>,
     id: PoolId,
     demand: &Demand,
-    run: RunId,
-    pools: PoolsView<'_>,
-) -> Option<()> {
+    pools: PoolsView<'a>,
+    quota: &RunQuotas,
+) -> Option<Probe<'a>> {
     let (pool, nodes) = (input.state.pool(id)?, pools.nodes.pool(id)?);
     // Return early if the pool is simply full, which is common and cheap to check.
     nodes.last_host(&demand.need, demand.members.into(), input.silent)?;
     let view = PoolInPass { input, id, pool, nodes: pools.nodes };
     let excluded = find_excluded_nodes(input, pool, Some(nodes));
-    let constraints = PoolConstraints::find(input, id, input.state.run_quota());
+    let constraints = PoolConstraints::find(input, id, quota);
     let mut timeline = PoolTimeline::new(bookings::list_planned(input, id));
-    // Only the pool's own pass knows whether a booking's holder is waiting, so assume that no booked resources can be
-    // borrowed.
-    timeline.bookings.iter_mut().for_each(|booking| booking.is_recalled = true);
-    let mut probe = Probe { view, nodes, excluded, constraints, timeline };
-    if let Some(queue) = pools.queues.get(&id) {
-        probe.reserve_for_queue(queue)?;
+    let queue = pools.queues.get(&id);
+    for booking in &mut timeline.bookings {
+        // Only the pool's own pass knows what a waiting holder needs, so assume that it needs everything.
+        let mut firsts = queue.into_iter().flat_map(Queue::demands).map(|(_, root)| root.bounds.first.run());
+        booking.is_recalled |= firsts.any(|run| input.state.is_booking_holder(run, &booking.stored.booking));
     }
-    probe.fits(demand, run).then_some(())
+    let mut probe = Probe { view, nodes, excluded, constraints, timeline };
+    for claim in list_claims(input.state, id) {
+        let mut scenario = probe.to_scenario().finish_stops();
+        input.state.refund_claim(&mut scenario.quota, claim.id, input.moment());
+        let (places, start) = (claim.find_places(&scenario)?, claim.find_start(input.state, input.now)?);
+        probe.timeline.reserve_claim(claim, &places, input.now..start, false);
+    }
+    queue.map_or(Some(()), |queue| probe.reserve_for_queue(queue)).map(|()| probe)
 }
 
 /// A pool's timeline with the reservations that its own pass would make.
@@ -104,18 +124,13 @@ impl Probe<'_> {
         unusable
     }
 
-    fn fits(&self, demand: &Demand, run: RunId) -> bool {
-        let who = Eligibility::new(run, demand);
-        let openings =
-            self.timeline.find_openings(self.view, demand.time, &who, self.find_unusable(demand, run));
-        let hosts = openings.limit_hosts(&demand.need, self.nodes.hosts(&demand.need));
-        let choose = |hosts| gang::choose_among(self.view.input.state, self.nodes, demand, hosts).is_some();
-        if !who.is_uniform(self.view.input.state) {
-            return choose(hosts);
-        }
-        who.list_alternatives(self.view)
-            .iter()
-            .any(|who| choose(self.timeline.narrow_hosts(self.view, who, demand, &hosts)))
+    fn to_scenario(&self) -> Scenario<'_> {
+        Scenario::new(self.view, &self.timeline, &self.excluded, self.constraints.as_ref())
+    }
+
+    fn fits(&self, scenario: &Scenario<'_>, demand: &Demand, run: RunId) -> bool {
+        let hosts = Vec::from_iter(self.nodes.hosts(&demand.need).into_iter().map(|(node, _)| node));
+        scenario.fit(Eligibility::new(run, demand), demand, &hosts).is_some()
     }
 
     /// Makes the reservations of the pool's own runs. Returns `None` if the capacity that they leave is uncertain: one
@@ -123,9 +138,7 @@ impl Probe<'_> {
     fn reserve_for_queue(&mut self, queue: &Queue) -> Option<()> {
         let view @ PoolInPass { input, pool, .. } = self.view;
         let backfill = Some(pool.settings.policy.backfill).filter(|backfill| *backfill != Backfill::None)?;
-        for claim in list_claims(input.state, view.id) {
-            self.timeline.reserve_claim(view, claim)?;
-        }
+
         let mut walk =
             QueueWalk::new(input, pool, queue.demands().map(|(lane, root)| (lane, root.bounds.first, root)));
         let mut tries = 0..MAX_DEMANDS;
@@ -135,10 +148,11 @@ impl Probe<'_> {
                 .constraints
                 .as_ref()
                 .is_some_and(|constraints| constraints.count_allowed(run, demand) == 0)
+                && !self.timeline.is_holder(input.state, run, input.now)
             {
                 continue;
             }
-            let fits = self.fits(&Demand { topology: Topology::Any, ..*demand }, run);
+            let fits = self.fits(&self.to_scenario(), &Demand { topology: Topology::Any, ..*demand }, run);
             if !fits && !self.timeline.takes_reservations(backfill) {
                 continue;
             }
@@ -149,11 +163,12 @@ impl Probe<'_> {
                 continue;
             }
             tries.next().filter(|_| !fits)?;
-            let is_overdue = demands.bounds.queued.after(input.limits.patience) <= input.now;
+            let is_owner = self.constraints.as_ref().is_some_and(|pool| pool.is_guaranteed(run, demand));
+            let is_overdue = is_owner || demands.bounds.queued.after(input.limits.patience) <= input.now;
             let (who, without) = (Eligibility::new(run, demand), &self.find_unusable(demand, run));
-            let request = ReservationRequest { demand, who, without, growth: None };
+            let request = ReservationRequest { demand, who, without, growth: None, scenario: None };
             if let Some(start) = StartSearch::new(&self.timeline, view, request).find_start(is_overdue) {
-                self.timeline.reserve(view, run, demand, &start);
+                self.timeline.reserve(view, demand, &start, ReservationKind::Queue, is_owner);
             }
         }
         Some(())

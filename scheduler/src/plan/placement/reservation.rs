@@ -4,13 +4,19 @@
 //! no more than that. An idle node that is not reserved would be released, and be missing when the new nodes are ready.
 
 use super::eligibility::Eligibility;
+use super::node_timeline::Hold;
+use super::node_timeline::NodeAmount;
 use super::node_timeline::{AFTER_KNOWN_ENDS, Window};
+use super::timeline::ReservationKind;
 use super::timeline::{PoolInPass, PoolTimeline, Reservation};
+use crate::command::{Place, count_by_node};
 use crate::demand::Demand;
-use crate::ids::{NodeId, RunId};
+use crate::gpus::Devices;
+use crate::ids::NodeId;
 use crate::index::PoolNodes;
 use crate::mutants::{self, Mutant};
 use crate::plan::scaling::node_count::{count_fits_on, elements_per_node};
+use crate::plan::scenario::{FutureScenario, Scenario};
 use crate::policy::{Backfill, Topology};
 use crate::resources::Need;
 use crate::time::Millis;
@@ -32,6 +38,8 @@ pub(crate) struct ReservationRequest<'a> {
     /// The number of nodes that the pool could request, in addition to those already requested. `None` if neither kind
     /// of node may be counted on.
     pub(crate) growth: Option<u32>,
+    /// The present scenario, if quota or the run's bookings can decide when it starts. Each start is then checked there.
+    pub(crate) scenario: Option<&'a Scenario<'a>>,
 }
 
 /// The time at which, and the nodes on which, a waiting run can start.
@@ -41,6 +49,8 @@ pub(crate) struct PlannedStart {
     pub(crate) at: Millis,
     /// The existing nodes, each with the number of members that it gets.
     pub(crate) nodes: Vec<(NodeId, u32)>,
+    /// The places of the members, if a scenario has chosen them.
+    pub(crate) places: Vec<Place>,
     future_nodes: usize,
     /// The number of members that fit only once an attempt without a known end has ended.
     uncertain: u32,
@@ -68,7 +78,8 @@ impl PoolTimeline {
             Backfill::None | Backfill::Easy | Backfill::Predicted => 1,
             Backfill::Conservative => MAX_RESERVATIONS,
         };
-        self.reservations().iter().filter(|reservation| !reservation.is_claim).count() < max
+        self.reservations().iter().filter(|reservation| reservation.kind == ReservationKind::Queue).count()
+            < max
     }
 
     /// Reserves the resources of the planned `start` for `run`.
@@ -78,26 +89,41 @@ impl PoolTimeline {
     pub(crate) fn reserve(
         &mut self,
         view: PoolInPass<'_>,
-        run: RunId,
         demand: &Demand,
         start: &PlannedStart,
+        kind: ReservationKind,
+        is_owner: bool,
     ) {
-        let is_known = start.at != Millis::NEVER;
-        let from = if is_known { start.at } else { view.input.now };
+        let (state, run) = (view.input.state, start.who.run);
+        let from = if start.at == Millis::NEVER { view.input.now } else { start.at };
         let to = start.at.after(demand.time);
-        let amounts = start.nodes.iter().filter_map(|&(id, members)| {
+        let on_nodes = start.nodes.iter().filter(|_| start.places.is_empty()).filter_map(|&(id, members)| {
             let node = self.load_node(view, id)?;
-            let window = self.restrict(
-                view,
+            let window = node.find_window(&self.list_holds(state, id, run), start.horizon, to);
+            Some((
                 id,
-                node.find_window(self.holds(id), start.horizon, to),
-                &start.who,
-                from,
-            );
-            Some((id, node.choose_amount(&window, &demand.need, members)))
+                node.choose_amount(&self.restrict(view, id, window, &start.who, from), &demand.need, members),
+            ))
         });
-        let reservation = Reservation { run, is_claim: false, from, to, future_nodes: start.future_nodes };
-        self.add(reservation, amounts.collect());
+        let in_places =
+            start.places.iter().map(|place| (place.node, NodeAmount::from_need(&demand.need, place.devices)));
+        let amounts = on_nodes.chain(in_places).filter_map(|(id, amount)| {
+            match (kind == ReservationKind::Booked)
+                .then(|| self.find_own_gpus(state, id, run, view.input.now))
+            {
+                None | Some(Devices::ALL) => Some((id, amount)),
+                Some(Devices::NONE) => None,
+                Some(own) => {
+                    let whole =
+                        || NodeAmount::from_placement(&view.find_resources(&demand.need, id), Devices::ALL);
+                    Some((id, Some(amount.unwrap_or_else(whole).keep_gpus(own))))
+                }
+            }
+        });
+        self.add(
+            Reservation { run, kind, is_owner, from, to, future_nodes: start.future_nodes },
+            amounts.collect(),
+        );
     }
 }
 
@@ -190,7 +216,8 @@ impl<'a> StartSearch<'a> {
             .chain(self.new_nodes.iter().copied())
             .filter(|time| *time != Millis::NEVER)
             .collect();
-        if ends.peek().is_none() && other_times.is_empty() {
+        let mut future = self.request.scenario.cloned().map(FutureScenario::new);
+        if ends.peek().is_none() && other_times.is_empty() && future.is_none() {
             return None;
         }
         // These counts ignore reservations, so they are an upper bound that only grows over time.
@@ -206,15 +233,56 @@ impl<'a> StartSearch<'a> {
                     total = total + u64::from(count) - u64::from(counts.insert(node, count).unwrap_or(0));
                 }
             }
+            future.iter_mut().for_each(|future| future.advance_to(at));
             let new_nodes = self.new_nodes.partition_point(|ready| *ready <= at) as u64;
             if total + new_nodes * per_new_node >= demand.members.into()
-                && let Some(start) = self.try_start(at, counts.keys().copied())
+                && let Some(start) = match &future {
+                    Some(future) => self.try_start_in(&future.scenario, &counts),
+                    None => self.try_start(at, counts.keys().copied()),
+                }
             {
                 return Some(start);
             }
             let next_other = other_times.range(at.after(Millis(1))..).next();
-            at = ends.peek().map(|(end, _)| end).into_iter().chain(next_other).copied().min()?;
+            let next_refund = future.as_ref().and_then(FutureScenario::find_next_end);
+            at = ends
+                .peek()
+                .map(|(end, _)| end)
+                .into_iter()
+                .chain(next_other)
+                .copied()
+                .chain(next_refund)
+                .min()?;
         }
+    }
+
+    /// Returns a start on `hosts` that `scenario` allows, on the nodes that [`StartSearch::try_start`] prefers if possible.
+    fn try_start_in(&self, scenario: &Scenario<'_>, hosts: &BTreeMap<NodeId, u32>) -> Option<PlannedStart> {
+        let (ReservationRequest { demand, who, .. }, at) = (self.request, scenario.at);
+        let has_quota = scenario.has_quota(&who, demand);
+        if !has_quota && !self.timeline.is_holder(self.view.input.state, who.run, at) {
+            return None;
+        }
+        let preferred = self.try_start(at, hosts.keys().copied());
+        if has_quota && preferred.as_ref().is_some_and(|start| start.future_nodes > 0) {
+            return preferred;
+        }
+        let preferred = preferred.map(|start| Vec::from_iter(start.nodes.iter().map(|(node, _)| *node)));
+        let mut choices = preferred.into_iter().chain([hosts.keys().copied().collect()]);
+        let places = choices.find_map(|nodes| scenario.fit(who, demand, &nodes))?;
+        Some(PlannedStart {
+            at,
+            nodes: count_by_node(&places),
+            places,
+            future_nodes: 0,
+            uncertain: 0,
+            who,
+            horizon: at,
+        })
+    }
+
+    fn list_holds(&self, node: NodeId) -> Vec<Hold> {
+        self.timeline.list_holds(self.view.input.state, node, self.request.who.run)
     }
 
     /// Returns the number of members that fit on `node` at the time `at`, ignoring reservations.
@@ -236,7 +304,7 @@ impl<'a> StartSearch<'a> {
         let hosts = nodes.filter_map(|id| {
             let node = self.timeline.load_node(self.view, id)?;
             let window =
-                self.restrict(id, node.find_window(self.timeline.holds(id), at, at.after(demand.time)), at);
+                self.restrict(id, node.find_window(&self.list_holds(id), at, at.after(demand.time)), at);
             let count = window.count_fitting(&demand.need);
             let is_skipped = count == 0 || (mutants::is(Mutant::ReserveEmptyNodes) && !window.is_empty());
             (!is_skipped).then(|| {
@@ -260,14 +328,29 @@ impl<'a> StartSearch<'a> {
             Topology::Any | Topology::Preferred => demand.members as usize + SPARE_NODES_CONSIDERED,
         };
         let hosts = nodes.take(considered).filter_map(|(id, max)| {
-            let (node, holds) = (self.timeline.load_node(self.view, id)?, self.timeline.holds(id));
+            let (node, holds) = (self.timeline.load_node(self.view, id)?, &self.list_holds(id));
             let window = self.restrict(id, node.find_window(holds, horizon, Millis::NEVER), now);
             let opening = self.restrict(id, node.find_opening(holds, now, Millis::NEVER), now);
             let shortfall = [window, opening].map(|window| node.measure_shortfall(&window, &demand.need));
             Some(((shortfall, id), HostCapacity { node: id, known: window.count_fitting(&demand.need), max }))
         });
         let start = self.assign(Millis::NEVER, hosts.collect::<BTreeMap<_, _>>().into_values().collect())?;
-        Some(PlannedStart { horizon, ..start })
+        let Some(scenario) = self.request.scenario.filter(|_| start.future_nodes == 0) else {
+            return Some(PlannedStart { horizon, ..start });
+        };
+        // Collecting resources is futile if quota would not allow the run on them even once they are free.
+        let (who, empty) = (self.request.who, scenario.clone().stop_all());
+        let nodes = Vec::from_iter(start.nodes.iter().map(|(node, _)| *node));
+        let places = empty
+            .fit(who, demand, &nodes)
+            .or_else(|| empty.fit(who, demand, &self.view.list_ready_nodes()))?;
+        let is_mixed = nodes.iter().any(|node| self.view.input.state.find_gpu_names(*node).is_mixed());
+        let is_as_planned = !is_mixed && places.iter().all(|place| nodes.contains(&place.node));
+        Some(if is_as_planned {
+            PlannedStart { horizon, ..start }
+        } else {
+            PlannedStart { horizon, nodes: count_by_node(&places), places, ..start }
+        })
     }
 
     /// Returns the number of members that fit on an empty node like [`StartSearch::count_when_empty`], but counts only
@@ -337,6 +420,7 @@ impl<'a> StartSearch<'a> {
             at,
             nodes: nodes.collect(),
             future_nodes,
+            places: Vec::new(),
             uncertain,
             who,
             horizon: at,

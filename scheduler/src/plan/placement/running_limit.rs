@@ -14,6 +14,7 @@ use crate::plan::bookings;
 use crate::plan::pass::PlanInput;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::Growth;
+use crate::plan::scenario::Scenario;
 use crate::policy::Topology;
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -57,11 +58,6 @@ impl RunningLimit {
         } else {
             self.all.saturating_sub(gang.members)
         }
-    }
-
-    /// Counts running elements as if they had ended.
-    pub(crate) fn refund(&mut self, ended: u32) {
-        self.all = self.all.saturating_add(ended);
     }
 
     /// Subtracts `placed` elements of `run` from the limit, and ends the reservation if `run` is the gang.
@@ -166,13 +162,10 @@ fn is_kept_out(view: PoolInPass<'_>, run: RunId, demand: &Demand) -> bool {
         return false;
     };
     let timeline = PoolTimeline::new(bookings::list_planned(view.input, view.id));
-    let mut hosts = nodes.hosts(&demand.need);
-    hosts.retain(|(node, _)| state.fulfils(*node, run));
-    let count_places = |who| gang::members_that_fit(&timeline.narrow_hosts(view, &who, demand, &hosts));
-    Eligibility::new(run, demand)
-        .list_alternatives(view)
-        .into_iter()
-        .all(|who| count_places(who) < demand.members)
+    let hosts = Vec::from_iter(nodes.hosts(&demand.need).into_iter().map(|(node, _)| node));
+    Scenario::new(view, &timeline, view.input.silent, None)
+        .fit(Eligibility::new(run, demand), demand, &hosts)
+        .is_none()
 }
 
 /// Returns `true` if a gang with `demand` fits on the pool's nodes, counting those already requested and the `growth`

@@ -6,17 +6,23 @@
 
 use super::eligibility::Eligibility;
 use super::node_timeline::{Hold, NodeAmount, NodeTimeline, Window};
+use super::scarcity::ModelScarcity;
+use crate::access::principal;
 use crate::demand::Demand;
 use crate::ids::{Fence, NodeId, PoolId, RunId};
 use crate::index::{Nodes, PoolNodes};
+use crate::machine::GPU_LABEL;
 use crate::mutants::{self, Mutant};
 use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::PlanInput;
 use crate::resources::Need;
+use crate::resources::Resources;
+use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::Attempt;
 use crate::time::Millis;
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -30,19 +36,56 @@ pub(crate) struct PoolInPass<'a> {
     pub(crate) nodes: &'a Nodes,
 }
 
+impl PoolInPass<'_> {
+    pub(crate) fn list_ready_nodes(&self) -> Vec<NodeId> {
+        self.nodes.pool(self.id).into_iter().flat_map(PoolNodes::free).map(|(_, node)| node).collect()
+    }
+
+    /// Returns the resources that an element with `need` takes on `node`.
+    pub(crate) fn find_resources(&self, need: &Need, node: NodeId) -> Resources {
+        let own = self.pool.is_unequal().then(|| self.input.state.node(node)?.size).flatten();
+        need.on(own.as_ref().unwrap_or(self.pool.capacity()))
+    }
+}
+
+/// The reason for a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReservationKind {
+    /// The run has a stored [claim](crate::state::claims::PreemptionClaim).
+    Claim,
+    /// The run is first in the queue of its booking. Only booked resources are reserved.
+    Booked,
+    /// The run is first in the pool's queue.
+    Queue,
+    /// The run waits for quota, so the reservation binds only its user's other runs.
+    Personal,
+}
+
 /// Resources that are kept for a waiting run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reservation {
     pub(crate) run: RunId,
-    /// Whether the reservation comes from a stored [claim](crate::state::claims::PreemptionClaim), and not from the
-    /// run's position in the queue.
-    pub(crate) is_claim: bool,
+    pub(crate) kind: ReservationKind,
+    /// Whether the run stays within its team's guarantee.
+    pub(crate) is_owner: bool,
     /// The time by which other runs must have left the resources. It is the current time if it is uncertain when the
     /// run can start.
     pub(crate) from: Millis,
     pub(crate) to: Millis,
     /// The number of reserved nodes that do not exist yet. They have no ids, so only their number is stored.
     pub(crate) future_nodes: usize,
+}
+
+impl Reservation {
+    /// Returns whether `run` must leave the reserved resources alone.
+    pub(crate) fn binds(&self, state: &State, run: RunId) -> bool {
+        let find_user = |run| principal::user_of(state.owner(run));
+        match self.kind {
+            ReservationKind::Claim => true,
+            ReservationKind::Booked | ReservationKind::Queue => run != self.run,
+            ReservationKind::Personal => run != self.run && find_user(run) == find_user(self.run),
+        }
+    }
 }
 
 /// The bookings of one pool, and the reservations and starts that a pass has made in it.
@@ -56,6 +99,7 @@ pub(crate) struct PoolTimeline {
     started: BTreeMap<(NodeId, usize), (Millis, NodeAmount)>,
     started_ends: BTreeSet<(Millis, NodeId)>,
     cache: RefCell<BTreeMap<NodeId, Rc<NodeTimeline>>>,
+    scarcity: OnceCell<Option<ModelScarcity>>,
 }
 
 /// Returns the predicted end of an attempt whose expected end is `until`. An overdue attempt is assumed to continue for
@@ -73,8 +117,41 @@ impl PoolTimeline {
         &self.reservations
     }
 
-    pub(crate) fn holds(&self, node: NodeId) -> &[Hold] {
-        self.holds.get(&node).map_or(&[], Vec::as_slice)
+    /// Lists the holds on `node` that bind `run`.
+    pub(crate) fn list_holds(&self, state: &State, node: NodeId, run: RunId) -> Vec<Hold> {
+        let holds = self.holds.get(&node).into_iter().flatten();
+        holds.filter(|hold| self.reservations[hold.reservation].binds(state, run)).copied().collect()
+    }
+
+    /// Lists the nodes of the reservation at `position`.
+    pub(crate) fn list_reserved_nodes(&self, position: usize) -> Vec<NodeId> {
+        let nodes =
+            self.holds.iter().filter(|(_, holds)| holds.iter().any(|hold| hold.reservation == position));
+        nodes.map(|(node, _)| *node).collect()
+    }
+
+    /// Lists the bookings that `run` holds, and that are active at the time `at`.
+    pub(crate) fn list_own_bookings<'a>(
+        &'a self,
+        state: &'a State,
+        run: RunId,
+        at: Millis,
+    ) -> impl Iterator<Item = &'a PlannedBooking> {
+        self.bookings.iter().filter(move |booking| {
+            booking.is_active(at) && state.is_booking_holder(run, &booking.stored.booking)
+        })
+    }
+
+    pub(crate) fn is_holder(&self, state: &State, run: RunId, at: Millis) -> bool {
+        self.list_own_bookings(state, run, at).next().is_some()
+    }
+
+    /// Returns the scarcity of the pool's GPU models, or `None` if it does not matter to the run `who`.
+    pub(crate) fn find_scarcity(&self, view: PoolInPass<'_>, who: &Eligibility) -> Option<&ModelScarcity> {
+        let names_model =
+            who.has_requirement && view.input.state.settings(who.run)?.require.contains_key(GPU_LABEL);
+        (who.needs_gpus && !names_model)
+            .then(|| self.scarcity.get_or_init(|| ModelScarcity::measure(view)).as_ref())?
     }
 
     /// Records an element that the pass has started. The index already counts its resources as taken.
@@ -102,19 +179,20 @@ impl PoolTimeline {
         if let Some(known) = self.cache.borrow().get(&node) {
             return Some(Rc::clone(known));
         }
-        let built = Rc::new(self.build_node(view, node, &|_, _| false)?);
+        let built =
+            Rc::new(self.build_node(view, node, &|_, attempt| predict_end(attempt.until, view.input.now))?);
         self.cache.borrow_mut().insert(node, Rc::clone(&built));
         Some(built)
     }
 
-    /// Builds the timeline of a node as if the attempts that `is_gone` selects ended now.
+    /// Builds the timeline of a node whose attempts end at the times that `find_end` returns.
     pub(crate) fn build_node(
         &self,
         view: PoolInPass<'_>,
         id: NodeId,
-        is_gone: &dyn Fn(Fence, &Attempt) -> bool,
+        find_end: &dyn Fn(Fence, &Attempt) -> Millis,
     ) -> Option<NodeTimeline> {
-        let (state, now) = (view.input.state, view.input.now);
+        let state = view.input.state;
         let (free, clears) = view.nodes.find_ready(id)?;
         let node = state.node(id)?;
         // The index is ahead of the state if this pass has started a run without a known end.
@@ -123,7 +201,7 @@ impl PoolTimeline {
         for (fence, attempt) in
             node.attempts.iter().filter_map(|fence| Some((*fence, state.attempt(*fence)?)))
         {
-            match if is_gone(fence, attempt) { now } else { predict_end(attempt.until, now) } {
+            match find_end(fence, attempt) {
                 Millis::NEVER => has_unknown_end = true,
                 end => ends.push((end, NodeAmount::from_placement(&attempt.resources, attempt.devices))),
             }
@@ -152,13 +230,24 @@ impl PoolTimeline {
         time: Millis,
         who: &Eligibility,
     ) -> Option<Window> {
-        let now = view.input.now;
-        let window = if self.is_restricted(node, now, time) {
-            self.load_node(view, node)?.find_opening(self.holds(node), now, now.after(time))
+        let window = self.find_free(view, node, &self.list_holds(view.input.state, node, who.run), time)?;
+        Some(self.restrict(view, node, window, who, view.input.now))
+    }
+
+    /// Returns the resources of `node` that are free now, and that `holds` leave free for `time`.
+    pub(crate) fn find_free(
+        &self,
+        view: PoolInPass<'_>,
+        node: NodeId,
+        holds: &[Hold],
+        time: Millis,
+    ) -> Option<Window> {
+        let (now, end) = (view.input.now, view.input.now.after(time));
+        if holds.iter().any(|hold| hold.overlaps(now, end)) && !mutants::is(Mutant::IgnorePromises) {
+            Some(self.load_node(view, node)?.find_opening(holds, now, end))
         } else {
-            Window::from_free(view.nodes.find_ready(node)?.0, view.nodes.is_idle(node))
-        };
-        Some(self.restrict(view, node, window, who, now))
+            Some(Window::from_free(view.nodes.find_ready(node)?.0, view.nodes.is_idle(node)))
+        }
     }
 
     /// Returns `hosts` with the number of members on each lowered to what the run `who` can use there now. Hosts that
@@ -181,8 +270,7 @@ impl PoolTimeline {
 
     /// Returns whether a run that starts at `now` and takes `time` overlaps a reservation on `node`.
     pub(crate) fn is_restricted(&self, node: NodeId, now: Millis, time: Millis) -> bool {
-        self.holds(node).iter().any(|hold| hold.overlaps(now, now.after(time)))
-            && !mutants::is(Mutant::IgnorePromises)
+        self.holds.get(&node).into_iter().flatten().any(|hold| hold.overlaps(now, now.after(time)))
     }
 
     /// Computes where the run `who` may be placed if it starts now and takes `time`, excluding the nodes in `barred`.
@@ -199,10 +287,10 @@ impl PoolTimeline {
         let booked = excluding.flat_map(|booking| booking.parts.keys().copied());
         // The index does not know GPU models, booking boundaries or which members need distinct machines, so check the
         // affected nodes individually.
-        let ready = view.nodes.pool(view.id).filter(|_| who.has_requirement || who.within.is_some());
+        let ready = view.nodes.pool(view.id).filter(|_| who.has_requirement || who.is_within_booking);
         let ready = ready.into_iter().flat_map(PoolNodes::free).map(|(_, node)| node);
         let uneven = ready.filter(|node| {
-            who.within.is_some()
+            who.is_within_booking
                 || state.find_gpu_names(*node).is_mixed()
                 || state.holds_one_member(*node, who.run)
         });

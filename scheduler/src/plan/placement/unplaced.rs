@@ -3,6 +3,7 @@
 
 use super::constraints::PoolConstraints;
 use super::running_limit::RunningLimit;
+use super::timeline::PoolInPass;
 use super::timeline::PoolTimeline;
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
@@ -11,12 +12,11 @@ use crate::limits::agreed;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::node_count::nodes_for_singles;
-use crate::plan::stopping::preempt::Candidates;
+use crate::plan::scenario::Scenario;
 use crate::resources::Need;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::run_quota::RunQuotas;
-use crate::state::runs::Run;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of demands for which one pass computes what quota would allow on new nodes. Later passes handle
@@ -76,11 +76,8 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) has_blocked: bool,
     /// Whether quota has kept any run from being tried.
     pub(crate) has_limited: bool,
-    /// The number of leading reservations in `timeline` that belong to runs within their team's guarantee. In a pool
-    /// with owners, all claims count.
-    pub(crate) reservations_of_owners: usize,
-    /// The runs for which others may be stopped.
-    pub(crate) candidates: Candidates,
+    /// In a pool without backfill, the run that no other may pass, and whether it is within its team's guarantee.
+    pub(crate) head: Option<(RunId, bool)>,
     /// The starts and reservations that the pass has made.
     pub(crate) timeline: PoolTimeline,
     /// The first run that is not a gang and needs another node.
@@ -93,35 +90,15 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) limit: RunningLimit,
     /// The elastic run that has just saved a checkpoint, and for which enough is free to grow.
     pub(crate) growing: Option<RunId>,
-    /// How many nodes, including those that are booting, elastic runs could use above their present size or their minimum.
+    /// How many nodes, including those that are booting, elastic runs could use above their present size or their minimum,
+    /// and gangs in addition to their victims' places. These nodes come only from free quota.
     pub(crate) elastic_nodes: u64,
 }
 
 impl<'a> Unplaced<'a> {
-    /// Returns the queue with the quota and the workspace limit that it would have if these elastic runs shrank to their minimum.
-    pub(crate) fn without_borrowed_members(&self, state: &State, runs: &BTreeSet<RunId>) -> Unplaced<'a> {
-        let (mut constraints, mut limit) = (self.constraints.clone(), self.limit);
-        let fences = runs.iter().filter_map(|id| state.run(*id)).flat_map(Run::list_borrowed_members);
-        let mut ended: u32 = 0;
-        for attempt in fences.filter_map(|fence| state.attempt(fence)) {
-            constraints.iter_mut().for_each(|constraints| constraints.refund_attempt(attempt));
-            ended += 1;
-        }
-        // If the limit was lowered below the number of running elements, stopping elements frees no slot until that
-        // excess is gone.
-        let workspace = runs.first().and_then(|id| state.workspace_of(state.run(*id)?.workspace));
-        let excess = workspace.and_then(|limited| limited.running.checked_sub(limited.limits.max_running?));
-        limit.refund(ended.saturating_sub(excess.unwrap_or(0)));
-        Unplaced { queue: self.queue, constraints, limit, ..Unplaced::default() }
-    }
-
-    /// Returns whether quota and the workspace's limit allow a waiting run to start on `nodes`, or anywhere if that is empty.
-    pub(crate) fn allows(&self, state: &State, id: RunId, run: &Run, nodes: &[(NodeId, u32)]) -> bool {
-        let is_admitted = |constraints: &PoolConstraints<'_>| match nodes {
-            [] => constraints.count_allowed(id, &run.demand()) > 0,
-            nodes => constraints.admits(id, run.need, nodes),
-        };
-        run.members() <= self.limit.of(state, id) && self.constraints.as_ref().is_none_or(is_admitted)
+    /// Returns the pool as the pass has left it so far.
+    pub(crate) fn to_scenario<'s>(&'s self, view: PoolInPass<'s>) -> Scenario<'s> {
+        Scenario::new(view, &self.timeline, &self.excluded, self.constraints.as_ref())
     }
 
     /// Records that `count` elements of `demand`, which are not part of a gang, were placed.
@@ -258,7 +235,7 @@ impl<'a> Unplaced<'a> {
 /// of members.
 pub(crate) struct GangWalk<'a> {
     limit: RunningLimit,
-    /// A copy of the pool's constraints, which is charged with the gangs that the walk has returned.
+    /// A copy of the pool's constraints, which is charged with the gangs that get nodes.
     constraints: Option<PoolConstraints<'a>>,
     state: &'a State,
     walk: QueueWalk<'a, BlockedGangs<'a>>,
@@ -267,6 +244,13 @@ pub(crate) struct GangWalk<'a> {
 }
 
 impl GangWalk<'_> {
+    /// Records that a gang like `run` gets its nodes, so that later gangs cannot count on its quota.
+    pub(crate) fn charge(&mut self, id: RunId) {
+        if let Some((constraints, run)) = self.constraints.as_mut().zip(self.state.run(id)) {
+            constraints.charge_future(id, &run.demand(), 1);
+        }
+    }
+
     /// Returns the next group of equal gangs. If `matters` rejects a demand, all larger ones may be skipped too.
     pub(crate) fn next(&mut self, matters: impl Fn(&Demand) -> bool) -> Option<EqualGangs> {
         let limit = self.limit;
@@ -298,9 +282,6 @@ impl GangWalk<'_> {
                 && gangs.members <= limit.of(self.state, gangs.first)
                 && self.seen.insert((gangs.need, gangs.members))
             {
-                if let Some(constraints) = &mut self.constraints {
-                    constraints.charge_future(gangs.first, &demand, gangs.count);
-                }
                 return Some(gangs);
             }
         }

@@ -3,6 +3,7 @@
 
 use super::shares::PoolShares;
 use crate::command::QueueOrder;
+use crate::ids::RunId;
 use crate::index::{Lane, Rank};
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::PlanInput;
@@ -12,9 +13,9 @@ use crate::state::runs::Band;
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
-/// The sort key of a team among teams, or of a person in a team: the band of its next run, its share, the rank of that
-/// run, and its index in the walk. The greatest key is next.
-type Turn = Reverse<(Reverse<Band>, Ratio, Rank, usize)>;
+/// The sort key of a team among teams, or of a person in a team: the band of its next run, whether that run is not
+/// pinned, its share, the rank of that run, and its index in the walk. The greatest key is next.
+type Turn = Reverse<(Reverse<Band>, bool, Ratio, Rank, usize)>;
 
 /// A part of a lane, ordered so that the part to serve first is the greatest.
 struct QueuePart<'q, T> {
@@ -83,6 +84,8 @@ pub(crate) struct QueueWalk<'q, T> {
     deferred: Vec<(usize, QueuePart<'q, T>)>,
     /// If set, a key that orders the parts of one band and share instead of their ranks.
     sort_key: Option<fn(&T) -> u64>,
+    /// The run that goes first in its band whatever the shares are, because its reservation is about to begin.
+    pinned: Option<RunId>,
 }
 
 impl<'q, T> QueueWalk<'q, T> {
@@ -123,9 +126,12 @@ impl<'q, T> QueueWalk<'q, T> {
             current: None,
             deferred: Vec::new(),
             sort_key: None,
+            pinned: None,
         };
         if walk.is_shared() {
             walk.load_shares(&PoolShares::new(input, pool));
+            let first = walk.people[0].parts.peek().and_then(|part| input.state.run(part.rank.run()));
+            walk.pinned = first.and_then(|run| input.state.pinned_run(run.pool));
         }
         walk.assign_turns();
         walk
@@ -161,14 +167,20 @@ impl<'q, T> QueueWalk<'q, T> {
     fn requeue_person(&mut self, index: usize) {
         let PersonTurns { team, share, parts, .. } = &self.people[index];
         if let Some(QueuePart { order: rank, .. }) = parts.peek() {
-            self.teams[*team].people.push(Reverse((rank.band(), *share, *rank, index)));
+            self.teams[*team].people.push(Reverse((
+                rank.band(),
+                self.pinned != Some(rank.run()),
+                *share,
+                *rank,
+                index,
+            )));
         }
     }
 
     fn requeue_team(&mut self, index: usize) {
         let TeamTurns { share, first, people } = &self.teams[index];
-        if let Some(Reverse((band, _, rank, _))) = people.peek() {
-            self.order.push(Reverse((*band, *share, first.unwrap_or(*rank), index)));
+        if let Some(Reverse((band, is_unpinned, _, rank, _))) = people.peek() {
+            self.order.push(Reverse((*band, *is_unpinned, *share, first.unwrap_or(*rank), index)));
         }
     }
 
@@ -187,6 +199,11 @@ impl<'q, T> QueueWalk<'q, T> {
 
     pub(crate) fn is_sorted(&self) -> bool {
         self.sort_key.is_some()
+    }
+
+    /// Records a start of `run`. A pin holds for only one element of an array.
+    pub(crate) fn unpin(&mut self, run: RunId) {
+        self.pinned = self.pinned.filter(|pinned| *pinned != run);
     }
 
     /// Returns whether shares are compared, so that the order can change with each start.

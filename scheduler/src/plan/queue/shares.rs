@@ -1,7 +1,10 @@
 //! Computes the share that each team and each person has of a pool. The one with the lowest share is next.
 
+use crate::access::principal;
+use crate::command::QueueOrder;
 use crate::command::QuotaKey;
 use crate::ids::RunId;
+use crate::index::Rank;
 use crate::plan::pass::PlanInput;
 use crate::state::pools::Pool;
 use crate::state::quota::{Account, DecayingUse, Ratio};
@@ -34,6 +37,25 @@ impl<'a> PoolShares<'a> {
     pub(crate) fn find_personal_share(&self, team: &str, user: &str, more: i64) -> Ratio {
         let history = self.pool.people.get(team).and_then(|users| users.get(user));
         compute_share(history, more, self.find_user_weight(user), self.input.now)
+    }
+
+    /// Returns whether the waiting run `first` is ahead of `second` by band, shares and rank.
+    pub(crate) fn is_ahead(&self, first: RunId, second: RunId) -> bool {
+        let (state, order) = (self.input.state, self.pool.settings.order);
+        let is_one_team = state.run(first).map(|run| run.team()) == state.run(second).map(|run| run.team());
+        let find_key = |id: RunId| {
+            let run = state.run(id)?;
+            let share = match order {
+                QueueOrder::Strict => Ratio::NOTHING,
+                QueueOrder::People if is_one_team => {
+                    self.find_personal_share(run.team(), principal::user_of(state.owner(id)), 0)
+                }
+                QueueOrder::Fair | QueueOrder::People => self.find_team_share(run.team(), 0),
+            };
+            let rank = Rank::of(id, run, order);
+            Some((rank.band(), share, rank))
+        };
+        find_key(first) < find_key(second)
     }
 
     /// Returns the shares of the people of `team` who have waiting runs. `people` contains each person's name and first

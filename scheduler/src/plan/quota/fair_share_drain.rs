@@ -14,7 +14,7 @@ use crate::mutants::{self, Mutant};
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::node_request::NodeRequest;
 use crate::plan::scaling::scale::min_nodes;
-use crate::plan::stopping::preempt::cooldown_ends;
+use crate::plan::stopping::victims::cooldown_ends;
 use crate::resources::Tier;
 use crate::state::pools::Pool;
 use crate::state::quota::{Account, Now, Quota, Standing};

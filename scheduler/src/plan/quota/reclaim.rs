@@ -9,8 +9,8 @@ use crate::ids::{NodeId, PoolId};
 use crate::index::Index;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::node_request::NodeRequest;
-use crate::plan::stopping::preempt::cooldown_ends;
 use crate::plan::stopping::victims;
+use crate::plan::stopping::victims::cooldown_ends;
 use crate::state::pools::Pool;
 use crate::state::quota::{Account, Claim, Now, Quota, Stage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -209,10 +209,9 @@ fn competes(pool: &Pool, account: &Account, claim: ReclaimScope) -> bool {
 }
 
 fn candidate(input: &PlanInput<'_>, pool: PoolId, node: NodeId) -> Option<ReclaimCandidate> {
-    let victims = victims::stoppable(input.state, node, input.moment())?;
-    // A node can be reclaimed only if all its attempts may be stopped.
-    if victims.len() < input.state.node(node)?.attempts.len() {
-        return None;
-    }
-    Some(ReclaimCandidate { lost: victims.iter().map(|victim| victim.lost).sum(), node, pool })
+    Some(ReclaimCandidate {
+        lost: victims::measure_node_loss(input.state, node, input.moment())?,
+        node,
+        pool,
+    })
 }

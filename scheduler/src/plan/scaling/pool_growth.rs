@@ -1,11 +1,18 @@
 //! Computes how many more nodes each pool can get, and how many of them are available to runs from other pools.
 
 use super::node_count::{elements_per_node, nodes_for_singles};
+use crate::booking::BookedResources;
+use crate::command::Place;
 use crate::demand::Demand;
+use crate::ids::NodeId;
 use crate::ids::{PoolId, RunId};
 use crate::index::{Index, NeedCounts, Nodes, PoolNodes, Queue};
+use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::PlanInput;
+use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::scenario::Scenario;
 use crate::state::pools::Pool;
+use crate::state::run_quota::RunQuotas;
 use std::collections::BTreeMap;
 
 /// The number of further nodes that each pool can get, computed lazily the first time that a pool is queried.
@@ -14,6 +21,8 @@ pub(crate) struct Growth<'a> {
     limits: BTreeMap<PoolId, GrowthLimit>,
     /// The moves that this pass has decided.
     pub(crate) moved: Vec<(RunId, PoolId)>,
+    /// The ledger of run quotas, with the starts and moves that this pass has decided.
+    pub(crate) quota: RunQuotas,
 }
 
 #[derive(Default)]
@@ -27,7 +36,24 @@ struct GrowthLimit {
 
 impl<'a> Growth<'a> {
     pub(crate) fn of(input: &'a PlanInput<'a>) -> Growth<'a> {
-        Growth { input, limits: BTreeMap::new(), moved: Vec::new() }
+        Growth {
+            input,
+            limits: BTreeMap::new(),
+            moved: Vec::new(),
+            quota: input.state.copy_quota_for_plan(input.moment()),
+        }
+    }
+
+    /// Charges the ledger for a claim that this pass has made, so that runs of later pools leave its quota.
+    pub(crate) fn charge_claim(&mut self, id: RunId, pool: &Pool, places: &[Place]) {
+        let state = self.input.state;
+        if let Some(run) = state.run(id) {
+            self.quota.charge(
+                &state.find_subject(id, pool),
+                &state.list_holdings_at(id, pool, run.need, places),
+                self.input.moment(),
+            );
+        }
     }
 
     /// Returns the number of further nodes that `pool` could request now.
@@ -72,7 +98,16 @@ impl<'a> PoolsView<'a> {
     fn spare(&self, input: &PlanInput<'_>, id: PoolId, pool: &Pool, open: u64) -> u64 {
         let nodes = self.nodes.pool(id);
         let idle = nodes.into_iter().flat_map(PoolNodes::idle);
-        let idle = idle.filter(|(_, node)| !input.silent.contains(node)).count() as u64;
+        let state = input.state;
+        // A node with a booking or a broken GPU suits only some runs, which a probe finds out.
+        let is_whole = |node: NodeId| {
+            let mut upcoming = state
+                .list_pool_bookings(id)
+                .filter(|stored| !stored.booking.list_windows_from(input.wall).is_empty());
+            state.find_blocked_gpus(node).is_empty()
+                && upcoming.all(|stored| state.find_booked_part(stored, node).is_none())
+        };
+        let idle = idle.filter(|(_, node)| !input.silent.contains(node) && is_whole(*node)).count() as u64;
         let coming = nodes.map_or(0, |nodes| nodes.coming().len() as u64);
         let max = u64::from(nodes.map_or(0, PoolNodes::serving)) + open;
         let needed_nodes =
@@ -103,4 +138,39 @@ fn count_needed_nodes(input: &PlanInput<'_>, pool: &Pool, queue: &Queue, max: u6
         counts
     });
     needed_nodes
+}
+
+/// Returns whether a booking would keep the run `who` from nodes that the pool gets now.
+pub(crate) fn are_new_nodes_booked(
+    input: &PlanInput<'_>,
+    bookings: &[PlannedBooking],
+    who: &Eligibility,
+) -> bool {
+    let takes_new_nodes = |booking: &PlannedBooking| match booking.stored.booking.resources {
+        BookedResources::WholePool => true,
+        BookedResources::Gpus { count, .. } => {
+            booking.parts.values().map(|part| part.devices.count()).sum::<usize>() < count as usize
+        }
+        BookedResources::Machines(_) | BookedResources::Nodes(_) => false,
+    };
+    bookings.iter().any(|booking| takes_new_nodes(booking) && booking.excludes(input.state, who, input.now))
+}
+
+/// Returns whether the nodes that are on their way, and the `growth` nodes that the pool could request, make room for a
+/// waiting run. It then needs neither a victim nor a fallback.
+pub(crate) fn is_served_by_new_nodes(
+    scenario: &Scenario<'_>,
+    who: Eligibility,
+    demand: &Demand,
+    growth: u64,
+) -> bool {
+    let view = scenario.view;
+    let supply =
+        growth.saturating_add(view.nodes.pool(view.id).map_or(0, |nodes| nodes.coming().len() as u64));
+    let new = supply.saturating_mul(elements_per_node(view.pool.capacity(), &demand.need).into());
+    let missing = u64::from(demand.members).saturating_sub(new);
+    let count_places = |node| u64::from(scenario.count_places(who, demand, node, &[]));
+    new > 0
+        && scenario.has_quota(&who, demand)
+        && (missing == 0 || view.list_ready_nodes().into_iter().map(count_places).sum::<u64>() >= missing)
 }

@@ -5,10 +5,13 @@ use super::node_request::NodeRequest;
 use crate::command::{PlanCommand, QuotaKey, ReleaseReason};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
+use crate::index::Nodes;
 use crate::index::PoolNodes;
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::{DrainMode, Plan, PlanInput};
+use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::running_limit::RunningLimit;
+use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
 use crate::plan::placement::unplaced::{EqualGangs, ScatteredGang, Unplaced};
 use crate::state::State;
 use crate::state::nodes::{Draining, NodePhase};
@@ -31,7 +34,7 @@ const FAILURE_COOLDOWN: Millis = Millis::seconds(900);
 pub(crate) struct ScaledPool<'a> {
     pub(crate) id: PoolId,
     pub(crate) pool: &'a Pool,
-    pub(crate) nodes: Option<&'a PoolNodes>,
+    pub(crate) nodes: &'a Nodes,
     /// The number of further nodes that the pool could request now.
     pub(crate) growth: u64,
 }
@@ -45,7 +48,7 @@ pub(crate) fn scale(
     plan: &mut Plan,
 ) -> Vec<NodeRequest> {
     let ScaledPool { id, pool, nodes, .. } = scaled;
-    let Some(nodes) = nodes else {
+    let Some(nodes) = nodes.pool(id) else {
         return plan_node_requests(input, scaled, 0, unplaced, plan);
     };
     let state = input.state;
@@ -162,6 +165,7 @@ fn plan_node_requests(
     unplaced: &Unplaced<'_>,
     plan: &mut Plan,
 ) -> Vec<NodeRequest> {
+    let (view, nodes) = (PoolInPass { input, id, pool, nodes }, nodes.pool(id));
     let serving = nodes.map_or(0, PoolNodes::serving) - released;
     let open = u64::from(pool.settings.max_instances.saturating_sub(pool.nodes));
     let open = open.min(input.state.affordable(id, input.wall));
@@ -180,7 +184,7 @@ fn plan_node_requests(
     }
     let coming = nodes.map_or(0, |nodes| nodes.coming().len() as u64);
     let mut supply = NodeSupply { coming, open, growth, limit: unplaced.limit };
-    let batches = plan_gang_requests(input, nodes, pool, unplaced, &mut supply, plan);
+    let batches = plan_gang_requests(view, unplaced, &mut supply, plan);
     let extra = unplaced.scattered.map_or(0, |gang| count_extra_nodes(input, gang, &mut supply, plan));
     // This excludes nodes that a gang requests beyond the current quota, because they may never arrive.
     let requested = open - supply.open;
@@ -239,13 +243,13 @@ struct NodeSupply {
 /// others, so together they stay within the pool's maximum. The exception is a gang that needs fewer nodes than all
 /// earlier gangs, because those may be refused.
 fn plan_gang_requests(
-    input: &PlanInput<'_>,
-    nodes: Option<&PoolNodes>,
-    pool: &Pool,
+    view: PoolInPass<'_>,
     unplaced: &Unplaced<'_>,
     supply: &mut NodeSupply,
     plan: &mut Plan,
 ) -> Vec<u64> {
+    let (PoolInPass { input, pool, .. }, nodes) = (view, view.nodes.pool(view.id));
+    let booked = PoolTimeline::new(unplaced.timeline.bookings.clone());
     let mut batches = Vec::new();
     let mut used: u64 = 0;
     let mut gangs = unplaced.walk_gangs(input, pool);
@@ -265,6 +269,10 @@ fn plan_gang_requests(
             continue;
         }
         let mut hosts = nodes.map(|nodes| nodes.hosts(need)).unwrap_or_default();
+        if let Some(demand) = input.state.run(*first).filter(|_| !booked.bookings.is_empty()).map(Run::demand)
+        {
+            hosts = booked.narrow_hosts(view, &Eligibility::new(*first, &demand), &demand, &hosts);
+        }
         let mut each = elements_per_node(pool.capacity(), need);
         if let Some(constraints) = &unplaced.constraints {
             hosts = constraints.trim_hosts(*first, *need, hosts);
@@ -297,6 +305,7 @@ fn plan_gang_requests(
             supply.open -= requested;
             supply.growth -= requested;
             supply.limit.take(*first, members as u32);
+            gangs.charge(*first);
         }
     }
     plan.steps += gangs.steps;

@@ -1,61 +1,170 @@
-//! Lists the attempts that may be stopped for other runs, and the work that is lost with each.
+//! Groups attempts into the units that stop together, and measures what a stop costs.
 
-use super::ranking::{ClaimRank, Stake, rank};
-use crate::ids::{Fence, NodeId};
+use crate::command::Place;
+use crate::ids::{Fence, NodeId, RunId};
 use crate::index::PoolNodes;
 use crate::mutants::{self, Mutant};
-use crate::resources::Resources;
+use crate::policy::Band;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::Now;
+use crate::state::runs::{Attempt, Run};
 use crate::time::Millis;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 /// The maximum number of a pool's nodes that are considered.
 pub(crate) const NODES_CONSIDERED: usize = 4096;
 
-/// The reason why an attempt is exempt from preemption, unless it borrows what another team owns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Protection {
-    None,
-    /// The attempt has reached the maximum number of preemptions.
-    Exhausted,
-    /// The attempt's job has `preemptible: false`.
-    Requested,
+/// The minimum time between two preemptions in a pool. Stopped runs need time to end, and other runs that end by
+/// themselves free capacity without any loss.
+const COOLDOWN: Millis = Millis::seconds(10);
+
+/// Returns the time at which the cooldown ends that started when `pool` last lost a run or a node.
+pub(crate) fn cooldown_ends(pool: &Pool) -> Millis {
+    if pool.preempted.0 == 0 { Millis(0) } else { pool.preempted.after(COOLDOWN) }
 }
 
-/// An attempt that could be stopped. Victims are ordered cheapest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Victim {
-    pub(crate) protection: Protection,
-    pub(crate) rank: ClaimRank,
-    /// The work that would be lost, as vCPUs multiplied by the milliseconds since the attempt's last checkpoint. An
-    /// attempt that holds a larger fraction of its node's GPUs or memory counts with that fraction of the vCPUs.
-    pub(crate) lost: u64,
-    /// The time at which the attempt was placed, reversed so that the newest attempt sorts first.
-    placed: Reverse<Millis>,
-    pub(crate) fence: Fence,
+/// What stops as a whole: a single run, one element of an array, or all members of a gang.
+pub(crate) struct StopUnit<'a> {
+    pub(crate) id: RunId,
+    pub(crate) run: &'a Run,
+    /// The attempts by rank. There is at least one, and none is stopping.
+    pub(crate) members: Vec<(Fence, &'a Attempt)>,
 }
 
-/// Lists the attempts on a node that have no protection, the cheapest first.
-pub(crate) fn stoppable(state: &State, node: NodeId, now: Now) -> Option<Vec<Victim>> {
-    let mut victims = list_victims(state, node, now)?;
-    victims.retain(|victim| victim.protection == Protection::None);
-    Some(victims)
+/// The ways of giving way, from the one that is tried first to the one that is tried last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Severity {
+    /// A waiting run loses its claim, and nothing is stopped.
+    #[default]
+    Withdraw,
+    Shrink,
+    Recall,
+    Preempt,
+    Yield,
+    Move,
 }
 
-/// Lists the attempts on `node` that have run for their `min_run_time` and are not stopping, the cheapest first.
-pub(crate) fn list_victims(state: &State, node: NodeId, now: Now) -> Option<Vec<Victim>> {
-    let node = state.node(node)?;
-    let pool = state.pool(node.pool)?;
-    Some(sort(node.attempts.iter().filter_map(|fence| find_victim(state, pool, *fence, now))))
+/// The cost of one or more stops. The smaller value is cheaper.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StopCost {
+    /// For the gravest of the stops: its severity, whether it overrides a protection, and the band of its run.
+    pub(super) rank: Option<(Severity, bool, Band)>,
+    pub(super) lost: u64,
+    stops: u32,
+    /// The start of the oldest unit, reversed so that the newest unit is the cheapest.
+    placed: Option<Reverse<Millis>>,
 }
 
-/// Collects `victims` into a vector, sorted cheapest first.
-pub(crate) fn sort(victims: impl Iterator<Item = Victim>) -> Vec<Victim> {
-    let mut victims: Vec<Victim> = victims.collect();
-    victims.sort_unstable();
-    victims
+impl StopCost {
+    pub(super) fn new(rank: (Severity, bool, Band), lost: u64, placed: Millis) -> StopCost {
+        StopCost { rank: Some(rank), lost, stops: 1, placed: Some(Reverse(placed)) }
+    }
+
+    pub(super) fn plus(self, other: StopCost) -> StopCost {
+        StopCost {
+            rank: self.rank.max(other.rank),
+            lost: self.lost.saturating_add(other.lost),
+            stops: self.stops + other.stops,
+            placed: self.placed.max(other.placed),
+        }
+    }
+}
+
+impl<'a> StopUnit<'a> {
+    /// Returns the unit of an attempt, or `None` if that attempt is stopping.
+    pub(crate) fn find(state: &'a State, fence: Fence) -> Option<StopUnit<'a>> {
+        let find = |fence| Some((fence, state.attempt(fence).filter(|attempt| attempt.stopping.is_none())?));
+        let member @ (_, attempt) = find(fence)?;
+        let (id, run) = (attempt.slot.run, state.run(attempt.slot.run)?);
+        let members = match run.gang() {
+            Some(_) => run.elements.placed().filter_map(|(_, fence)| find(fence)).collect(),
+            None => vec![member],
+        };
+        Some(StopUnit { id, run, members })
+    }
+
+    /// Lists the units of `attempts`, each once.
+    pub(crate) fn group(
+        state: &'a State,
+        attempts: &mut dyn Iterator<Item = (Fence, &'a Attempt)>,
+    ) -> Vec<StopUnit<'a>> {
+        let (mut units, mut gangs) = (Vec::new(), BTreeSet::new());
+        for (fence, attempt) in attempts {
+            if !gangs.contains(&attempt.slot.run)
+                && let Some(unit) = StopUnit::find(state, fence)
+            {
+                gangs.extend(unit.run.gang().map(|_| unit.id));
+                units.push(unit);
+            }
+        }
+        units
+    }
+
+    pub(crate) fn first(&self) -> &'a Attempt {
+        self.members[0].1
+    }
+
+    pub(crate) fn list_attempts(&self) -> impl Iterator<Item = &'a Attempt> + Clone {
+        self.members.iter().map(|(_, attempt)| *attempt)
+    }
+
+    pub(crate) fn list_fences(&self) -> Vec<Fence> {
+        self.members.iter().map(|(fence, _)| *fence).collect()
+    }
+
+    /// Returns the places of the first `count` members.
+    pub(crate) fn list_places(&self, count: usize) -> Vec<Place> {
+        self.list_attempts()
+            .take(count)
+            .map(|member| Place { node: member.node, devices: member.devices })
+            .collect()
+    }
+
+    /// Returns whether the job has `preemptible: false`.
+    pub(super) fn is_protected(&self) -> bool {
+        self.run.is_protected() && !mutants::is(Mutant::PreemptProtected)
+    }
+
+    /// Returns the number of leading members that includes all those within the run's own bookings.
+    pub(super) fn count_booked(&self, state: &State, now: Now) -> usize {
+        let is_booked = |(_, member): &(Fence, &Attempt)| {
+            state.is_within_booking(self.id, member.node, member.granted_devices(), now.wall)
+        };
+        self.members.iter().rposition(is_booked).map_or(0, |rank| rank + 1)
+    }
+
+    /// Returns the unit's size, in millionths of a node.
+    pub(super) fn measure_size(&self, pool: &Pool) -> u64 {
+        self.list_attempts().map(|member| member.resources.dominant_part(pool.capacity())).sum()
+    }
+
+    /// Returns the work since the last checkpoint. In many gangs only one member saves, so the latest one counts.
+    pub(super) fn measure_loss(&self, pool: &Pool, now: Millis) -> u64 {
+        let saved = self.list_attempts().map(|member| member.saved).max().unwrap_or(now);
+        measure_work(pool, self.measure_size(pool), now.since(saved))
+    }
+}
+
+/// Returns the work of `size` millionths of a node during `time`, in vCPUs multiplied by milliseconds.
+pub(super) fn measure_work(pool: &Pool, size: u64, time: Millis) -> u64 {
+    let vcpu = u128::from(size) * u128::from(pool.capacity().vcpu);
+    u64::try_from(vcpu * u128::from(time.0) / 1_000_000).unwrap_or(u64::MAX)
+}
+
+/// Returns the work that is lost if `node` is reclaimed, or `None` if one of its attempts is protected or stopping.
+pub(crate) fn measure_node_loss(state: &State, node: NodeId, now: Now) -> Option<u64> {
+    let pool = state.pool(state.node(node)?.pool)?;
+    let units = StopUnit::group(state, &mut state.attempts_on(node));
+    let is_stoppable = |unit: &StopUnit<'_>| {
+        unit.first().placed.after(pool.settings.policy.min_run_time) <= now.time
+            && !unit.is_protected()
+            && !unit.first().tries.is_exhausted()
+            && unit.count_booked(state, now) == 0
+    };
+    (state.attempts_on(node).all(|(_, attempt)| attempt.stopping.is_none()) && units.iter().all(is_stoppable))
+        .then(|| units.iter().map(|unit| unit.measure_loss(pool, now.time)).sum())
 }
 
 /// Returns the next time after `now` at which an attempt in `pool` reaches its `min_run_time`, before which it is not
@@ -66,65 +175,7 @@ pub(crate) fn next_stoppable_at(
     nodes: &PoolNodes,
     now: Millis,
 ) -> Option<Millis> {
-    let min = pool.settings.policy.min_run_time;
-    if min.0 == 0 {
-        return None;
-    }
-    let on = |(_, node): (Resources, NodeId)| state.node(node).map(|node| node.attempts.iter());
-    let attempts = nodes.free().take(NODES_CONSIDERED).filter_map(on).flatten();
-    let placed = attempts.filter_map(|fence| Some(state.attempt(*fence)?.placed.after(min)));
-    placed.filter(|at| *at > now).min()
-}
-
-/// Returns an attempt as a victim, unless it is stopping, is within its `min_run_time`, or runs within its own booking.
-pub(crate) fn find_victim(state: &State, pool: &Pool, fence: Fence, now: Now) -> Option<Victim> {
-    let attempt = state.attempt(fence).filter(|attempt| attempt.stopping.is_none())?;
-    let is_spared = now.time < attempt.placed.after(pool.settings.policy.min_run_time)
-        || state.is_within_booking(attempt.slot.run, attempt.node, attempt.granted_devices(), now.wall);
-    (!is_spared).then(|| rate_victim(state, fence, now.time))?
-}
-
-/// Computes the cost of stopping the attempt `fence`, whether or not stopping it is allowed.
-pub(crate) fn rate_victim(state: &State, fence: Fence, now: Millis) -> Option<Victim> {
-    let attempt = state.attempt(fence)?;
-    let run = state.run(attempt.slot.run)?;
-    let pool = state.pool(run.pool)?;
-    let protection = if run.is_protected() && !mutants::is(Mutant::PreemptProtected) {
-        Protection::Requested
-    } else if attempt.tries.is_exhausted() {
-        Protection::Exhausted
-    } else {
-        Protection::None
-    };
-    // If one member of a gang stops, all other members lose their work too.
-    let members = u64::from(run.members());
-    let millionths = u128::from(attempt.resources.dominant_part(pool.capacity()));
-    let vcpu = millionths * u128::from(pool.capacity().vcpu) * u128::from(members);
-    let lost = u64::try_from(vcpu * u128::from(now.since(attempt.saved).0) / 1_000_000).unwrap_or(u64::MAX);
-    Some(Victim {
-        protection,
-        rank: rank(Stake::Running(run), false),
-        lost,
-        placed: Reverse(attempt.placed),
-        fence,
-    })
-}
-
-/// Returns a minimal subset of `victims` for which `fits` is `true`, or `None` if all of them are not enough.
-///
-/// The cheapest victims are taken until the run fits. Then those that are not needed are spared, the most expensive
-/// first.
-pub(crate) fn fewest(victims: Vec<Victim>, fits: impl Fn(&[Victim]) -> bool) -> Option<Vec<Victim>> {
-    let mut taken: Vec<Victim> = Vec::new();
-    let mut rest = victims.into_iter();
-    while !fits(&taken) {
-        taken.push(rest.next()?);
-    }
-    for at in (0..taken.len()).rev() {
-        let spared = taken.remove(at);
-        if !fits(&taken) {
-            taken.insert(at, spared);
-        }
-    }
-    Some(taken)
+    let min = Some(pool.settings.policy.min_run_time).filter(|min| min.0 > 0)?;
+    let attempts = nodes.free().take(NODES_CONSIDERED).flat_map(|(_, node)| state.attempts_on(node));
+    attempts.map(|(_, attempt)| attempt.placed.after(min)).filter(|at| *at > now).min()
 }

@@ -86,8 +86,10 @@ impl State {
         if self.run_quota.is_empty() || skips_check || places.iter().all(is_booked) {
             return true;
         }
-        let nodes: Vec<(NodeId, u32)> = places.iter().map(|place| (place.node, 1)).collect();
-        self.list_obstacles_on(&self.run_quota, id, &nodes, self.moment()).is_empty()
+        self.run(id).and_then(|run| Some((run, self.pool(run.pool)?))).is_none_or(|(run, pool)| {
+            let holdings = self.list_holdings_at(id, pool, run.need, places);
+            self.run_quota.list_obstacles(&self.find_subject(id, pool), &holdings, self.moment()).is_empty()
+        })
     }
 
     /// Returns the free capacity of a node after one more element of the run `id` is placed at `place`, or `None` if

@@ -1,16 +1,19 @@
 //! Translates runs, attempts and claims into what the ledger counts, and keeps the ledger equal to the state.
 
-use super::{QueuedCharge, QuotaObstacle, RunQuotas};
+use super::{Meter, QueuedCharge, QuotaObstacle, RunQuotas};
 use crate::access::{SERVER_USER, principal};
+use crate::command::Place;
 use crate::command::PoolSettings;
 use crate::gpus::Devices;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::{Need, Resources};
+use crate::run_quota::QuotaUnit;
 use crate::state::State;
 use crate::state::gpus::GpuNames;
 use crate::state::pools::Pool;
 use crate::state::quota::Now;
 use crate::state::runs::{Attempt, Run};
+use crate::version;
 use std::sync::Arc;
 
 /// The attributes of a run that decide which accounts it is charged to.
@@ -33,9 +36,11 @@ pub(crate) struct Holding<'a> {
     pub(crate) elements: u64,
     /// The models of the node's GPUs.
     pub(crate) names: GpuNames<'a>,
-    /// The devices that each element has. Before an element is placed, these are all devices that it could get, so on a
-    /// node with several models it needs quota for each model that it does not rule out.
+    /// The devices that each element has. Before an element is placed, these are all devices that it could get.
     pub(crate) devices: Devices,
+    /// How many of `devices` an element that is not placed can do without. On a node with several models, it needs quota
+    /// for a model only if it cannot avoid it.
+    pub(crate) spare_devices: u32,
     /// The number of running runs that the holding counts as.
     pub(crate) running: u64,
     /// The number of queued runs that the holding counts as.
@@ -74,7 +79,14 @@ impl State {
     ) -> Holding<'_> {
         let holding = self.find_unrestricted_holding(pool, need, members, node);
         match node.filter(|_| holding.names.is_mixed()) {
-            Some(node) => Holding { devices: self.find_matching_gpus(node, run), ..holding },
+            Some(node) => {
+                let devices = self.find_matching_gpus(node, run);
+                let present =
+                    devices.intersection(Devices::first(self.gpu_records(node).len())).count() as u32;
+                let spare = present.saturating_sub(holding.resources.gpu_milli.div_ceil(1000));
+                let spare_devices = if self.version() >= version::REARRANGEMENTS { spare } else { 0 };
+                Holding { devices, spare_devices, ..holding }
+            }
             None => holding,
         }
     }
@@ -94,7 +106,7 @@ impl State {
         };
         let names = node.map(|node| self.find_gpu_names(node)).unwrap_or_default();
         let (resources, elements) = (need.on(&size), members.into());
-        Holding { resources, elements, names, devices: Devices::ALL, running: 1, queued: 0 }
+        Holding { resources, elements, names, devices: Devices::ALL, spare_devices: 0, running: 1, queued: 0 }
     }
 
     /// Returns the holdings of `run` if it starts the given number of elements on each of `nodes`.
@@ -112,6 +124,26 @@ impl State {
         nodes.iter().enumerate().map(find).collect()
     }
 
+    /// Returns the holdings of `run` if it starts one element in each of `places`.
+    pub(crate) fn list_holdings_at(
+        &self,
+        run: RunId,
+        pool: &Pool,
+        need: Need,
+        places: &[Place],
+    ) -> Vec<Holding<'_>> {
+        let find = |(at, place): (usize, &Place)| {
+            let holding = Holding {
+                running: u64::from(at == 0),
+                ..self.find_holding(run, pool, need, 1, Some(place.node))
+            };
+            // Earlier machine versions require quota for every model of a node that the run does not rule out.
+            let is_exact = self.version() >= version::REARRANGEMENTS && !place.devices.is_empty();
+            if is_exact { Holding { devices: place.devices, spare_devices: 0, ..holding } } else { holding }
+        };
+        places.iter().enumerate().map(find).collect()
+    }
+
     /// Returns the accounts that `attempt` is charged to, and what it holds. Of a gang, only the first placed member
     /// counts as a running run.
     pub(crate) fn find_charge(&self, attempt: &Attempt) -> Option<(QuotaSubject<'_>, Holding<'_>)> {
@@ -124,6 +156,7 @@ impl State {
             names,
             // Match an attempt without GPUs against all GPUs of its node, so that it has the same owners as the node.
             devices: if attempt.devices.is_empty() { Devices::ALL } else { attempt.devices },
+            spare_devices: 0,
             running: u64::from(run.gang().is_none() || first == Some(attempt.slot.element)),
             queued: 0,
         };
@@ -158,7 +191,8 @@ impl State {
         for (subject, holding) in ending.filter_map(|(_, attempt)| self.find_charge(attempt)) {
             quota.refund(&subject, &[holding], now);
         }
-        let holding = self.find_holding(id, pool, run.need, run.members(), node);
+        let holding =
+            Holding { spare_devices: 0, ..self.find_holding(id, pool, run.need, run.members(), node) };
         quota.count_allowed(&self.find_subject(id, pool), &[holding], now) > 0
     }
 
@@ -190,22 +224,79 @@ impl State {
         if quota.is_empty() {
             return quota;
         }
-        for (id, claim) in self.claims() {
-            let run = self.run(id).filter(|run| run.pool == claim.pool && run.startable() > 0);
-            if let Some((run, pool)) = run.zip(self.pool(claim.pool)) {
-                quota.charge(
-                    &self.find_subject(id, pool),
-                    &self.list_holdings(id, pool, run.need, &claim.nodes),
-                    now,
-                );
-            } else if let members @ 1.. = self.count_paused_members(id)
-                && let Some((run, pool)) = self.run(id).zip(self.pool(claim.pool))
-            {
-                let paused = Holding { running: 0, ..self.find_holding(id, pool, run.need, members, None) };
-                quota.charge(&self.find_subject(id, pool), &[paused], now);
+        quota.ceilings = quota.meters.iter().map(|meter| self.find_ceiling(meter)).collect();
+        if quota.may_withhold() {
+            for (id, node) in self.nodes().filter(|(_, node)| node.is_up()) {
+                let idle = node.gpus.free().iter().enumerate().filter(|(_, free)| **free == 1000);
+                self.count_outage(&mut quota, id, idle.map(|(device, _)| device).collect());
             }
         }
+        for (subject, holdings) in self.claims().filter_map(|(id, _)| self.find_claim_charge(id)) {
+            quota.charge(&subject, &holdings, now);
+        }
         quota
+    }
+
+    /// Returns an amount that all runs in the scope of `meter` together cannot exceed, because the nodes have no more.
+    fn find_ceiling(&self, meter: &Meter) -> u64 {
+        let measure = |size: &Resources, nodes: u32| match &meter.scope().unit {
+            unit if unit.is_gpus() => u64::from(size.gpu_milli) * u64::from(nodes),
+            QuotaUnit::Vcpus => u64::from(size.vcpu) * u64::from(nodes),
+            _ => 0,
+        };
+        let pools = self.pools().filter(|(_, pool)| meter.scope().covers(&pool.settings));
+        let amounts = pools.map(|(_, pool)| match &pool.sizes {
+            Some(sizes) => sizes.iter().map(|(size, nodes)| measure(size, *nodes)).sum(),
+            None => measure(pool.capacity(), pool.settings.max_instances.max(pool.nodes)),
+        });
+        Some(amounts.fold(0, u64::saturating_add)).filter(|ceiling| *ceiling > 0).unwrap_or(u64::MAX)
+    }
+
+    /// Records which of the `idle` GPUs of a node are out of service, so that they do not count as left for an owner.
+    fn count_outage(&self, quota: &mut RunQuotas, id: NodeId, idle: Devices) -> Option<()> {
+        let node = self.node(id).filter(|node| node.is_up())?;
+        let devices = if node.is_ready() { idle.intersection(self.find_blocked_gpus(id)) } else { idle };
+        let pool = &self.pool(node.pool).filter(|_| !devices.is_empty())?.settings;
+        let subject = QuotaSubject { pool, team: "", user: "", class: "", is_session: false };
+        let resources = Resources { gpu_milli: devices.count() as u32 * 1000, ..Resources::default() };
+        let holding =
+            Holding { resources, elements: 1, names: self.find_gpu_names(id), devices, ..Holding::default() };
+        for meter in quota.meters.iter_mut().filter(|meter| meter.knows_capacity()) {
+            let amount = meter.measure(&subject, &[holding]);
+            Arc::make_mut(meter).add_outage(amount);
+        }
+        Some(())
+    }
+
+    /// Gives the quota of a running attempt back to a planner's ledger, as if the attempt had ended.
+    pub(crate) fn refund_attempt(&self, quota: &mut RunQuotas, attempt: &Attempt, now: Now) {
+        if !quota.is_empty()
+            && let Some((subject, holding)) = self.find_charge(attempt)
+        {
+            quota.refund(&subject, &[holding], now);
+            if quota.may_withhold() && attempt.resources.gpu_milli >= 1000 {
+                self.count_outage(quota, attempt.node, attempt.devices);
+            }
+        }
+    }
+
+    /// Returns what a planner's ledger is charged in advance for the claim of the run `id`.
+    pub(crate) fn find_claim_charge(&self, id: RunId) -> Option<(QuotaSubject<'_>, Vec<Holding<'_>>)> {
+        let claim = self.claim(id)?;
+        let run = self.run(id).filter(|run| run.pool == claim.pool && self.may_claim(run))?;
+        let pool = self.pool(claim.pool)?;
+        let holdings = match claim.places.as_slice() {
+            [] => self.list_holdings(id, pool, run.need, &claim.nodes),
+            places => self.list_holdings_at(id, pool, run.need, places),
+        };
+        Some((self.find_subject(id, pool), holdings))
+    }
+
+    /// Gives the advance for the claim of the run `id` back to a planner's ledger.
+    pub(crate) fn refund_claim(&self, quota: &mut RunQuotas, id: RunId, now: Now) {
+        if let Some((subject, holdings)) = self.find_claim_charge(id) {
+            quota.refund(&subject, &holdings, now);
+        }
     }
 
     /// Returns a copy of the run quota ledger that knows the capacity of the pools.
@@ -289,7 +380,7 @@ impl State {
         if quota.is_empty() {
             return quota;
         }
-        quota.meters.iter_mut().for_each(|meter| Arc::make_mut(meter).clear_use(now));
+        quota.clear_use(now);
         for (subject, holding) in self.attempts().filter_map(|(_, attempt)| self.find_charge(attempt)) {
             quota.charge(&subject, &[holding], now);
         }

@@ -28,6 +28,9 @@ pub(crate) struct Meter {
     /// part.
     #[serde(skip)]
     capacity: Option<u64>,
+    /// The part of `capacity` that is idle but out of service.
+    #[serde(skip)]
+    outage: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -124,7 +127,8 @@ impl Meter {
         }
         let measure = |holding: &Holding<'_>| match self.scope.unit {
             QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) => {
-                let max = self.count_devices(subject.pool, holding) * 1000;
+                let max =
+                    self.count_devices(subject.pool, holding).saturating_sub(holding.spare_devices) * 1000;
                 u64::from(holding.resources.gpu_milli.min(max)) * holding.elements
             }
             QuotaUnit::Vcpus => u64::from(holding.resources.vcpu) * holding.elements,
@@ -200,7 +204,11 @@ impl Meter {
         let capacity = self.capacity?;
         let kept @ 1.. = self.list_withheld(team).map(|(_, kept)| kept).sum() else { return None };
         let used = self.everyone.used;
-        let shared = self.find_binding_limit().unwrap_or(capacity).saturating_sub(used + kept);
+        let shared = self
+            .find_binding_limit()
+            .unwrap_or(capacity)
+            .min(capacity.saturating_sub(self.outage))
+            .saturating_sub(used + kept);
         let own = self.nominal(team).saturating_sub(self.used_by_team(team));
         Some(UseBound {
             level: AccountLevel::Everyone,
@@ -236,6 +244,14 @@ impl Meter {
 
     pub(super) fn set_capacity(&mut self, capacity: u64) {
         self.capacity = Some(capacity);
+    }
+
+    pub(super) fn knows_capacity(&self) -> bool {
+        self.capacity.is_some()
+    }
+
+    pub(super) fn add_outage(&mut self, amount: u64) {
+        self.outage += amount;
     }
 
     /// Changes the usage of all three accounts of `subject` by `amount`.

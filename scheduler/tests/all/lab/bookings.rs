@@ -100,11 +100,12 @@ fn a_run_with_a_checkpoint_borrows_idle_booked_resources() {
     put(&mut cluster, build_class("class", 2, 30, 100)).unwrap();
     let fork = Fork::of_state(cluster.core.state(), Limits::default());
     assert_eq!(fork.list_displaced_attempts("default", "class").len(), 2);
-    advance_to(&mut cluster, 21);
-    cluster.end_stopped();
-    assert!(list_attempts(&cluster, false).is_empty());
     advance_to(&mut cluster, 40);
-    assert_eq!((list_attempts(&cluster, false), cluster.executions.len()), (vec!["saves".to_owned()], 3));
+    assert!(list_attempts(&cluster, true).is_empty(), "the holder has asked for nothing");
+    submit(&mut cluster, build_job("exercise", "ann@class", 2));
+    cluster.end_stopped();
+    super::complete(&mut cluster, "exercise");
+    assert_eq!((list_attempts(&cluster, false), cluster.executions.len()), (vec!["saves".to_owned()], 4));
 }
 
 #[test]
@@ -140,7 +141,7 @@ fn a_gpu_count_booking_takes_idle_gpus_and_replaces_failed_ones() {
     report_gpus(&mut cluster, 2, &[A100; 2], |records| {
         records[1].health = GpuHealth::Unhealthy("gone".into())
     });
-    assert_eq!(list_booked(&cluster), [(2, 1), (3, 1)]);
+    assert_eq!(list_booked(&cluster), [(3, 2)], "the booking keeps its shape");
 }
 
 #[test]

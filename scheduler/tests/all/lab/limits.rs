@@ -1,5 +1,7 @@
 //! Limits and budgets on what runs hold.
 
+use super::explanations::assert_reason;
+use super::support::with_time;
 use super::{
     A100, RTX, add_user, build_array, build_gang, build_job, complete, count_running, create_lab,
     list_attempts, set_quota, submit, try_submit,
@@ -153,4 +155,20 @@ fn a_new_user_is_not_charged_for_a_deleted_user_with_the_same_name() {
     submit(&mut cluster, build_array("new", "ann", 3));
     complete(&mut cluster, "old");
     assert_eq!(list_attempts(&cluster, false), ["new", "old"]);
+}
+
+#[test]
+fn a_run_at_its_limit_holds_up_only_its_users_runs_that_would_delay_it() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::EachUser, Allowance::capped(2));
+    submit(&mut cluster, with_time(build_job("first", "ann", 1), 600));
+    submit(&mut cluster, build_job("large", "ann", 2));
+    submit(&mut cluster, build_job("long", "ann", 1));
+    assert_reason(&cluster, "long", "its user's quota is kept for run large");
+    submit(&mut cluster, with_time(build_job("short", "ann", 1), 60));
+    submit(&mut cluster, build_job("other", "ben", 2));
+    assert_eq!(list_attempts(&cluster, false), ["first", "other", "short"]);
+    complete(&mut cluster, "short");
+    complete(&mut cluster, "first");
+    assert_eq!(list_attempts(&cluster, false), ["large", "other"]);
 }

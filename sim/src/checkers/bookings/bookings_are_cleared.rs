@@ -1,10 +1,9 @@
-//! Checks that a run that occupies booked resources gets its notice one grace period before the window, or at the
-//! window's start if the run should have ended by then. No other run is stopped for a booking, and no run is stopped
-//! repeatedly.
+//! Checks that a run gets its notice one grace period before maintenance, or at the window's start if the run should
+//! have ended by then, and that no booking stops a run repeatedly. The explorer checks the stops for holders.
 
-use super::list_displaced;
 use crate::checkers::overdue::{OverdueDecisions, is_clock_step};
 use crate::checkers::placement::steady_pool::list_starts;
+use crate::checkers::planned_stops::list_stops;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::bookings::{NaiveBooking, list_upcoming, measure_span};
@@ -12,6 +11,7 @@ use std::collections::BTreeMap;
 use tidegate_scheduler::booking::BookingWindow;
 use tidegate_scheduler::command::Command;
 use tidegate_scheduler::ids::Slot;
+use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::state::runs::{Attempt, Run};
 use tidegate_scheduler::time::Millis;
 
@@ -29,37 +29,13 @@ pub(crate) struct BookingsAreCleared {
     stops: BTreeMap<Slot, u32>,
 }
 
-/// Returns whether `attempt`, which is on booked resources, must have received its notice for `window` by now.
-fn is_notice_due(
-    at: &AppliedEntry<'_>,
-    booking: &NaiveBooking<'_>,
-    window: &BookingWindow,
-    attempt: &Attempt,
-    run: &Run,
-) -> bool {
+/// Returns whether `attempt`, which is in the way of maintenance, must have received its notice for `window` by now.
+fn is_notice_due(at: &AppliedEntry<'_>, window: &BookingWindow, attempt: &Attempt, run: &Run) -> bool {
     if window.from <= at.after.wall() {
-        return booking.is_maintenance() || !run.may_cross_bookings();
+        return true;
     }
     let left = measure_span(at.after.wall(), window.from);
     left < run.grace && attempt.placed.after(run.expected_time()) > at.after.now().after(left).after(MARGIN)
-}
-
-/// Returns whether `window` justifies stopping `attempt`, which is on one of the booking's nodes, now.
-fn is_reason(
-    at: &AppliedEntry<'_>,
-    booking: &NaiveBooking<'_>,
-    window: &BookingWindow,
-    attempt: &Attempt,
-    run: &Run,
-) -> bool {
-    let wall = at.after.wall();
-    if wall < window.from {
-        let left = measure_span(wall, window.from);
-        return left <= run.grace && attempt.placed.after(run.expected_time()) >= at.after.now().after(left);
-    }
-    let has_borrowed =
-        run.may_cross_bookings() && at.after.now().since(attempt.placed) < measure_span(window.from, wall);
-    booking.is_maintenance() || !has_borrowed || booking.list_waiting_holders().next().is_some()
 }
 
 /// Returns whether an entry gives a new reason to stop an element for a booking.
@@ -83,21 +59,18 @@ impl BookingsAreCleared {
         coverage: &mut Coverage,
     ) -> Vec<String> {
         let mut wrong = Vec::new();
-        let victims: BTreeMap<Slot, &Attempt> = list_displaced(at)
-            .filter_map(|fence| at.before.attempt(fence))
-            .map(|attempt| (attempt.slot, attempt))
-            .collect();
-        for (slot, attempt) in victims {
-            let Some(run) = at.before.run(slot.run) else { continue };
-            let mut of_others = bookings
+        for stop in list_stops(at).into_iter().filter(|stop| stop.cause == StopCause::Booked) {
+            let Attempt { slot, node, .. } = *stop.attempt;
+            if let Some(booking) = bookings
                 .iter()
-                .filter(|booking| booking.parts.contains_key(&attempt.node) && !booking.is_held_by(slot.run));
-            match of_others.find(|booking| {
-                booking.windows.iter().any(|window| is_reason(at, booking, window, attempt, run))
-            }) {
-                Some(booking) if booking.is_maintenance() => coverage.mark(Mark::StoppedForMaintenance),
-                Some(_) => coverage.mark(Mark::StoppedForBooking),
-                None => wrong.push(format!("no booking needs what {attempt:?} has")),
+                .filter(|booking| booking.parts.contains_key(&node))
+                .min_by_key(|booking| booking.windows[0].from)
+            {
+                coverage.mark(if booking.is_maintenance() {
+                    Mark::StoppedForMaintenance
+                } else {
+                    Mark::StoppedForBooking
+                });
             }
             let stops = self.stops.entry(slot).or_default();
             *stops += 1;
@@ -118,12 +91,11 @@ impl Checker for BookingsAreCleared {
             wrong.map(|what| format!("stops for bookings are justified: entry {}: {what}", at.index)),
         );
         let mut owed = Vec::new();
-        for booking in &bookings {
+        for booking in bookings.iter().filter(|booking| booking.is_maintenance()) {
             for (fence, attempt) in at.after.attempts().filter(|(_, attempt)| attempt.stopping.is_none()) {
                 if booking.is_used_by(attempt.node, attempt.devices)
-                    && let Some(run) =
-                        at.before.run(attempt.slot.run).filter(|_| !booking.is_held_by(attempt.slot.run))
-                    && booking.windows.iter().any(|window| is_notice_due(at, booking, window, attempt, run))
+                    && let Some(run) = at.before.run(attempt.slot.run)
+                    && booking.windows.iter().any(|window| is_notice_due(at, window, attempt, run))
                 {
                     owed.push(format!("{fence} should have had its notice for {}", booking.booking.name));
                 }

@@ -3,70 +3,35 @@
 //!
 //! Only single elements are judged, and only where no reservation or booking can have kept them from the better GPUs.
 
-use crate::checkers::placement::steady_pool::{has_surplus, list_starts, list_waiting};
+use crate::checkers::placement::steady_pool::{StartStep, find_uncontested_capacity, list_start_steps};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
-use crate::naive::bookings::list_upcoming;
-use crate::naive::capacity::NaivePoolCapacity;
 use crate::naive::constraints::is_constrained;
-use crate::naive::demand::NaiveDemand;
 use crate::naive::gpus::{count_gpus, has_places, is_foreign, is_usable};
 use crate::naive::node::NaiveFree;
 use tidegate_scheduler::command::Place;
-use tidegate_scheduler::ids::{NodeId, RunId};
+use tidegate_scheduler::ids::NodeId;
 
 pub(crate) struct BestGpusAreTaken;
 
-/// Lists the free resources that were certainly available to `starts[position]`. Returns `None` if resources may have
-/// been reserved for another run.
-fn list_alternatives(
-    at: &AppliedEntry<'_>,
-    starts: &[(RunId, Place)],
-    position: usize,
-) -> Option<Vec<(NodeId, NaiveFree)>> {
-    let (state, (id, place)) = (at.before, starts[position]);
-    let run = state.run(id).filter(|run| run.gang().is_none() && run.failed_on().is_none())?;
-    let pool = state.pool(run.pool).filter(|pool| !has_surplus(state, run.pool, pool))?;
-    let mut waiting = list_waiting(state, run.pool, pool);
-    for (started, _) in &starts[..position] {
-        waiting
-            .iter_mut()
-            .filter(|other| other.id == *started)
-            .for_each(|other| other.elements = other.elements.saturating_sub(1));
-    }
-    waiting.retain(|other| other.elements > 0);
-    let own = waiting.iter().find(|other| other.id == id)?;
-    let has_owners = state.run_quota().has_owners(&pool.settings);
-    if state.claims().any(|(_, claim)| claim.pool == run.pool)
-        || waiting.iter().any(|other| other.id != id && (has_owners || !own.is_ahead_of(other)))
-        || list_upcoming(state, at.after.wall(), at.commands).iter().any(|booking| booking.pool == run.pool)
-    {
-        return None;
-    }
-    let mut capacity = NaivePoolCapacity::of(state, run.pool, at.silent?);
-    for (other, place) in &starts[..position] {
-        capacity.take(place, &NaiveDemand::of(state.run(*other)?), at.after.now());
-    }
-    let mut nodes = capacity.list_free();
-    nodes.retain(|(node, _)| *node == place.node || !is_constrained(state, run.pool));
-    Some(nodes)
-}
-
-/// Returns the title and the description of the violation if `starts[position]` got worse GPUs than it should have, and
+/// Returns the title and the description of the violation if the last of `steps` got worse GPUs than it should have, and
 /// otherwise `None`.
 fn judge(
     at: &AppliedEntry<'_>,
-    starts: &[(RunId, Place)],
-    position: usize,
+    steps: &[StartStep],
     coverage: &mut Coverage,
 ) -> Option<(&'static str, String)> {
-    let (state, (id, Place { node, devices })) = (at.before, starts[position]);
+    let (state, step) = (at.before, steps.last()?);
+    let (id, Place { node, devices }) = (step.run, *step.places.first()?);
+    let run = state.run(id).filter(|run| run.gang().is_none() && run.failed_on().is_none())?;
     let records =
         Some(state.gpu_records(node)).filter(|records| !records.is_empty() && !devices.is_empty())?;
     let without_foreign = |(node, free): (NodeId, NaiveFree)| {
         (node, free.keep_gpus(&|device| !is_foreign(state, node, device)))
     };
-    let clean: Vec<_> = list_alternatives(at, starts, position)?.into_iter().map(without_foreign).collect();
+    let mut nodes = find_uncontested_capacity(at, steps)?.list_free();
+    nodes.retain(|(other, _)| *other == node || !is_constrained(state, run.pool));
+    let clean: Vec<_> = nodes.into_iter().map(without_foreign).collect();
     if (0..count_gpus(state, node)).any(|device| is_foreign(state, node, device)) {
         coverage.mark(Mark::ForeignGpuJudged);
     }
@@ -90,8 +55,8 @@ fn judge(
 
 impl Checker for BestGpusAreTaken {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
-        let starts = list_starts(at);
-        let wrong = (0..starts.len()).find_map(|position| judge(at, &starts, position, coverage));
+        let steps = list_start_steps(at);
+        let wrong = (0..steps.len()).find_map(|last| judge(at, &steps[..=last], coverage));
         problems.extend(wrong.map(|(title, what)| format!("{title}: entry {}: {what}", at.index)));
     }
 }

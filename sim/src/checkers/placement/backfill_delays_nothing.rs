@@ -62,15 +62,14 @@ impl<'a> BackfillStarts<'a> {
         let is_fraction = |run: &Run| matches!(run.need, Need::Part(part) if part.gpu_milli % 1000 != 0);
         let passing = || self.behind.iter().map(|(_, run, _)| *run);
         let blocked = self.blocked.run;
-        let cases = [
+        coverage.mark_each(&[
             (Mark::BackfillJudged, true),
             (Mark::BackfillOnUnequalNodes, pool.is_unequal() && blocked.need != Need::WholeNode),
             (Mark::BackfillPassedGang, blocked.gang().is_some()),
             (Mark::BackfillPassedArray, blocked.gang().is_none() && blocked.elements.count() > 1),
             (Mark::BackfillWithGpuFraction, passing().chain([blocked]).any(is_fraction)),
             (Mark::BackfillWithoutEnd, passing().any(|run| run.expected_time() == Millis::NEVER)),
-        ];
-        cases.into_iter().filter(|(_, applies)| *applies).for_each(|(mark, _)| coverage.mark(mark));
+        ]);
     }
 }
 

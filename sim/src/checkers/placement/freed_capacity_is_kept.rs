@@ -35,6 +35,7 @@ pub(crate) struct FreedCapacityIsKept {
 /// The guarantee that a preemption gives to the run for which it was made.
 struct PreemptionPromise {
     entry: u64,
+    since: Millis,
     pool: PoolId,
     demand: NaiveDemand,
     band: Band,
@@ -54,6 +55,7 @@ impl PreemptionPromise {
         let is_used = |id: &NodeId| demand.members > 1 && at.silent.is_none_or(|silent| !silent.contains(id));
         PreemptionPromise {
             entry: at.index,
+            since: at.after.now(),
             pool: run.pool,
             demand,
             band: Band::of(run.priority),
@@ -78,8 +80,16 @@ impl PreemptionPromise {
             What::PoolApplied { pool: name, .. } => *name == pool.settings.name,
             _ => false,
         };
-        let outranks = |other: &Run| {
-            other.pool == self.pool && Band::of(other.priority) > self.band && runs::startable(other) > 0
+        // Only a run that was queued after the stops may take over the claim, for its band or its team's guarantee.
+        let outranks = |(other, later): (RunId, &Run)| {
+            let may_own = || {
+                at.before.run_quota().has_owners(&pool.settings)
+                    && at.before.charged_team(other) != at.before.charged_team(id)
+            };
+            later.pool == self.pool
+                && later.queued >= self.since
+                && runs::startable(later) > 0
+                && (Band::of(later.priority) > self.band || may_own())
         };
         let is_moving = run.elements.placed().any(|(_, fence)| self.victims.contains(&fence));
         (runs::startable(run) == 0 && !is_moving)
@@ -87,7 +97,7 @@ impl PreemptionPromise {
             || self.has_lost_resources(at)
             || self.nodes.iter().any(is_lost)
             || at.changes.events.iter().any(|event| is_changed(&event.what))
-            || at.before.runs().iter().any(|(_, other)| outranks(other))
+            || at.before.runs().iter().any(outranks)
             || has_surplus(at.after, self.pool, pool)
             || is_near_running_limit(at, pool)
             || [at.before, at.after].into_iter().any(|state| self.is_forbidden(at, state, id))
@@ -165,13 +175,14 @@ impl PreemptionPromise {
     }
 }
 
-/// Returns whether the place of a victim is kept for the run `by`. After a shrink for quota it is not. Neither is it certain if
-/// the GPUs matter, because the elastic run chooses its own anew.
+/// Returns whether the place of a victim is kept for the run `by`. Before machine version 6 a claim names no GPUs, so
+/// an elastic run that shrinks may restart on those that the other run needs.
 fn is_promised(at: &AppliedEntry<'_>, by: RunId, victim: &Attempt) -> bool {
     let Some(shrunk) = at.after.run(victim.slot.run).filter(|run| is_resizing(at.after, run)) else {
         return true;
     };
-    at.after.claim(by).is_some() && !is_particular(shrunk) && !at.after.run(by).is_some_and(is_particular)
+    at.before.version() >= version::REARRANGEMENTS
+        || !(is_particular(shrunk) || at.after.run(by).is_some_and(is_particular))
 }
 
 impl FreedCapacityIsKept {
@@ -189,6 +200,11 @@ impl FreedCapacityIsKept {
                     let promise = self.promises.entry(by).or_insert_with(|| PreemptionPromise::new(at, run));
                     promise.victims.insert(fence);
                     promise.nodes.insert(victim.node);
+                    let claimed = at.after.claim(by).into_iter().flat_map(|claim| &claim.nodes);
+                    promise.nodes.extend(claimed.map(|(node, _)| *node));
+                    if at.after.run(victim.slot.run).is_some_and(|run| is_resizing(at.after, run)) {
+                        coverage.mark(Mark::ShrinkJudged);
+                    }
                     if let Some((moved, claim)) =
                         at.before.run(victim.slot.run).zip(at.after.claim(victim.slot.run))
                         && at

@@ -35,12 +35,17 @@ fn chooses_tier(run: &Run) -> bool {
     })
 }
 
-/// Returns `true` if run `id` would be leaving a pool that has a node on its way or can request one, without another
-/// reason to move.
-fn leaves_nodes(state: &State, id: RunId, now: Millis) -> bool {
+/// Returns `true` if run `id` would be leaving a pool in which it could start on the nodes that are on their way or can
+/// be requested, without another reason to move.
+fn leaves_nodes(state: &State, id: RunId, silent: &BTreeSet<NodeId>, now: Millis) -> bool {
     let Some(run) = state.run(id).filter(|run| !chooses_tier(run)) else { return false };
-    let is_coming = state.nodes().any(|(_, node)| node.pool == run.pool && node.is_coming());
-    runs::startable(run) > 0 && (is_coming || requestable_nodes(state, run.pool, now) > 0)
+    let coming = state.nodes().filter(|(_, node)| node.pool == run.pool && node.is_coming()).count() as u32;
+    let new_nodes = coming + requestable_nodes(state, run.pool, now);
+    let has_quota = |pool| !NaiveRunQuota::for_pass(state, state.moment()).forbids(state, id, pool);
+    runs::startable(run) > 0
+        && new_nodes > 0
+        && fits(state, id, run.pool, silent, new_nodes)
+        && state.pool(run.pool).is_some_and(has_quota)
 }
 
 /// Returns `true` if `to` is the run's home pool, or a fallback of its home or current pool whose delay has passed.
@@ -92,7 +97,7 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
     let starts_at_home = before.home_pool(id) == Some(to) && fits(before, id, to, silent, 0);
     let has_requests = at.commands.iter().any(|command| matches!(command, Command::Client { .. }));
     let keeps_team = at.after.run(id).is_none() || before.charged_team(id) == at.after.charged_team(id);
-    if is_open && leaves_nodes(before, id, now) && !starts_at_home {
+    if is_open && leaves_nodes(before, id, silent, now) && !starts_at_home {
         Some("its pool can get nodes")
     } else if !chooses_tier(run) && !is_due(before, id, run, to, now) {
         Some("that is no fallback whose delay has passed")
@@ -136,8 +141,8 @@ mod tests {
     fn a_run_may_not_leave_a_pool_that_can_grow() {
         let mut state = State::new();
         apply(&mut state, vec![request(pool("main", 1)), request(run("a", 1))]);
-        assert!(leaves_nodes(&state, RunId(1), Millis(0)));
+        assert!(leaves_nodes(&state, RunId(1), &BTreeSet::new(), Millis(0)));
         apply(&mut state, vec![request(limit(Some(0)))]);
-        assert!(!leaves_nodes(&state, RunId(1), Millis(0)), "there is no quota for a node");
+        assert!(!leaves_nodes(&state, RunId(1), &BTreeSet::new(), Millis(0)), "there is no quota for a node");
     }
 }

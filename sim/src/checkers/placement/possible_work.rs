@@ -4,11 +4,13 @@
 //! Each pool is judged on its own, by a plain scan over its runs, nodes and limits. Only a reason that the scan itself
 //! finds excuses a pool that does nothing.
 
-use crate::naive::constraints::is_constrained;
-use crate::naive::demand::PassContext;
+use super::steady_pool::{WaitingRun, find_first, list_waiting};
+use crate::naive::capacity::{NodeCounts, hosted, open};
+use crate::naive::constraints::{NaiveConstraints, is_constrained};
+use crate::naive::demand::{NaiveDemand, PassContext};
 use crate::naive::elastic::count_kept_nodes;
-use crate::naive::pass::NaivePass;
 use crate::naive::quota::{NaiveQuota, over_quota};
+use crate::naive::restrictions::is_restricted;
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::running::NaiveRunningLimit;
 use crate::naive::runs;
@@ -33,11 +35,11 @@ const QUOTA_HELD: Millis = Millis::seconds(300);
 /// An action that the scheduler could take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Admissible {
-    /// A run fits, and delays no reservation.
+    /// A run fits, and no run that may be ahead of it is blocked.
     Place(RunId),
     /// More elements wait than all nodes on their way could hold.
     Grow(RunId),
-    /// A gang is short of nodes, and all missing ones could be requested.
+    /// The first run is short of nodes, and all missing ones could be requested.
     Complete(RunId),
     /// The time for which a failing node is set aside is over.
     Restore(NodeId),
@@ -152,33 +154,16 @@ fn overflows(state: &State, id: PoolId, pool: &Pool, nodes: u64) -> Option<RunId
     None
 }
 
-/// Returns the first run that does not fit, if no node is `coming` and the run could start on a new one. This does not
-/// work out how many more runs the constraints would allow.
-fn find_run_without_node(pass: &NaivePass<'_>, coming: u64) -> Option<RunId> {
-    let (run, demand) = pass.first.filter(|(_, demand)| demand.members == 1 && coming == 0)?;
-    (pass.constraints.count_spare_fits(None, demand.need) > 0).then_some(run)
-}
-
-/// Returns the first run that does not fit, if it is a gang whose missing nodes could all be requested.
-fn completable_gang(
-    state: &State,
-    id: PoolId,
-    pass: &NaivePass<'_>,
-    coming: u64,
-    now: Millis,
-) -> Option<RunId> {
-    // A gang that failed to get all its nodes backs off before it requests them again.
-    let (run, demand) = pass.first.filter(|(_, demand)| demand.members > 1)?;
-    state.run(run).filter(|run| run.gang_at() <= now)?;
-    let places = pass
-        .constraints
-        .limit_to_spare(demand.need, pass.capacity.count_free(&demand.need, &BTreeSet::new()));
-    let there: u64 = places.into_values().map(u64::from).sum();
-    let each = pass.capacity.hosted(&demand.need).min(pass.constraints.count_spare_fits(None, demand.need));
-    let missing =
-        (each > 0).then(|| u64::from(demand.members).saturating_sub(there).div_ceil(each.into()))?;
-    let more = missing.saturating_sub(coming);
-    (more > 0 && more <= runs::requestable_nodes(state, id, now).into()).then_some(run)
+/// Returns how many new nodes `run` needs beside the free `places`, or `None` if it could not use a new node.
+fn count_missing_nodes(
+    pool: &Pool,
+    constraints: &NaiveConstraints<'_>,
+    run: &Run,
+    places: &NodeCounts,
+) -> Option<u64> {
+    let there: u64 = places.values().copied().map(u64::from).sum();
+    let each = hosted(pool.capacity(), &run.need).min(constraints.count_spare_fits(None, run.need));
+    (each > 0).then(|| u64::from(NaiveDemand::of(run).members).saturating_sub(there).div_ceil(each.into()))
 }
 
 /// Returns a node of `pool` that should have been released by now (L7), if any.
@@ -211,39 +196,67 @@ fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Op
     if let Some(node) = nodes(state, id).map(|(node, _)| node).find(is_due) {
         return Some(Admissible::Restore(node));
     }
-    let silent: BTreeSet<NodeId> =
-        nodes(state, id).map(|(node, _)| node).filter(|node| (context.silent)(*node)).collect();
-    let seen =
-        PassContext { silent: &silent, now: context.now, wall: context.wall, reserve_after: context.timeout };
-    let limit = NaiveRunningLimit::of(state, pool.workspace, &seen);
-    let has_constraints = is_constrained(state, id) && waiting(state, id).next().is_some();
-    let quota =
-        has_constraints.then(|| NaiveRunQuota::for_pass(state, Now { time: context.now, ..state.moment() }));
-    let mut pass =
-        NaivePass::of(state, id, &seen, limit, &quota.unwrap_or_default()).filter(NaivePass::is_exact)?;
-    if let Some(next_start) = pass.next() {
-        return Some(Admissible::Place(next_start.run));
+    let serving = nodes(state, id).filter(|(_, node)| node.is_ready() || node.is_coming()).count() as u32;
+    if serving < pool.settings.min_instances && reason_not_to_grow(state, id, pool, context.now).is_none() {
+        return Some(Admissible::Refill);
     }
-    if reason_not_to_grow(state, id, pool, context.now).is_some() {
+    let has_claims = state.claims().any(|(_, claim)| claim.pool == id);
+    if pool.deleting || has_claims || is_restricted(state, id, context.wall) {
+        return None;
+    }
+    scan_queue(state, id, pool, context)
+}
+
+/// Returns a start or a request for nodes that the waiting runs of `pool` certainly call for.
+fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<Admissible> {
+    let ScanContext { now, wall, timeout, .. } = *context;
+    let mut queue = Some(list_waiting(state, id, pool)).filter(|queue| !queue.is_empty())?;
+    let silent = nodes(state, id).map(|(node, _)| node).filter(|node| (context.silent)(*node)).collect();
+    let seen = PassContext { silent: &silent, now, wall, reserve_after: timeout };
+    let limit = Some(NaiveRunningLimit::of(state, pool.workspace, &seen)).filter(|limit| limit.is_exact)?;
+    let quota = is_constrained(state, id)
+        .then(|| NaiveRunQuota::for_pass(state, Now { time: now, ..state.moment() }));
+    let constraints = NaiveConstraints::new(state, id, pool, &quota.unwrap_or_default());
+    // The explorer judges which runs have to wait behind one that lacks quota.
+    let may_lack_quota = |one: &WaitingRun<'_>| {
+        constraints.depends_on_node(one.run.need) || constraints.is_limited(one.id, &NaiveDemand::of(one.run))
+    };
+    if queue.iter().any(may_lack_quota) {
+        return None;
+    }
+    queue.retain(|one| NaiveDemand::of(one.run).members <= limit.for_run(one.id, one.run));
+    let capacity = open(state, id, pool, &silent);
+    let list_places =
+        |run: &Run| constraints.limit_to_spare(run.need, capacity.count_free(&run.need, &BTreeSet::new()));
+    let (fitting, blocked): (Vec<WaitingRun<'_>>, Vec<_>) =
+        queue.iter().partition(|one| capacity.is_enough(&NaiveDemand::of(one.run), &list_places(one.run)));
+    let is_first = |one: &&WaitingRun<'_>| {
+        blocked.iter().all(|other| !constraints.has_owners() && one.is_ahead_of(other))
+    };
+    if let Some(first) = fitting.iter().find(is_first) {
+        return Some(Admissible::Place(first.id));
+    }
+    if reason_not_to_grow(state, id, pool, now).is_some() {
         return None;
     }
     let coming = nodes(state, id).filter(|(_, node)| node.is_coming()).count() as u64;
-    let serving = nodes(state, id).filter(|(_, node)| node.is_ready()).count() as u64 + coming;
-    if serving < pool.settings.min_instances.into() {
-        return Some(Admissible::Refill);
-    }
     // Without backfill, runs behind a waiting gang have no use for nodes.
-    let behind = pool.settings.policy.backfill == Backfill::None
-        && pass.first.is_some_and(|(_, demand)| demand.members > 1);
-    let more = if has_constraints {
-        find_run_without_node(&pass, coming)
-    } else {
-        overflows(state, id, pool, coming)
-    };
-    let more = more
-        .filter(|run| state.run(*run).is_some_and(|of| limit.for_run(*run, of) > 0) && !behind)
-        .map(Admissible::Grow);
-    more.or_else(|| completable_gang(state, id, &pass, coming, context.now).map(Admissible::Complete))
+    let is_behind_gang =
+        pool.settings.policy.backfill == Backfill::None && blocked.iter().any(|one| runs::is_gang(one.run));
+    if !is_constrained(state, id)
+        && !is_behind_gang
+        && let Some(run) = overflows(state, id, pool, coming)
+        && queue.iter().any(|one| one.id == run)
+    {
+        return Some(Admissible::Grow(run));
+    }
+    // A gang that failed to get all its nodes backs off before it requests them again.
+    let first = find_first(&queue)
+        .filter(|first| first.run.gang_at() <= now && (queue.len() == 1 || !constraints.has_owners()))?;
+    let missing = count_missing_nodes(pool, &constraints, first.run, &list_places(first.run))?;
+    let is_possible =
+        (1..=runs::requestable_nodes(state, id, now).into()).contains(&missing.saturating_sub(coming));
+    is_possible.then_some(Admissible::Complete(first.id))
 }
 
 impl PossibleWork {

@@ -2,6 +2,8 @@
 //! is first.
 
 use crate::checkers::AppliedEntry;
+use crate::naive::bookings::list_upcoming;
+use crate::naive::capacity::NaivePoolCapacity;
 use crate::naive::constraints::is_constrained;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::quota::over_quota;
@@ -101,6 +103,39 @@ pub(crate) fn list_starts(at: &AppliedEntry<'_>) -> Vec<(RunId, Place)> {
     steps
         .flat_map(|StartStep { run, places, .. }| places.into_iter().map(move |place| (run, place)))
         .collect()
+}
+
+/// Returns the capacity that was certainly open to the last of `steps`, or `None` if some of it may have been reserved
+/// for another run.
+pub(crate) fn find_uncontested_capacity<'a>(
+    at: &AppliedEntry<'a>,
+    steps: &[StartStep],
+) -> Option<NaivePoolCapacity<'a>> {
+    let (state, (step, earlier)) = (at.before, steps.split_last()?);
+    let id = state.run(step.run).filter(|_| !step.is_borrowed)?.pool;
+    let pool = state.pool(id)?;
+    let waiting = list_waiting(state, id, pool);
+    let own = waiting.iter().find(|own| own.id == step.run)?;
+    let has_owners = state.run_quota().has_owners(&pool.settings);
+    let may_be_ahead = |other: &WaitingRun<'_>| {
+        let started = earlier.iter().filter(|step| step.run == other.id).flat_map(|step| &step.places);
+        other.id != own.id
+            && (has_owners || !own.is_ahead_of(other))
+            && started.count() < other.elements as usize
+    };
+    if waiting.iter().any(may_be_ahead)
+        || state.claims().any(|(_, claim)| claim.pool == id)
+        || list_upcoming(state, at.after.wall(), at.commands).iter().any(|booking| booking.pool == id)
+        || has_surplus(state, id, pool)
+    {
+        return None;
+    }
+    let mut capacity = NaivePoolCapacity::of(state, id, at.silent?);
+    for StartStep { run, places, .. } in earlier {
+        let need = state.run(*run)?.need;
+        places.iter().for_each(|place| capacity.take(place, &need));
+    }
+    Some(capacity)
 }
 
 /// Returns whether the pass of entry `at` may have stopped before it had examined every run.

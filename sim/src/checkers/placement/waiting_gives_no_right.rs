@@ -2,10 +2,10 @@
 //! Promotion takes a day, which no simulation lasts. So the waiting runs are periodically promoted on a fork, and the
 //! preemptions planned on that fork are judged.
 
-use super::preemption_is_justified::may_go;
+use super::preemption_is_justified::find_objection;
+use crate::checkers::planned_stops::read_stops;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
-use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs::startable;
 use std::collections::BTreeSet;
 use tidegate_scheduler::command::{Command, Entry, PlanCommand};
@@ -43,15 +43,9 @@ fn find_wrong_preemption(at: &AppliedEntry<'_>) -> Option<String> {
         drain: DrainMode::No,
         limits: at.limits,
     };
-    let quota = NaiveRunQuota::of(&fork, fork.moment());
-    plan::plan(&input, &mut Index::of(&fork), &pools).commands.iter().find_map(|command| {
-        let PlanCommand::Preempt { run: id, victims } = command else { return None };
-        let run = fork.run(*id)?;
-        victims.iter().find_map(|victim| {
-            let why = may_go(&fork, &quota, fork.pool(run.pool)?, (*id, run), *victim, now).err()?;
-            Some(format!("a day later, {victim} would be preempted for {id}, but {why}"))
-        })
-    })
+    let commands = plan::plan(&input, &mut Index::of(&fork), &pools).commands;
+    let mut stops = commands.iter().flat_map(|command| read_stops(&fork, command));
+    stops.find_map(|stop| find_objection(&fork, &stop, now)).map(|wrong| format!("a day later, {wrong}"))
 }
 
 impl Checker for WaitingGivesNoRight {

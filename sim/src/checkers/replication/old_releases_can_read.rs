@@ -5,7 +5,9 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use tidegate_scheduler::command::{Command, Observation, PlanCommand};
 use tidegate_scheduler::event::{NodeChange, What};
-use tidegate_scheduler::version::{BOOKINGS, CLAIMS, ELASTIC_RUNS, GPU_RECORDS, JOB_SETTINGS, STALLS};
+use tidegate_scheduler::version::{
+    BOOKINGS, CLAIMS, ELASTIC_RUNS, GPU_RECORDS, JOB_SETTINGS, REARRANGEMENTS, STALLS,
+};
 
 pub(crate) struct OldReleasesCanRead;
 
@@ -26,6 +28,7 @@ fn unreadable<'a>(
             PlanCommand::Displace { .. } | PlanCommand::AssignBooking { .. } | PlanCommand::Begin { .. },
         ) => version < BOOKINGS,
         Command::Plan(PlanCommand::Resize { .. }) => version < ELASTIC_RUNS,
+        Command::Plan(PlanCommand::Rearrange(_) | PlanCommand::Pin { .. }) => version < REARRANGEMENTS,
         Command::Observed(Observation::GpusReported { .. }) => version < GPU_RECORDS,
         Command::Plan(_) | Command::Observed(_) => false,
     };
@@ -36,6 +39,9 @@ fn unreadable<'a>(
         }
         if matches!(what, What::Resized { .. }) {
             return version < ELASTIC_RUNS;
+        }
+        if matches!(what, What::StopRequested { .. }) {
+            return version < REARRANGEMENTS;
         }
         version < JOB_SETTINGS
             && matches!(
@@ -66,7 +72,7 @@ mod tests {
     use crate::example::{request, run};
     use tidegate_scheduler::access::UserChange;
     use tidegate_scheduler::command::ClientCommand;
-    use tidegate_scheduler::ids::ContentId;
+    use tidegate_scheduler::ids::{ContentId, PoolId};
     use tidegate_scheduler::job::Job;
     use tidegate_scheduler::time::Millis;
     use tidegate_scheduler::version::{FIRST, TOKEN_EXPIRY};
@@ -84,5 +90,9 @@ mod tests {
         let commands = [new, keep, hold, ClientCommand::ChangeUser(expiring)].map(request);
         let found = |version| unreadable(version, &commands, std::iter::empty()).len();
         assert_eq!([FIRST, JOB_SETTINGS, TOKEN_EXPIRY].map(found), [4, 1, 0]);
+        let plan = [PlanCommand::Rearrange(Box::default()), PlanCommand::Pin { pool: PoolId(1), run: None }]
+            .map(Command::Plan);
+        let found = |version| unreadable(version, &plan, std::iter::empty()).len();
+        assert_eq!([CLAIMS, REARRANGEMENTS].map(found), [2, 0]);
     }
 }

@@ -1,15 +1,18 @@
 //! S8: checks that the members of a gang all start in one entry, with the same list of addresses, or that none starts.
-//! As soon as one member is lost, all others are ordered to stop.
+//! As soon as one member is lost, all others are ordered to stop. From machine version 6 on, all members get their
+//! notice in the same entry.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
+use crate::naive::elastic::list_members;
 use crate::naive::runs;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::event::What;
-use tidegate_scheduler::ids::{NodeId, RunId};
+use tidegate_scheduler::ids::{Fence, NodeId, RunId};
 use tidegate_scheduler::message::{Rendezvous, ToWorker};
 use tidegate_scheduler::policy::Topology;
+use tidegate_scheduler::version::REARRANGEMENTS;
 
 pub(crate) struct GangsAreWhole;
 
@@ -25,6 +28,14 @@ fn is_torn(state: &State, id: RunId) -> Option<String> {
     let lost = counts.placed + counts.completed < run.elements.count();
     (lost && !left.is_empty())
         .then(|| format!("members {left:?} of gang {id} run on without the others: {counts:?}"))
+}
+
+/// Describes a member that has no notice, although its peer `fence` has one.
+fn find_unnotified_peer(state: &State, fence: Fence) -> Option<String> {
+    let attempt = state.attempt(fence)?;
+    let (cause, run) = (attempt.stopping?, state.run(attempt.slot.run).filter(|run| runs::is_gang(run))?);
+    let peer = list_members(state, run).find(|member| member.stopping.is_none())?;
+    Some(format!("{:?} is stopped as {cause:?}, but {:?} has no notice", attempt.slot, peer.slot))
 }
 
 /// Returns `true` if `nodes` has a node for each member of gang `id`, and the nodes are as near to each other as
@@ -61,6 +72,13 @@ impl Checker for GangsAreWhole {
         }
         let mut places: BTreeMap<&str, &Rendezvous> = BTreeMap::new();
         for (node, message) in &at.changes.sends {
+            // A notice that is only repeated may date from before the upgrade.
+            if let ToWorker::Stop { fence, .. } = message
+                && at.before.version() >= REARRANGEMENTS
+                && at.before.attempt(*fence).is_none_or(|attempt| attempt.stopping.is_none())
+            {
+                broken.extend(find_unnotified_peer(at.after, *fence));
+            }
             let ToWorker::Start(assignment) = message else { continue };
             let Some(gang) = &assignment.gang else { continue };
             let own = gang.addresses.get(assignment.slot.element as usize);

@@ -163,7 +163,9 @@ impl TriesAreCounted {
                 let live = LiveAttempt { slot: *slot, node: *node, for_others: false, is_stalled: false };
                 self.live.insert(*fence, live);
             }
-            What::Preempted { fence, .. } => self.live.get_mut(fence)?.for_others = true,
+            What::Preempted { fence, .. } | What::StopRequested { fence, .. } => {
+                self.live.get_mut(fence)?.for_others = true
+            }
             What::Node {
                 node, change: NodeChange::Evicted { .. } | NodeChange::Reclaimed { .. }, ..
             } => {
@@ -204,7 +206,6 @@ impl TriesAreCounted {
             | What::Tracked(_)
             | What::OwnerRenamed { .. }
             | What::Spent { .. }
-            | What::StopRequested { .. }
             | What::Resized { .. }
             | What::Concluded { .. }
             | What::Moved { .. }

@@ -2,6 +2,7 @@
 //! node.
 
 use super::list_planned_starts;
+use crate::checkers::placement::steady_pool::StartStep;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::run_rules::{find_share_of_gpu, find_spare, is_without_gpus};
@@ -21,12 +22,12 @@ impl Checker for GpusKeepTheirCpus {
             held.fold(Resources::default(), |sum, (_, attempt)| sum.plus(&attempt.resources))
         };
         let mut held: BTreeMap<NodeId, Resources> = BTreeMap::new();
-        for (id, nodes, _) in list_planned_starts(at) {
+        for StartStep { run: id, places, .. } in list_planned_starts(at) {
             let Some(run) = state.run(id).filter(|run| is_without_gpus(&run.need)) else { continue };
             let Some((share, pool)) = find_share_of_gpu(state, run.pool).zip(state.pool(run.pool)) else {
                 continue;
             };
-            for node in nodes {
+            for node in places.iter().map(|place| place.node) {
                 let Some(size) =
                     state.node(node).map(|node| node.capacity(pool)).filter(|size| size.gpu_milli > 0)
                 else {

@@ -4,11 +4,11 @@
 //! A limit may also be lowered between a plan and its entry. That is rare, so plans are applied once more after such a
 //! change.
 
-use super::{PlannedStart, list_planned_starts};
-use crate::checkers::placement::steady_pool::list_starts;
+use super::list_planned_starts;
+use crate::checkers::placement::steady_pool::{StartStep, list_starts};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
-use crate::naive::run_quota::{NaiveRunQuota, find_part, group_attempts};
+use crate::naive::run_quota::{NaiveRunQuota, group_attempts, list_parts};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
 use tidegate_scheduler::ids::RunId;
@@ -18,27 +18,25 @@ use tidegate_scheduler::state::quota::Allowance;
 pub(crate) struct RunQuotaIsKept;
 
 /// Describes the first of `starts` that quota forbids, if any.
-fn find_excess(at: &AppliedEntry<'_>, starts: &[PlannedStart], coverage: &mut Coverage) -> Option<String> {
+fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Coverage) -> Option<String> {
     let state = at.before;
     let mut quota = NaiveRunQuota::of(state, at.after.moment()).with_lending();
     // A team withholds nothing from lending on top of its claim, because the stopping runs free the claimed quota.
     let mut with_claims = NaiveRunQuota::for_pass(state, at.after.moment());
-    for (id, nodes, is_borrowed) in starts {
+    for StartStep { run: id, places, is_borrowed } in starts {
         let run = state.run(*id)?;
         let pool = state.pool(run.pool)?;
-        let parts: Vec<_> = nodes.iter().map(|node| find_part(state, pool, run.need, Some(*node))).collect();
+        let parts = list_parts(state, pool, run.need, places);
         if *is_borrowed {
-            for (node, part) in nodes.iter().zip(parts) {
+            for part in parts {
                 if [&quota, &with_claims]
                     .iter()
                     .all(|quota| quota.count_members_allowed(*id, pool, part) == 0)
                 {
-                    return Some(format!(
-                        "{id} borrows {nodes:?}, but has no quota left for a member on {node}"
-                    ));
+                    return Some(format!("{id} borrows {places:?}, but has no quota left for {part:?}"));
                 }
-                quota.charge_member(state, *id, Some(*node));
-                with_claims.charge_member(state, *id, Some(*node));
+                quota.charge_member(*id, pool, part);
+                with_claims.charge_member(*id, pool, part);
             }
             continue;
         }
@@ -48,12 +46,12 @@ fn find_excess(at: &AppliedEntry<'_>, starts: &[PlannedStart], coverage: &mut Co
         {
             let (needed, room) = (meter.measure(*id, pool, &parts), meter.count_room_for(*id));
             return Some(format!(
-                "{id} takes {needed} on {nodes:?}, but {room} are left by {:?}",
+                "{id} takes {needed} on {places:?}, but {room} are left by {:?}",
                 meter.accounts
             ));
         }
-        quota.charge(state, *id, nodes);
-        with_claims.charge(state, *id, nodes);
+        quota.charge(*id, pool, &parts, None);
+        with_claims.charge(*id, pool, &parts, None);
         for meter in quota.meters.iter().filter(|meter| meter.measure(*id, pool, &parts) > 0) {
             let room = meter.count_room_for(*id);
             if room == 0 {
@@ -88,15 +86,19 @@ fn find_unchecked_start(at: &AppliedEntry<'_>, run: RunId) -> Option<String> {
 impl Checker for RunQuotaIsKept {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let starts = if at.before.run_quota().is_empty() { Vec::new() } else { list_planned_starts(at) };
-        let Some((first, ..)) = starts.first() else { return };
+        let Some(first) = starts.first() else { return };
         if let Some(excess) = find_excess(at, &starts, coverage) {
-            problems.push(format!("run quota is kept: entry {}: {excess}", at.index));
+            let claims: Vec<_> = at.before.claims().collect();
+            problems.push(format!(
+                "run quota is kept: entry {}: {excess}; the entry is {:?}, after the claims {claims:?}",
+                at.index, at.commands
+            ));
         }
         // Sampling is enough, because the check in `apply` is the same for every entry. Skip entries with starts within
         // a booking, which that check exempts.
         if at.index.is_multiple_of(8)
-            && starts.iter().map(|(_, nodes, _)| nodes.len()).sum::<usize>() == list_starts(at).len()
-            && let Some(start) = find_unchecked_start(at, *first)
+            && starts.iter().map(|step| step.places.len()).sum::<usize>() == list_starts(at).len()
+            && let Some(start) = find_unchecked_start(at, first.run)
         {
             problems.push(format!("run quota is rechecked: entry {}: {start}", at.index));
         }

@@ -1,6 +1,7 @@
 //! Handles a run that does not fit: records it for the later stages of the pass, and gives it a reservation.
 
 use super::{PoolPlacement, RunGroup};
+use crate::command::{PlanCommand, QueueOrder};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::index::{PoolNodes, Rank};
@@ -8,11 +9,10 @@ use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::gang;
 use crate::plan::placement::reservation::{PlannedStart, ReservationRequest, StartSearch};
 use crate::plan::placement::timeline::PoolInPass;
+use crate::plan::placement::timeline::ReservationKind;
 use crate::plan::placement::unplaced::{BlockedGangs, EqualGangs, ScatteredGang};
 use crate::plan::scaling::node_count::elements_per_node;
-use crate::plan::stopping::preempt::Candidate;
-use crate::plan::stopping::ranking::{Stake, rank};
-use crate::policy::{Backfill, Preemption, Topology};
+use crate::policy::{Backfill, Topology};
 use crate::time::Millis;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -23,20 +23,21 @@ const TRUSTED_RUN_TIMES: u64 = 24;
 /// The minimum and maximum time for which a waiting run's start relies on predictions.
 const TRUSTED_WAIT: RangeInclusive<Millis> = Millis::seconds(24 * 3600)..=Millis::seconds(7 * 24 * 3600);
 
+/// A reservation that begins within this time is not lost to a change of shares.
+const IMMINENT: Millis = Millis::seconds(120);
+
 impl<'q> PoolPlacement<'_, 'q> {
     /// Records a run that does not fit, and reserves resources for it if the backfill policy allows. Returns whether the
     /// next run of its group is to be checked too.
     pub(super) fn record_blocked(&mut self, rank: Rank, group: &RunGroup<'q>, plan: &mut Plan) -> bool {
         let (run, Demand { need, members, .. }) = (rank.run(), group.demand);
         if let Some(turn) = self.holder_turn {
-            self.recall_loans(turn, run, group);
-            return false;
+            return self.record_blocked_holder(turn, run, &group.demand, plan);
         }
         self.unplaced.has_blocked = true;
         if self.input.state.run(run).is_some_and(|run| run.elastic().is_some()) {
             self.first_blocked_elastic.get_or_insert(run);
         }
-        self.add_candidate(rank, group);
         let mut without = self.without_labels(run, &group.demand);
         without.append(&mut self.find_forbidden(run, &group.demand));
         let is_scattered = self.is_scattered(&group.demand, &without);
@@ -62,37 +63,51 @@ impl<'q> PoolPlacement<'_, 'q> {
             self.unplaced.first_single.get_or_insert(run);
         }
         let backfill = self.pool.settings.policy.backfill;
-        if self.has_reservation(run, true) && (members > 1 || group.remaining == 1) {
+        if self.has_reservation(run, ReservationKind::Claim) && (members > 1 || group.remaining == 1) {
             // The run's claim already covers its whole demand, so the next run gets the reservation.
             return backfill != Backfill::None;
         }
         self.timeline.takes_reservations(backfill)
-            && !self.has_reservation(run, false)
-            && self.reserve(run, &group.demand, is_scattered, &without, plan)
+            && !self.has_reservation(run, ReservationKind::Queue)
+            && self.reserve(run, group, is_scattered, &without, plan)
     }
 
-    fn has_reservation(&self, run: RunId, is_claim: bool) -> bool {
-        self.timeline.reservations().iter().any(|other| other.is_claim == is_claim && other.run == run)
+    pub(super) fn has_reservation(&self, run: RunId, kind: ReservationKind) -> bool {
+        self.timeline.reservations().iter().any(|other| other.kind == kind && other.run == run)
     }
 
-    /// Makes the most entitled run of a blocked group a candidate to preempt others. That run may be queued behind
-    /// promoted runs.
-    fn add_candidate(&mut self, first: Rank, group: &RunGroup<'q>) {
-        let (state, policy) = (self.input.state, &self.pool.settings.policy);
-        let may_preempt = self.is_owners_round || policy.preemption != Preemption::None;
-        let Some(shape) = group.lane.shape(&group.demand).filter(|_| may_preempt) else { return };
-        let has_no_claim = |run: &RunId| state.claim(*run).is_none();
-        let found = match policy.backfill {
-            Backfill::None => Some(first.run()).filter(has_no_claim),
-            Backfill::Easy | Backfill::Conservative | Backfill::Predicted => {
-                shape.list_by_priority(first).find(has_no_claim)
-            }
+    /// Returns whether `run` holds a current or future booking of the pool.
+    pub(super) fn holds_booking(&self, run: RunId) -> bool {
+        self.timeline
+            .bookings
+            .iter()
+            .any(|booking| self.input.state.is_booking_holder(run, &booking.stored.booking))
+    }
+
+    /// Lets the first run keep its turn if its reservation is about to begin. A run that needs a single GPU is not
+    /// pinned: it loses only one turn, while a wide run would have to wait until all its GPUs are free together again.
+    pub(super) fn pin_imminent_run(&self, plan: &mut Plan) {
+        let (state, now) = (self.input.state, self.input.now);
+        if state.version() < crate::version::REARRANGEMENTS || plan.unfinished.contains(&self.id) {
+            return;
+        }
+        let first = self.timeline.reservations().iter().find(|first| first.kind == ReservationKind::Queue);
+        let is_wide = |id| {
+            state
+                .run(id)
+                .is_some_and(|run| run.members() > 1 || run.need.on(self.pool.capacity()).gpu_milli > 1000)
         };
-        let Some(run) = found else { return };
-        if let Some(waiting) = state.run(run).filter(|_| group.demand.members <= self.limit.of(state, run)) {
-            let (rank, reservations_ahead) =
-                (rank(Stake::Waiting(waiting), self.is_owners_round), self.timeline.reservations().len());
-            self.unplaced.candidates.add(Candidate { run, rank, reservations_ahead });
+        let first = first.filter(|first| {
+            self.pool.settings.order != QueueOrder::Strict && first.future_nodes == 0 && is_wide(first.run)
+        });
+        let start = first.and_then(|first| {
+            plan.kept.iter().rfind(|kept| kept.run == first.run && kept.from != Millis::NEVER)
+        });
+        let due = start.map(|start| (start.run, start.from.since(IMMINENT)));
+        due.into_iter().filter(|(_, at)| *at > now).for_each(|(_, at)| plan.look_again_at(at));
+        let run = due.filter(|(_, at)| *at <= now).map(|(run, _)| run);
+        if run != state.pinned_run(self.id) {
+            plan.commands.push(PlanCommand::Pin { pool: self.id, run });
         }
     }
 
@@ -100,11 +115,12 @@ impl<'q> PoolPlacement<'_, 'q> {
     fn reserve(
         &mut self,
         run: RunId,
-        demand: &Demand,
+        group: &RunGroup<'q>,
         is_scattered: bool,
         without: &BTreeSet<NodeId>,
         plan: &mut Plan,
     ) -> bool {
+        let demand = &group.demand;
         let waits = self.input.state.run(run).map_or(Millis::default(), |run| run.queued);
         let reserve_at = waits.after(self.input.limits.patience);
         let growth = Some(self.growth);
@@ -118,9 +134,19 @@ impl<'q> PoolPlacement<'_, 'q> {
         };
         let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
         let who = self.find_eligibility(run, demand);
+        let is_intricate =
+            self.holds_booking(run) || self.constraints().is_some_and(|pool| pool.is_intricate(demand.need));
+        let scenario = is_intricate.then(|| self.to_scenario());
+        // Quota may allow a node later that it forbids now, which the scenario finds out.
+        let suitable = is_intricate
+            .then(|| &self.without_labels(run, demand) | &self.list_borrowed_nodes(run, demand).collect());
+        let (scenario, without) = (scenario.as_ref(), suitable.as_ref().unwrap_or(without));
         let start = offers.into_iter().find_map(|growth| {
-            let search =
-                StartSearch::new(&self.timeline, view, ReservationRequest { demand, who, without, growth });
+            let search = StartSearch::new(
+                &self.timeline,
+                view,
+                ReservationRequest { demand, who, without, growth, scenario },
+            );
             let start = search.find_start(self.is_overdue(reserve_at))?;
             let is_misled = self.has_lost_trust(waits, &start);
             is_misled.then(|| search.find_start_without_ends()).flatten().or(Some(start))
@@ -131,7 +157,11 @@ impl<'q> PoolPlacement<'_, 'q> {
             }
             return false;
         };
-        if self.constraints().is_some_and(|constraints| !constraints.admits(run, demand.need, &start.nodes)) {
+        if !is_intricate
+            && self
+                .constraints()
+                .is_some_and(|constraints| !constraints.admits(run, demand.need, &start.nodes))
+        {
             // Quota does not allow the gang all these places together, so reserving them would only block other runs.
             // Still keep its usable nodes while more nodes boot.
             let nodes = self.nodes.pool(self.id).filter(|nodes| nodes.is_changing());
@@ -139,7 +169,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             self.unplaced.kept.extend(hosts.map(|(node, _)| node));
             return false;
         }
-        self.timeline.reserve(view, run, demand, &start);
+        self.timeline.reserve(view, demand, &start, ReservationKind::Queue, self.is_owners_round);
         self.openings.clear();
         let nodes: Vec<NodeId> = start.nodes.iter().map(|(node, _)| *node).collect();
         // If the free nodes are too far apart, keep them only for an imminent start. Replacements may otherwise arrive
@@ -149,6 +179,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             self.unplaced.kept.extend(&nodes);
         }
         plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
+        self.note_waiting(group.lane, run, Some(start));
         // Conservative backfill keeps reserving for later runs until a reservation fails.
         self.timeline.takes_reservations(self.pool.settings.policy.backfill)
     }

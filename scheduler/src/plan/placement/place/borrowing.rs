@@ -4,6 +4,7 @@
 //! so they delay no reservation and take nothing that a waiting run could use.
 
 use super::PoolPlacement;
+use crate::command::count_by_node;
 use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
@@ -14,24 +15,11 @@ use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
 use crate::plan::placement::timeline::PoolTimeline;
 use crate::plan::scaling::node_count::elements_per_node;
+use crate::plan::scenario::Scenario;
+use crate::plan::stopping::victims::StopUnit;
 use crate::policy::Topology;
 use crate::state::elements::{ElementState, Tries};
-use crate::state::runs::{Attempt, Run};
-
-/// The places that one run could borrow now.
-struct Vacancies {
-    who: Eligibility,
-    /// The nodes with free capacity, each with the number of members that fit.
-    hosts: Vec<(NodeId, u32)>,
-    /// How many more members the run's range, its quota and its workspace allow.
-    allowed: u32,
-}
-
-impl Vacancies {
-    fn count_free(&self) -> u32 {
-        gang::members_that_fit(&self.hosts).min(self.allowed)
-    }
-}
+use crate::state::runs::Run;
 
 impl PoolPlacement<'_, '_> {
     /// Returns whether an elastic run postpones its first start, because it would only have to restart when the nodes that were
@@ -56,7 +44,8 @@ impl PoolPlacement<'_, '_> {
     }
 
     /// Adds borrowed members to the starts of elastic runs among the plan's commands from position `first` on.
-    pub(super) fn widen_starts(&mut self, first: usize, plan: &mut Plan) {
+    /// Unless the pass `has_walked_queue`, only holders get further members, within their bookings.
+    pub(super) fn widen_starts(&mut self, first: usize, has_walked_queue: bool, plan: &mut Plan) {
         let state = self.input.state;
         // If the queue walk ran out of steps, it is unknown how much capacity the queued runs leave over.
         let (mut starts, has_seen_queue) = (Vec::new(), !plan.unfinished.contains(&self.id));
@@ -84,62 +73,111 @@ impl PoolPlacement<'_, '_> {
         let count = starts.len();
         for is_shared in [true, false].into_iter().take(count) {
             for (at, (run, places)) in starts.iter_mut().enumerate() {
-                self.widen_start(*run, places, if is_shared { (count - at) as u32 } else { 1 });
+                self.widen_start(
+                    *run,
+                    places,
+                    if is_shared { (count - at) as u32 } else { 1 },
+                    has_walked_queue,
+                );
             }
         }
     }
 
     /// Adds members to the `places` of a start. The run takes at most one of `parts` equal parts of what is free.
-    fn widen_start(&mut self, id: RunId, places: &mut Vec<Place>, parts: u32) -> Option<()> {
-        let (state, size) = (self.input.state, places.len() as u32);
-        let run = state.run(id)?;
-        let demand = run.demand();
-        let vacancies =
-            self.find_vacancies(self.find_eligibility(id, &demand), run, size, *places.first()?)?;
-        let Vacancies { who, hosts, allowed } = vacancies;
-        let part = (gang::members_that_fit(&hosts) / parts).min(allowed);
-        let members @ 1.. = run.elastic()?.round_down(size + part)? - size else { return None };
-        let demand = Demand { members, ..demand };
-        let domain = |node: NodeId| state.node(node).map(|node| &node.domain);
-        let near =
-            hosts.iter().copied().filter(|(node, _)| domain(*node) == domain(places[0].node)).collect();
-        let choose = |hosts| gang::choose_among(state, self.nodes.pool(self.id)?, &demand, hosts);
-        let chosen = choose(near).or_else(|| choose(hosts))?;
-        let counts = gang::count_members(&chosen);
-        places.extend(self.take_places(chosen, &demand, &who)?);
-        self.limit.take(id, members);
-        if let Some(constraints) = &mut self.unplaced.constraints {
-            constraints.charge_members(id, run.need, &counts);
-        }
+    fn widen_start(
+        &mut self,
+        id: RunId,
+        places: &mut Vec<Place>,
+        parts: u32,
+        may_leave_booking: bool,
+    ) -> Option<()> {
+        let (state, run) = (self.input.state, self.input.state.run(id)?);
+        let (started, mut unstarted) = (self.to_scenario(), self.to_scenario());
+        let holdings = state.list_holdings_at(id, self.pool, run.need, places);
+        unstarted.quota.refund(&state.find_subject(id, self.pool), &holdings, self.input.moment());
+        let scopes =
+            self.list_scopes(id, run, places).filter(|who| may_leave_booking || who.is_within_booking);
+        let choices = scopes
+            .filter_map(|who| self.find_further_places([&unstarted, &started], who, run, places, parts));
+        let further = choices.max_by_key(Vec::len)?;
+        let mut who = Eligibility::new(id, &run.demand());
+        who.is_started = true;
+        self.take_places(&who, &run.demand(), &further)?;
+        self.limit.take(id, further.len() as u32);
+        places.extend(further);
         Some(())
     }
 
-    /// Finds the places that a run of `size` members could borrow. `first` is the place of its rank 0.
-    fn find_vacancies(&mut self, who: Eligibility, run: &Run, size: u32, first: Place) -> Option<Vacancies> {
-        let (state, id, demand) = (self.input.state, who.run, run.demand());
-        let key = self.load_openings(&who, &demand);
-        let hosts = self.openings[&key].limit_hosts(&run.need, self.nodes.pool(self.id)?.hosts(&run.need));
-        let who = who.keep_to_model_of(state, first);
-        let mut hosts = self.timeline.narrow_hosts(self.view(), &who, &demand, &hosts);
-        if who.is_uniform(state) && first.devices.is_empty() {
-            // The first member has a whole machine without GPUs, so there is no GPU model to match. Use only machines
-            // without GPUs.
-            hosts.retain(|(node, _)| state.node(*node).is_some_and(|node| node.gpus.free().is_empty()));
-        }
-        let domain = |node: NodeId| state.node(node).map(|node| &node.domain);
-        hosts.retain(|(node, _)| {
-            (demand.topology != Topology::Required || domain(*node) == domain(first.node))
+    /// Lists the eligibilities under which a run in `places` can get further members.
+    fn list_scopes(
+        &self,
+        id: RunId,
+        run: &Run,
+        places: &[Place],
+    ) -> impl Iterator<Item = Eligibility> + use<> {
+        let (state, who) = (self.input.state, Eligibility::new(id, &run.demand()));
+        let is_booked = places
+            .iter()
+            .all(|place| state.is_within_booking(id, place.node, place.devices, self.input.wall));
+        // A run that is within its booking only thanks to a holder's rights has to stay there.
+        let is_ordinary = !is_booked
+            || self.timeline.bookings.iter().all(|booking| {
+                let overlaps = |place: &Place| {
+                    booking.parts.get(&place.node).is_some_and(|part| part.overlaps(place.devices))
+                };
+                !booking.excludes(state, &who, self.input.now) || !places.iter().any(overlaps)
+            });
+        is_ordinary.then_some(who).into_iter().chain(is_booked.then(|| who.keep_to_bookings(state)))
+    }
+
+    /// Finds as many places as a run in `places` can borrow, within one of `parts` equal parts of what is free. The
+    /// scenarios are those before and after its start, and quota must allow all members together.
+    fn find_further_places(
+        &self,
+        [unstarted, started]: [&Scenario<'_>; 2],
+        who: Eligibility,
+        run: &Run,
+        places: &[Place],
+        parts: u32,
+    ) -> Option<Vec<Place>> {
+        let (state, demand, elastic, first) =
+            (self.input.state, run.demand(), run.elastic()?, *places.first()?);
+        let mut further = who.keep_to_model_of(state, first);
+        further.is_started = true;
+        let is_near = |node: &NodeId| {
+            state.node(*node).map(|node| &node.domain) == state.node(first.node).map(|node| &node.domain)
+        };
+        // If the first member has a whole machine without GPUs, there is no GPU model to match.
+        let shuns_gpus = who.is_uniform(state) && first.devices.is_empty();
+        let mut nodes = Vec::from_iter(self.list_free_hosts(run).into_iter().map(|(node, _)| node));
+        nodes.retain(|node| {
+            (demand.topology != Topology::Required || is_near(node))
                 && run.failed_on().is_none_or(|failed_on| !failed_on.contains(node))
+                && !(shuns_gpus && state.node(*node).is_some_and(|node| !node.gpus.free().is_empty()))
+                && !(state.holds_one_member(*node, who.run) && places.iter().any(|place| place.node == *node))
         });
-        // Quota does not apply to a holder's run within its booking.
-        let constraints = self.constraints().filter(|_| who.within.is_none());
-        if let Some(constraints) = constraints {
-            hosts = constraints.trim_hosts(id, run.need, hosts);
-        }
-        let by_quota =
-            constraints.map_or(u32::MAX, |constraints| constraints.count_allowed_members(id, run.need));
-        let by_range = run.elastic()?.settings.max.saturating_sub(size);
-        Some(Vacancies { who, hosts, allowed: by_range.min(by_quota).min(self.limit.of(state, id)) })
+        let near = Vec::from_iter(nodes.iter().copied().filter(is_near));
+        let free = nodes
+            .iter()
+            .map(|node| started.count_places(further, &demand, *node, &[]))
+            .fold(0, u32::saturating_add);
+        let (size, step) = (places.len() as u32, elastic.settings.step.max(1));
+        let max = elastic
+            .round_down(size.saturating_add((free / parts).min(self.limit.of(state, who.run))))?
+            - size;
+        let fit = |members| {
+            let demand = Demand { members, ..demand };
+            let found =
+                started.fit(further, &demand, &near).or_else(|| started.fit(further, &demand, &nodes))?;
+            let mut unbound = unstarted.clone();
+            unbound.keeps_promises = false;
+            unbound.has_quota_at(&who, &demand, &[places, &found].concat()).then_some(found)
+        };
+        // Usually only capacity limits the run. Otherwise, bisect for what quota allows.
+        (max > 0).then(|| fit(max))?.or_else(|| {
+            let counts = Vec::from_iter((step..max).step_by(step as usize));
+            fit(*counts[..counts.partition_point(|members| fit(*members).is_some())].last()?)
+        })
     }
 
     /// Records for the later stages of the pass which elastic run can grow now, which idle nodes are kept for those that can
@@ -213,25 +251,45 @@ impl PoolPlacement<'_, '_> {
         plan: &mut Plan,
     ) -> Option<()> {
         let (state, now) = (self.input.state, self.input.now);
-        let (elastic, members) = (run.elastic()?, state.list_steady_members(run)?);
-        let who = self.find_restart_eligibility(id, run, &members)?;
-        let (size, first) =
-            (members.len() as u32, Place { node: members[0].node, devices: members[0].devices });
-        let vacancies = self.find_vacancies(who, run, size, first)?;
-        // A new node could land in any domain and belongs to no booking, so it does not help a run that is tied to
-        // either.
-        let may_rent = run.demand().topology != Topology::Required && who.within.is_none();
-        let per_node = if may_rent { self.count_fits_on_new_node(run) } else { 0 };
-        let free = vacancies.count_free();
-        let in_reach = free.saturating_add(supply.saturating_mul(per_node)).min(vacancies.allowed);
-        let target = elastic.round_down(size + in_reach).filter(|target| *target >= chance.min_size)?;
-        if who.within.is_none() && !self.may_restart(id) {
+        let (elastic, unit) = (run.elastic()?, StopUnit::find(state, run.elements.placed().next()?.1)?);
+        let (places, size) = (unit.list_places(usize::MAX), unit.members.len() as u32);
+        let mut unstarted = self.to_scenario();
+        unit.members.iter().for_each(|(fence, attempt)| unstarted.stop(*fence, attempt));
+        unstarted.delay = run.grace;
+        // The run does not grow if it might not get its present places back.
+        if !unstarted.fits_at(id, &run.demand(), &places) {
             return None;
         }
+        let mut started = unstarted.clone();
+        started.start(id, run.need, &places);
+        let choices = self
+            .list_scopes(id, run, &places)
+            .filter_map(|who| self.find_further_places([&unstarted, &started], who, run, &places, 1));
+        let further = choices.max_by_key(Vec::len).unwrap_or_default();
+        let free = further.len() as u32;
+        // A new node could land in any domain and belongs to no booking, so it does not help a run that is tied to
+        // either.
+        let may_rent =
+            run.demand().topology != Topology::Required && !self.timeline.is_holder(state, id, now);
+        let per_node = if may_rent { self.count_fits_on_new_node(run) } else { 0 };
+        // Free places that are too few for a step of the run's range still count together with new nodes.
+        let (who, mut hosts) = (Eligibility::new(id, &run.demand()), count_by_node(&further));
+        if per_node > 0 && elastic.settings.step > 1 {
+            hosts = self.timeline.narrow_hosts(self.view(), &who, &run.demand(), &self.list_free_hosts(run));
+        }
+        let idle = gang::members_that_fit(&hosts);
+        let by_quota = self.constraints().map_or(u32::MAX, |pool| pool.count_allowed_members(id, run.need));
+        let in_reach = idle
+            .saturating_add(supply.saturating_mul(per_node))
+            .min(by_quota)
+            .min(self.limit.of(state, id))
+            .max(free);
+        let target =
+            elastic.round_down(size.saturating_add(in_reach)).filter(|target| *target >= chance.min_size)?;
         let next_change =
             [chance.keep_from, chance.rent_from, chance.expires].into_iter().filter(|at| *at > now).min();
         next_change.into_iter().for_each(|at| plan.look_again_at(at));
-        let missing = (target - size).saturating_sub(free).div_ceil(per_node.max(1));
+        let missing = (target - size).saturating_sub(idle).div_ceil(per_node.max(1));
         let is_booting = missing > 0 && self.nodes.pool(self.id)?.coming().len() > 0;
         let grows = chance.is_fresh
             && elastic.round_down(size + free)? >= chance.min_size
@@ -244,42 +302,9 @@ impl PoolPlacement<'_, '_> {
             *supply -= missing;
         }
         if grows || now >= chance.keep_from {
-            self.keep_hosts(&vacancies.hosts, target - size);
+            self.keep_hosts(&hosts, target - size);
         }
         Some(())
-    }
-
-    /// Returns the eligibility with which a run would start again, or `None` if it might not get all its present places back.
-    fn find_restart_eligibility(&self, id: RunId, run: &Run, members: &[&Attempt]) -> Option<Eligibility> {
-        let (state, now, demand) = (self.input.state, self.input.now, run.demand());
-        let (mut who, bookings) = (Eligibility::new(id, &demand), &self.timeline.bookings);
-        // A holder's run restarts within its booking if possible, so it can grow only there.
-        who.within = bookings.iter().position(|booking| {
-            booking.is_active(now) && state.is_booking_holder(id, &booking.stored.booking)
-        });
-        if who.within.is_some() {
-            who.lead = who.lead.min(run.crossing_lead());
-        }
-        let is_secure = |member: &&Attempt| {
-            let (node, devices) = (member.node, member.devices);
-            state.node(node).is_some_and(|node| node.is_ready())
-                && !self.unplaced.excluded.contains(&node)
-                && state.fulfils(node, id)
-                && devices.intersection(state.find_blocked_gpus(node)).is_empty()
-                && !self.timeline.is_restricted(node, now, demand.time)
-                && !bookings
-                    .iter()
-                    .any(|other| other.parts.contains_key(&node) && other.excludes(state, &who, now))
-                && (who.within.is_none() || state.is_within_booking(id, node, devices, self.input.wall))
-        };
-        members.iter().all(is_secure).then_some(who)
-    }
-
-    /// Returns whether quota would let a running run start again. A limit may have been lowered since it started.
-    fn may_restart(&self, id: RunId) -> bool {
-        let state = self.input.state;
-        state
-            .allows_start_after(id, None, &|fence| state.attempt(fence).is_some_and(|own| own.slot.run == id))
     }
 
     fn list_free_hosts(&self, run: &Run) -> Vec<(NodeId, u32)> {

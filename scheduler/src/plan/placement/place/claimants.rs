@@ -1,67 +1,75 @@
 //! Serves the runs for which others were stopped, before the rest of the queue.
 
 use super::PoolPlacement;
+use crate::command::Place;
 use crate::command::PlanCommand;
 use crate::ids::Slot;
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::claims::{LiveClaim, list_claims};
 use crate::plan::placement::eligibility::Eligibility;
-use crate::plan::placement::timeline::PoolInPass;
 
 impl PoolPlacement<'_, '_> {
     /// Processes each claim in the pool by starting its run, reserving its resources or releasing it. Returns whether
     /// any run has started.
     pub(super) fn serve_claims(&mut self, plan: &mut Plan) -> bool {
-        let state = self.input.state;
-        let mut has_started = false;
-        for claim in list_claims(state, self.id) {
-            // Check quota only for a waiting run. A run that is being moved still holds its quota.
-            let is_waiting = claim.run.startable() > 0;
-            let is_admitted =
-                self.unplaced.constraints.as_mut().filter(|_| is_waiting).is_none_or(|constraints| {
-                    constraints.refund_claim(claim.id, claim.run.need, claim.nodes);
-                    constraints.admits(claim.id, claim.run.need, claim.nodes)
-                });
-            let is_usable = is_admitted && claim.has_usable_nodes(state, &self.unplaced.excluded);
-            let may_start = is_waiting && claim.run.members() <= self.limit.of(state, claim.id);
-            if is_usable
-                && may_start
-                && let Some(who) = self.timeline.find_redemption(self.view(), claim)
-            {
-                has_started |= self.start_claimant(claim, &who, plan).is_some();
-                continue;
-            }
-            let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
-            match is_usable.then(|| self.timeline.reserve_claim(view, claim)).flatten() {
-                Some(from) => {
-                    if is_waiting {
-                        self.charge(claim.id, claim.run.need, claim.nodes);
-                    }
-                    self.limit.take(claim.id, state.count_paused_members(claim.id).min(self.limit.all()));
-                    let nodes: Vec<_> = claim.nodes.iter().map(|(node, _)| *node).collect();
-                    self.unplaced.kept.extend(&nodes);
-                    plan.kept.push(ReservedNodes { pool: self.id, run: claim.id, from, nodes });
-                    plan.waits = true;
-                }
-                None => plan.commands.push(PlanCommand::ReleaseClaim { run: claim.id }),
+        let (state, now) = (self.input.state, self.input.moment());
+        let claims = list_claims(state, self.id);
+        // Each claim needs its quota only after those before it, as when they were made.
+        if let Some(constraints) = &mut self.unplaced.constraints {
+            claims.iter().for_each(|claim| state.refund_claim(&mut constraints.quota, claim.id, now));
+        }
+        for claim in claims {
+            let places =
+                (claim.run.startable() > 0).then(|| claim.find_places(&self.to_scenario())).flatten();
+            let served = match places.filter(|places| places.len() as u32 <= self.limit.of(state, claim.id)) {
+                Some(places) => self.start_claimant(claim, places, plan),
+                None => self.keep_claim(claim, plan),
+            };
+            if served.is_none() {
+                plan.commands.push(PlanCommand::ReleaseClaim { run: claim.id });
             }
         }
-        has_started
+        !self.started_claimants.is_empty()
     }
 
-    fn start_claimant(&mut self, claim: LiveClaim<'_>, who: &Eligibility, plan: &mut Plan) -> Option<()> {
+    /// Reserves the places and the quota of a claim. Returns `None` if the attempts that are stopping free too little.
+    fn keep_claim(&mut self, claim: LiveClaim<'_>, plan: &mut Plan) -> Option<()> {
+        let (state, now) = (self.input.state, self.input.now);
+        let scenario = self.to_scenario().finish_stops();
+        // Attempts on other nodes may be stopping to free quota.
+        let (places, from) =
+            (claim.find_places(&scenario)?, claim.find_start(state, now).or(scenario.stops_end)?);
+        let holding = state.find_holding(
+            claim.id,
+            self.pool,
+            claim.run.need,
+            places.len() as u32,
+            Some(places[0].node),
+        );
+        let is_owner = scenario.quota.count_guaranteed(&state.find_subject(claim.id, self.pool), holding) > 0;
+        self.timeline.reserve_claim(claim, &places, now..from, is_owner);
+        if let Some((constraints, (subject, holdings))) =
+            self.unplaced.constraints.as_mut().zip(state.find_claim_charge(claim.id))
+        {
+            constraints.quota.charge(&subject, &holdings, self.input.moment());
+            constraints.take_spare(claim.run.need, &places);
+        }
+        self.limit.take(claim.id, state.count_paused_members(claim.id).min(self.limit.all()));
+        let nodes = Vec::from_iter(claim.stored.nodes.iter().map(|(node, _)| *node));
+        self.unplaced.kept.extend(&nodes);
+        plan.kept.push(ReservedNodes { pool: self.id, run: claim.id, from, nodes });
+        plan.waits = true;
+        Some(())
+    }
+
+    fn start_claimant(&mut self, claim: LiveClaim<'_>, places: Vec<Place>, plan: &mut Plan) -> Option<()> {
         let (run, demand) = (claim.id, claim.run.demand());
-        let element = claim.run.elements.next_waiting()?;
-        let nodes =
-            claim.nodes.iter().flat_map(|(node, members)| std::iter::repeat_n(*node, *members as usize));
-        let places = self.take_places(nodes.collect(), &demand, who)?;
-        self.limit.take(run, demand.members);
-        self.charge(run, demand.need, claim.nodes);
-        plan.commands.push(match places.as_slice() {
-            [place] if demand.members == 1 => {
-                PlanCommand::Start { slot: Slot { run, element }, node: place.node, devices: place.devices }
-            }
-            _ => PlanCommand::StartGang { run, places },
+        let slot = Slot { run, element: claim.run.elements.next_waiting()? };
+        self.take_places(&Eligibility::new(run, &demand), &demand, &places)?;
+        self.limit.take(run, places.len() as u32);
+        plan.commands.push(match claim.run.gang() {
+            Some(_) => PlanCommand::StartGang { run, places },
+            None => PlanCommand::Start { slot, node: places[0].node, devices: places[0].devices },
         });
         self.started_claimants.insert(run);
         Some(())

@@ -1,19 +1,17 @@
-//! Serves the holders of active bookings, before any claim and before the queue.
+//! Serves the holders of active bookings, before the rest of the queue.
 //!
-//! A holder's runs start on the booked resources without regard to quota. If a run does not fit there only because of
-//! borrowers, nothing more is lent, and enough borrowers are stopped.
+//! A holder's runs start on the booked resources without regard to quota, and backfill there as in any queue. If a run
+//! does not fit only because of borrowers, nothing more is lent.
 
-use super::turns::RunGroup;
 use super::{KnownFits, PoolPlacement};
-use crate::command::PlanCommand;
 use crate::demand::Demand;
-use crate::ids::{NodeId, RunId};
-use crate::message::StopCause;
+use crate::ids::RunId;
 use crate::mutants::{self, Mutant};
-use crate::plan::pass::Plan;
-use crate::plan::placement::unplaced::Unplaced;
-use crate::plan::stopping::victim_search::VictimSearch;
-use crate::plan::stopping::victims;
+use crate::plan::pass::{Plan, ReservedNodes};
+use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
+use crate::plan::placement::timeline::{PoolInPass, ReservationKind};
+use crate::policy::Backfill;
 
 /// The maximum number of one holder's demands that may fail to fit before the rest are left to the queue.
 const MAX_BLOCKED_DEMANDS: usize = 64;
@@ -22,8 +20,9 @@ const MAX_BLOCKED_DEMANDS: usize = 64;
 #[derive(Clone, Copy)]
 pub(super) struct HolderTurn {
     /// The index of the booking in the timeline's `bookings`.
-    pub(super) booking: usize,
+    booking: usize,
     blocked_demands: usize,
+    has_reservation: bool,
 }
 
 impl HolderTurn {
@@ -32,7 +31,7 @@ impl HolderTurn {
     }
 }
 
-impl<'q> PoolPlacement<'_, 'q> {
+impl PoolPlacement<'_, '_> {
     /// Serves the holder of each active booking in turn, until one starts a run. Returns whether any run has started.
     pub(super) fn serve_holders(&mut self, plan: &mut Plan) -> bool {
         let (state, taken_before) = (self.input.state, self.taken.len());
@@ -45,64 +44,78 @@ impl<'q> PoolPlacement<'_, 'q> {
                 continue;
             }
             let stored = planned.stored.clone();
-            // Give the holders' walk a separate `Unplaced`, so that it has no quota constraints and passes nothing on
-            // to the later stages.
-            let (singles, excluded) = (self.unplaced.singles, self.unplaced.excluded.clone());
-            let outer =
-                std::mem::replace(&mut self.unplaced, Unplaced { singles, excluded, ..Unplaced::default() });
-            self.holder_turn = Some(HolderTurn { booking, blocked_demands: 0 });
-            let first = plan.commands.len();
+            // The walk over the whole queue meets the same runs again, and records them for the later stages.
+            let (unplaced, claimants) = (&self.unplaced, self.started_claimants.clone());
+            let (singles, apart, first_single) = (unplaced.singles, unplaced.apart, unplaced.first_single);
+            self.holder_turn = Some(HolderTurn { booking, blocked_demands: 0, has_reservation: false });
             self.walk_queue(&|run| state.is_booking_holder(run, &stored.booking), plan);
-            self.widen_starts(first, plan);
-            self.holder_turn = None;
-            self.unplaced = outer;
-            self.known = KnownFits::default();
+            (self.holder_turn, self.started_claimants, self.known) = (None, claimants, KnownFits::default());
+            (self.unplaced.singles, self.unplaced.apart, self.unplaced.first_single) =
+                (singles, apart, first_single);
+            self.unplaced.gangs.clear();
             self.openings.clear();
         }
         self.taken.len() > taken_before
     }
 
-    /// Finds the borrowers that must stop for a holder's `run` that does not fit in its booking, and for the equal runs
-    /// in `group`.
-    pub(super) fn recall_loans(&mut self, turn: HolderTurn, run: RunId, group: &RunGroup<'q>) -> Option<()> {
-        self.holder_turn = Some(HolderTurn { blocked_demands: turn.blocked_demands + 1, ..turn });
-        let (state, now, booking) = (self.input.state, self.input.now, &self.timeline.bookings[turn.booking]);
-        if booking.is_recalled || mutants::is(Mutant::KeepBookingLent) {
-            return None;
+    /// Handles a holder's run that does not fit in its bookings. Returns whether the next equal run is to be checked too.
+    pub(super) fn record_blocked_holder(
+        &mut self,
+        mut turn: HolderTurn,
+        run: RunId,
+        demand: &Demand,
+        plan: &mut Plan,
+    ) -> bool {
+        let (state, backfill) = (self.input.state, self.pool.settings.policy.backfill);
+        let (booking, mut cleared) =
+            (&self.timeline.bookings[turn.booking], self.to_scenario().finish_stops());
+        let nodes = Vec::from_iter(booking.parts.keys().copied());
+        nodes
+            .iter()
+            .flat_map(|node| booking.list_intruders(state, *node))
+            .for_each(|(fence, attempt)| cleared.stop(fence, attempt));
+        let is_recalled = cleared.fit(self.find_eligibility(run, demand), demand, &nodes).is_some();
+        self.timeline.bookings[turn.booking].is_recalled |=
+            is_recalled && !mutants::is(Mutant::KeepBookingLent);
+        let is_claimed =
+            state.claim(run).is_some() && state.run(run).is_some_and(|run| run.startable() <= demand.members);
+        let may_reserve = !is_claimed && (!turn.has_reservation || backfill == Backfill::Conservative);
+        let is_reserved = may_reserve
+            && (self.has_reservation(run, ReservationKind::Booked)
+                || self.reserve_in_booking(run, demand, plan));
+        turn.has_reservation |= is_reserved;
+        turn.blocked_demands += 1;
+        if backfill == Backfill::None && !self.is_at_limit(run, demand) {
+            turn.blocked_demands = MAX_BLOCKED_DEMANDS;
         }
-        let list_victims = |node| {
-            let intruders = booking.list_intruders(state, node).into_iter();
-            victims::sort(intruders.filter_map(|(fence, _)| victims::rate_victim(state, fence, now)))
-        };
-        let mut search = VictimSearch {
-            view: self.view(),
-            timeline: &self.timeline,
-            who: self.find_eligibility(run, &group.demand),
-            demand: group.demand,
-            honoured: &[],
-            list_victims: &list_victims,
-            limit: None,
-        };
-        let is_usable = |node: &NodeId| !self.unplaced.excluded.contains(node) && state.fulfils(*node, run);
-        let nodes: Vec<NodeId> = booking.parts.keys().copied().filter(is_usable).collect();
-        if group.demand.members == 1 && !search.who.is_uniform(state) {
-            // Recall capacity for all waiting elements at once. Otherwise each element would wait for a separate grace
-            // period.
-            let waiting = u32::try_from(group.count).unwrap_or(u32::MAX).min(self.limit.of(state, run));
-            search.demand = Demand { members: search.count_places(&nodes, waiting).max(1), ..group.demand };
-        }
-        let victims = search.choose(&nodes)?.victims;
-        self.timeline.bookings[turn.booking].is_recalled = true;
-        self.recalls.push((run, victims));
-        Some(())
+        self.holder_turn = Some(turn);
+        turn.may_go_on() && (is_claimed || (is_reserved && backfill == Backfill::Conservative))
     }
 
-    /// Stops the borrowers that were found for each run, unless that run has started elsewhere after all.
-    pub(super) fn stop_borrowers(&mut self, plan: &mut Plan) {
-        for (run, victims) in std::mem::take(&mut self.recalls) {
-            if !victims.is_empty() && !plan.decided_runs().contains(&run) {
-                plan.commands.push(PlanCommand::Displace { by: None, victims, cause: StopCause::Booked });
-            }
+    /// Reserves the earliest start within the run's bookings. If the run can start sooner with other resources too, the
+    /// booked part of that start is also reserved. It competes for the rest in the pool's queue.
+    fn reserve_in_booking(&mut self, run: RunId, demand: &Demand, plan: &mut Plan) -> bool {
+        let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
+        let (scenario, without) = (self.to_scenario(), &self.without_labels(run, demand));
+        let is_overdue = self
+            .input
+            .state
+            .run(run)
+            .is_some_and(|run| self.is_overdue(run.queued.after(self.input.limits.patience)));
+        let [within, anywhere] =
+            [self.find_eligibility(run, demand), Eligibility::new(run, demand)].map(|who| {
+                let request =
+                    ReservationRequest { demand, who, without, growth: None, scenario: Some(&scenario) };
+                StartSearch::new(&self.timeline, view, request).find_start(is_overdue)
+            });
+        let sooner = anywhere.filter(|start| within.as_ref().is_none_or(|within| start.at < within.at));
+        for start in within.iter().chain(&sooner) {
+            self.timeline.reserve(view, demand, start, ReservationKind::Booked, false);
         }
+        if let Some(start) = &within {
+            let nodes = start.nodes.iter().map(|(node, _)| *node).collect();
+            plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
+        }
+        within.is_some() || sooner.is_some()
     }
 }

@@ -11,7 +11,7 @@ use crate::ids::{NodeId, RunId};
 use crate::index::{DemandBounds, DemandClass};
 use crate::plan::pass::Plan;
 use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
-use crate::plan::stopping::ranking::ClaimRank;
+use crate::plan::placement::timeline::ReservationKind;
 use crate::policy::{Backfill, Topology};
 use crate::resources::Resources;
 use crate::time::Millis;
@@ -67,15 +67,19 @@ impl PoolPlacement<'_, '_> {
 
     /// Returns `true` if any of `demands` may change the plan.
     pub(super) fn may_matter(&mut self, demands: &DemandBounds, plan: &mut Plan) -> bool {
-        if let Some(turn) = self.holder_turn {
-            return turn.may_go_on();
+        if self.holder_turn.is_some() {
+            return true;
         }
         let run = demands.first.run();
         let min = &demands.min;
-        let rank = ClaimRank::from_priority(demands.priority_band, self.is_owners_round);
+        // A reservation within a booking does not bind its own run, which may be anywhere in the branch.
+        let has_booked_run = self.timeline.reservations().iter().any(|other| {
+            other.kind == ReservationKind::Booked
+                && self.input.state.run(other.run).is_some_and(|run| is_at_least(&run.demand(), min))
+        });
         !self.unplaced.has_blocked
             || self.pool.settings.policy.backfill == Backfill::None
-            || self.unplaced.candidates.accepts(self.pool, rank)
+            || (has_booked_run && self.holds_booking(run))
             || (min.members == 1 && self.unplaced.first_single.is_none())
             || self.may_fit(run, min)
             || self.may_keep_nodes(run, min)
@@ -83,11 +87,13 @@ impl PoolPlacement<'_, '_> {
     }
 
     /// Returns the form of `demand` under which a result is cached for the runs of all lanes. Returns `None` if `run`
-    /// is the holder of a booking, and so may use more of the pool than other runs.
+    /// is the holder of a booking, or is bound by other reservations than most runs.
     fn generalize(&self, run: RunId, demand: &Demand) -> Option<Demand> {
         let (state, bookings) = (self.input.state, &self.timeline.bookings);
-        let is_holder = bookings.iter().any(|booking| state.is_booking_holder(run, &booking.stored.booking));
-        (!is_holder)
+        let mut reservations = self.timeline.reservations().iter();
+        let is_special =
+            reservations.any(|other| other.binds(state, run) == (other.kind == ReservationKind::Personal));
+        (!is_special && !self.holds_booking(run))
             .then_some(Demand { lead: if bookings.is_empty() { Millis(0) } else { demand.lead }, ..*demand })
     }
 
@@ -143,7 +149,14 @@ impl PoolPlacement<'_, '_> {
         if is_overdue || !has_no_start {
             let (who, without) =
                 (self.find_eligibility(run, &demand), &self.without_labels(run, &demands.min));
-            let request = ReservationRequest { demand: &demand, who, without, growth: Some(self.growth) };
+            let scenario = self.holds_booking(run).then(|| self.to_scenario());
+            let request = ReservationRequest {
+                demand: &demand,
+                who,
+                without,
+                growth: Some(self.growth),
+                scenario: scenario.as_ref(),
+            };
             let search = StartSearch::new(&self.timeline, self.view(), request);
             if is_overdue {
                 return search.has_enough_nodes();

@@ -55,13 +55,10 @@ impl<'q> PoolPlacement<'_, 'q> {
         let mut walk = QueueWalk::new(self.input, self.pool, roots);
         self.is_owners_round = self.constraints().is_some_and(|constraints| constraints.has_owners());
         let flow = self.walk_round(&mut walk, plan);
-        if std::mem::take(&mut self.is_owners_round) {
-            self.unplaced.reservations_of_owners = self.timeline.reservations().len();
-            if flow.is_continue() {
-                walk.resume_deferred();
-                // The second round is the last, so its result can be ignored.
-                let _ = self.walk_round(&mut walk, plan);
-            }
+        if std::mem::take(&mut self.is_owners_round) && flow.is_continue() {
+            walk.resume_deferred();
+            // The second round is the last, so its result can be ignored.
+            let _ = self.walk_round(&mut walk, plan);
         }
         // The step budget may have run out while the last run was being placed.
         if self.is_spent(plan) && self.unplaced.singles > 0 {
@@ -80,7 +77,7 @@ impl<'q> PoolPlacement<'_, 'q> {
                 plan.unfinished.insert(self.id);
                 return ControlFlow::Break(());
             }
-            if self.limit.all() == 0 {
+            if self.limit.all() == 0 || self.holder_turn.is_some_and(|turn| !turn.may_go_on()) {
                 return ControlFlow::Break(());
             }
             let group = match part {
@@ -118,13 +115,13 @@ impl<'q> PoolPlacement<'_, 'q> {
                 plan.waits |= self.limit.unreserved() < self.limit.all();
                 return None;
             }
-            if self.is_beyond_quota(first.run(), min) {
-                return None;
-            }
             if self.is_owners_round
                 && self.constraints().is_some_and(|pool| !pool.may_be_guaranteed(first.run(), min))
             {
                 walk.defer(lane, first, WaitingPart::Demands(demands));
+                return None;
+            }
+            if self.is_beyond_quota(lane, first.run(), min, plan) {
                 return None;
             }
             if !self.may_matter(&demands.bounds, plan) {
@@ -150,17 +147,6 @@ impl<'q> PoolPlacement<'_, 'q> {
         group.next_run().map(|_| group)
     }
 
-    /// Returns whether quota forbids all runs in the lane of `run` that demand at least `min`, and records that for the
-    /// later stages.
-    ///
-    /// Such runs get no reservation and hold up no other run, since free capacity would not help them.
-    fn is_beyond_quota(&mut self, run: RunId, min: &Demand) -> bool {
-        let is_beyond =
-            self.constraints().is_some_and(|constraints| constraints.count_allowed(run, min) == 0);
-        self.unplaced.has_limited |= is_beyond;
-        is_beyond
-    }
-
     /// Tries to start the current run of a group, and puts the group back if it has more to start.
     fn take_turn(
         &mut self,
@@ -184,18 +170,21 @@ impl<'q> PoolPlacement<'_, 'q> {
             plan.waits |= limit < self.limit.all();
             return ControlFlow::Continue(());
         }
-        if self.is_beyond_quota(run, &demand) {
-            return ControlFlow::Continue(());
-        }
         if self.is_owners_round && !self.is_guaranteed(run, &demand) {
             walk.defer(lane, rank, WaitingPart::Group(group));
+            return ControlFlow::Continue(());
+        }
+        if self.is_beyond_quota(lane, run, &demand, plan) {
             return ControlFlow::Continue(());
         }
         // Without shares or quota, the elements can be placed in one batch, because nothing needs rechecking between
         // them.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
         let is_gathering = self.is_gathering(run, plan);
-        let result = if is_gathering {
+        // An elastic run that has claimed more than its minimum must not start with less.
+        let awaits_claim =
+            self.input.state.claim(run).is_some_and(|claim| claim.places.len() as u32 > demand.members);
+        let result = if is_gathering || awaits_claim {
             PlaceResult::Blocked(0)
         } else {
             self.place_elements(run, &mut group, max, plan)
@@ -203,6 +192,14 @@ impl<'q> PoolPlacement<'_, 'q> {
         let (PlaceResult::Placed(count) | PlaceResult::Blocked(count)) = result;
         self.count_placed(run, &mut group, count, walk);
         let is_blocked = matches!(result, PlaceResult::Blocked(_));
+        if is_blocked
+            && self.constraints().is_some_and(|pool| pool.is_intricate(demand.need))
+            && self.is_at_limit(run, &demand)
+        {
+            self.unplaced.has_limited = true;
+            self.note_waiting(lane, run, None);
+            return ControlFlow::Continue(());
+        }
         if is_blocked && self.list_borrowed_nodes(run, &demand).next().is_some() {
             // The blocked run keeps its rights as an owner, and may still borrow other nodes in the borrowers' round.
             self.record_blocked(rank, &group, plan);
@@ -210,7 +207,8 @@ impl<'q> PoolPlacement<'_, 'q> {
             return ControlFlow::Continue(());
         }
         if is_blocked && !self.record_blocked(rank, &group, plan) {
-            if self.pool.settings.policy.backfill == Backfill::None {
+            if self.pool.settings.policy.backfill == Backfill::None && self.holder_turn.is_none() {
+                self.unplaced.head = Some((run, self.is_owners_round));
                 if demand.members > 1 {
                     // Request no nodes for the runs behind the gang, because those nodes would be idle.
                     self.unplaced.singles = 0;
@@ -244,7 +242,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             return;
         }
         self.limit.take(run, count);
-        self.unplaced.candidates.remove(run);
+        walk.unpin(run);
         group.count -= u64::from(count / members);
         if members == 1 {
             self.unplaced.count_placed(group.lane, &group.demand, count);

@@ -68,18 +68,26 @@ fn an_elastic_jobs_time_limit_scales_with_its_size() {
 }
 
 #[test]
-fn shrinking_loses_unsaved_work_and_each_restart_costs_its_time() {
+fn a_job_that_has_never_saved_shrinks_at_once_and_loses_its_work() {
+    let jobs = workload([job(0, 4, 2 * HOUR), job(10 * MINUTE, 2, 10 * MINUTE)]);
+    let outcome = simulated(&jobs, &with_range(create_fixed_pool(), 4, ElasticRange::new(1, 4)), 1);
+    assert_eq!(spans(&jobs, &outcome)[1], (1000, 10 * MINUTE + 1000));
+    assert_eq!((outcome.jobs[0].lost, outcome.pools[0].vm_time.lost), (Millis(10 * MINUTE), 40 * MINUTE));
+}
+
+#[test]
+fn a_job_shrinks_at_its_next_checkpoint_and_each_restart_costs_its_time() {
     let jobs = workload([job(0, 4, 2 * HOUR), job(40 * MINUTE, 2, 10 * MINUTE)]);
     let outcome = simulated(&jobs, &with_range(create_fixed_pool(), 4, ElasticRange::new(1, 4)), 1);
-    // Four instances checkpoint 120 of the 480 minutes of work, and lose ten minutes each. Two instances checkpoint 60
-    // more, and four need 75 minutes for the rest. Each stop takes a second, and each restart a minute.
-    let attempts = [(4, 40 * MINUTE + 1000), (2, 31 * MINUTE + 1000), (4, 76 * MINUTE)];
+    // Four instances checkpoint 240 of the 480 minutes of work, and lose nothing. Two instances checkpoint 60
+    // more, and four need 45 minutes for the rest. Each stop takes a second, and each restart a minute.
+    let attempts = [(4, 60 * MINUTE + 1000), (2, 31 * MINUTE + 1000), (4, 46 * MINUTE)];
     let end = attempts.iter().map(|(_, time)| time).sum();
-    assert_eq!(spans(&jobs, &outcome), [(0, end), (1000, 10 * MINUTE + 1000)]);
+    assert_eq!(spans(&jobs, &outcome), [(0, end), (20 * MINUTE + 1000, 30 * MINUTE + 1000)]);
     let elastic = &outcome.jobs[0];
-    assert_eq!((elastic.resizes, elastic.done, elastic.lost), (2, Millis(2 * HOUR), Millis(10 * MINUTE)));
+    assert_eq!((elastic.resizes, elastic.done, elastic.lost), (2, Millis(2 * HOUR), Millis(0)));
     assert_eq!(elastic.instance_time, Millis(attempts.iter().map(|(size, time)| size * time).sum()));
-    assert_eq!((outcome.pools[0].vm_time.work, outcome.pools[0].vm_time.lost), (500 * MINUTE, 40 * MINUTE));
+    assert_eq!((outcome.pools[0].vm_time.work, outcome.pools[0].vm_time.lost), (500 * MINUTE, 0));
 }
 
 #[test]

@@ -37,7 +37,8 @@ fn a_new_server_helps_only_if_the_waiting_jobs_fit_on_it() {
 
 #[test]
 fn a_job_that_fits_only_the_new_server_is_included_in_the_results() {
-    let answer = add_server("H100", 8, &workload([gpu_job(0, 4, HOUR), gpu_job(0, 8, HOUR)]));
+    // The large job comes first, because the small one would also take the most plentiful model.
+    let answer = add_server("H100", 8, &workload([gpu_job(0, 8, HOUR), gpu_job(0, 4, HOUR)]));
     let never =
         [&answer.today, &answer.best].map(|choice| choice.as_ref().map(|choice| choice.figures.never_start));
     assert_eq!(never, [Some(1), Some(0)]);

@@ -70,9 +70,9 @@ fn a_run_that_fits_must_start() {
     let mut cluster = IdleCluster::with(vec![pool("main", 1)]);
     let node = cluster.node(0);
     let submit = |name, vcpu| request(ClientCommand::Submit(Box::new(submit(name, 1, part(vcpu)))));
-    apply(&mut cluster.state, vec![submit("a", 3), submit("b", 2), submit("c", 1)]);
+    apply(&mut cluster.state, vec![submit("a", 3), submit("b", 1), submit("c", 2)]);
     cluster.start(1, 0, node);
-    cluster.expect_found("Place(r3");
+    cluster.expect_found("Place(r2");
     assert_eq!(cluster.after(20, &[node]), None, "its agent is silent");
 }
 

@@ -1,41 +1,17 @@
-//! Finds the attempts that occupy the resources of a booking, and stops them in time.
+//! Finds the attempts that occupy the resources of a booking.
 
 use super::PlannedBooking;
-use crate::command::PlanCommand;
 use crate::ids::{Fence, NodeId};
-use crate::message::StopCause;
-use crate::mutants::{self, Mutant};
-use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::pass::PlanInput;
 use crate::state::State;
 use crate::state::runs::Attempt;
+use crate::state::runs::Run;
 use crate::time::Millis;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeMap;
 
 /// How much the start of a window may differ between two passes, each of which converts it from the wall clock.
 const CLOCK_JITTER: Millis = Millis::seconds(1);
-
-pub(super) fn give_notice(input: &PlanInput<'_>, bookings: &[PlannedBooking], plan: &mut Plan) {
-    let mut victims = BTreeSet::new();
-    for booking in bookings.iter().filter(|_| !mutants::is(Mutant::KeepIntruders)) {
-        for (fence, attempt) in
-            booking.parts.keys().flat_map(|node| booking.list_intruders(input.state, *node))
-        {
-            let times =
-                booking.periods.iter().filter_map(|period| booking.find_notice_time(input, period, attempt));
-            match times.min() {
-                Some(at) if at <= input.now => drop(victims.insert(fence)),
-                Some(at) => plan.look_again_at(at),
-                None => {}
-            }
-        }
-    }
-    if !victims.is_empty() {
-        let victims = victims.into_iter().collect();
-        plan.commands.push(PlanCommand::Displace { by: None, victims, cause: StopCause::Booked });
-    }
-}
 
 impl PlannedBooking {
     /// Lists the attempts on `node` that use the booked part, are not stopping, and do not belong to the booking's
@@ -64,34 +40,30 @@ impl PlannedBooking {
         intruders
     }
 
-    /// Returns the time at which the intruding `attempt` must be requested to stop for `period`, or `None` if it is a
-    /// borrower that may stay.
-    fn find_notice_time(
-        &self,
-        input: &PlanInput<'_>,
-        period: &Range<Millis>,
-        attempt: &Attempt,
-    ) -> Option<Millis> {
-        let run = input.state.run(attempt.slot.run)?;
-        if input.now < period.start {
-            // A child that borrows its parent's place would restart there immediately if stopped early, so let it run
-            // until the window starts.
-            let may_finish = attempt.stated_end() <= period.start || attempt.loan.is_some();
-            return Some(if may_finish { period.start } else { period.start.since(run.grace) });
-        }
-        let is_borrower = !self.stored.booking.is_maintenance()
-            && (run.may_cross_bookings() || attempt.loan.is_some())
-            && attempt.placed.after(CLOCK_JITTER) >= period.start;
-        (!is_borrower).then_some(input.now)
+    /// Returns the time at which an intruding attempt must be requested to stop for the window that begins at `start`.
+    pub(crate) fn find_notice_time(start: Millis, attempt: &Attempt, run: &Run) -> Millis {
+        // A child that borrows its parent's place would restart there immediately if stopped early, so let it run
+        // until the window starts.
+        let may_finish = attempt.stated_end() <= start || attempt.loan.is_some();
+        if may_finish { start } else { start.since(run.grace) }
     }
 
-    /// Lists the attempts that are stopped for the next window, unless they end earlier than expected.
+    /// Returns whether an attempt has started as a borrower, in the window that begins at `start`.
+    pub(crate) fn has_started_within(start: Millis, attempt: &Attempt) -> bool {
+        attempt.placed.after(CLOCK_JITTER) >= start
+    }
+
+    /// Lists the attempts that are in the way of the next window, unless they end earlier than expected.
     pub(crate) fn list_displaced(&self, input: &PlanInput<'_>) -> Vec<Fence> {
         let period = &self.periods[0];
         let intruders = self.parts.keys().flat_map(|node| self.list_intruders(input.state, *node));
         let displaced = intruders.filter(|(_, attempt)| {
             let ends_in_time = input.now < period.start && attempt.stated_end() <= period.start;
-            !ends_in_time && self.find_notice_time(input, period, attempt).is_some()
+            let is_borrower = !self.stored.booking.is_maintenance()
+                && (attempt.loan.is_some()
+                    || input.state.run(attempt.slot.run).is_some_and(Run::may_cross_bookings))
+                && PlannedBooking::has_started_within(period.start, attempt);
+            !ends_in_time && !is_borrower
         });
         displaced.map(|(fence, _)| fence).collect()
     }

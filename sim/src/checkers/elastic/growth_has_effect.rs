@@ -1,22 +1,21 @@
-//! Unless something intervenes, a resized run starts again as soon as it has stopped. After a growth it is larger, and after a
-//! shrink the run for which it has shrunk starts no later than it does.
+//! Checks that a run that is stopped in order to grow restarts at once with more members, unless something intervenes.
 
-use super::{AppliedResize, list_resizes};
+use super::list_resizes;
 use crate::checkers::placement::steady_pool::{has_surplus, is_budget_spent};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::bookings::list_upcoming;
 use crate::naive::constraints::{NaiveConstraints, is_constrained};
 use crate::naive::demand::NaiveDemand;
-use crate::naive::elastic::may_gather;
 use crate::naive::gpus::{count_gpus, find_outage};
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::run_rules::find_share_of_gpu;
-use crate::naive::runs::{is_particular, running_allowance, startable};
+use crate::naive::runs::{running_allowance, startable};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::command::{Command, PlanCommand, ReleaseReason};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::{PoolId, RunId};
+use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
@@ -26,34 +25,26 @@ use tidegate_scheduler::time::Millis;
 const SOON: (Millis, u32) = (Millis::seconds(15), 3);
 
 #[derive(Default)]
-pub(crate) struct ResizesHaveEffect {
-    promises: BTreeMap<RunId, ResizePromise>,
+pub(crate) struct GrowthHasEffect {
+    promises: BTreeMap<RunId, GrowthPromise>,
 }
 
-struct ResizePromise {
+struct GrowthPromise {
     entry: u64,
     run: RunId,
     pool: PoolId,
     size: u32,
-    /// The run for which it shrinks, or `None` if it grows.
-    by: Option<RunId>,
-    is_by_served: bool,
     /// Since when all members have waited, and in how many entries.
     stopped: Option<(Millis, u32)>,
 }
 
-impl ResizePromise {
-    fn concerns(&self, run: RunId) -> bool {
-        run == self.run || Some(run) == self.by
-    }
-
-    /// Returns whether a fault, a client, a limit or a third run may have changed what the resize leads to.
+impl GrowthPromise {
+    /// Returns whether a fault, a client, a limit or another run may have changed what the resize leads to.
     fn has_lapsed(&self, at: &AppliedEntry<'_>, started: &BTreeSet<RunId>) -> bool {
         let (Some(run), Some(pool)) = (at.after.run(self.run), at.after.pool(self.pool)) else { return true };
         let intervenes = |command: &Command| match command {
             Command::Client { command, .. } => command.submission().is_none(),
-            Command::Plan(PlanCommand::Claim { run, .. }) => Some(*run) == self.by && at.index > self.entry,
-            Command::Plan(PlanCommand::Move { run, .. }) => self.concerns(*run),
+            Command::Plan(PlanCommand::Move { run, .. }) => *run == self.run,
             Command::Plan(_) | Command::Observed(_) => false,
         };
         run.ended.is_some()
@@ -68,20 +59,16 @@ impl ResizePromise {
             || self.may_lack_quota(at, run, pool, started)
     }
 
-    /// Returns whether other runs of the pool wait or stop, or it matters which of the two runs gets which GPUs.
+    /// Returns whether other runs of the pool wait or stop, or it matters which GPUs the run gets.
     fn has_rivals(&self, at: &AppliedEntry<'_>, run: &Run) -> bool {
         let state = at.before;
         let is_rival = |(id, other): (RunId, &Run)| {
-            let is_expected = Some(id) == self.by && !self.is_by_served;
             let mut members = other.elements.placed().filter_map(|(_, fence)| at.after.attempt(fence));
             other.pool == self.pool
                 && id != self.run
-                && ((!is_expected && startable(other) > 0) || members.any(|member| member.stopping.is_some()))
+                && (startable(other) > 0 || members.any(|member| member.stopping.is_some()))
         };
-        let is_choosy = match self.by.and_then(|by| state.run(by)) {
-            Some(by) => is_particular(run) || is_particular(by) || may_gather(state, by),
-            None => run.terms.as_ref().is_some_and(|extras| extras.require != 0),
-        };
+        let is_choosy = run.terms.as_ref().is_some_and(|extras| extras.require != 0);
         is_choosy || state.runs().iter().any(is_rival)
     }
 
@@ -122,16 +109,15 @@ impl ResizePromise {
         let quota = NaiveRunQuota::of(state, at.after.moment());
         let constraints = NaiveConstraints::new(state, self.pool, pool, &quota);
         let mut accounts = quota.list_meters(pool).flat_map(|meter| &meter.accounts);
-        let mut needs = self.by.and_then(|by| state.run(by)).into_iter().chain([run]).map(|run| run.need);
         let shares_quota = |other: RunId| {
             let of_other = state.run(other).and_then(|other| state.pool(other.pool));
-            !self.concerns(other)
+            other != self.run
                 && of_other
                     .is_some_and(|other| quota.list_meters(pool).any(|meter| meter.covers(&other.settings)))
         };
         constraints.has_owners()
             || find_share_of_gpu(state, self.pool).is_some()
-            || needs.any(|need| constraints.depends_on_node(need))
+            || constraints.depends_on_node(run.need)
             || accounts.any(|account| account.allowance.is_some_and(|allowance| allowance.budget.is_some()))
             || started.iter().copied().chain(state.claims().map(|(other, _)| other)).any(shares_quota)
             // A limit may have been lowered below what the run already held.
@@ -141,17 +127,8 @@ impl ResizePromise {
     /// Describes what is wrong with the new start of the run.
     fn judge_restart(&self, at: &AppliedEntry<'_>, coverage: &mut Coverage) -> Option<String> {
         let size = at.after.run(self.run)?.elements.count();
-        match self.by {
-            Some(by) => {
-                coverage.mark(Mark::ShrinkJudged);
-                (!self.is_by_served)
-                    .then(|| format!("starts again with {size} members, and {by} still waits"))
-            }
-            None => {
-                coverage.mark(Mark::Grew);
-                (size <= self.size).then(|| format!("was to grow, and starts again with {size} members"))
-            }
-        }
+        coverage.mark(Mark::Grew);
+        (size <= self.size).then(|| format!("starts again with {size} members"))
     }
 
     /// Describes a wait for the new start that is too long.
@@ -164,27 +141,18 @@ impl ResizePromise {
     }
 }
 
-impl Checker for ResizesHaveEffect {
+impl Checker for GrowthHasEffect {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         // Promises survive a new leader's empty entry, but not a drain of the cluster.
         if at.silent.is_none() && !at.commands.is_empty() {
             return self.promises.clear();
         }
-        // A run has no claim if one of its nodes is being drained.
-        for AppliedResize { id, run, by } in
-            list_resizes(at).into_iter().filter(|resize| at.after.claim(resize.id).is_some())
-        {
-            let (pool, size) = (run.pool, run.elements.count());
-            let promise = ResizePromise {
-                entry: at.index,
-                run: id,
-                pool,
-                size,
-                by,
-                is_by_served: false,
-                stopped: None,
-            };
-            self.promises.insert(id, promise);
+        for stop in list_resizes(at).into_iter().filter(|stop| stop.cause == StopCause::Growing) {
+            let (run, pool, size) = (stop.attempt.slot.run, stop.run.pool, stop.run.elements.count());
+            // Before machine version 6, a run has no claim if one of its nodes is being drained.
+            if at.after.claim(run).is_some() {
+                self.promises.insert(run, GrowthPromise { entry: at.index, run, pool, size, stopped: None });
+            }
         }
         let started = at.changes.events.iter().filter_map(|event| match event.what {
             What::Started { slot, .. } => Some(slot.run),
@@ -195,13 +163,12 @@ impl Checker for ResizesHaveEffect {
             if promise.has_lapsed(at, &started) {
                 return false;
             }
-            promise.is_by_served |= promise.by.is_some_and(|by| started.contains(&by));
             let has_started = started.contains(id);
             let breach =
                 if has_started { promise.judge_restart(at, coverage) } else { promise.judge_wait(at) };
             let Some(breach) = breach else { return !has_started };
             problems.push(format!(
-                "resizes have effect: entry {}: {id} was stopped with {} members in entry {}, but {breach}",
+                "growth has effect: entry {}: {id} was stopped with {} members in entry {}, but {breach}",
                 at.index, promise.size, promise.entry
             ));
             false

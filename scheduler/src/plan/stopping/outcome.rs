@@ -1,0 +1,207 @@
+//! Simulates a set of concessions, and checks that the challenger then starts, and every run that has to restart.
+
+use super::guarantees::TeamLosses;
+use super::rights::{Challenger, Conceded, Concession};
+use super::victims::{StopCost, StopUnit, measure_work};
+use crate::command::{Place, PlanCommand, PlannedStop, Rearrangement, StopRule};
+use crate::demand::Demand;
+use crate::ids::{NodeId, RunId};
+use crate::mutants::{self, Mutant};
+use crate::plan::pass::Plan;
+use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::placement::timeline::ReservationKind;
+use crate::plan::scenario::Scenario;
+use crate::sorting::CompactSort;
+use crate::time::Millis;
+
+/// The time that a moved run is assumed to need before it makes progress again.
+const RESTART_TIME: Millis = Millis::seconds(60);
+
+/// The question that the solver answers: what has to give way so that one run starts?
+pub(super) struct StopProblem<'a> {
+    pub(super) base: Scenario<'a>,
+    pub(super) challenger: &'a Challenger<'a>,
+    pub(super) who: Eligibility,
+    /// The nodes on which the challenger may start.
+    pub(super) nodes: &'a [NodeId],
+    /// The number of borrowed members that must stop because of the workspace's limit on running elements.
+    pub(super) missing_slots: usize,
+}
+
+/// Concessions that suffice, and the starts that follow from them.
+pub(super) struct StopDecision<'a> {
+    pub(super) concessions: Vec<&'a Concession<'a>>,
+    /// The places of the challenger.
+    pub(super) places: Vec<Place>,
+    restarts: Vec<(RunId, Vec<Place>)>,
+}
+
+/// How far a simulation goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SimulationDepth {
+    /// Only what further concessions cannot spoil is checked, so that the solver can bisect.
+    Room,
+    /// Runs that change their places must find new ones, and no start may run into a booking after the grace periods.
+    Complete,
+}
+
+pub(super) fn sum_costs(concessions: &[&Concession<'_>]) -> StopCost {
+    concessions.iter().fold(StopCost::default(), |sum, concession| sum.plus(concession.cost))
+}
+
+impl Scenario<'_> {
+    /// Returns the places of the first `size` members of a stopped unit, if it may restart there. It has held them so
+    /// far, so only claims go before it.
+    fn find_restart_in_place(&mut self, unit: &StopUnit<'_>, size: usize) -> Option<Vec<Place>> {
+        let reservations = self.timeline.reservations().iter().enumerate();
+        let others = reservations
+            .filter(|(_, other)| other.kind != ReservationKind::Claim)
+            .map(|(position, _)| position);
+        let all = others.chain(self.overridden.iter().copied()).collect();
+        let own = std::mem::replace(&mut self.overridden, all);
+        let places =
+            Some(unit.list_places(size)).filter(|places| self.fits_at(unit.id, &unit.run.demand(), places));
+        self.overridden = own;
+        places
+    }
+}
+
+impl<'a> StopProblem<'a> {
+    /// Returns the decision that results from `concessions`, with the challenger on some of `nodes`.
+    pub(super) fn simulate(
+        &self,
+        concessions: Vec<&'a Concession<'a>>,
+        nodes: &[NodeId],
+        depth: SimulationDepth,
+    ) -> Option<StopDecision<'a>> {
+        let (mut scenario, input) = (self.base.clone(), self.base.view.input);
+        let (mut losses, mut slots, mut restarting) = (TeamLosses::default(), 0, Vec::new());
+        for concession in &concessions {
+            losses.add(&concession.losses);
+            match concession.what {
+                Conceded::Unit(unit, size) => {
+                    unit.members.iter().for_each(|(fence, attempt)| scenario.stop(*fence, attempt));
+                    if depth == SimulationDepth::Complete && scenario.at == input.now {
+                        scenario.delay = scenario.delay.max(unit.run.grace);
+                    }
+                    restarting.extend((size > 0).then_some((unit, size)));
+                    slots += unit.members.len().saturating_sub(size.max(unit.run.submitted_count() as usize));
+                }
+                Conceded::Claim(position) => {
+                    scenario.overridden.insert(position);
+                    input.state.refund_claim(
+                        &mut scenario.quota,
+                        scenario.timeline.reservations()[position].run,
+                        input.moment(),
+                    );
+                }
+            }
+        }
+        if slots < self.missing_slots || !losses.are_permitted(self.challenger.is_owner) {
+            return None;
+        }
+        let (mut restarts, mut moving) = (Vec::new(), Vec::new());
+        for (unit, size) in restarting {
+            match (size < unit.members.len()).then(|| scenario.find_restart_in_place(unit, size)).flatten() {
+                Some(places) => {
+                    scenario.start(unit.id, unit.run.need, &places);
+                    restarts.push((unit.id, places));
+                }
+                None => moving.push((unit, size)),
+            }
+        }
+        let places = scenario.fit(self.who, &self.challenger.demand, nodes)?;
+        if depth == SimulationDepth::Complete && !moving.is_empty() {
+            scenario.start(self.challenger.id, self.challenger.run.need, &places);
+            restarts.extend(self.rehouse(scenario, moving)?);
+        }
+        Some(StopDecision { concessions, places, restarts })
+    }
+
+    /// Finds new places for units that restart elsewhere, the largest first.
+    fn rehouse(
+        &self,
+        mut scenario: Scenario<'_>,
+        mut moving: Vec<(&StopUnit<'_>, usize)>,
+    ) -> Option<Vec<(RunId, Vec<Place>)>> {
+        let (view, reservations) = (scenario.view, scenario.timeline.reservations());
+        let moved = moving.iter().filter(|(unit, size)| *size == unit.members.len()).map(|(unit, _)| *unit);
+        if !self.is_worth_moving(&Vec::from_iter(moved)) {
+            return None;
+        }
+        scenario.overridden.retain(|at| {
+            reservations[*at].run == self.challenger.id || reservations[*at].kind == ReservationKind::Claim
+        });
+        moving.compact_sort_by_key(|(unit, _)| std::cmp::Reverse(unit.measure_size(view.pool)));
+        let nodes = view.list_ready_nodes();
+        let place = |(unit, size): (&StopUnit<'_>, usize)| {
+            let demand = Demand { members: size as u32, ..unit.run.demand() };
+            let places = scenario.fit(Eligibility::new(unit.id, &demand), &demand, &nodes)?;
+            scenario.start(unit.id, demand.need, &places);
+            Some((unit.id, places))
+        };
+        moving.into_iter().map(place).collect()
+    }
+
+    /// Returns whether the challenger gains more work than the `moved` units lose.
+    fn is_worth_moving(&self, moved: &[&StopUnit<'_>]) -> bool {
+        let (pool, now) = (self.base.view.pool, self.base.view.input.now);
+        let lose = |unit: &&StopUnit<'_>| {
+            unit.measure_loss(pool, now) + measure_work(pool, unit.measure_size(pool), RESTART_TIME)
+        };
+        // Assume that an attempt without a known end is halfway done.
+        let find_rest = |unit: &&StopUnit<'_>| match unit.first().until {
+            until if until > now && until != Millis::NEVER => until.since(now),
+            _ => now.since(unit.first().placed),
+        };
+        let reserved = self
+            .base
+            .timeline
+            .reservations()
+            .iter()
+            .find(|own| own.run == self.challenger.id && own.from > now);
+        moved.iter().map(find_rest).max().is_none_or(|rest| {
+            let wait = reserved.map_or(rest, |own| own.from.since(now));
+            measure_work(pool, self.challenger.measure_size(), wait) > moved.iter().map(lose).sum()
+        })
+    }
+}
+
+impl StopUnit<'_> {
+    pub(crate) fn plan_stop(&self, rule: StopRule) -> PlannedStop {
+        PlannedStop { run: self.id, fences: self.list_fences(), rule }
+    }
+}
+
+impl StopDecision<'_> {
+    /// Returns whether the decision has places for the restart of `run`.
+    pub(super) fn has_restart(&self, run: RunId) -> bool {
+        self.restarts.iter().any(|(other, _)| *other == run)
+    }
+
+    /// Returns the command for the decision, after adding the claims that it takes over to `plan` as released.
+    pub(super) fn into_rearrangement(self, problem: &StopProblem<'_>, plan: &mut Plan) -> Rearrangement {
+        let (id, mut stops, mut claims) = (problem.challenger.id, Vec::new(), self.restarts);
+        for concession in self.concessions {
+            match concession.what {
+                Conceded::Unit(unit, _) => {
+                    let mutant = if concession.rule == StopRule::Move {
+                        Mutant::MoveWithoutClaim
+                    } else {
+                        Mutant::ResizeWithoutClaim
+                    };
+                    claims.retain(|(run, _)| *run != unit.id || !mutants::is(mutant));
+                    stops.push(unit.plan_stop(concession.rule.clone()));
+                }
+                Conceded::Claim(at) => plan
+                    .commands
+                    .push(PlanCommand::ReleaseClaim { run: problem.base.timeline.reservations()[at].run }),
+            }
+        }
+        // A run has only one claim. The booking keeps what is recalled for the further elements of an array.
+        if problem.base.view.input.state.claim(id).is_none() && !mutants::is(Mutant::ForgetClaim) {
+            claims.push((id, self.places));
+        }
+        Rearrangement { by: Some(id), stops, claims }
+    }
+}
