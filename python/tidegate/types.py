@@ -405,6 +405,7 @@ class AttemptView(TypedDict):
     result: NotRequired[str | None]
     started_at: NotRequired[Timestamp | None]
     state: RunState
+    stop_reason: NotRequired[str | None]
     usage: NotRequired[AttemptUseView | None]
 
 

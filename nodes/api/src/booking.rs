@@ -98,7 +98,7 @@ pub struct BookingView {
     /// The booked part of each node in the booking's next window. Absent in the response to a change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<BookedNodeView>,
-    /// The runs that the booking's next window will stop, unless they end earlier than expected. Absent in lists.
+    /// The runs that the booking's next window may stop, unless they end earlier than expected. Absent in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stops: Vec<DisplacedRunView>,
     /// Warnings about why the booking may not have the intended effect.

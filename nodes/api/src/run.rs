@@ -254,7 +254,7 @@ pub struct RunDetails {
     /// Expected duration in seconds, if the job gives one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_seconds: Option<f64>,
-    /// `true` if the run is never stopped for another run.
+    /// `true` if the run has `preemptible: false`.
     #[serde(default)]
     pub protected: bool,
     /// Number of evictions after which the run moves to a dedicated pool.
@@ -460,6 +460,9 @@ pub struct AttemptView {
     /// How the attempt ended, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
+    /// The rule by which the attempt was told to stop, and the run, team, booking or node that this served, as text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_reason: Option<String>,
     /// Exit code of the command; 128 plus the signal's number if a signal ended it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,

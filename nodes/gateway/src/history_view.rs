@@ -2,6 +2,7 @@
 
 use crate::app::{App, run_blocking};
 use crate::problem::{ApiError, internal};
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::format_wall;
 pub(crate) use tidegate_reconcile::runs::history::{
     HistoryAttempt, exit_code, load_attempts, run, silent_attempt,
@@ -19,6 +20,8 @@ use tidegate_wire::note::{Note, NoteKind};
 /// The maximum number of a run's events from which notes are built. A run can have any number of events, and only the
 /// latest are used.
 const MAX_EVENTS: u32 = 1000;
+/// The maximum number of a run's latest events that are searched for the reasons of its stops.
+const MAX_SEARCHED_EVENTS: u32 = 20_000;
 /// The maximum number of an array's elements for which missing results are reported.
 const MAX_ELEMENTS: u32 = 10;
 
@@ -68,11 +71,39 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
                 _ => {}
             }
         }
-        // An elastic run has one event for each instance that it releases, which would repeat the same line.
+        // A distributed run has one event for each stopped instance, which would repeat the same line.
         lines.dedup();
         lines.reverse();
         lines.extend(idle_nodes.note());
         Ok(lines)
+    })
+    .await
+}
+
+/// Loads the reasons for which the attempts `fences` of `run` were told to stop. Other attempts are left out.
+pub(crate) async fn load_stop_reasons(
+    app: &App,
+    run: RunId,
+    mut fences: BTreeSet<Fence>,
+) -> Result<BTreeMap<Fence, String>, ApiError> {
+    let mut reasons = BTreeMap::new();
+    if fences.is_empty() {
+        return Ok(reasons);
+    }
+    query(app, move |history| {
+        let mut searched = 0;
+        history.scan_events(EventFilter::Run(run), None, |event| {
+            if let What::StopRequested { fence, reason, .. } = event.what
+                && fences.remove(&fence)
+            {
+                reasons.insert(fence, reason);
+            }
+            searched += 1;
+            // Events come newest first, and none from before an attempt's start can concern it.
+            searched < MAX_SEARCHED_EVENTS
+                && fences.first().is_some_and(|oldest| *oldest < Fence::new(event.index + 1, 0))
+        })?;
+        Ok(reasons)
     })
     .await
 }
@@ -84,11 +115,8 @@ fn describe_stop(history: &RunHistory, slot: Slot, fence: Fence, by: RunId) -> R
     let is_array = history
         .run(slot.run)?
         .is_some_and(|row| row.submit.count > 1 && row.submit.scheduling.gang.is_none());
-    let subject = if slot.element == 0 && !is_array {
-        "the run".to_owned()
-    } else {
-        format!("element {}", load_index(history, slot)?)
-    };
+    let subject =
+        if is_array { format!("element {}", load_index(history, slot)?) } else { "the run".to_owned() };
     let reason = history.attempt(fence)?.and_then(|row| row.reason);
     Ok(match reason.as_deref().and_then(requeue_reason::cause) {
         Some(StopCause::Yielded) => {

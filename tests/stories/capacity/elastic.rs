@@ -69,3 +69,18 @@ fn an_elastic_run_survives_a_lost_node_grows_and_shrinks() -> Result<()> {
         ["1 (elastic: 1 to 8)", "restarts with more instances", "gave borrowed instances back for run other"];
     prints(&cluster, &["run", "show", "train"], &shown)
 }
+
+#[test]
+fn run_show_warns_that_a_protected_elastic_run_can_shrink() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    limit_pool(&cluster, 2)?;
+    let job = json!({"command": "sleep 1000", "compute": "cheap", "tidegate": {"preemptible": false}});
+    let job = cluster.job(&job.to_string())?;
+    cluster.tidegate(["submit", &job, "--name", "train", "--nodes", "1-2"])?.succeeded()?;
+    wait::until_value("both instances", || cluster.run("train"), |run| run["count"] == 2)?;
+    prints(
+        &cluster,
+        &["run", "show", "train"],
+        &["may shrink to its minimum of 1", "shrinks at once and loses its work"],
+    )
+}

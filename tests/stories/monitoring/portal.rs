@@ -157,6 +157,8 @@ fn the_api_serves_the_timelines_and_events_of_runs_and_nodes() -> Result<()> {
     assert_eq!(get(&cluster, "/interruptions?workspace=other")?["items"], json!([]));
     let events = get(&cluster, &format!("/events?node={node}&kind=requested,ready,evicted"))?;
     assert_eq!(column(&events["items"], "kind"), json!(["evicted", "ready", "requested"]));
+    let stops = get(&cluster, "/events?run=long&kind=stopping")?;
+    assert_eq!(column(&stops["items"], "text"), json!([format!("stopped because node {node} was evicted")]));
     failures_are_grouped_and_the_planner_responds(&cluster)
 }
 

@@ -75,6 +75,10 @@ fn a_high_priority_run_preempts_a_low_priority_one() {
         shown.contains("once by preemption for another run") && shown.contains("stopped for run high"),
         "{shown}"
     );
+    let reason = "preempted by run high, which is in a higher priority band";
+    assert!(shown.contains(reason), "{shown}");
+    assert_eq!(low["attempts"][0]["stop_reason"], reason);
+    assert_eq!(low["attempts"][0]["result"], "stopped: a more entitled run needed its resources");
     open_gate(&home);
     assert_eq!(home.run("run wait low").code, 0);
 }

@@ -277,7 +277,9 @@ pub(crate) fn print_consequences(booking: &BookingView) {
     match booking.stops.as_slice() {
         [] => note("it stops no run"),
         stops => {
-            note(format_args!("it stops and requeues {}, unless ended by then:", count(stops.len(), "run")));
+            let verb =
+                if booking.definition.maintenance { "stops and requeues" } else { "may stop and requeue" };
+            note(format_args!("it {verb} {}, unless ended by then:", count(stops.len(), "run")));
             stops.iter().for_each(|run| note(format_args!("  {}", format_stop(run))));
         }
     }

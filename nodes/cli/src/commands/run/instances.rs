@@ -16,3 +16,13 @@ pub(super) fn describe(details: &RunDetails) -> Option<String> {
     };
     Some(format!("{}{range}, all at once{place}", details.summary.count))
 }
+
+/// Says what `preemptible: false` protects, which for an elastic run is only its minimum. Returns `None` without that setting.
+pub(super) fn describe_protection(details: &RunDetails) -> Option<String> {
+    details.protected.then(|| match details.instance_range {
+        Some(InstanceRange { min, .. }) => {
+            format!("no, but it may shrink to its minimum of {min} for another run")
+        }
+        None => "no: never stopped for another run".to_owned(),
+    })
+}

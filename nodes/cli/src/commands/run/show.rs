@@ -263,7 +263,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("run time", expected_time(details).map(|time| format!("{} expected", span(time)))),
         ("time limit", time_limit(details).map(span)),
         ("priority", Some(format!("{} (band {})", details.priority, band(details.band)))),
-        ("preemptible", details.protected.then(|| "no: never stopped for another run".to_owned())),
+        ("preemptible", instances::describe_protection(details)),
         ("bookings", details.settings.cross_bookings.map(describe_crossing)),
         ("pool defaults", Some(format_defaults(details))),
         ("owner", Some(details.summary.owner.clone()).filter(|owner| !owner.is_empty())),
@@ -463,7 +463,7 @@ fn attempts(attempts: &[AttemptView]) -> String {
                 .map_or_else(|| "-".to_owned(), |at| between(Some(at), attempt.ended_at.as_ref())),
             attempt.cpu_seconds.map_or_else(|| "-".to_owned(), span),
             attempt.max_rss_mib.map_or_else(|| "-".to_owned(), |rss| mib(rss.ceil() as u64)),
-            attempt.result.clone().unwrap_or_else(|| "-".to_owned()),
+            attempt.stop_reason.clone().or_else(|| attempt.result.clone()).unwrap_or_else(|| "-".to_owned()),
         ]
     };
     table_without_empty(

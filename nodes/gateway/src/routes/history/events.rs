@@ -23,7 +23,7 @@ use utoipa::IntoParams;
 
 /// The maximum number of events that one request examines.
 const MAX_EXAMINED: usize = 50_000;
-const KINDS: &str = "canceled cancel_requested retried held released changed moved promoted preempted incomplete \
+const KINDS: &str = "canceled cancel_requested retried held released changed moved promoted preempted stopping incomplete \
     prerequisite_not_met requested ready failed evicted reclaimed gives_way stays lost leaving gone drained resumed resized";
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -192,6 +192,9 @@ fn describe_run_event(
         What::Promoted { .. } => ("promoted", "raised by a priority band after a long wait".to_owned()),
         What::Preempted { slot, by, .. } => {
             ("preempted", format!("stopped for run {}{}", name_of(state, *by), of(Some(slot.element))))
+        }
+        What::StopRequested { slot, reason, .. } => {
+            ("stopping", format!("{reason}{}", of(Some(slot.element))))
         }
         What::Incomplete { node, idle_ms, .. } => (
             "incomplete",

@@ -1,4 +1,4 @@
-//! Explains why a running elastic run has fewer instances than its maximum.
+//! Explains why a running elastic run has fewer instances than its maximum, and warns if a shrink would lose its work.
 
 use tidegate_scheduler::Core;
 use tidegate_scheduler::duration::span;
@@ -36,4 +36,12 @@ pub(super) fn explain_growth(core: &Core, id: RunId) -> Option<String> {
         Err(_) => return None,
     };
     Some(format!("it has {size} of up to {} instances; {outlook}", range.max))
+}
+
+/// Returns a warning if an elastic run is above its minimum and has never saved a checkpoint.
+pub(super) fn warn_of_unsaved_work(core: &Core, id: RunId) -> Option<String> {
+    let run = core.state().run(id).filter(|run| run.list_borrowed_members().next().is_some())?;
+    let warning = "it has never saved a checkpoint, so it shrinks at once and loses its work if another run needs its \
+                   borrowed instances; save early to `$TIDEGATE_CHECKPOINT_DIR`";
+    (0..run.elements.count()).all(|rank| run.checkpoint(rank).is_none()).then(|| warning.to_owned())
 }

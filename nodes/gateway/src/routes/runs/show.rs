@@ -1,7 +1,7 @@
 //! Shows a run in full.
 
 use super::defaults::list_defaults;
-use super::growth::explain_growth;
+use super::growth::{explain_growth, warn_of_unsaved_work};
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, ElementPosition, LiveRun};
@@ -52,6 +52,7 @@ pub(crate) async fn show(
     let job: Value = serde_json::from_slice(&body).map_err(crate::problem::internal)?;
     let attempts = history_view::load_attempts(&app, slot).await?;
     let mut details = details(&run, slot.element, job, &row, &attempts, position);
+    add_stop_reasons(&app, run.id, &attempts, &mut details).await?;
     let interruptions = live_view::load_interruptions(&app, slot).await?;
     details.evictions = interruptions.evictions;
     details.preemptions = interruptions.preemptions;
@@ -102,13 +103,32 @@ pub(crate) async fn show(
     Ok(HttpResponse::Ok().json(details))
 }
 
-/// Adds the size of each attempt of an elastic run, and what keeps the run from growing.
+/// Adds the reason to each attempt that was told to stop, unless it has completed nevertheless.
+async fn add_stop_reasons(
+    app: &App,
+    run: RunId,
+    attempts: &[HistoryAttempt],
+    details: &mut RunDetails,
+) -> ApiResult<()> {
+    let incomplete = attempts.iter().filter(|attempt| attempt.exit_code() != Some(0));
+    let fences = incomplete.map(|attempt| attempt.fence).collect();
+    for (fence, reason) in history_view::load_stop_reasons(app, run, fences).await? {
+        let fence = fence.to_string();
+        if let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence) {
+            attempt.stop_reason = Some(reason);
+        }
+    }
+    Ok(())
+}
+
+/// Adds the size of each attempt of an elastic run, what keeps the run from growing, and what a shrink would cost.
 async fn add_sizes(app: &App, run: RunId, details: &mut RunDetails) -> ApiResult<()> {
     let sizes = history_view::query(app, move |history| Ok(history.count_instances(run)?)).await?;
     for attempt in &mut details.attempts {
         attempt.instances = sizes.get(&attempt.attempt).copied();
     }
     details.notes.extend(app.read(move |core| explain_growth(core, run)).await?);
+    details.notes.extend(app.read(move |core| warn_of_unsaved_work(core, run)).await?);
     Ok(())
 }
 
@@ -307,6 +327,7 @@ fn view(run: &LiveRun, attempt: &HistoryAttempt, position: ElementPosition) -> A
         started_at: attempt.started.or(running_since).and_then(Timestamp::of),
         ended_at: attempt.ended.and_then(Timestamp::of),
         result: attempt.result_by(|end| run.result(end)),
+        stop_reason: None,
         exit_code: attempt.exit_code(),
         cpu_seconds: attempt.cpu_micros.map(|micros| micros as f64 / 1e6),
         max_rss_mib: attempt.max_rss_kib.map(|kib| kib as f64 / 1024.0),

@@ -139,7 +139,7 @@ function Attempts({ run }: Props) {
             ? [{ title: "Instances", kind: "number" as const, cell: ({ instances }: Schema<"AttemptView">) => instances }]
             : []),
           { title: "Node", minor: true, cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
-          { title: "Result", kind: "text", cell: ({ result }) => <Sentence text={result ?? ""} /> },
+          { title: "Result", kind: "text", cell: ({ stop_reason, result }) => <Sentence text={stop_reason ?? result ?? ""} /> },
           { title: "Duration", kind: "number", minor: true, cell: formatRunDuration },
           {
             title: "Peak memory",
