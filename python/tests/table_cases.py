@@ -59,6 +59,11 @@ class Scoring(unittest.TestCase):
         self.assertEqual((set(table.zip), table["size"].sum()), ({"10115", "02134"}, 30))
         self.assertEqual(reader.notes, ["row 61 of `size` has '#DIV/0!', which is read as a missing value"])
 
+    def test_signs_that_become_missing_values_are_reported(self) -> None:
+        reader = TableReader()
+        read("vote,word\n0,a\n1,?\n-,b\n?,c\nNA,d\n", reader)
+        self.assertEqual(reader.notes, ["row 3 of `vote` has '-' (the first of 2 such rows), which is read as a missing value"])
+
     def test_version_strings_that_parse_to_the_same_number_are_reported(self) -> None:
         reader = TableReader()
         read("version,a\n" + "3.1,a\n3.10,a\n3.9,a\n" * 60, reader)

@@ -358,7 +358,9 @@ class TableReader:
         return mark
 
     def _adopt(self, cells: Cells, form: Format, strays: list[Any]) -> None:
-        self._report_gaps(cells, strays + cells.errors())
+        # Unlike `NA`, a sign such as `?` may be a value of its own, and pandas keeps it.
+        signs = [text for text in cells.gaps if len(text) == 1 and not isinstance(form, Labels)]
+        self._report_gaps(cells, strays + cells.errors() + signs)
         if isinstance(form, Dates) and (short := [text for text in cells.texts if not re.search(r"\d{4}", text)]):
             years = dict(zip(short, (time.year for time in form.parse(short))))
             this_year = datetime.datetime.now(datetime.timezone.utc).year
