@@ -216,10 +216,15 @@ class Executor(concurrent.futures.Executor):
         """Queues a call, with the values that function and arguments have now. A future among the arguments becomes its result."""
         return self._submit(fn, pack_function(fn), args, kwargs)
 
-    def _submit(self, fn: object, packed: Packed, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallFuture[Any]:
+    def _submit(
+        self, fn: object, packed: Packed, args: tuple[Any, ...], kwargs: dict[str, Any], is_late: bool = False
+    ) -> CallFuture[Any]:
         if os.getpid() != self._pid:
             raise UsageError("an executor belongs to the process that has made it; make another one after the fork")
         request = Request(self._modules.current, fn, packed, args, kwargs)
+        if is_late and request.shares_objects:
+            # The caller's code has executed since the function was packed, and may have changed the shared objects.
+            request = Request(self._modules.current, fn, pack_function(fn), args, kwargs)
         if not self._pinned_job and not self._is_closed:
             self._start()
         call: CallFuture[Any] = CallFuture(request.name, next(self._call_numbers), self._pid)
@@ -409,7 +414,8 @@ class Executor(concurrent.futures.Executor):
             raise ValueError("buffersize must be None or > 0")
         deadline = None if timeout is None else time.monotonic() + timeout
         packed = pack_function(fn)
-        later = (self._submit(fn, packed, args, {}) for args in zip(*iterables, strict=False))
+        is_late = buffersize is not None or not all(isinstance(items, (list, tuple, range)) for items in iterables)
+        later = (self._submit(fn, packed, args, {}, is_late) for args in zip(*iterables, strict=False))
         calls = deque(itertools.islice(later, buffersize))
 
         def results() -> Iterator[Any]:

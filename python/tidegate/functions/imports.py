@@ -190,7 +190,15 @@ class _AppliedSettings:
         unfinished = [name for name, _ in self._importing]
         for change in wanted:
             if change not in self._applied and change.module in sys.modules and change.module not in unfinished:
-                value = _ABSENT if change.action == "delete" else pickle.loads(change.pickled)
+                try:
+                    value = _ABSENT if change.action == "delete" else pickle.loads(change.pickled)
+                except AttributeError:
+                    # The module of an enum may not have defined it yet. The end of its import comes here again.
+                    if unfinished:
+                        continue
+                    raise
+                if change in self._applied:
+                    continue
                 try:
                     self._applied[change] = sys.modules[change.module], _replace(change, value)
                 except (LookupError, AttributeError, TypeError) as error:

@@ -26,7 +26,8 @@ import cloudpickle
 
 from . import imports, wire
 from .inside import BUNDLED, RUNTIME, Here, awaited
-from .pickling import PartReader, name_of, unpack
+from .library_state import LibraryState
+from .pickling import FunctionObjects, PartReader, name_of, unpack
 from .script import Script
 
 #: The files of a call that is a run, below `outputs/`.
@@ -85,8 +86,8 @@ class _WithoutConstructor:
         return _rebuild, (type(self._error), self._error.args, vars(self._error))
 
 
-def _describe(error: BaseException) -> bytes:
-    """The exception if it survives pickling, its last lines, and its traceback."""
+def _describe(error: BaseException, warnings: list[str]) -> bytes:
+    """The exception if it survives pickling, its last lines, and its traceback followed by the `warnings`."""
     if isinstance(error, ModuleNotFoundError):
         error.msg = (
             f"{error} on the node, whose Python is {sys.executable}; name a package in `environment='requirements.txt'`, "
@@ -108,13 +109,14 @@ def _describe(error: BaseException) -> bytes:
     while frames and frames.tb_frame.f_globals.get("__package__") == __package__:
         frames = frames.tb_next
     summary = "".join(traceback.format_exception_only(error)).strip()
-    return pickle.dumps((pickled, summary, "".join(traceback.format_exception(type(error), error, frames))))
+    return pickle.dumps((pickled, summary, "".join(traceback.format_exception(type(error), error, frames)) + "\n".join(warnings)))
 
 
 class Caller:
     """Executes calls in this process."""
 
-    def __init__(self, read_part: PartReader) -> None:
+    def __init__(self, read_part: PartReader, libraries: LibraryState | None = None) -> None:
+        self._libraries = libraries
         self._read_part = read_part
         self._modules = ""
         self._files = set[str]()
@@ -175,9 +177,13 @@ class Caller:
             if initializer != self._initializer:
                 self._initialize(initializer)
             items: list[Any] = []
-            function = unpack(function, self._read_part, items)
+            shared = FunctionObjects()
+            function = unpack(function, self._read_part, items, shared=shared)
             results = [unpack(result, self._read_part, items) for result in results]
-            args, kwargs = unpack(arguments, self._read_part, items, results)
+            args, kwargs = unpack(arguments, self._read_part, items, results, shared)
+            if self._libraries:
+                # What the imports and the initializer have set is meant for all calls.
+                self._libraries.find_changes()
             try:
                 with self._script.calling(items):
                     result = awaited(function(*args, **kwargs))
@@ -185,13 +191,15 @@ class Caller:
                 if os.getpid() != self._pid:
                     # The function has forked, and only one process may answer.
                     os._exit(sys.exc_info()[0] is not None)
+                if self._libraries:
+                    self._libraries.note_changes(name_of(function))
             try:
-                write(result)
+                write(self._libraries.attach_warnings(result) if self._libraries else result)
             except Exception as error:
                 advice = "return plain values, and write large data to shared storage"
                 raise pickle.PicklingError(f"the result of {name_of(function)} cannot be sent: {error!r}; {advice}") from error
         except BaseException as error:
-            return _describe(error)
+            return _describe(error, self._libraries.pending if self._libraries else [])
         return None
 
 
@@ -263,7 +271,7 @@ class _Reply:
 
 def serve(supervisor: socket.socket, folder: str) -> None:
     """Executes calls until the supervisor closes the socket. A reply without a body is in the file `answer`."""
-    caller = Caller(lambda digest: _mapped(f"{folder}/{digest}"))
+    caller = Caller(lambda digest: _mapped(f"{folder}/{digest}"), LibraryState())
     requests = supervisor.makefile("rb")
     while header := requests.read(wire.HEADER.size):
         _, number, length = wire.HEADER.unpack(header)

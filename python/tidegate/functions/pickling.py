@@ -13,12 +13,13 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from types import CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, ClassVar, NamedTuple
 
 import cloudpickle
 
 from ..errors import UsageError
+from .recording import is_atom
 
 #: Bytes, and items of a container, from which a value is a part.
 LARGE_BYTES = 64 << 10
@@ -27,6 +28,8 @@ LARGE_ITEMS = 4096
 FUNCTION_LIMIT = 512 << 20
 
 _ATOMS = {str, bytes, int, float, bool, type(None)}
+#: The identity of these does not matter, or is kept by their names.
+_UNSHARED = (str, bytes, tuple, frozenset, CodeType, ModuleType, BuiltinFunctionType)
 _LARGE: dict[type, int] = {
     str: LARGE_BYTES,
     bytes: LARGE_BYTES,
@@ -84,9 +87,14 @@ class Made:
 
 
 class Packed:
-    """A value as it was when it was packed, with the parts and the futures that are in it."""
+    """A value as it was when it was packed, with the parts and the futures that are in it.
 
-    def __init__(self, value: object, kind: Any = None) -> None:
+    Arguments are packed `beside` their function. They refer to the objects that it has too, which therefore arrive once.
+    """
+
+    def __init__(self, value: object, kind: Any = None, beside: "Packed | None" = None) -> None:
+        self.beside = beside
+        self.shares_objects = False
         self.parts: list[Part] = []
         self.futures: list[Future[Any]] = []
         self.generators: list[object] = []
@@ -103,8 +111,14 @@ class Packed:
         file = io.BytesIO()
         pickler = (kind or _Pickler)(file, 5, buffer_callback=stays_inside)
         pickler.packed = self
-        pickler.seen = {}
+        self.seen: dict[int, tuple[object, object]] = dict(beside.seen) if beside else {}
+        pickler.seen = self.seen
+        pickler.shared = beside.memo if beside else {}
         pickler.dump(value)
+        #: For a function, the position of each object in the pickle's memo, and the object, by its id.
+        self.memo: dict[int, tuple[int, object]] = {}
+        if callable(value) and not kind:
+            self.memo = {key: entry for key, entry in pickler.memo.copy().items() if type(entry[1]) not in _UNSHARED}
         body = file.getvalue()
         self.pickled: Pickled = (body if len(body) < LARGE_BYTES else self.add(body), buffers)
 
@@ -169,6 +183,7 @@ def _restore_cache(function: Any, name: str, version: str, parameters: dict[str,
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     packed: Packed
     seen: dict[int, tuple[object, object]]
+    shared: dict[int, tuple[int, object]]
     #: Whether a later call may use the caches that this one fills.
     keeps_caches = True
 
@@ -214,6 +229,9 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         return rebuild, tuple(value.co_filename if field == "<dynamic-code>" else field for field in fields)
 
     def persistent_id(self, value: Any) -> object:
+        if id(value) in self.shared:
+            self.packed.shares_objects |= not (isinstance(value, (type, FunctionType)) or is_atom(type(value)))
+            return str(self.shared[id(value)][0])
         min_length = _LARGE.get(type(value))
         if min_length is None:
             if not isinstance(value, Future):
@@ -228,6 +246,8 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             if not is_flat or (type(value) is dict and not _ATOMS.issuperset(map(type, value.values()))):
                 return None
             self.seen[id(value)] = value, (self.packed.add(pickle.dumps(value, 5)), len(self.seen))
+        elif self.packed.beside and id(value) in self.packed.beside.seen:
+            self.packed.shares_objects = True
         return self.seen[id(value)][1]
 
 
@@ -237,14 +257,25 @@ class _VersionPickler(_Pickler):
     keeps_caches = False
 
 
+class FunctionObjects:
+    """What unpacking a function has made, for the arguments that refer to it."""
+
+    def __init__(self) -> None:
+        self.memo: dict[int, Any] = {}
+        self.parts: dict[object, object] = {}
+
+
 class _Unpickler(pickle.Unpickler):
     read_part: PartReader
     results: Sequence[object]
     loaded: dict[object, object]
+    shared: dict[int, Any]
 
     def persistent_load(self, name: Any) -> object:
         if isinstance(name, int):
             return self.results[name]
+        if isinstance(name, str):
+            return self.shared[int(name)]
         if isinstance(name, list):
             # A step's pickler has put this in place of a text or a set.
             return name[0]
@@ -253,15 +284,23 @@ class _Unpickler(pickle.Unpickler):
         return self.loaded[name]
 
 
-def unpack(pickled: Pickled, read_part: PartReader, script: list[Any], results: Sequence[object] = ()) -> Any:
+def unpack(
+    pickled: Pickled,
+    read_part: PartReader,
+    script: list[Any],
+    results: Sequence[object] = (),
+    shared: FunctionObjects | None = None,
+) -> Any:
     """The value, with `results` in place of its futures. `script` gets the functions and classes of the script that are in it."""
     body, buffers = pickled
     unpickler = _Unpickler(io.BytesIO(body if isinstance(body, bytes) else read_part(body)), buffers=map(read_part, buffers))
     unpickler.read_part = read_part
     unpickler.results = results
-    unpickler.loaded = {}
+    shared = shared or FunctionObjects()
+    unpickler.loaded = shared.parts
+    unpickler.shared = shared.memo
     value = unpickler.load()
-    made: dict[int, Any] = unpickler.memo.copy()
+    shared.memo = made = unpickler.memo.copy()
     script += [item for item in made.values() if issubclass(type(item), (type, FunctionType)) and item.__module__ == "__main__"]
     return value
 
@@ -338,13 +377,14 @@ class Request:
         kwargs: Mapping[str, object],
     ) -> None:
         try:
-            arguments = Packed((args, kwargs))
+            arguments = Packed((args, kwargs), beside=packed)
         except Exception as error:
             named = [(f"argument {at}", value) for at, value in enumerate(args, 1)]
             named += [(f"the argument `{name}`", value) for name, value in kwargs.items()]
             raise _build_pickling_error(error, function, iter(named)) from error
         self.name = name_of(function)
         self.futures = arguments.futures
+        self.shares_objects = arguments.shares_objects
         files, settings = take_snapshot(frozenset(packed.needs | arguments.needs))
         self.parts = [files, *filter(None, [settings]), *packed.parts, *arguments.parts]
         self._fields = files.digest, settings.digest if settings else "", packed.pickled, arguments.pickled

@@ -37,12 +37,21 @@ _NUMPY_ATOMS = {"bool", "bool_", "str_", "float16", "float32", "float64"} | {
 _get_code = operator.attrgetter("__code__")
 
 
-def _is_atom(kind: type) -> bool:
-    return id(kind) in _ATOMS or (kind.__name__ in _NUMPY_ATOMS and kind.__module__ == "numpy")
+def is_atom(kind: type) -> bool:
+    if id(kind) in _ATOMS or issubclass(kind, enum.Enum):
+        return True
+    if kind.__name__ in _NUMPY_ATOMS:
+        return kind.__module__ == "numpy"
+    return "dtype" in kind.__name__.lower() and kind.__module__ in ("numpy", "numpy.dtypes", "torch")
+
+
+def _is_scalar_type(value: Any) -> bool:
+    """Classes such as `numpy.float32` and `float` serve as dtypes."""
+    return type(value) is type and is_atom(value)
 
 
 class NotPlain(Exception):
-    """A value has more in it than numbers, texts, paths and containers of them."""
+    """A value has more in it than numbers, texts, paths, enums, dtypes and containers of them."""
 
 
 class Seen:
@@ -52,14 +61,14 @@ class Seen:
 
     def __init__(self, value: object) -> None:
         self.kind: Any = type(value)
-        self.value: Any = value if _is_atom(self.kind) else id(value)
+        self.value: Any = value if is_atom(self.kind) or _is_scalar_type(value) else id(value)
         self.size = 0
         self.children: dict[Step, Seen] | None = None
         # Another object can get the id of one that was freed, but not its weak reference.
         self.reference = weakref.ref(value) if self.kind.__weakrefoffset__ else None
 
     def is_same_object(self, other: "Seen") -> bool:
-        if _is_atom(self.kind):
+        if is_atom(self.kind):
             return self.kind is other.kind and (self.value is other.value or self.value == other.value)
         return self.kind is other.kind and self.value == other.value and self.reference is other.reference
 
@@ -102,7 +111,7 @@ class Recording:
     def _record(self, value: Any, depth: int) -> Seen:
         seen = Seen(value)
         self._budget -= 1
-        if _is_atom(seen.kind):
+        if is_atom(seen.kind):
             return seen
         if function := _find_function(value):
             self._functions.append(function)
@@ -130,7 +139,7 @@ class Recording:
         if issubclass(kind, type):
             is_defined_here = vars(value).get("__module__") == self._name and not issubclass(value, enum.Enum)
             return self._list_attributes(vars(value)) if is_defined_here else None
-        if _is_namespace(kind) or (vars(kind).get("__module__") in self._own and not issubclass(kind, enum.Enum)):
+        if _is_namespace(kind) or vars(kind).get("__module__") in self._own:
             with suppress(AttributeError):
                 return self._list_attributes(object.__getattribute__(value, "__dict__"), kind)
         return None
@@ -158,7 +167,11 @@ def _is_namespace(kind: type) -> bool:
 
 def is_definition(seen: Seen | None) -> bool:
     """Whether it is what `def`, `class` or `import` makes."""
-    return seen is not None and (issubclass(seen.kind, type | ModuleType | CodeType) or CODE in (seen.children or ()))
+    return (
+        seen is not None
+        and not _is_scalar_type(seen.value)
+        and (issubclass(seen.kind, type | ModuleType | CodeType) or CODE in (seen.children or ()))
+    )
 
 
 def find_changes(old: Seen | None, new: Seen | None, route: Route = ()) -> Iterator[Route]:
@@ -180,7 +193,7 @@ def find_changes(old: Seen | None, new: Seen | None, route: Route = ()) -> Itera
 
 def copy_plain(seen: Seen, module: ModuleType, route: Route) -> Any:
     """The value as it was recorded. One that was too large for that is taken from the module."""
-    if _is_atom(seen.kind):
+    if is_atom(seen.kind) or _is_scalar_type(seen.value):
         return seen.value
     if seen.children is None:
         with suppress(LookupError, TypeError):
@@ -198,7 +211,7 @@ def copy_plain(seen: Seen, module: ModuleType, route: Route) -> Any:
 
 
 def is_plain(value: Any, depth: int = 3 * MAX_DEPTH) -> bool:
-    if _is_atom(type(value)):
+    if is_atom(type(value)) or _is_scalar_type(value):
         return True
     if not depth or type(value) not in (dict, list, tuple, set, frozenset):
         return False

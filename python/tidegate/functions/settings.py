@@ -1,5 +1,6 @@
 """Decides what becomes of each difference between a live module and its import: it travels with the call, or gets a warning."""
 
+import enum
 import functools
 import io
 import os
@@ -45,8 +46,24 @@ def _sort_sets(value: Any) -> Any:
     return type(value)(**_sort_sets(vars(value))) if type(value).__name__.endswith("Namespace") else value
 
 
-def _dump(value: object) -> bytes:
-    pickler = pickle.Pickler(file := io.BytesIO(), 5)
+class _SettingsPickler(pickle.Pickler):
+    #: The user's modules that the node does not get.
+    absent: Container[str] = ()
+
+    def reducer_override(self, value: Any) -> Any:
+        # A member of an enum travels by the name of its class, which the node must be able to import.
+        if isinstance(value, enum.EnumMeta):
+            named: Any = sys.modules.get(value.__module__)
+            for name in value.__qualname__.split("."):
+                named = getattr(named, name, None)
+            if named is not value or value.__module__ == "__main__" or value.__module__ in self.absent:
+                raise NotPlain
+        return NotImplemented
+
+
+def _dump(value: object, absent: Container[str] = ()) -> bytes:
+    pickler = _SettingsPickler(file := io.BytesIO(), 5)
+    pickler.absent = absent
     # Without a memo, the bytes do not depend on which values are the same object.
     pickler.fast = True
     pickler.dump(value)
@@ -188,13 +205,17 @@ class _Comparison:
             return "the module's own functions change it"
         if (is_earlier or is_in_place) and not self._is_literal(name, route):
             return "it may hold what an import has computed"
+        # A route is read before any of the user's modules may be imported.
+        if any(isinstance(key, enum.Enum) for _, key in route):
+            return "its key is a member of an enum"
         if new is None:
             return Change(name, route, "delete", b"")
         with suppress(NotPlain):
             value = copy_plain(new, watched.module, route)
             if is_plain([key for _, key in route]):
                 fills = type(value) in (list, dict, set) and (is_in_place or (is_earlier and self._is_shared(name, route)))
-                return Change(name, route, "fill" if fills else "set", _dump(_sort_sets(value)))
+                absent = self._all.keys() - self._modules.keys()
+                return Change(name, route, "fill" if fills else "set", _dump(_sort_sets(value), absent))
         return "it is no plain value"
 
     def _is_state_of_object(self, route: Route) -> bool:
