@@ -132,6 +132,7 @@ impl Blocker {
             | Blocker::Reclaiming { .. }
             | Blocker::GivingWay { .. }
             | Blocker::Budget { .. }
+            | Blocker::Spending { .. }
             | Blocker::BootFailed { .. }
             | Blocker::Scarce { .. }
             | Blocker::PoolDeleting { .. }
@@ -168,9 +169,6 @@ impl Blocker {
             Blocker::Scattered { pool, team, .. } => super::scattered_runs::write_reason(f, pool, team),
             Blocker::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
             Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
-            Blocker::Spending { limit_of, kind, limit, used } => {
-                write_spending(f, limit_of, *kind, *limit, *used)
-            }
         }
     }
 
@@ -447,6 +445,9 @@ impl Blocker {
                 format_span(*resets_in_ms)
             ),
             Blocker::BootFailed { .. } | Blocker::Scarce { .. } => self.write_provider_reason(f),
+            Blocker::Spending { limit_of, kind, limit, used } => {
+                write_spending(f, limit_of, *kind, *limit, *used)
+            }
             Blocker::PoolDeleting { pool } => write!(f, "pool {pool} is being deleted"),
             Blocker::PoolDrained { pool, why } => {
                 let why = if why.is_empty() { String::new() } else { format!(" ({why})") };

@@ -29,7 +29,6 @@ mod outcome;
 mod passing_down;
 mod plan;
 mod pool_options;
-mod rearrangement;
 mod rentals;
 mod rights;
 mod run_changes;

@@ -1,5 +1,7 @@
 //! The one path by which attempts are requested to stop, whatever the cause.
 
+mod rearrangement;
+
 use super::{ApplyContext, State};
 use crate::event::What;
 use crate::ids::{Fence, RunId};

@@ -1,18 +1,19 @@
 //! Applies a [`Rearrangement`]: checks all of it, and only then stops runs and stores claims.
 
-use super::stops::StopRequest;
-use super::{ApplyContext, IndexUpdate, State};
+use super::StopRequest;
 use crate::command::{Place, PlannedStop, Rearrangement, StopRule, count_by_node};
 use crate::ids::{Fence, RunId};
 use crate::message::StopCause;
 use crate::mutants::{self, Mutant};
+use crate::state::State;
+use crate::state::apply::{ApplyContext, IndexUpdate};
 use crate::state::claims::PreemptionClaim;
 use crate::state::runs::Run;
 use crate::version;
 
 impl State {
     /// Applies all stops and claims of `decision`, or returns `None` and changes nothing.
-    pub(super) fn rearrange(
+    pub(in crate::state::apply) fn rearrange(
         &mut self,
         decision: &Rearrangement,
         context: &mut ApplyContext<'_>,
