@@ -45,9 +45,10 @@ pub(crate) use queue::shares::PoolShares;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
 use scaling::pool_growth::{Growth, PoolsView};
 use scaling::scale::ScaledPool;
-pub(crate) use scenario::Scenario;
+pub(crate) use scenario::PoolScenario;
 use std::collections::BTreeSet;
 use stopping::StopStage;
+use stopping::notices::give_notices;
 pub(crate) use stopping::prospects::{ProspectiveStop, list_prospective_stops};
 pub(crate) use stopping::rights::StopOutlook;
 pub(crate) use stopping::stalls;
@@ -76,12 +77,8 @@ pub(crate) fn plan_ahead(
     let mut requests = Vec::new();
     let mut limits = RunningLimits::default();
     let mut growth = Growth::of(input);
-    quota::over_quota::shed(input, &mut plan);
-    quota::over_quota::enforce_caps(input, index, &mut plan);
-    quota::over_quota::shed_unpaid(input, index, &mut plan);
-    placement::claims::release_unused(input, &mut plan);
-    queue::deferred::begin_due_runs(input, &mut plan);
-    let arrivals = moves::fallback::list_arrivals(input, index);
+    prepare_pass(input, index, &mut plan);
+    let arrivals = &moves::fallback::list_arrivals(input, index);
     let (first, empty_queue) = (input.state.turn(input.now), Queue::default());
     for id in dirty.range(first..).chain(dirty.range(..first)) {
         let Some(pool) = input.state.pool(*id) else {
@@ -91,17 +88,13 @@ pub(crate) fn plan_ahead(
         let bookings = bookings::list_planned(input, *id);
         bookings::enforce(input, &bookings, &mut plan);
         if input.drain > DrainMode::No {
-            stopping::notices::give_notices(
-                PoolInPass { input, id: *id, pool, nodes: index.nodes() },
-                None,
-                &bookings,
-                &mut plan,
-            );
+            let view = PoolInPass { input, id: *id, pool, nodes: index.nodes() };
+            give_notices(view, None, &bookings, &mut plan);
             scaling::scale::drain(input, index.pool_nodes(*id), &mut plan);
             continue;
         }
         let limit = limits.of(input, index, &mut growth, pool.workspace, &plan.over_quota);
-        let elastic = index.list_running_elastic(*id);
+        let elastic = &index.list_running_elastic(*id);
         let (queues, nodes) = index.parts_mut();
         let (mut unplaced, taken_before) = (Unplaced::default(), taken.len());
         // Elastic runs may be able to grow even if the queue is empty.
@@ -112,40 +105,23 @@ pub(crate) fn plan_ahead(
             let constraints = PoolConstraints::find(input, *id, &growth.quota);
             let queued =
                 QueuedPool { id: *id, pool, queue, growth: open, constraints, bookings: bookings.clone() };
-            unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&elastic, &mut plan);
+            unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(elastic, &mut plan);
             unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(id));
             unplaced.hand_over_quota(input, pool, &mut growth.quota, &mut plan);
             let pools = PoolsView { queues, nodes };
             moves::fallback::fall_back(input, *id, pool, pools, &unplaced, &mut growth, &mut plan);
         }
         let (view, open) = (PoolInPass { input, id: *id, pool, nodes }, growth.nodes(*id, pool));
-        if !stopping::notices::give_notices(view, queue, &bookings, &mut plan)
-            && !plan.unfinished.contains(id)
-        {
-            let has_started = taken.len() > taken_before;
-            let stage = StopStage {
-                view,
-                unplaced: &unplaced,
-                elastic: &elastic,
-                growth: open,
-                has_started,
-                quota: &growth.quota,
-                arrivals: &arrivals,
-            };
-            let effects = stage.decide(&mut plan);
-            unplaced.elastic_nodes += effects.missing_nodes;
-            for (run, places) in &effects.claims {
-                unplaced.kept.extend(places.iter().map(|place| place.node));
-                growth.charge_claim(*run, pool, places);
-            }
+        if !give_notices(view, queue, &bookings, &mut plan) && !plan.unfinished.contains(id) {
+            let (has_started, quota) = (taken.len() > taken_before, &growth.quota);
+            let stage = StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota, arrivals };
+            stage.decide(&mut plan).pass_on(pool, &mut unplaced, &mut growth);
         }
         let scaled = ScaledPool { id: *id, pool, nodes, growth: open };
         requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing
         // happens.
-        if !unplaced.is_empty() || unplaced.has_blocked {
-            plan.waits = true;
-        }
+        plan.waits |= !unplaced.is_empty() || unplaced.has_blocked;
     }
     if input.drain == DrainMode::No {
         scaling::serverless_pools::delete_unused(input, &mut plan);
@@ -155,4 +131,13 @@ pub(crate) fn plan_ahead(
     quota::grant::grant(input, index, requests, &mut plan);
     cluster::retention::retain(input, &mut plan);
     (plan, taken)
+}
+
+/// Makes the decisions that do not depend on any pool's queue.
+fn prepare_pass(input: &PlanInput<'_>, index: &Index, plan: &mut Plan) {
+    quota::over_quota::shed(input, plan);
+    quota::over_quota::enforce_caps(input, index, plan);
+    quota::over_quota::shed_unpaid(input, index, plan);
+    placement::claims::release_unused(input, plan);
+    queue::deferred::begin_due_runs(input, plan);
 }

@@ -67,7 +67,11 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
     // A run is charged the same on all nodes of one size and GPU model, so check only one node of each kind.
     let mut kinds: BTreeMap<_, (NodeId, u64)> = BTreeMap::new();
     for node in list_suitable_nodes(state, id, run, pool) {
-        let kind = (state.node(node).and_then(|node| node.size), state.gpu_model(node));
+        let kind = (
+            state.node(node).and_then(|node| node.size),
+            state.gpu_model(node),
+            state.find_gpu_names(node).is_mixed().then_some(node),
+        );
         kinds.entry(kind).or_insert((node, 0)).1 += 1;
     }
     let find_obstacles = |node, members| state.list_obstacles_on(&quota, id, &[(node, members)], now);

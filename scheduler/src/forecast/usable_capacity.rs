@@ -8,7 +8,7 @@ use crate::index::Index;
 use crate::packing::FreeCapacity;
 use crate::plan::bookings::{self, PlannedBooking};
 use crate::plan::{Eligibility, PlanInput, PoolInPass, PoolTimeline};
-use crate::plan::{PoolConstraints, Scenario};
+use crate::plan::{PoolConstraints, PoolScenario};
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
 
@@ -65,7 +65,10 @@ impl<'a> UsableCapacity<'a> {
     }
 
     /// Returns the pool as it will be once the attempts that are stopping have ended.
-    pub(super) fn to_scenario<'s>(&'s self, constraints: Option<&'s PoolConstraints<'s>>) -> Scenario<'s> {
-        Scenario::new(self.view, &self.timeline, self.view.input.silent, constraints).finish_stops()
+    pub(super) fn to_scenario<'s>(
+        &'s self,
+        constraints: Option<&'s PoolConstraints<'s>>,
+    ) -> PoolScenario<'s> {
+        PoolScenario::new(self.view, &self.timeline, self.view.input.silent, constraints).finish_stops()
     }
 }

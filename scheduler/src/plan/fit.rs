@@ -1,9 +1,9 @@
-//! Decides whether and where a run fits in a [`Scenario`], under capacity, health, models, bookings, reservations and quota.
+//! Decides whether and where a run fits in a [`PoolScenario`], under capacity, health, models, bookings, reservations and quota.
 
 use super::placement::eligibility::Eligibility;
 use super::placement::gang;
 use super::placement::node_timeline::Window;
-use super::scenario::Scenario;
+use super::scenario::PoolScenario;
 use crate::command::Place;
 use crate::demand::Demand;
 use crate::gpus::Devices;
@@ -22,7 +22,7 @@ struct FittingHost {
     members: u32,
 }
 
-impl Scenario<'_> {
+impl PoolScenario<'_> {
     /// Returns a place on `nodes` for each member of `demand`, or `None` if they do not all fit. A holder's run goes into
     /// its booking if it can.
     pub(crate) fn fit(&self, who: Eligibility, demand: &Demand, nodes: &[NodeId]) -> Option<Vec<Place>> {

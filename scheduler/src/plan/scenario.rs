@@ -1,6 +1,6 @@
 //! A pool as it would be after some stops and starts.
 //!
-//! Every decision is simulated on a [`Scenario`], and [`Scenario::fit`] then answers the ordinary question again. A
+//! Every decision is simulated on a [`PoolScenario`], and [`PoolScenario::fit`] then answers the ordinary question again. A
 //! scenario holds only its differences from the pass, so a clone is a cheap checkpoint, and dropping it rolls back.
 
 use super::placement::constraints::PoolConstraints;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The capacity, reservations and quota of one pool under a set of assumptions.
 #[derive(Clone)]
-pub(crate) struct Scenario<'a> {
+pub(crate) struct PoolScenario<'a> {
     pub(super) view: PoolInPass<'a>,
     pub(super) timeline: &'a PoolTimeline,
     /// The nodes on which nothing may be placed.
@@ -39,15 +39,15 @@ pub(crate) struct Scenario<'a> {
     started: BTreeMap<NodeId, Vec<Hold>>,
 }
 
-impl<'a> Scenario<'a> {
+impl<'a> PoolScenario<'a> {
     /// Creates the scenario in which nothing changes.
     pub(crate) fn new(
         view: PoolInPass<'a>,
         timeline: &'a PoolTimeline,
         excluded: &'a BTreeSet<NodeId>,
         constraints: Option<&'a PoolConstraints<'a>>,
-    ) -> Scenario<'a> {
-        Scenario {
+    ) -> PoolScenario<'a> {
+        PoolScenario {
             view,
             timeline,
             excluded,
@@ -66,26 +66,26 @@ impl<'a> Scenario<'a> {
 
     /// Lets the attempts that are already stopping end, so that decisions need not wait for each other.
     #[must_use]
-    pub(crate) fn finish_stops(mut self) -> Scenario<'a> {
+    pub(crate) fn finish_stops(mut self) -> PoolScenario<'a> {
         let input = self.view.input;
         for (_, attempt) in input.state.attempts().filter(|(_, attempt)| attempt.stopping.is_some()) {
             input.state.refund_attempt(&mut self.quota, attempt, input.moment());
             self.stops_end = self.stops_end.max(Some(predict_end(attempt.until, input.now)));
         }
-        Scenario { keeps_promises: false, ..self }
+        PoolScenario { keeps_promises: false, ..self }
     }
 
     /// Removes all attempts, reservations and bookings from the nodes. Only quota and the nodes themselves still limit a run.
     #[must_use]
-    pub(super) fn vacate(self) -> Scenario<'a> {
-        Scenario { is_vacant: true, keeps_promises: false, at: AFTER_KNOWN_ENDS, ..self }
+    pub(super) fn vacate(self) -> PoolScenario<'a> {
+        PoolScenario { is_vacant: true, keeps_promises: false, at: AFTER_KNOWN_ENDS, ..self }
     }
 
     /// Ends all attempts, including those that the pass has started. Only the bookings of the present remain.
     #[must_use]
-    pub(super) fn stop_all(mut self) -> Scenario<'a> {
+    pub(super) fn stop_all(mut self) -> PoolScenario<'a> {
         self.quota.clear_use(self.view.input.moment());
-        Scenario { is_vacant: true, keeps_promises: false, ..self }
+        PoolScenario { is_vacant: true, keeps_promises: false, ..self }
     }
 
     /// Ends an attempt, which frees its resources and its quota.
@@ -156,17 +156,17 @@ impl<'a> Scenario<'a> {
 
 /// A scenario that moves forward in time, while attempts end as expected.
 pub(super) struct FutureScenario<'a> {
-    pub(super) scenario: Scenario<'a>,
+    pub(super) scenario: PoolScenario<'a>,
     /// The known ends of the attempts in all pools, since quota can span pools.
     ends: BTreeSet<(Millis, Fence)>,
 }
 
 impl<'a> FutureScenario<'a> {
-    pub(super) fn new(scenario: Scenario<'a>) -> FutureScenario<'a> {
+    pub(super) fn new(scenario: PoolScenario<'a>) -> FutureScenario<'a> {
         let input = scenario.view.input;
         let timed = input.state.attempts().filter(|(_, attempt)| attempt.until != Millis::NEVER);
         let ends = timed.map(|(fence, attempt)| (predict_end(attempt.until, input.now), fence)).collect();
-        FutureScenario { scenario: Scenario { keeps_promises: false, ..scenario }, ends }
+        FutureScenario { scenario: PoolScenario { keeps_promises: false, ..scenario }, ends }
     }
 
     pub(super) fn find_next_end(&self) -> Option<Millis> {

@@ -22,12 +22,13 @@ use super::placement::timeline::{PoolInPass, Reservation, ReservationKind};
 use super::placement::unplaced::Unplaced;
 use super::queue::shares::PoolShares;
 use super::scaling::node_count::elements_per_node;
-use super::scaling::pool_growth::is_served_by_new_nodes;
-use super::scenario::Scenario;
-use crate::command::{Place, Rearrangement, StopRule};
+use super::scaling::pool_growth::{Growth, is_served_by_new_nodes};
+use super::scenario::PoolScenario;
+use crate::command::{Place, PlanCommand, Rearrangement, StopRule};
 use crate::ids::{NodeId, RunId};
 use crate::mutants::{self, Mutant};
 use crate::policy::{Preemption, Topology};
+use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, RunQuotas};
 use crate::state::runs::Run;
 use crate::version;
@@ -44,7 +45,7 @@ pub(super) struct StopStage<'a> {
     /// The pool's running elastic runs.
     pub(super) elastic: &'a [RunId],
     /// The number of nodes that the pool could request now.
-    pub(super) growth: u64,
+    pub(super) open: u64,
     /// Whether this pass has started a run in the pool, which causes another pass.
     pub(super) has_started: bool,
     /// The ledger of run quotas after the starts and moves of this pass.
@@ -56,9 +57,20 @@ pub(super) struct StopStage<'a> {
 /// What the stage leaves to the later stages of the pass.
 #[derive(Default)]
 pub(super) struct StopEffects {
-    pub(super) claims: Vec<(RunId, Vec<Place>)>,
+    claims: Vec<(RunId, Vec<Place>)>,
     /// The number of new nodes that a gang needs in addition to its victims' places. They are requested first.
-    pub(super) missing_nodes: u64,
+    missing_nodes: u64,
+}
+
+impl StopEffects {
+    /// Keeps the claimed nodes and quota for the rest of the pass, and asks for the missing nodes.
+    pub(super) fn pass_on(self, pool: &Pool, unplaced: &mut Unplaced<'_>, growth: &mut Growth<'_>) {
+        unplaced.elastic_nodes += self.missing_nodes;
+        for (run, places) in &self.claims {
+            unplaced.kept.extend(places.iter().map(|place| place.node));
+            growth.charge_claim(*run, pool, places);
+        }
+    }
 }
 
 /// How a challenger can start.
@@ -72,6 +84,12 @@ impl StopStage<'_> {
     /// Makes at most one decision. If no run is stopped for a waiting run, an elastic run may restart to grow.
     pub(super) fn decide(&self, plan: &mut Plan) -> StopEffects {
         let mut effects = StopEffects::default();
+        // The rights of holders follow the stored GPUs of their bookings, and storing them causes another pass.
+        if plan.commands.iter().any(
+            |command| matches!(command, PlanCommand::AssignBooking { pool, .. } if *pool == self.view.id),
+        ) {
+            return effects;
+        }
         let decision = self.serve_waiting_runs(&mut effects, plan).or_else(|| self.grow_owner(plan));
         if let Some(decision) = decision.or_else(|| self.grow()) {
             effects.claims.clone_from(&decision.claims);
@@ -81,7 +99,7 @@ impl StopStage<'_> {
     }
 
     /// Returns the pool as it will be once the decisions so far have taken effect.
-    fn to_scenario(&self) -> Scenario<'_> {
+    fn to_scenario(&self) -> PoolScenario<'_> {
         let (input, mut scenario) = (self.view.input, self.unplaced.to_scenario(self.view));
         scenario.quota.clone_from(self.quota);
         for (id, run) in self.arrivals.iter().filter_map(|id| Some((*id, input.state.run(*id)?))) {
@@ -124,7 +142,7 @@ impl StopStage<'_> {
                             &base,
                             Eligibility::new(id, &challenger.demand),
                             &challenger.demand,
-                            self.growth,
+                            self.open,
                         )
                     {
                         continue;
@@ -134,6 +152,13 @@ impl StopStage<'_> {
                         &challenger.demand,
                         base.timeline.is_holder(state, id, base.at),
                     );
+                    if !is_for_holders
+                        && let Some(nodes) = self.count_missing_nodes(&base, &mut challenger, units)
+                    {
+                        effects.missing_nodes = nodes;
+                        continue;
+                    }
+                    challenger.demand = run.demand();
                     // Recall for all waiting elements, or each would wait for a separate grace period.
                     let starts = if is_for_holders {
                         (run.startable() / challenger.demand.members) as usize
@@ -148,10 +173,6 @@ impl StopStage<'_> {
                                 served.insert(id);
                             }
                             _ if is_for_holders => break 'group,
-                            None if effects.missing_nodes == 0 => {
-                                effects.missing_nodes =
-                                    self.count_missing_nodes(&base, &mut challenger, units).unwrap_or(0)
-                            }
                             _ => {}
                         }
                     }
@@ -164,7 +185,7 @@ impl StopStage<'_> {
     /// Searches for the concessions of `units` that let `challenger` start.
     fn challenge(
         &self,
-        base: &Scenario<'_>,
+        base: &PoolScenario<'_>,
         challenger: &Challenger<'_>,
         units: &[StopUnit<'_>],
         is_for_holders: bool,
@@ -232,11 +253,11 @@ impl StopStage<'_> {
     /// Returns the number of nodes that the pool can get, if a gang would start on those and its victims' places together.
     fn count_missing_nodes(
         &self,
-        base: &Scenario<'_>,
+        base: &PoolScenario<'_>,
         challenger: &mut Challenger<'_>,
         units: &[StopUnit<'_>],
     ) -> Option<u64> {
-        let nodes @ 1.. = self.growth + self.view.nodes.pool(self.view.id)?.coming().len() as u64 else {
+        let nodes @ 1.. = self.open + self.view.nodes.pool(self.view.id)?.coming().len() as u64 else {
             return None;
         };
         let (run, demand) = (challenger.run, challenger.demand);
@@ -335,7 +356,7 @@ impl StopStage<'_> {
 }
 
 /// Lists the nodes on which a challenger may start. An owner has its rights only where its team's guarantee applies.
-fn list_nodes(scenario: &Scenario<'_>, challenger: &Challenger<'_>) -> Vec<NodeId> {
+fn list_nodes(scenario: &PoolScenario<'_>, challenger: &Challenger<'_>) -> Vec<NodeId> {
     let (PoolInPass { input, pool, .. }, demand) = (scenario.view, &challenger.demand);
     let subject = input.state.find_subject(challenger.id, pool);
     let mut nodes = scenario.view.list_ready_nodes();

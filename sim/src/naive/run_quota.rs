@@ -172,6 +172,11 @@ impl<'a> NaiveMeter<'a> {
         }
     }
 
+    /// Returns the amount that `run` is charged for one further member of a gang.
+    pub(crate) fn measure_member(&self, run: RunId, pool: &Pool, part: HeldPart) -> u64 {
+        if self.counts_run(run, pool) { self.measure_resource(Some(run), pool, &[part]) } else { 0 }
+    }
+
     pub(crate) fn measure_group(&self, group: &AttemptGroup<'_>) -> u64 {
         self.measure(group.run, group.pool, &group.parts)
     }
@@ -413,9 +418,7 @@ impl<'a> NaiveRunQuota<'a> {
 
     /// Counts one further member of a gang that is counted as a run already.
     pub(crate) fn charge_member(&mut self, run: RunId, pool: &Pool, part: HeldPart) {
-        for meter in self.meters.iter_mut().filter(|meter| meter.counts_run(run, pool)) {
-            meter.add(run, meter.measure_resource(Some(run), pool, &[part]), None);
-        }
+        self.meters.iter_mut().for_each(|meter| meter.add(run, meter.measure_member(run, pool, part), None));
     }
 
     /// Counts the claim of a run that still waits. A run that is being resized keeps the quota of its claimed members.

@@ -46,7 +46,8 @@ impl TinyCluster {
         }
         let is_booked = |gpus: &GpuSet| self.booked_for(unit.run).contains(*gpus);
         let booked_members = unit.members.iter().filter(|gpus| is_booked(gpus)).count() as u32;
-        let may_preempt = booked_members == 0 && self.may_preempt(unit, run, size, reading);
+        let uses_booking = unit.gpus().overlaps(self.booked_for(unit.run));
+        let may_preempt = !uses_booking && self.may_preempt(unit, run, size, reading);
         if may_preempt {
             ways.push(way(NoticeKind::Preempt, 0));
         }
@@ -63,7 +64,7 @@ impl TinyCluster {
             ways.extend((min_size..unit.size()).map(|size| way(NoticeKind::Shrink, size)));
         }
         let victim = &self.runs[unit.run];
-        if booked_members == 0
+        if !uses_booking
             && victim.has_checkpoint
             && !victim.job.is_protected
             && victim.job.band <= self.job(run).band

@@ -15,7 +15,7 @@ use crate::plan::placement::unplaced::Unplaced;
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::pool_growth::is_served_by_new_nodes;
 use crate::plan::scaling::pool_growth::{Growth, PoolsView};
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::resources::Tier;
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
@@ -101,7 +101,7 @@ fn awaits_nodes(input: &PlanInput<'_>, id: RunId, pools: PoolsView<'_>, growth: 
     };
     let (timeline, demand) = (PoolTimeline::new(list_planned(input, run.pool)), run.demand());
     let view = PoolInPass { input, id: run.pool, pool, nodes: pools.nodes };
-    let mut scenario = Scenario::new(view, &timeline, input.silent, None);
+    let mut scenario = PoolScenario::new(view, &timeline, input.silent, None);
     scenario.quota.clone_from(&growth.quota);
     is_served_by_new_nodes(&scenario, Eligibility::new(id, &demand), &demand, growth.nodes(run.pool, pool))
 }

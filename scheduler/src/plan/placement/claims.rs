@@ -8,7 +8,7 @@ use crate::command::Place;
 use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
 use crate::plan::pass::{Plan, PlanInput};
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::plan::stopping::rights::find_challenging_band;
 use crate::state::State;
 use crate::state::claims::PreemptionClaim;
@@ -51,7 +51,7 @@ pub(crate) fn list_claims(state: &State, pool: PoolId) -> Vec<LiveClaim<'_>> {
 
 impl LiveClaim<'_> {
     /// Returns the claimed places, if the run fits there in `scenario`. Claims of earlier machine versions name only nodes.
-    pub(crate) fn find_places(&self, scenario: &Scenario<'_>) -> Option<Vec<Place>> {
+    pub(crate) fn find_places(&self, scenario: &PoolScenario<'_>) -> Option<Vec<Place>> {
         let (demand, PreemptionClaim { places, nodes, .. }) = (self.run.demand(), self.stored);
         if places.is_empty() {
             let nodes = Vec::from_iter(nodes.iter().map(|(node, _)| *node));

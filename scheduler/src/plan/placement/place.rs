@@ -29,7 +29,7 @@ use crate::index::{Nodes, PoolNodes, Queue, TakenCapacity};
 use crate::mutants::{self, Mutant};
 use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::{Plan, PlanInput};
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::state::pools::Pool;
 use crate::time::Millis;
 use holders::HolderTurn;
@@ -143,8 +143,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes }
     }
 
-    fn to_scenario(&self) -> Scenario<'_> {
-        Scenario::new(
+    fn to_scenario(&self) -> PoolScenario<'_> {
+        PoolScenario::new(
             self.view(),
             &self.timeline,
             &self.unplaced.excluded,

@@ -15,7 +15,7 @@ use crate::plan::pass::PlanInput;
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::pool_growth::Growth;
 use crate::plan::scaling::pool_growth::PoolsView;
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::policy::{Backfill, Topology};
 use crate::state::run_quota::RunQuotas;
 use std::collections::BTreeSet;
@@ -124,11 +124,11 @@ impl Probe<'_> {
         unusable
     }
 
-    fn to_scenario(&self) -> Scenario<'_> {
-        Scenario::new(self.view, &self.timeline, &self.excluded, self.constraints.as_ref())
+    fn to_scenario(&self) -> PoolScenario<'_> {
+        PoolScenario::new(self.view, &self.timeline, &self.excluded, self.constraints.as_ref())
     }
 
-    fn fits(&self, scenario: &Scenario<'_>, demand: &Demand, run: RunId) -> bool {
+    fn fits(&self, scenario: &PoolScenario<'_>, demand: &Demand, run: RunId) -> bool {
         let hosts = Vec::from_iter(self.nodes.hosts(&demand.need).into_iter().map(|(node, _)| node));
         scenario.fit(Eligibility::new(run, demand), demand, &hosts).is_some()
     }

@@ -16,7 +16,7 @@ use crate::ids::NodeId;
 use crate::index::PoolNodes;
 use crate::mutants::{self, Mutant};
 use crate::plan::scaling::node_count::{count_fits_on, elements_per_node};
-use crate::plan::scenario::{FutureScenario, Scenario};
+use crate::plan::scenario::{FutureScenario, PoolScenario};
 use crate::policy::{Backfill, Topology};
 use crate::resources::Need;
 use crate::time::Millis;
@@ -39,7 +39,7 @@ pub(crate) struct ReservationRequest<'a> {
     /// of node may be counted on.
     pub(crate) growth: Option<u32>,
     /// The present scenario, if quota or the run's bookings can decide when it starts. Each start is then checked there.
-    pub(crate) scenario: Option<&'a Scenario<'a>>,
+    pub(crate) scenario: Option<&'a PoolScenario<'a>>,
 }
 
 /// The time at which, and the nodes on which, a waiting run can start.
@@ -257,7 +257,11 @@ impl<'a> StartSearch<'a> {
     }
 
     /// Returns a start on `hosts` that `scenario` allows, on the nodes that [`StartSearch::try_start`] prefers if possible.
-    fn try_start_in(&self, scenario: &Scenario<'_>, hosts: &BTreeMap<NodeId, u32>) -> Option<PlannedStart> {
+    fn try_start_in(
+        &self,
+        scenario: &PoolScenario<'_>,
+        hosts: &BTreeMap<NodeId, u32>,
+    ) -> Option<PlannedStart> {
         let (ReservationRequest { demand, who, .. }, at) = (self.request, scenario.at);
         let has_quota = scenario.has_quota(&who, demand);
         if !has_quota && !self.timeline.is_holder(self.view.input.state, who.run, at) {

@@ -14,7 +14,7 @@ use crate::plan::bookings;
 use crate::plan::pass::PlanInput;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::Growth;
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::policy::Topology;
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -163,7 +163,7 @@ fn is_kept_out(view: PoolInPass<'_>, run: RunId, demand: &Demand) -> bool {
     };
     let timeline = PoolTimeline::new(bookings::list_planned(view.input, view.id));
     let hosts = Vec::from_iter(nodes.hosts(&demand.need).into_iter().map(|(node, _)| node));
-    Scenario::new(view, &timeline, view.input.silent, None)
+    PoolScenario::new(view, &timeline, view.input.silent, None)
         .fit(Eligibility::new(run, demand), demand, &hosts)
         .is_none()
 }

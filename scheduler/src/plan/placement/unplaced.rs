@@ -12,7 +12,7 @@ use crate::limits::agreed;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::node_count::nodes_for_singles;
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::resources::Need;
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -97,8 +97,8 @@ pub(crate) struct Unplaced<'a> {
 
 impl<'a> Unplaced<'a> {
     /// Returns the pool as the pass has left it so far.
-    pub(crate) fn to_scenario<'s>(&'s self, view: PoolInPass<'s>) -> Scenario<'s> {
-        Scenario::new(view, &self.timeline, &self.excluded, self.constraints.as_ref())
+    pub(crate) fn to_scenario<'s>(&'s self, view: PoolInPass<'s>) -> PoolScenario<'s> {
+        PoolScenario::new(view, &self.timeline, &self.excluded, self.constraints.as_ref())
     }
 
     /// Records that `count` elements of `demand`, which are not part of a gang, were placed.

@@ -39,7 +39,7 @@ impl<'a> PoolShares<'a> {
         compute_share(history, more, self.find_user_weight(user), self.input.now)
     }
 
-    /// Returns whether the waiting run `first` is ahead of `second` by band, shares and rank.
+    /// Returns whether the waiting run `first` is ahead of `second` by band, pin, shares and rank.
     pub(crate) fn is_ahead(&self, first: RunId, second: RunId) -> bool {
         let (state, order) = (self.input.state, self.pool.settings.order);
         let is_one_team = state.run(first).map(|run| run.team()) == state.run(second).map(|run| run.team());
@@ -53,7 +53,7 @@ impl<'a> PoolShares<'a> {
                 QueueOrder::Fair | QueueOrder::People => self.find_team_share(run.team(), 0),
             };
             let rank = Rank::of(id, run, order);
-            Some((rank.band(), share, rank))
+            Some((rank.band(), state.pinned_run(run.pool) != Some(id), share, rank))
         };
         find_key(first) < find_key(second)
     }

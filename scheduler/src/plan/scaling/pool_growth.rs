@@ -10,7 +10,7 @@ use crate::index::{Index, NeedCounts, Nodes, PoolNodes, Queue};
 use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::PlanInput;
 use crate::plan::placement::eligibility::Eligibility;
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::state::pools::Pool;
 use crate::state::run_quota::RunQuotas;
 use std::collections::BTreeMap;
@@ -159,7 +159,7 @@ pub(crate) fn are_new_nodes_booked(
 /// Returns whether the nodes that are on their way, and the `growth` nodes that the pool could request, make room for a
 /// waiting run. It then needs neither a victim nor a fallback.
 pub(crate) fn is_served_by_new_nodes(
-    scenario: &Scenario<'_>,
+    scenario: &PoolScenario<'_>,
     who: Eligibility,
     demand: &Demand,
     growth: u64,

@@ -11,7 +11,7 @@ use crate::mutants::{self, Mutant};
 use crate::plan::pass::Plan;
 use crate::plan::placement::timeline::{PoolInPass, ReservationKind};
 use crate::plan::queue::queue_walk::QueueWalk;
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::policy::{Band, Preemption};
 use crate::resources::Resources;
 use crate::run_quota::QuotaHolder;
@@ -184,7 +184,7 @@ impl<'a> StopSupply<'a> {
     /// Returns whether stops could help any of `demands` in `round`.
     fn may_help(
         &self,
-        scenario: &Scenario<'_>,
+        scenario: &PoolScenario<'_>,
         round: ChallengerRound,
         demands: &Demands,
         has_claims: bool,
@@ -235,7 +235,7 @@ impl<'a> StopSupply<'a> {
     /// the least execution time come first.
     pub(super) fn list_challengers(
         &self,
-        scenario: &Scenario<'_>,
+        scenario: &PoolScenario<'_>,
         queue: &Queue,
         round: ChallengerRound,
         is_open: &dyn Fn(RunId, &Run) -> bool,

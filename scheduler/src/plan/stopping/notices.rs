@@ -16,7 +16,7 @@ use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,7 +118,7 @@ fn find_needed(
     let (state, now) = (view.input.state, view.input.now);
     let (timeline, guarantees) = (PoolTimeline::new(bookings.to_vec()), Guarantees::new(state, view.pool));
     let nodes = Vec::from_iter(booking.parts.keys().copied());
-    let mut base = Scenario::new(view, &timeline, view.input.silent, None).finish_stops();
+    let mut base = PoolScenario::new(view, &timeline, view.input.silent, None).finish_stops();
     base.at = start;
     let ending = nodes
         .iter()

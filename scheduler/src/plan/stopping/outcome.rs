@@ -10,7 +10,7 @@ use crate::mutants::{self, Mutant};
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::timeline::ReservationKind;
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::sorting::CompactSort;
 use crate::time::Millis;
 
@@ -19,7 +19,7 @@ const RESTART_TIME: Millis = Millis::seconds(60);
 
 /// The question that the solver answers: what has to give way so that one run starts?
 pub(super) struct StopProblem<'a> {
-    pub(super) base: Scenario<'a>,
+    pub(super) base: PoolScenario<'a>,
     pub(super) challenger: &'a Challenger<'a>,
     pub(super) who: Eligibility,
     /// The nodes on which the challenger may start.
@@ -49,7 +49,7 @@ pub(super) fn sum_costs(concessions: &[&Concession<'_>]) -> StopCost {
     concessions.iter().fold(StopCost::default(), |sum, concession| sum.plus(concession.cost))
 }
 
-impl Scenario<'_> {
+impl PoolScenario<'_> {
     /// Returns the places of the first `size` members of a stopped unit, if it may restart there. It has held them so
     /// far, so only claims go before it.
     fn find_restart_in_place(&mut self, unit: &StopUnit<'_>, size: usize) -> Option<Vec<Place>> {
@@ -121,7 +121,7 @@ impl<'a> StopProblem<'a> {
     /// Finds new places for units that restart elsewhere, the largest first.
     fn rehouse(
         &self,
-        mut scenario: Scenario<'_>,
+        mut scenario: PoolScenario<'_>,
         mut moving: Vec<(&StopUnit<'_>, usize)>,
     ) -> Option<Vec<(RunId, Vec<Place>)>> {
         let (view, reservations) = (scenario.view, scenario.timeline.reservations());

@@ -8,7 +8,7 @@ use super::rights::{Challenger, StopOutlook};
 use crate::command::StopRule;
 use crate::ids::RunId;
 use crate::plan::placement::eligibility::Eligibility;
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::time::Millis;
 
 /// A run that may be stopped for a waiting run.
@@ -22,7 +22,7 @@ pub(crate) struct ProspectiveStop {
 /// Lists the runs that may be stopped under the rules by which the run `id` would start. Which of them are chosen can
 /// change until then. Returns `None` if no permitted stops let the run start.
 pub(crate) fn list_prospective_stops(
-    base: &Scenario<'_>,
+    base: &PoolScenario<'_>,
     id: RunId,
     outlook: StopOutlook,
 ) -> Option<Vec<ProspectiveStop>> {

@@ -1,7 +1,7 @@
 //! Decides who may stop whom, and at what cost. This is the table of ranks in `docs/design/placement.md`.
 
 use super::guarantees::{Guarantees, TeamLosses};
-use super::victims::{Severity, StopCost, StopUnit, cooldown_ends};
+use super::victims::{StopCost, StopSeverity, StopUnit, cooldown_ends};
 use super::yielding::is_interruptible;
 use crate::access::principal;
 use crate::command::{QueueOrder, StopRule};
@@ -13,7 +13,7 @@ use crate::mutants::{self, Mutant};
 use crate::plan::growth::has_just_saved;
 use crate::plan::placement::timeline::{PoolInPass, ReservationKind};
 use crate::plan::queue::shares::PoolShares;
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::policy::{Band, Preemption};
 use crate::resources::{Need, Resources};
 use crate::state::runs::Run;
@@ -88,7 +88,7 @@ pub(super) struct Challenger<'a> {
 
 impl<'a> Challenger<'a> {
     pub(super) fn new(
-        scenario: &Scenario<'a>,
+        scenario: &PoolScenario<'a>,
         guarantees: &'a Guarantees<'a>,
         id: RunId,
         run: &'a Run,
@@ -137,12 +137,12 @@ impl<'a> Challenger<'a> {
             return;
         }
         let mut add = |severity, rule: StopRule, size, from| {
-            let is_loss =
-                !matches!(severity, Severity::Recall | Severity::Move) && self.is_of_other_team(unit.id);
+            let is_loss = !matches!(severity, StopSeverity::Recall | StopSeverity::Move)
+                && self.is_of_other_team(unit.id);
             let losses =
                 if is_loss { self.guarantees.find_losses(unit, size) } else { TeamLosses::default() };
             let is_override =
-                first.tries.is_exhausted() || (unit.is_protected() && severity != Severity::Preempt);
+                first.tries.is_exhausted() || (unit.is_protected() && severity != StopSeverity::Preempt);
             let cost = StopCost::new(
                 (severity, is_override, unit.run.band),
                 unit.measure_loss(pool, input.now),
@@ -156,39 +156,36 @@ impl<'a> Challenger<'a> {
         };
         let booked = unit.count_booked(input.state, input.moment());
         let recall = unit.members.iter().find_map(|(fence, _)| self.intruders.get(fence));
-        let preemption = self.find_preemption_rule(unit).filter(|_| booked == 0);
+        // A holder's run that has any booked GPU would recall it at once, so the two runs would stop each other in turn.
+        let uses_booking = self.uses_own_booking(unit);
+        let preemption = self.find_preemption_rule(unit).filter(|_| !uses_booking);
         let mature = first.placed.after(pool.settings.policy.min_run_time);
         let rested = if self.outlook == StopOutlook::Now { mature.max(cooldown_ends(pool)) } else { mature };
         for size in self.list_shrunk_sizes(unit, booked) {
             let is_urgent = recall.is_some() || preemption.is_some();
             let from = if is_urgent { mature } else { mature.max(self.find_shrink_time(unit)) };
             // The run takes back what is left when it restarts, so a larger size matters only for a guarantee.
-            if !add(Severity::Shrink, StopRule::Shrink, size, from) {
+            if !add(StopSeverity::Shrink, StopRule::Shrink, size, from) {
                 break;
             }
         }
         if let Some(booking) = recall {
-            add(Severity::Recall, StopRule::Booking((*booking).to_owned()), 0, input.now);
+            add(StopSeverity::Recall, StopRule::Booking((*booking).to_owned()), 0, input.now);
             return;
         }
         if let Some(rule) = preemption {
-            add(Severity::Preempt, rule, 0, rested);
+            add(StopSeverity::Preempt, rule, 0, rested);
         }
         let Some(options) = input.state.pool_options.get(&self.view.id) else { return };
         let is_resumable = (options.yield_after.is_some() || options.defragments)
-            && booked == 0
-            && !unit.is_protected()
-            && !first.tries.is_exhausted()
-            && first.loan.is_none()
-            && unit.run.priority <= self.run.priority
-            && unit.list_attempts().any(|member| unit.run.checkpoint(member.slot.element).is_some())
-            && is_interruptible(input.state, unit.id);
+            && !uses_booking
+            && self.may_interrupt(unit);
         if let Some(due) = options
             .yield_after
             .filter(|_| is_resumable)
             .and_then(|turn| self.find_yield_time(unit, turn, mature))
         {
-            add(Severity::Yield, StopRule::Yield, 0, due);
+            add(StopSeverity::Yield, StopRule::Yield, 0, due);
         }
         // A run has only one claim, so arrays and gangs stay where they are.
         if is_resumable
@@ -199,9 +196,30 @@ impl<'a> Challenger<'a> {
             let elsewhere =
                 |nodes: &PoolNodes| nodes.last_host(&unit.run.need, 1, &BTreeSet::from([first.node]));
             if self.view.nodes.pool(self.view.id).and_then(elsewhere).is_some() {
-                add(Severity::Move, StopRule::Move, 1, rested);
+                add(StopSeverity::Move, StopRule::Move, 1, rested);
             }
         }
+    }
+
+    fn uses_own_booking(&self, unit: &StopUnit<'_>) -> bool {
+        let input = self.view.input;
+        unit.list_attempts().any(|member| {
+            input.state.list_active_bookings(member.node, input.wall).any(|(stored, part)| {
+                part.overlaps(member.granted_devices())
+                    && input.state.is_booking_holder(unit.id, &stored.booking)
+            })
+        })
+    }
+
+    /// Returns whether `unit` can resume from a checkpoint, and has no protection against a yield or a move.
+    fn may_interrupt(&self, unit: &StopUnit<'_>) -> bool {
+        let (input, first) = (self.view.input, unit.first());
+        !unit.is_protected()
+            && !first.tries.is_exhausted()
+            && first.loan.is_none()
+            && unit.run.priority <= self.run.priority
+            && unit.list_attempts().any(|member| unit.run.checkpoint(member.slot.element).is_some())
+            && is_interruptible(input.state, unit.id)
     }
 
     /// Returns the rule by which the challenger may preempt `unit`, if there is one.
@@ -329,7 +347,11 @@ impl<'a> Challenger<'a> {
     ///
     /// A run that was already waiting when the claim was made has had its chance to stop the same victims. A protected
     /// run that restarts keeps its protection.
-    pub(super) fn find_takeover(&self, scenario: &Scenario<'_>, position: usize) -> Option<Concession<'a>> {
+    pub(super) fn find_takeover(
+        &self,
+        scenario: &PoolScenario<'_>,
+        position: usize,
+    ) -> Option<Concession<'a>> {
         let (input, state) = (self.view.input, self.view.input.state);
         let reservation = &scenario.timeline.reservations()[position];
         let other = Some(reservation.run)
@@ -346,7 +368,7 @@ impl<'a> Challenger<'a> {
         (wins && !is_booked_for(other) && self.run.queued >= claim.since).then(|| Concession {
             what: Conceded::Claim(position),
             rule: StopRule::Priority,
-            cost: StopCost::new((Severity::Withdraw, false, run.band), 0, claim.since),
+            cost: StopCost::new((StopSeverity::Withdraw, false, run.band), 0, claim.since),
             from: input.now,
             losses: TeamLosses::default(),
         })

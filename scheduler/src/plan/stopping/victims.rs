@@ -35,7 +35,7 @@ pub(crate) struct StopUnit<'a> {
 
 /// The ways of giving way, from the one that is tried first to the one that is tried last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Severity {
+pub(super) enum StopSeverity {
     /// A waiting run loses its claim, and nothing is stopped.
     #[default]
     Withdraw,
@@ -50,7 +50,7 @@ pub(super) enum Severity {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StopCost {
     /// For the gravest of the stops: its severity, whether it overrides a protection, and the band of its run.
-    pub(super) rank: Option<(Severity, bool, Band)>,
+    pub(super) rank: Option<(StopSeverity, bool, Band)>,
     pub(super) lost: u64,
     stops: u32,
     /// The start of the oldest unit, reversed so that the newest unit is the cheapest.
@@ -58,7 +58,7 @@ pub(super) struct StopCost {
 }
 
 impl StopCost {
-    pub(super) fn new(rank: (Severity, bool, Band), lost: u64, placed: Millis) -> StopCost {
+    pub(super) fn new(rank: (StopSeverity, bool, Band), lost: u64, placed: Millis) -> StopCost {
         StopCost { rank: Some(rank), lost, stops: 1, placed: Some(Reverse(placed)) }
     }
 

@@ -104,7 +104,7 @@ fn a_run_with_a_checkpoint_borrows_idle_booked_resources() {
     assert!(list_attempts(&cluster, true).is_empty(), "the holder has asked for nothing");
     submit(&mut cluster, build_job("exercise", "ann@class", 2));
     cluster.end_stopped();
-    super::complete(&mut cluster, "exercise");
+    complete(&mut cluster, "exercise");
     assert_eq!((list_attempts(&cluster, false), cluster.executions.len()), (vec!["saves".to_owned()], 4));
 }
 

@@ -7,7 +7,7 @@
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use crate::vm::is_rejection;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use tidegate_scheduler::event::{Ending, NodeChange, What};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::limits::agreed;
@@ -163,9 +163,8 @@ impl TriesAreCounted {
                 let live = LiveAttempt { slot: *slot, node: *node, for_others: false, is_stalled: false };
                 self.live.insert(*fence, live);
             }
-            What::Preempted { fence, .. } | What::StopRequested { fence, .. } => {
-                self.live.get_mut(fence)?.for_others = true
-            }
+            What::Preempted { fence, .. } => self.live.get_mut(fence)?.for_others = true,
+            What::StopRequested { fence, .. } => self.live.get_mut(fence)?.for_others = true,
             What::Node {
                 node, change: NodeChange::Evicted { .. } | NodeChange::Reclaimed { .. }, ..
             } => {
@@ -194,8 +193,7 @@ impl TriesAreCounted {
                 });
             }
             What::Canceled { run, from, to } => {
-                let gone: BTreeSet<u32> = (*from..*to).collect();
-                self.live.retain(|_, live| live.slot.run != *run || !gone.contains(&live.slot.element));
+                self.live.retain(|_, live| live.slot.run != *run || !(*from..*to).contains(&live.slot.element));
             }
             What::RunEnded { run, .. } => self.runs.get_mut(run)?.is_over = true,
             What::Retried { run, element } => self.record_retry(*run, *element, at),

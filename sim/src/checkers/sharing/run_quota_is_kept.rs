@@ -8,7 +8,7 @@ use super::list_planned_starts;
 use crate::checkers::placement::steady_pool::{StartStep, list_starts};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
-use crate::naive::run_quota::{NaiveRunQuota, group_attempts, list_parts};
+use crate::naive::run_quota::{NaiveMeter, NaiveRunQuota, group_attempts, list_parts};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
 use tidegate_scheduler::ids::RunId;
@@ -16,6 +16,19 @@ use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange, RunQ
 use tidegate_scheduler::state::quota::Allowance;
 
 pub(crate) struct RunQuotaIsKept;
+
+/// Returns a meter that leaves `run` less than `measure` says, whether or not claims count. Each meter is judged by
+/// itself, because a claim and its stopping victims together may exceed a limit that runs alone cannot reach.
+fn find_obstacle<'q, 'a>(
+    quota: &'q NaiveRunQuota<'a>,
+    with_claims: &NaiveRunQuota<'_>,
+    run: RunId,
+    measure: &dyn Fn(&NaiveMeter<'_>) -> u64,
+) -> Option<&'q NaiveMeter<'a>> {
+    quota.meters.iter().zip(&with_claims.meters).find_map(|(meter, claimed)| {
+        (measure(meter) > meter.count_room_for(run).max(claimed.count_room_for(run))).then_some(meter)
+    })
+}
 
 /// Describes the first of `starts` that quota forbids, if any.
 fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Coverage) -> Option<String> {
@@ -29,9 +42,8 @@ fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Cover
         let parts = list_parts(state, pool, run.need, places);
         if *is_borrowed {
             for part in parts {
-                if [&quota, &with_claims]
-                    .iter()
-                    .all(|quota| quota.count_members_allowed(*id, pool, part) == 0)
+                if find_obstacle(&quota, &with_claims, *id, &|meter| meter.measure_member(*id, pool, part))
+                    .is_some()
                 {
                     return Some(format!("{id} borrows {places:?}, but has no quota left for {part:?}"));
                 }
@@ -41,8 +53,8 @@ fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Cover
             continue;
         }
         with_claims.refund_claim(*id);
-        if let Some(meter) = quota.find_obstacle(*id, pool, &parts)
-            && with_claims.find_obstacle(*id, pool, &parts).is_some()
+        if let Some(meter) =
+            find_obstacle(&quota, &with_claims, *id, &|meter| meter.measure(*id, pool, &parts))
         {
             let (needed, room) = (meter.measure(*id, pool, &parts), meter.count_room_for(*id));
             return Some(format!(

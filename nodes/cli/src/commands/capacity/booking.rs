@@ -22,7 +22,7 @@ pub(crate) enum BookingSubcommand {
     Apply(Box<BookingApplyArgs>),
     /// List the bookings
     List,
-    /// Show a booking, and the runs that it will stop
+    /// Show a booking, and the runs that are in its way
     Show {
         /// Name of the booking
         name: String,

@@ -123,15 +123,6 @@ impl<'q> PoolPlacement<'_, 'q> {
         let demand = &group.demand;
         let waits = self.input.state.run(run).map_or(Millis::default(), |run| run.queued);
         let reserve_at = waits.after(self.input.limits.patience);
-        let growth = Some(self.growth);
-        let offers = if is_scattered {
-            vec![None]
-        } else if self.input.state.has_failed(self.pool) {
-            // The provider has recently failed to create nodes, so prefer those that exist.
-            vec![None, growth]
-        } else {
-            vec![growth]
-        };
         let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
         let who = self.find_eligibility(run, demand);
         let is_intricate =
@@ -141,7 +132,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         let suitable = is_intricate
             .then(|| &self.without_labels(run, demand) | &self.list_borrowed_nodes(run, demand).collect());
         let (scenario, without) = (scenario.as_ref(), suitable.as_ref().unwrap_or(without));
-        let start = offers.into_iter().find_map(|growth| {
+        let start = self.list_offers(is_scattered).into_iter().find_map(|growth| {
             let search = StartSearch::new(
                 &self.timeline,
                 view,
@@ -179,9 +170,24 @@ impl<'q> PoolPlacement<'_, 'q> {
             self.unplaced.kept.extend(&nodes);
         }
         plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
-        self.note_waiting(group.lane, run, Some(start));
+        if start.at != Millis::NEVER {
+            self.note_waiting(group.lane, run, Some(start));
+        }
         // Conservative backfill keeps reserving for later runs until a reservation fails.
         self.timeline.takes_reservations(self.pool.settings.policy.backfill)
+    }
+
+    /// Lists the numbers of new nodes on which a reservation may count, in order of preference.
+    fn list_offers(&self, is_scattered: bool) -> Vec<Option<u32>> {
+        let growth = Some(self.growth);
+        if is_scattered {
+            vec![None]
+        } else if self.input.state.has_failed(self.pool) {
+            // The provider has recently failed to create nodes, so prefer those that exist.
+            vec![None, growth]
+        } else {
+            vec![growth]
+        }
     }
 
     /// Returns whether a run that was queued at `queued` has waited so long that its start should no longer depend on

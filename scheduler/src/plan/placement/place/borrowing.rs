@@ -15,7 +15,7 @@ use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
 use crate::plan::placement::timeline::PoolTimeline;
 use crate::plan::scaling::node_count::elements_per_node;
-use crate::plan::scenario::Scenario;
+use crate::plan::scenario::PoolScenario;
 use crate::plan::stopping::victims::StopUnit;
 use crate::policy::Topology;
 use crate::state::elements::{ElementState, Tries};
@@ -134,7 +134,7 @@ impl PoolPlacement<'_, '_> {
     /// scenarios are those before and after its start, and quota must allow all members together.
     fn find_further_places(
         &self,
-        [unstarted, started]: [&Scenario<'_>; 2],
+        [unstarted, started]: [&PoolScenario<'_>; 2],
         who: Eligibility,
         run: &Run,
         places: &[Place],

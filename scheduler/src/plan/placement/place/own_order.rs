@@ -16,7 +16,6 @@ use crate::plan::placement::reservation::{PlannedStart, ReservationRequest, Star
 use crate::plan::placement::timeline::{PoolInPass, ReservationKind};
 use crate::plan::scenario::FutureScenario;
 use crate::state::run_quota::{QuotaCause, QuotaObstacle};
-use crate::time::Millis;
 
 /// The maximum number of one user's runs for which a pass tries to keep quota.
 const MAX_TRIES: usize = 4;
@@ -73,6 +72,17 @@ impl<'q> PoolPlacement<'_, 'q> {
         is_beyond
     }
 
+    /// Returns whether a run that did not fit waits for a quota that depends on its places, and records that.
+    pub(super) fn is_blocked_by_quota(&mut self, lane: &'q Lane, run: RunId, demand: &Demand) -> bool {
+        let is_limited = self.constraints().is_some_and(|pool| pool.is_intricate(demand.need))
+            && self.is_at_limit(run, demand);
+        if is_limited {
+            self.unplaced.has_limited = true;
+            self.note_waiting(lane, run, None);
+        }
+        is_limited
+    }
+
     /// Returns whether quota alone would keep a run waiting, even if all nodes were empty.
     pub(super) fn is_at_limit(&self, run: RunId, demand: &Demand) -> bool {
         let (who, nodes) = (Eligibility::new(run, demand), self.view().list_ready_nodes());
@@ -112,8 +122,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             Some(start) => state.list_holdings_at(id, pool, run.need, &start.places),
             None => vec![state.find_holding(id, pool, run.need, demand.members, None)],
         };
-        let from =
-            start.as_ref().map(|start| start.at).filter(|at| *at != Millis::NEVER).unwrap_or(input.now);
+        let from = start.as_ref().map_or(input.now, |start| start.at);
         let mut future = FutureScenario::new(scenario);
         future.advance_to(from);
         let ledger = future.scenario.quota;

@@ -181,10 +181,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         // them.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
         let is_gathering = self.is_gathering(run, plan);
-        // An elastic run that has claimed more than its minimum must not start with less.
-        let awaits_claim =
-            self.input.state.claim(run).is_some_and(|claim| claim.places.len() as u32 > demand.members);
-        let result = if is_gathering || awaits_claim {
+        let result = if is_gathering || self.awaits_larger_claim(run, &demand) {
             PlaceResult::Blocked(0)
         } else {
             self.place_elements(run, &mut group, max, plan)
@@ -192,12 +189,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         let (PlaceResult::Placed(count) | PlaceResult::Blocked(count)) = result;
         self.count_placed(run, &mut group, count, walk);
         let is_blocked = matches!(result, PlaceResult::Blocked(_));
-        if is_blocked
-            && self.constraints().is_some_and(|pool| pool.is_intricate(demand.need))
-            && self.is_at_limit(run, &demand)
-        {
-            self.unplaced.has_limited = true;
-            self.note_waiting(lane, run, None);
+        if is_blocked && self.is_blocked_by_quota(lane, run, &demand) {
             return ControlFlow::Continue(());
         }
         if is_blocked && self.list_borrowed_nodes(run, &demand).next().is_some() {
@@ -208,11 +200,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         }
         if is_blocked && !self.record_blocked(rank, &group, plan) {
             if self.pool.settings.policy.backfill == Backfill::None && self.holder_turn.is_none() {
-                self.unplaced.head = Some((run, self.is_owners_round));
-                if demand.members > 1 {
-                    // Request no nodes for the runs behind the gang, because those nodes would be idle.
-                    self.unplaced.singles = 0;
-                }
+                self.close_queue(run, &demand);
                 return ControlFlow::Break(());
             }
             // If the run is only waiting for booting nodes, the runs behind it with the same demand may still fit.
@@ -226,6 +214,20 @@ impl<'q> PoolPlacement<'_, 'q> {
             walk.push(lane, next, WaitingPart::Group(group));
         }
         ControlFlow::Continue(())
+    }
+
+    /// Returns whether an elastic run has claimed more than its minimum, so that it must not start with less.
+    fn awaits_larger_claim(&self, run: RunId, demand: &Demand) -> bool {
+        self.input.state.claim(run).is_some_and(|claim| claim.places.len() as u32 > demand.members)
+    }
+
+    /// Records that no run may pass the blocked `run`, because the pool does not backfill.
+    fn close_queue(&mut self, run: RunId, demand: &Demand) {
+        self.unplaced.head = Some((run, self.is_owners_round));
+        if demand.members > 1 {
+            // Request no nodes for the runs behind the gang, because those nodes would be idle.
+            self.unplaced.singles = 0;
+        }
     }
 
     /// Accounts for `count` placed elements of `run` in the workspace's limit, the shares, and the demand from which
