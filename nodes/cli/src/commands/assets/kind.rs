@@ -69,6 +69,11 @@ pub(crate) trait KindCommands: KindType {
         table(["NAME", "VERSION", "LATEST", "ADDED"], versions.iter().map(standard::row))
     }
 
+    /// Adds what `show` prints in every format beyond the stored version.
+    fn add_details(&self, _asset: &mut AssetView, _client: &Client) -> Result<(), CliError> {
+        Ok(())
+    }
+
     /// Prints the result of `show` for people.
     fn show(&self, asset: AssetView, _client: &Client) -> Result<(), CliError> {
         standard::print_as_file(self.kind(), &asset)

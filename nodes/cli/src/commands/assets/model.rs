@@ -128,11 +128,14 @@ impl KindCommands for ModelKind {
         )
     }
 
-    fn show(&self, mut model: AssetView, client: &Client) -> Result<(), CliError> {
+    fn add_details(&self, model: &mut AssetView, client: &Client) -> Result<(), CliError> {
+        add_results(client, model)
+    }
+
+    fn show(&self, model: AssetView, _client: &Client) -> Result<(), CliError> {
         if let Some(why) = explain_missing_files(&model) {
             note(why);
         }
-        add_results(client, &mut model)?;
         standard::print_as_file(self.kind(), &model)
     }
 

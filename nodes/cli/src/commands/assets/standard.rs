@@ -141,7 +141,9 @@ impl AssetAction for StandardAction {
                 format.print(&page, |page| commands_of(kind).table(&page.items))
             }
             StandardAction::Show(kind, AssetShowArgs { asset }) => {
-                let found = client.asset(kind, &asset.name, asset.version.as_deref().unwrap_or(LATEST))?;
+                let mut found =
+                    client.asset(kind, &asset.name, asset.version.as_deref().unwrap_or(LATEST))?;
+                commands_of(kind).add_details(&mut found, client)?;
                 match format {
                     OutputFormat::Table => commands_of(kind).show(found, client),
                     _ => format.print(&found, |_| String::new()),
