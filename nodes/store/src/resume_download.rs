@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek};
 use std::os::fd::OwnedFd;
@@ -44,6 +44,8 @@ pub trait ResumableSource {
 pub struct MissingEntries<'a> {
     dest: PathBuf,
     entries: Vec<&'a TreeEntry>,
+    /// The paths of those `entries` that take the place of a different file or link.
+    replaced: BTreeSet<&'a str>,
 }
 
 impl<'a> MissingEntries<'a> {
@@ -52,16 +54,33 @@ impl<'a> MissingEntries<'a> {
     /// # Errors
     /// [`MaterializeError::Exists`] for the first entry that exists with another kind or content.
     pub fn of(tree: &'a FolderTree, dest: &Path) -> Result<MissingEntries<'a>, MaterializeError> {
-        let missing = map_files(tree.entries(), tree.total_bytes(), &|entry| {
-            is_there(dest, entry).map(|found| !found)
-        })?;
-        let entries = tree
-            .entries()
-            .iter()
-            .zip(missing)
-            .filter_map(|(entry, is_missing)| is_missing.then_some(entry))
+        Self::compare(tree, dest, false)
+    }
+
+    /// Compares like [`Self::of`]. With `may_replace`, a file or link that differs counts as missing too.
+    ///
+    /// # Errors
+    /// [`MaterializeError::Exists`] for the first entry that cannot be replaced. A directory never is, nor replaces a file.
+    pub fn compare(
+        tree: &'a FolderTree,
+        dest: &Path,
+        may_replace: bool,
+    ) -> Result<MissingEntries<'a>, MaterializeError> {
+        let states =
+            map_files(tree.entries(), tree.total_bytes(), &|entry| inspect_entry(dest, entry, may_replace))?;
+        let all = || tree.entries().iter().zip(&states);
+        let entries =
+            all().filter(|(_, state)| **state != LocalEntry::Same).map(|(entry, _)| entry).collect();
+        let replaced = all()
+            .filter(|(_, state)| **state == LocalEntry::Outdated)
+            .map(|(entry, _)| entry.path.as_str())
             .collect();
-        Ok(MissingEntries { dest: dest.to_owned(), entries })
+        Ok(MissingEntries { dest: dest.to_owned(), entries, replaced })
+    }
+
+    /// Returns the files and links that writing will replace.
+    pub fn list_replaced(&self) -> Vec<PathBuf> {
+        self.replaced.iter().map(|path| self.dest.join(path)).collect()
     }
 
     /// Returns the total size of the missing files in bytes.
@@ -82,7 +101,7 @@ impl<'a> MissingEntries<'a> {
         let root = self.create_root()?;
         self.entries
             .iter()
-            .try_for_each(|entry| EntryTarget::of(&self.dest, &root, &entry.path)?.write(&entry.kind, source))
+            .try_for_each(|entry| EntryTarget::of(self, &root, &entry.path)?.write(&entry.kind, source))
     }
 
     /// Writes the missing entries like [`Self::write`], but fetches and hashes large files on several cores.
@@ -90,9 +109,8 @@ impl<'a> MissingEntries<'a> {
     /// # Errors
     /// The same as those of [`Self::write`].
     pub fn write_in_parallel(&self, source: &(dyn ResumableSource + Sync)) -> Result<(), MaterializeError> {
-        let dest = &self.dest;
         let root = self.create_root()?;
-        let write = |entry: &TreeEntry| EntryTarget::of(dest, &root, &entry.path)?.write(&entry.kind, source);
+        let write = |entry: &TreeEntry| EntryTarget::of(self, &root, &entry.path)?.write(&entry.kind, source);
         // Files with the same content may share a temporary name, so one thread writes them all.
         let mut large: BTreeMap<Digest, Vec<&TreeEntry>> = BTreeMap::new();
         for entry in &self.entries {
@@ -114,14 +132,21 @@ impl<'a> MissingEntries<'a> {
     }
 }
 
-/// Returns `true` if `entry` exists in `dest` as the tree describes it, and `false` if it is missing. Fails if
-/// something else is at its path.
-fn is_there(dest: &Path, entry: &TreeEntry) -> Result<bool, MaterializeError> {
+/// What a folder has at the path of an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LocalEntry {
+    Absent,
+    Same,
+    Outdated,
+}
+
+/// Compares `entry` with what `dest` has at its path. Fails if that is something else, which may not be replaced.
+fn inspect_entry(dest: &Path, entry: &TreeEntry, may_replace: bool) -> Result<LocalEntry, MaterializeError> {
     let path = dest.join(&entry.path);
     let io = |error| StoreError::io("look at", &path, error);
     let found = match fs::symlink_metadata(&path) {
         Ok(found) => found,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LocalEntry::Absent),
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
             return Err(MaterializeError::Exists(dest.to_owned()));
         }
@@ -138,7 +163,13 @@ fn is_there(dest: &Path, entry: &TreeEntry) -> Result<bool, MaterializeError> {
                 && File::open(&path).and_then(|mut file| hash_reader(&mut file)).map_err(io)?.0 == *digest
         }
     };
-    if same { Ok(true) } else { Err(MaterializeError::Exists(path)) }
+    if same {
+        Ok(LocalEntry::Same)
+    } else if may_replace && !found.is_dir() && entry.kind != TreeKind::Dir {
+        Ok(LocalEntry::Outdated)
+    } else {
+        Err(MaterializeError::Exists(path))
+    }
 }
 
 /// The destination of a tree entry: its folder, opened without following links, and its name.
@@ -146,6 +177,7 @@ struct EntryTarget<'a> {
     path: PathBuf,
     folder: OwnedFd,
     name: &'a str,
+    replaces: bool,
 }
 
 /// A file of the tree.
@@ -156,12 +188,16 @@ struct TreeFile<'a> {
 }
 
 impl<'a> EntryTarget<'a> {
-    fn of(dest: &Path, root: &OwnedFd, entry: &'a str) -> Result<EntryTarget<'a>, MaterializeError> {
+    fn of(
+        all: &MissingEntries<'_>,
+        root: &OwnedFd,
+        entry: &'a str,
+    ) -> Result<EntryTarget<'a>, MaterializeError> {
         let (parent, name) = split(entry);
-        let path = dest.join(entry);
+        let path = all.dest.join(entry);
         let folder = open_folder_at(root, parent)
             .map_err(|error| StoreError::io("open the directory of", &path, error))?;
-        Ok(EntryTarget { path, folder, name })
+        Ok(EntryTarget { path, folder, name, replaces: all.replaced.contains(entry) })
     }
 
     fn write(&self, kind: &TreeKind, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
@@ -169,6 +205,10 @@ impl<'a> EntryTarget<'a> {
             TreeKind::Dir => mkdirat(&self.folder, self.name, Mode::from_raw_mode(0o777))
                 .map_err(|error| self.create_error(error)),
             TreeKind::Symlink { target } => {
+                if self.replaces {
+                    unlinkat(&self.folder, self.name, AtFlags::empty())
+                        .map_err(|error| self.io("replace", error))?;
+                }
                 symlinkat(target, &self.folder, self.name).map_err(|error| self.create_error(error))
             }
             TreeKind::File { digest, size, executable } => {
@@ -252,7 +292,8 @@ impl<'a> EntryTarget<'a> {
     }
 
     fn rename(&self, part: &str) -> Result<(), MaterializeError> {
-        match renameat_with(&self.folder, part, &self.folder, self.name, RenameFlags::NOREPLACE) {
+        let flags = if self.replaces { RenameFlags::empty() } else { RenameFlags::NOREPLACE };
+        match renameat_with(&self.folder, part, &self.folder, self.name, flags) {
             // The file system does not support `NOREPLACE`. A plain rename will do, because `MissingEntries::of` found
             // no file with this name.
             Err(Errno::INVAL | Errno::NOSYS) => renameat(&self.folder, part, &self.folder, self.name),

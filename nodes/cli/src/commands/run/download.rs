@@ -10,6 +10,7 @@ use crate::array_index::resolve_element;
 use crate::error::CliError;
 use crate::follow::trials::resolve_to_one_run;
 use crate::output::{OutputFormat, note};
+use crate::printable::one_line;
 use crate::table::size;
 use crate::upload::progress;
 use anyhow::Context as _;
@@ -19,7 +20,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{OutputList, RunDetails, TrackedRun};
 use tidegate_client::{Client, ClientError, SharedServerBlobs};
 use tidegate_spec::{ArrayIndices, PipelineDocument, SHARDS};
-use tidegate_store::{DOWNLOAD_MARKER, MissingEntries};
+use tidegate_store::{DOWNLOAD_MARKER, MaterializeError, MissingEntries};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RunDownloadArgs {
@@ -37,6 +38,9 @@ pub(crate) struct RunDownloadArgs {
     /// Directory to write to [default: a new directory with the name of the run]
     #[arg(long = "out", alias = "path", short_alias = 'p', value_name = "DIR")]
     path: Option<PathBuf>,
+    /// Write into the current directory, or that of `--out`, and replace and list the files that differ
+    #[arg(long)]
+    update: bool,
     /// Only download the files of this array element or instance
     #[arg(long, value_name = "N", aliases = ["rank", "instance"])]
     element: Option<u32>,
@@ -52,15 +56,15 @@ impl RunDownloadArgs {
             run => run?,
         };
         let attempt = self.attempt.map(|attempt| format!("-attempt-{attempt}")).unwrap_or_default();
-        let folder = self.path.clone().unwrap_or_else(|| format!("{}{attempt}", run.summary.name).into());
-        let found = match self.find_checkpoint_trial(client, &run)? {
+        let folder = self.choose_folder(&format!("{}{attempt}", run.summary.name));
+        let mut found = match self.find_checkpoint_trial(client, &run)? {
             Some(name) => {
                 let trial = client.run(&name, None)?;
                 RunDownloadArgs { name, ..self.clone() }.find(client, &trial, &folder)?
             }
             None => self.find(client, &run, &folder)?,
         };
-        Self::write(client, &found, &folder)?;
+        self.write(client, &mut found, &folder)?;
         self.report(&run, &found, &list_remote_outputs(client, &run)?);
         note_caveats(client, &run)?;
         format.print(
@@ -92,11 +96,12 @@ impl RunDownloadArgs {
             all: true,
             checkpoint: false,
             path: None,
+            update: false,
             element: None,
             attempt: None,
         };
-        let found = all.find(client, &client.run(&all.name, None)?, folder)?;
-        Self::write(client, &found, folder)?;
+        let mut found = all.find(client, &client.run(&all.name, None)?, folder)?;
+        all.write(client, &mut found, folder)?;
         client.run_status(&all.name)?.notes.iter().for_each(note);
         Ok(found.into_iter().map(|found| found.place).collect())
     }
@@ -121,9 +126,9 @@ impl RunDownloadArgs {
                     .to_owned(),
             ));
         }
-        let folder = self.path.clone().unwrap_or_else(|| run.id.clone().into());
-        let found = DownloadOutput::list_logged(client, &run, &folder)?;
-        Self::write(client, &found, &folder)?;
+        let folder = self.choose_folder(&run.id);
+        let mut found = DownloadOutput::list_logged(client, &run, &folder)?;
+        self.write(client, &mut found, &folder)?;
         if found.is_empty() {
             note(format_args!("run {} has no artifacts on this server", run.id));
         }
@@ -133,12 +138,32 @@ impl RunDownloadArgs {
         )
     }
 
-    fn write(client: &Client, found: &[DownloadOutput], folder: &Path) -> Result<(), CliError> {
+    fn choose_folder(&self, default: &str) -> PathBuf {
+        self.path.clone().unwrap_or_else(|| if self.update { "." } else { default }.into())
+    }
+
+    fn write(&self, client: &Client, found: &mut [DownloadOutput], folder: &Path) -> Result<(), CliError> {
         let trees = found.iter().map(|found| fetch_files(client, found)).collect::<Result<Vec<_>, _>>()?;
         // Check all outputs before any file is written.
-        let missing =
-            found.iter().zip(&trees).map(|(found, files)| MissingEntries::of(&files.tree, &found.place));
-        let missing = missing.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::from)?;
+        let missing = found
+            .iter()
+            .zip(&trees)
+            .map(|(found, files)| MissingEntries::compare(&files.tree, &found.place, self.update));
+        let missing = missing.collect::<Result<Vec<_>, _>>().map_err(|error| match &error {
+            MaterializeError::Exists(path) if !self.update && path.is_file() => {
+                anyhow::anyhow!("{error}, or replace it with `tidegate download {} --update`", self.name)
+            }
+            _ => anyhow::Error::from(error),
+        })?;
+        for (output, missing) in found.iter_mut().zip(&missing) {
+            output.replaced = missing.list_replaced();
+            for path in &output.replaced {
+                note(format_args!(
+                    "replacing {}",
+                    one_line(&path.strip_prefix(".").unwrap_or(path).to_string_lossy())
+                ));
+            }
+        }
         if !found.is_empty() {
             write_folder_marker(folder)?;
         }

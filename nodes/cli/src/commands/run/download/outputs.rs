@@ -25,6 +25,9 @@ pub(super) struct DownloadOutput {
     /// called `checkpoint`.
     #[serde(skip)]
     pub(super) is_checkpoint: bool,
+    /// The local files that `--update` replaces.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) replaced: Vec<PathBuf>,
 }
 
 impl DownloadOutput {
@@ -39,6 +42,7 @@ impl DownloadOutput {
             output,
             element: run.element,
             is_checkpoint: false,
+            replaced: Vec::new(),
         };
         Ok(client.artifact_folders(&run.id, true)?.into_iter().map(placed).collect())
     }
@@ -77,13 +81,14 @@ impl OutputSelection<'_> {
                 "default" => folder.to_owned(),
                 name => folder.join("named").join(name),
             };
-            DownloadOutput { output, element, place, is_checkpoint: false }
+            DownloadOutput { output, element, place, is_checkpoint: false, replaced: Vec::new() }
         });
         let checkpoint = |output| DownloadOutput {
             output,
             element,
             place: folder.join("checkpoint"),
             is_checkpoint: true,
+            replaced: Vec::new(),
         };
         found.chain(list.checkpoint.map(checkpoint)).collect()
     }
