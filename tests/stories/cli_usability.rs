@@ -1,8 +1,10 @@
 //! What people who know other schedulers type first: options, short names, scripts, and a folder under git.
 
 mod code_upload;
+mod editable_packages;
 mod existing_project;
 mod failures;
+mod included_data;
 mod inline_commands;
 mod inspecting_runs;
 mod sbatch;

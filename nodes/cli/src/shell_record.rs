@@ -6,9 +6,13 @@ use crate::upload::{MAX_NAMED, first_few};
 use std::collections::BTreeMap;
 use std::path::Path;
 use tidegate_scheduler::forecast::quoted;
-use tidegate_spec::recorded::{MISSING_PATHS, SUGGESTED_ENVIRONMENT, UNUSED_ENVIRONMENT};
+use tidegate_spec::recorded::{
+    DIRECTORY_NAME, INCLUDED_PATHS, MISSING_PATHS, SUGGESTED_ENVIRONMENT, UNUSED_ENVIRONMENT,
+};
 
 pub(crate) const GIT_DIRECTORY: &str = ".git";
+/// The maximum number of values of `--include` that are recorded.
+const MAX_REPEATED: usize = 20;
 
 /// The shell's active environment, which the run does not use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +28,9 @@ pub(crate) struct ShellRecord {
     /// The paths that are missing from the run, relative to the code directory. Paths above it start with `../`, and
     /// `DIRECTORY/*` stands for many files.
     pub(crate) missing: Vec<String>,
+    /// The values of `--include`. A hint repeats them, or following it would bring back the failure before.
+    pub(crate) included: Vec<String>,
+    pub(crate) directory_name: Option<String>,
 }
 
 impl ShellRecord {
@@ -31,19 +38,33 @@ impl ShellRecord {
     /// empty.
     pub(crate) fn from_properties(properties: &BTreeMap<String, Option<String>>) -> ShellRecord {
         let get = |name: &str| properties.get(name)?.clone();
+        let parse_list = |name: &str| {
+            get(name).and_then(|list| serde_json::from_str::<Vec<String>>(&list).ok()).unwrap_or_default()
+        };
         let environment = get(UNUSED_ENVIRONMENT).zip(get(SUGGESTED_ENVIRONMENT));
         ShellRecord {
             environment: environment.map(|(path, suggestion)| UnusedEnvironment { path, suggestion }),
-            missing: get(MISSING_PATHS).and_then(|list| serde_json::from_str(&list).ok()).unwrap_or_default(),
+            missing: parse_list(MISSING_PATHS),
+            included: parse_list(INCLUDED_PATHS),
+            directory_name: get(DIRECTORY_NAME),
         }
     }
 
     pub(crate) fn to_properties(&self) -> Vec<(String, Option<String>)> {
         let environment = self.environment.as_ref();
+        // A URL may hold a password or a signature, which the properties would show.
+        let hide = |value: &String| match value.split_once('=') {
+            Some((path, url)) if url.contains("://") && url.contains(['@', '?']) => format!("{path}=URL"),
+            _ => value.clone(),
+        };
+        let included: Vec<String> = self.included.iter().take(MAX_REPEATED).map(hide).collect();
+        let has_included = !self.missing.is_empty() && !included.is_empty();
         let all = [
             (UNUSED_ENVIRONMENT, environment.map(|unused| unused.path.clone())),
             (SUGGESTED_ENVIRONMENT, environment.map(|unused| unused.suggestion.clone())),
             (MISSING_PATHS, (!self.missing.is_empty()).then(|| serde_json::json!(self.missing).to_string())),
+            (INCLUDED_PATHS, has_included.then(|| serde_json::json!(included).to_string())),
+            (DIRECTORY_NAME, self.directory_name.clone()),
         ];
         all.into_iter()
             .filter(|(_, value)| value.is_some())
@@ -64,8 +85,42 @@ impl ShellRecord {
             .then(|| one_line(&format!("unlike your shell, the run {}", parts.join(", and "))).into_owned())
     }
 
+    /// Returns the options that the run had, followed by one for each of `values`.
+    fn format_options(&self, values: &[&str]) -> String {
+        let new = values.iter().take(MAX_NAMED).map(|path| path.trim_end_matches(['*', '/']));
+        let all = self.included.iter().map(String::as_str).chain(new);
+        all.map(|value| format!("--include {}", quoted(value))).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Returns the remedy for a run that misses a file after it has waited for the run `earlier`. A local file of that
+    /// name would be an older result.
+    pub(crate) fn suggest_earlier_run(&self, earlier: &str, log: &str) -> Option<String> {
+        let misses_file = log.contains("No such file")
+            || log.contains("FileNotFound")
+            || self.missing.iter().any(|path| !is_git(path) && is_mentioned(path, log));
+        let options = self.format_options(&[&format!("run:{earlier}")]);
+        misses_file.then(|| {
+            one_line(&format!(
+                "the run only waited for run {earlier}; to start with its files, submit with `{options}`"
+            ))
+            .into_owned()
+        })
+    }
+
     /// Returns a line with its remedy for each difference that may have caused a failure whose log ends with `log`.
     pub(crate) fn explain_failure(&self, log: &str) -> Vec<String> {
+        if let Some((environment, program)) = find_missing_environment(log) {
+            let change = if program == "activate" {
+                "leave out its activation".to_owned()
+            } else {
+                format!("call `{program}` without its directory")
+            };
+            let line = format!(
+                "virtual environments are not uploaded; {change}, and submit with `--environment {}`",
+                quoted(environment)
+            );
+            return vec![one_line(&line).into_owned()];
+        }
         let all = || self.missing.iter().map(String::as_str);
         let mentioned: Vec<&str> = all().filter(|path| is_mentioned(path, log)).collect();
         // Include sibling paths: a program that fails on `data/train.csv` would fail on `data/test.csv` next.
@@ -80,18 +135,21 @@ impl ShellRecord {
         if paths.is_empty() {
             // List all paths if the log names none, since a program can fail without naming a file, such as on an empty
             // directory.
-            paths = all().filter(|path| !is_git(path)).collect();
+            let module = log
+                .rsplit_once("No module named '")
+                .and_then(|(_, rest)| rest.split('\'').next()?.rsplit('.').next());
+            let may_matter =
+                |path: &str| module.is_none_or(|module| path.ends_with('*') || path.contains(module));
+            paths = all().filter(|path| !is_git(path) && may_matter(path)).collect();
             lead = "in case it matters, the run lacks";
         }
         let (above, inside): (Vec<&str>, Vec<&str>) = paths.into_iter().partition(|path| is_above(path));
         let mut lines = Vec::new();
         if !inside.is_empty() {
-            let include = |path: &&str| format!("--include {}", quoted(path.trim_end_matches(['*', '/'])));
-            let options: Vec<String> = inside.iter().take(MAX_NAMED).map(include).collect();
             let names = first_few(&inside);
             lines.push(format!(
                 "{lead} {names}, which the upload left out; submit with `{}`",
-                options.join(" ")
+                self.format_options(&inside)
             ));
         }
         if !above.is_empty() {
@@ -109,6 +167,18 @@ impl ShellRecord {
         }));
         lines.iter().map(|line| one_line(line).into_owned()).collect()
     }
+}
+
+/// Returns the directory and the program if a shell has not found a program such as `.venv/bin/python`.
+fn find_missing_environment(log: &str) -> Option<(&str, &str)> {
+    log.lines().find_map(|line| {
+        let before = line.strip_suffix(": No such file or directory").or(line.strip_suffix(": not found"))?;
+        let (directory, program) = before.rsplit(' ').next()?.split_once("/bin/")?;
+        let is_environment =
+            directory.ends_with("venv") || program == "activate" || program.starts_with("python");
+        (is_environment && !directory.is_empty() && !directory.starts_with('/'))
+            .then_some((directory, program))
+    })
 }
 
 fn is_above(path: &str) -> bool {
@@ -149,7 +219,7 @@ mod tests {
 
     fn build_record() -> ShellRecord {
         let missing = ["data/", "my weights.pt", "../configs/a.yml", ".git"];
-        ShellRecord { environment: None, missing: missing.map(str::to_owned).into() }
+        ShellRecord { missing: missing.map(str::to_owned).into(), ..ShellRecord::default() }
     }
 
     #[test]
@@ -182,13 +252,21 @@ mod tests {
     #[test]
     fn failure_hint_includes_siblings_of_a_missing_file() {
         let missing = ["images/*", "tables/test.csv", "tables/train.csv"].map(str::to_owned).into();
-        let record = ShellRecord { environment: None, missing };
+        let record = ShellRecord { missing, ..ShellRecord::default() };
         for (log, remedy) in [
             ("tables/train.csv", "`--include tables/test.csv --include tables/train.csv`"),
             ("images/7.jpg", "`--include images`"),
         ] {
             assert!(record.explain_failure(log).concat().ends_with(remedy), "{log}");
         }
+    }
+
+    #[test]
+    fn missing_programs_and_modules_get_no_hint_about_unrelated_files() {
+        let lines =
+            build_record().explain_failure("bash: line 1: .venv/bin/python: No such file or directory");
+        assert!(matches!(&lines[..], [one] if one.ends_with("`--environment .venv`")), "{lines:?}");
+        assert!(build_record().explain_failure("ModuleNotFoundError: No module named 'torch'").is_empty());
     }
 
     #[test]

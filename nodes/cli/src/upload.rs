@@ -9,10 +9,11 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use tidegate_client::{Client, ClientError, CodeOptions, Upload, UploadError, UploadEvent};
+use tidegate_client::{Client, ClientError, CodeOptions, IncludedPath, Upload, UploadError, UploadEvent};
+use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::{CommandJob, LocalPathRole, PipelineDocument};
 use tidegate_store::{
-    CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, ScanError, ScanOptions,
+    CACHE, CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, ScanError, ScanOptions,
     VIRTUAL_ENVIRONMENT, preview_code,
 };
 
@@ -26,7 +27,9 @@ pub(crate) fn gather_files(
     job: &mut CommandJob,
     folder: &Path,
 ) -> Result<(Upload, Option<CommandJob>), CliError> {
-    gather_files_as(job, folder, CodeOptions::default()).map(|files| (files.upload, files.earlier_job))
+    let files = gather_files_as(job, folder, CodeOptions::default())?;
+    warn_about_named(&files.ignored, job, &[]);
+    Ok((files.upload, files.earlier_job))
 }
 
 /// The files of a job, gathered but not yet uploaded.
@@ -64,13 +67,11 @@ pub(crate) fn gather_files_as(
     folder: &Path,
     options: CodeOptions<'_>,
 ) -> Result<GatheredFiles, CliError> {
-    let command = job.command.clone();
     let runs_in_existing = job.environment.existing_path().is_some();
     let of_code = IgnoredCode::default();
     let (upload, earlier_job) = tidegate_client::gather_files_as(job, folder, options, &|event| {
         of_code.observe(&event);
         let UploadEvent::Ignored(ignored) = event else { return report(event, &OnceCell::new()) };
-        warn_about_named(ignored, &command, options);
         // If the job runs in an existing environment, omit the note about the virtual environment in its directory.
         let missed = ignored.iter().filter(|out| !runs_in_existing || out.rule != VIRTUAL_ENVIRONMENT);
         note_default_ignores(&missed.cloned().collect::<Vec<_>>());
@@ -158,18 +159,26 @@ fn note_code_size(files: usize, bytes: u64) {
     note(format_args!("code: {}, {}", count(files, "file"), size(bytes)));
 }
 
-/// Warns if `command` refers to a path that the user's ignore rules exclude. `outputs/` and `logs/` are exempt, because
+/// Returns `true` if the run gets an ignored path after all, from an input or from the checkout.
+pub(crate) fn is_supplied(job: &CommandJob, ignored: &IgnoredPath) -> bool {
+    let path = Path::new(&ignored.path);
+    (job.property(CHECKOUT).is_some() && !path.ends_with(".git"))
+        || job.tidegate.input_paths.values().any(|placed| path.starts_with(placed))
+}
+
+/// Warns if the job's command refers to a path that the user's ignore rules exclude. `outputs/` and `logs/` are exempt, because
 /// the run creates them.
-fn warn_about_named(ignored: &[IgnoredPath], command: &str, options: CodeOptions<'_>) {
-    let tokens = command.split(|c: char| c.is_whitespace() || "'\"=".contains(c));
+pub(crate) fn warn_about_named(ignored: &[IgnoredPath], job: &CommandJob, included: &[IncludedPath]) {
+    let tokens = job.command.split(|c: char| c.is_whitespace() || "'\"=".contains(c));
     let tokens: Vec<&str> = tokens
         .map(|token| token.trim_start_matches("./"))
-        .filter(|token| !is_included(token, options))
+        .filter(|token| !is_included(token, included))
+        .filter(|token| !job.tidegate.input_paths.values().any(|placed| Path::new(token).starts_with(placed)))
         .collect();
     let is_named = |path: &str| tokens.iter().any(|token| Path::new(token).starts_with(path));
     let by_user =
         ignored.iter().filter(|out| !out.is_default && !["outputs/", "logs/"].contains(&out.path.as_str()));
-    for out in by_user.filter(|out| is_named(&out.path)).take(MAX_NAMED) {
+    for out in by_user.filter(|out| is_named(&out.path) && !is_supplied(job, out)).take(MAX_NAMED) {
         note(format_args!(
             "warning: the command names {}, which is not uploaded ({})",
             one_line(&out.path),
@@ -178,8 +187,8 @@ fn warn_about_named(ignored: &[IgnoredPath], command: &str, options: CodeOptions
     }
 }
 
-fn is_included(path: &str, options: CodeOptions<'_>) -> bool {
-    options.included.iter().any(|included| included.locate(path).is_some())
+fn is_included(path: &str, included: &[IncludedPath]) -> bool {
+    included.iter().any(|included| included.locate(path).is_some())
 }
 
 /// Lists code files that were ignored by default rules, not by rules of the user.
@@ -197,18 +206,21 @@ fn note_default_ignores(ignored: &[IgnoredPath]) {
         }
     }
     note_credentials(&credentials);
-    if others.is_empty() {
-        return;
-    }
-    let is_environment =
-        |path: &str| ignored.iter().any(|out| out.path == path && out.rule == VIRTUAL_ENVIRONMENT);
-    let (environments, rest): (Vec<&str>, Vec<&str>) = others.iter().partition(|path| is_environment(path));
+    let has_rule = |path: &str, rule: &str| ignored.iter().any(|out| out.path == path && out.rule == rule);
+    // No run needs a cache, so caches get no advice, and no note of their own.
+    let wanted = others.iter().filter(|path| !has_rule(path, CACHE));
+    let (environments, rest): (Vec<&str>, Vec<&str>) =
+        wanted.partition(|path| has_rule(path, VIRTUAL_ENVIRONMENT));
     let include = rest.first().map(|path| format!("to include it, {}", how_to_include(path)));
     let use_in_place = environments.first().map(|path| {
         format!("runs on this machine can use {0} in place, with `--environment {0}`", one_line(path))
     });
-    let advice: Vec<String> = include.into_iter().chain(use_in_place).collect();
-    note(format_args!("not uploaded: {}; {}", first_few(&others), advice.join("; ")));
+    let rule = (rest.is_empty() && !environments.is_empty())
+        .then(|| "environments and caches need no line in .gitignore or .amlignore".to_owned());
+    let advice: Vec<String> = include.into_iter().chain(use_in_place).chain(rule).collect();
+    if !advice.is_empty() {
+        note(format_args!("not uploaded: {}; {}", first_few(&others), advice.join("; ")));
+    }
 }
 
 /// Prints a note that names the `files` that are not uploaded because they contain credentials.
@@ -263,7 +275,7 @@ pub(crate) fn note_code(
         for included in options.included {
             note(format_args!("also uploaded: {}", one_line(&included.name)));
         }
-        ignored.retain(|out| !is_included(&out.path, options));
+        ignored.retain(|out| !is_included(&out.path, options.included));
         for out in ignored.iter().take(MAX_LISTED) {
             note(format_args!("not uploaded: {} ({})", one_line(&out.path), out.rule));
         }
@@ -272,7 +284,7 @@ pub(crate) fn note_code(
         }
         let max = ScanOptions::CODE.max_bytes;
         if sizes.iter().sum::<u64>() > max {
-            let advice = "list large files in .gitignore or .amlignore, and give data as an input";
+            let advice = "list large files in .gitignore or .amlignore, and add data with `--include PATH`";
             return Err(CliError::Usage(format!("code may have {}; {advice}", size(max))));
         }
         all_ignored.extend(ignored);

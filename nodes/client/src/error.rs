@@ -186,8 +186,7 @@ pub enum UploadError {
     )]
     Backup(PathBuf),
     #[error(
-        "with {0}, the code would exceed {limit} MiB; pass it with `--input NAME={0}`, or give the command its absolute path \
-         if the nodes have it",
+        "with {0}, the code would exceed {limit} MiB",
         limit = tidegate_store::ScanOptions::CODE.max_bytes >> 20
     )]
     IncludedTooLarge(String),

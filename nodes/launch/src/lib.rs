@@ -5,6 +5,7 @@
 //! - `ranks` launches the ranks of a distributed run, and provides `srun` and Slurm's other commands. `run_ranks` reads
 //!   a `RanksPlan`, meets the launchers of the other instances, and starts and watches the ranks.
 //! - `enter` starts a person's command inside a running attempt, and has the SSH and SFTP servers that run there.
+//! - `layer` has the Python programs that put a private layer on an environment of the user.
 //! - `serve` supervises a model's server, and is the node's half of the endpoints' proxy.
 //!
 //! The agent writes a plan for each of these processes and reads what it reports, so those types are here too. For
@@ -12,6 +13,7 @@
 
 pub mod container;
 pub mod enter;
+pub mod layer;
 mod nccl_settings;
 pub mod ranks;
 pub mod serve;

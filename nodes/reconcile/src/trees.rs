@@ -4,6 +4,7 @@
 
 pub mod explain;
 mod freshness;
+mod installed_packages;
 mod item_counts;
 mod models;
 pub mod pipeline;

@@ -89,7 +89,7 @@ fn tidegate_adds_only_its_documented_keys() {
     };
     assert_eq!(own(""), ["tidegate"]);
     assert_eq!(own("environment."), ["project", "files"]);
-    assert_eq!(own("environment.project."), ["pyproject", "lock"]);
+    assert_eq!(own("environment.project."), ["pyproject", "lock", "package", "extras", "groups"]);
     assert_eq!(own("resources."), ["cpus", "memory", "gpus"]);
 }
 

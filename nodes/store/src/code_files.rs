@@ -38,9 +38,18 @@ impl CodeFiles {
         self.0.insert(path.to_owned(), stamp(found));
     }
 
+    /// Returns the files of both records.
+    #[must_use]
+    pub fn merge(mut self, other: CodeFiles) -> CodeFiles {
+        self.0.extend(other.0);
+        self
+    }
+
     /// Returns `true` if the file at `path`, with the metadata `found`, came with the code and was not written to.
     pub fn has_unchanged(&self, path: &str, found: &Metadata) -> bool {
-        self.0.get(path) == Some(&stamp(found))
+        // Before a run writes into a linked directory of the checkout, its layer replaces that link with one for each entry.
+        let is_below_link = || path.match_indices('/').any(|(end, _)| self.0.contains_key(&path[..end]));
+        self.0.get(path) == Some(&stamp(found)) || (found.is_symlink() && is_below_link())
     }
 }
 

@@ -12,6 +12,7 @@
 //! - [`BlobStore`] stores blobs by their [`Digest`] in a local folder.
 //! - [`FolderTree`] describes a folder. [`scan_folder`] reads it from disk, [`materialize`] writes it to disk, and
 //!   [`MissingEntries`] resumes an interrupted download.
+//! - [`PythonEnvironment`] finds the editable packages of an existing environment, and tells whether it has changed.
 //! - [`read_archive`] reads a tar or zip file as a tree.
 //! - [`checkpoint`] describes what a run has saved, and chooses what it resumes from.
 //! - [`event_files`] reads and writes the files of TensorBoard.
@@ -33,6 +34,7 @@ mod hashing;
 mod history;
 mod log_copies;
 mod materialize;
+mod python_environment;
 mod resume_download;
 mod scan;
 mod scrub;
@@ -61,10 +63,11 @@ pub use history::{
 pub use history::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
+pub use python_environment::{PythonEnvironment, UnknownPackages};
 pub use resume_download::{MissingEntries, ResumableSource};
 pub use scan::{
-    CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, IgnoreRules, IgnoredPath,
-    LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, VIRTUAL_ENVIRONMENT,
+    CACHE, CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, IgnoreRules,
+    IgnoredPath, LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, VIRTUAL_ENVIRONMENT,
     find_credentials, find_ignored, is_home_or_root, is_recreated, preview_code, scan_folder, scan_folder_by,
     scan_folder_with,
 };

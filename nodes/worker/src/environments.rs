@@ -20,6 +20,7 @@ mod python_steps;
 mod recipe;
 mod request;
 mod steps;
+mod uv_workspace;
 mod variables;
 mod venv_steps;
 

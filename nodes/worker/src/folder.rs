@@ -14,6 +14,7 @@
 //! bin/          programs that every command finds in its PATH
 //! runs/FENCE/   one attempt:
 //!   wd/           its working folder, a copy of its code, with outputs/ and logs/
+//!   PROJECT       a link to wd/ with the name of the submitted directory; `directory_name` must know all other names
 //!   inputs/NAME   its inputs           named/NAME   the outputs that its job names
 //!   tmp/          its TMPDIR           stdout, stderr
 //!   checkpoint/, notice, progress      see `contract`
@@ -44,6 +45,7 @@ use tidegate_types::ids::Fence;
 
 mod access;
 mod change_detection;
+mod directory_name;
 mod disk_space;
 mod input_links;
 mod links;
@@ -419,6 +421,9 @@ impl AttemptFolder {
 
 /// The name of the subfolder of an attempt's folder that belongs to the run's user.
 const OWN: &str = "own";
+
+/// The name of the run's private virtual environment among its files.
+pub(crate) const LAYER: &str = "layer";
 
 /// The folders of the working folder that are kept as results.
 pub(crate) const KEPT_FOLDERS: [&str; 2] = ["outputs", "logs"];

@@ -5,6 +5,7 @@ mod contents;
 mod disk;
 mod environment;
 mod folder;
+mod input_paths;
 mod own_packages;
 mod package_version;
 mod secrets;

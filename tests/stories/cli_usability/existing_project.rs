@@ -49,6 +49,7 @@ fn a_run_uses_the_active_python_environment_or_explains_how_to() -> Result<()> {
     for (environment, code, message) in [
         ("venv:/nowhere", 1, "no usable virtual or conda environment at /nowhere"),
         ("active", 2, "no virtual or conda environment is active"),
+        ("azureml:other@latest", 0, "so the run uses the host's own programs"),
         ("trian", 3, "did you mean `train`?"),
         ("..", 3, "holds no virtual or conda environment"),
     ] {
@@ -73,6 +74,9 @@ fn a_failure_lists_files_omitted_from_the_upload_and_suggests_a_working_fix() ->
         );
         return Ok(());
     }
+    let early =
+        sh(&cluster, "git init -q -b main .; tidegate submit --include .git -- true")?.ended_with(2)?;
+    assert_contains(&early.stderr, &["has no commit yet"]);
     run_stdout(&cluster, REPOSITORY)?;
     for (command, path) in [("cat data/a.csv", "data"), ("git log -1 --format=%H%s", ".git")] {
         let failed = sh(&cluster, &format!("tidegate submit --wait -- {command}"))?.ended_with(1)?;

@@ -7,6 +7,7 @@ mod build;
 mod buildable;
 mod change;
 mod changed_code;
+mod checkout;
 mod code_upload;
 mod command_line;
 mod command_warnings;
@@ -21,6 +22,7 @@ mod job_file;
 mod options;
 mod outside_inputs;
 mod pipeline;
+mod placed_input;
 mod run_warnings;
 mod sbatch;
 mod source;
@@ -118,7 +120,8 @@ pub(crate) struct SubmitArgs {
     /// Requirements file, image, registered environment, virtual environment, or `active`
     #[arg(long, value_name = "ENV")]
     environment: Option<String>,
-    /// Also upload this ignored file or directory; `.git` adds only the current commit; can be repeated
+    /// Also give the run an ignored path of any size, `.git` for the current commit, `PATH=SOURCE` for other data, or
+    /// `run:NAME` for the files of a run; can be repeated
     #[arg(long, value_name = "PATH")]
     include: Vec<String>,
     /// Experiment that the run belongs to
@@ -289,10 +292,8 @@ impl SubmitArgs {
         job: &mut CommandJob,
         source: Option<JobSource<'_>>,
     ) -> Result<Option<String>, CliError> {
-        if self.environment.is_none() {
-            return Ok(None);
-        }
-        if let Some(environment) = adapt_environment(client, job)? {
+        let Some(typed) = &self.environment else { return Ok(None) };
+        if let Some(environment) = adapt_environment(client, job, typed)? {
             job.environment = environment;
         }
         let without_packages = match source {
@@ -375,7 +376,7 @@ impl SubmitArgs {
     }
 
     fn warn(&self, client: &Client, response: &SubmitAnswer, job: &CommandJob) {
-        run_warnings::warn(client, job);
+        run_warnings::warn(client, &run_warnings::with_chosen_pool(client, response, job));
         let may_have_notes =
             !self.has_pool_without_rules || job.max_instance_count() > 1 || job.tidegate.begin.is_some();
         if may_have_notes && let Ok(run) = client.clone().without_retries().run(&response.name, None) {

@@ -9,7 +9,7 @@ use crate::table::cut;
 use std::path::Path;
 use tidegate_api::{RunDetails, RunState, TrialState};
 use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
-use tidegate_spec::{ArrayIndices, CommandJob, PipelineDocument};
+use tidegate_spec::{ArrayIndices, CommandJob, PipelineDocument, is_logged_address};
 use tidegate_worker::HOST_PROGRAMS;
 
 const QUOTE: &str = "  | ";
@@ -48,7 +48,16 @@ pub(crate) fn suggest_remedies(run: &RunDetails, last_lines: &str) -> Vec<String
     let mut record = ShellRecord::from_properties(&run.properties);
     // A copied run inherits the original's shell record, so ignore the recorded environment if the run had its own.
     record.environment.take_if(|_| !run.attempts.is_empty() && !is_on_host(run));
+    let job = CommandJob::from_json(&run.job).ok();
+    if let Some(earlier) = job.as_ref().and_then(find_unused_predecessor)
+        && let Some(remedy) = record.suggest_earlier_run(earlier, &log)
+    {
+        return vec![remedy];
+    }
     let mut remedies = record.explain_failure(&log);
+    if log.contains("ModuleNotFoundError") && !is_on_host(run) {
+        remedies.extend(job.as_ref().and_then(suggest_extras));
+    }
     // If the submitting shell had no active environment either, only the log reveals that packages are missing.
     if record.environment.is_none()
         && is_on_host(run)
@@ -64,6 +73,40 @@ pub(crate) fn suggest_remedies(run: &RunDetails, last_lines: &str) -> Vec<String
         });
     }
     remedies
+}
+
+/// Returns the last run that `job` waits for, unless the job has the files of some run.
+fn find_unused_predecessor(job: &CommandJob) -> Option<&str> {
+    let has_files = job.properties.values().flatten().any(|value| is_logged_address(value));
+    job.tidegate.after.last().filter(|_| !has_files).map(|after| after.run.as_str())
+}
+
+/// Returns a hint that names the extras and groups of the job's project that were not selected.
+fn suggest_extras(job: &CommandJob) -> Option<String> {
+    let project = job.environment.definition()?.project.as_ref()?;
+    if project.package.is_some() {
+        let hint = "if the module is in another member of the workspace, submit from the workspace's root with \
+                    `--environment MEMBER/pyproject.toml`; add `[NAME]` to that for an extra or a group";
+        return Some(hint.to_owned());
+    }
+    let whole: toml::Table = project.pyproject.parse().ok()?;
+    let tables = [
+        whole.get("project").and_then(|keys| keys.get("optional-dependencies")),
+        whole.get("dependency-groups"),
+    ];
+    let mut selected: Vec<String> = project.extras.iter().chain(&project.groups).cloned().collect();
+    let names = tables.into_iter().flatten().filter_map(toml::Value::as_table).flat_map(toml::Table::keys);
+    let others: Vec<String> = names
+        .map(|name| name.to_lowercase().replace(['_', '.'], "-"))
+        .filter(|name| !selected.contains(name))
+        .collect();
+    selected.push(others.first()?.clone());
+    let hint = format!(
+        "the module may be in one of the project's extras or groups ({}); select them as in `--environment 'pyproject.toml[{}]'`",
+        others.join(", "),
+        selected.join(",")
+    );
+    Some(crate::printable::one_line(&hint).into_owned())
 }
 
 /// Returns the file in the current directory that most likely lists the project's packages, if any.

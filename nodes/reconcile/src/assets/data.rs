@@ -1,8 +1,8 @@
 //! Inspects the files of a new data asset, and registers the output of a run as a data asset.
 
-mod file_rights;
+pub(crate) mod file_rights;
 pub mod source;
-mod store_calls;
+pub(crate) mod store_calls;
 
 use super::{command, to_added_version};
 use crate::error::{ReconcileResult, internal, invalid};

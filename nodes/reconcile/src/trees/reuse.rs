@@ -1,6 +1,7 @@
 //! Finds an earlier result that a step can reuse, or explains why there is none.
 
-use super::freshness::{FreshnessCheck, explain_uncheckable, resolve_environment};
+use super::freshness::{FreshnessCheck, explain_uncheckable};
+use super::installed_packages::InstalledPackages;
 use super::results::{find_output, load_results};
 use crate::error::{ReconcileResult, internal};
 use crate::runs::history;
@@ -54,7 +55,8 @@ pub(super) async fn look_up(
     let workspace = submit.workspace.clone();
     let parts = flatten_content(&submit.body, settings)?;
     let secrets = pinned.secrets();
-    let provided = resolve_environment(app, &pinned.environment);
+    let InstalledPackages { identity: provided, why_unknown } =
+        InstalledPackages::inspect(app, job, pinned).await?;
     // Identify a pipeline by the names of its steps, which also works from another directory, or else by its
     // experiment.
     let names: Vec<&str> = plan.steps.iter().map(|step| step.name.as_str()).collect();
@@ -85,7 +87,7 @@ pub(super) async fn look_up(
         StepRecord { position, marks: [&[step_key][..], &of_step].concat(), ..StepRecord::default() };
     let why = if plan.force_rerun {
         "the pipeline has `force_rerun`".to_owned()
-    } else if let Some(why) = explain_never_reused(app, step, job, pinned).await? {
+    } else if let Some(why) = explain_never_reused(app, step, job, pinned).await?.or(why_unknown) {
         why
     } else if let Some(earlier) = completed.iter().find(|earlier| earlier.has_children) {
         format!("run {} has submitted children, which a reused step would not", earlier.name)
@@ -99,7 +101,7 @@ pub(super) async fn look_up(
     } else if let Some(last) = last.as_ref().filter(|last| last.cache_keys.contains(&once)) {
         format!("run {} was not deterministic", last.name)
     } else {
-        explain_difference(app, &parts, same, last).await?
+        explain_difference(app, &parts, same, last, pinned).await?
     };
     Ok((StepRecord { why_run: Some(why), ..record }, None))
 }
@@ -245,6 +247,7 @@ async fn explain_difference(
     parts: &BTreeMap<String, Value>,
     same: ContentId,
     last: Option<EarlierStep>,
+    pinned: &CommandJob,
 ) -> ReconcileResult<String> {
     let Some(EarlierStep { id, name, ending, cache_keys, settings, .. }) = last else {
         return Ok("no earlier run of this step is known".to_owned());
@@ -273,7 +276,11 @@ async fn explain_difference(
     if differing.len() > NAMED_KEYS {
         keys.push(format!("and {} more", differing.len() - NAMED_KEYS));
     }
-    Ok(if keys.is_empty() {
+    Ok(if keys.is_empty() && pinned.environment.existing_path().is_some() {
+        format!(
+            "an installed package, a file of an editable project, or a secret has changed since run {name}"
+        )
+    } else if keys.is_empty() {
         format!("a secret, or the server's definition of its environment, has changed since run {name}")
     } else {
         format!("it differs from run {name} in {}", keys.join(", "))

@@ -11,7 +11,7 @@ use super::{
     parse_variables,
 };
 use crate::addresses::data_path::DataPath;
-use crate::diagnostics::error::SpecError;
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::reader::fields::Field;
 use crate::reader::source::SourceText;
 use crate::reader::tree::YamlNode;
@@ -28,6 +28,21 @@ impl CommandJob {
     /// the job meanwhile.
     pub fn data_inputs(&self) -> Vec<(String, DataInput)> {
         self.inputs.iter().filter_map(|(name, input)| Some((name.clone(), input.data()?.clone()))).collect()
+    }
+
+    /// Checks that `tidegate.input_paths` names only data inputs. A planned step does not have all of them yet.
+    ///
+    /// # Errors
+    /// At the first name that is not that of a file or directory.
+    pub fn check_input_paths(&self) -> Result<(), SpecError> {
+        let unknown = self.tidegate.input_paths.keys().find(|name| self.data_input(name).is_none());
+        unknown.map_or(Ok(()), |name| {
+            let what =
+                "the job has no file or directory of this name; add it to `inputs`, with a `path`".to_owned();
+            Err(self
+                .source_map
+                .error(&format!("tidegate.input_paths.{name}"), SpecProblem::Contradiction { what }))
+        })
     }
 
     pub fn property(&self, key: &str) -> Option<&str> {

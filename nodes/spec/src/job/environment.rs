@@ -122,13 +122,21 @@ pub enum CondaFile {
 }
 
 /// The packages of a Python project, in the versions that `uv lock` has chosen.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct PythonProject {
     /// The text of `pyproject.toml`.
     pub pyproject: String,
     /// The text of `uv.lock`, or the content address of a long one, `blob:sha256-...`. Empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub lock: String,
+    /// The member of the workspace whose dependencies are installed, if that is not its root.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub package: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub extras: Vec<String>,
+    /// The dependency groups that are installed in addition to the default ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
 }
 
 const KIND_OF_FILE: &[JobKey] = &[EDITOR_SCHEMA.unlisted()];

@@ -220,6 +220,16 @@ job_keys! {
         #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
         pub on_idle_gpus: Option<StallRuleSpec>,
 
+        /// Makes inputs [appear in the working directory](submit.md#including-files), as `--include` does. It maps the name
+        /// of an input to a relative path, such as `{images: data/raw}`.
+        #[key(INPUT_PATHS, changes = Result)]
+        pub input_paths: IndexMap<String, String>,
+
+        /// Keeps everything that the run installs with pip or uv out of an
+        /// [existing environment](environments.md#environments-by-path).
+        #[key(BOOLEAN, changes = Result, default = "`false`")]
+        pub private_packages: Option<bool>,
+
         /// The resolved locations of the inputs, outputs and mounts that are in datastores. Set during admission.
         #[key(object(RemoteData::read), changes = Result, internal)]
         pub data: Option<Box<RemoteData>>,
@@ -289,6 +299,9 @@ const SLURM: KeyType<Box<SlurmSettings>> = KeyType {
 const REQUIRED_LABELS: KeyType<Labels> =
     KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: parse_required_labels };
 
+const INPUT_PATHS: KeyType<IndexMap<String, String>> =
+    KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: parse_input_paths };
+
 const CHECKPOINTS: KeyType<Vec<String>> =
     KeyType { shape: KeyShape::ListOf(&KeyShape::Text), read: parse_checkpoints };
 
@@ -347,6 +360,20 @@ fn parse_code_times(field: &Field<'_>) -> Result<String, SpecError> {
         field.invalid("an address that begins with `blob:sha256-`, which `tidegate submit` fills in")
     })?;
     Ok(ContentAddress::Blob(digest).to_string())
+}
+
+/// Reads the paths in a normal form, in which `.` is the working directory itself.
+fn parse_input_paths(field: &Field<'_>) -> Result<IndexMap<String, String>, SpecError> {
+    let parse = |(name, value): (&str, Field<'_>)| {
+        let expected = "a relative path inside the working directory, such as data/raw";
+        let path = value.name(expected)?;
+        let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
+        if path.starts_with('/') || path.contains('\0') || parts.contains(&"..") {
+            return Err(value.invalid(expected));
+        }
+        Ok((name.to_owned(), if parts.is_empty() { ".".to_owned() } else { parts.join("/") }))
+    };
+    field.entries()?.into_iter().map(parse).collect()
 }
 
 fn parse_required_labels(field: &Field<'_>) -> Result<Labels, SpecError> {

@@ -12,14 +12,23 @@ pub const UNUSED_ENVIRONMENT: &str = "tidegate.shell.unused_environment";
 pub const SUGGESTED_ENVIRONMENT: &str = "tidegate.shell.suggested_environment";
 /// The property with a JSON list of the paths that the shell has and the run does not, relative to the code directory.
 pub const MISSING_PATHS: &str = "tidegate.shell.missing_paths";
+/// The property with a JSON list of the values of `--include`, if other paths are still missing.
+pub const INCLUDED_PATHS: &str = "tidegate.shell.included_paths";
+/// The property with the name of the code directory, under which the run finds its working directory too.
+pub const DIRECTORY_NAME: &str = "tidegate.shell.directory_name";
+/// The property with the absolute path of the code directory, if the job's environment has editable packages in it.
+pub const CHECKOUT: &str = "tidegate.shell.checkout";
 
 /// All recorded properties, in the order in which a job has them. The job's digest depends on that order.
-pub const ALL: [&str; 7] = [
+pub const ALL: [&str; 10] = [
     GIT_BRANCH,
     GIT_COMMIT,
     GIT_DIRTY,
     GIT_VERSION,
+    CHECKOUT,
     UNUSED_ENVIRONMENT,
     SUGGESTED_ENVIRONMENT,
     MISSING_PATHS,
+    INCLUDED_PATHS,
+    DIRECTORY_NAME,
 ];

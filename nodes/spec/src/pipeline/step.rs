@@ -344,6 +344,7 @@ fn parse_job(keys: &Value, inputs: &InputValues) -> Result<CommandJob, SpecError
     // Do not reject inputs from external addresses, because only the server knows whether it can resolve them.
     let addresses = inputs_from_addresses(&job);
     let is_address = |error: &SpecError| addresses.iter().any(|input| input.error.place() == error.place());
+    job.check_input_paths()?;
     find_unsupported(&job).into_iter().find(|error| !is_address(error)).map_or(Ok(job), Err)
 }
 

@@ -19,6 +19,8 @@ pub const DOWNLOAD: &str = "the download of a run";
 /// The description of the rule that leaves out the folder of `tidegate up --data`, and that of
 /// `tidegate backup create`, even an unfinished one.
 pub const DATA_FOLDER: &str = "the data directory or a backup of a server, with its keys";
+/// The description of the rule that leaves out caches.
+pub const CACHE: &str = "a cache";
 /// The description of the rule that leaves out virtual and conda environments.
 pub const VIRTUAL_ENVIRONMENT: &str = "a virtual environment";
 
@@ -33,7 +35,7 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
         return None;
     }
     if CACHES.contains(&name) {
-        return Some("a cache");
+        return Some(CACHE);
     }
     let has = |inner: &str| statat(root, format!("{path}/{inner}"), AtFlags::SYMLINK_NOFOLLOW).is_ok();
     if has("lock") && (has("token") || has("tls") || has(CONTENT)) {

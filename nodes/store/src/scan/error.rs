@@ -43,7 +43,7 @@ pub enum ScanError {
     #[error(
         "{} has {bytes} bytes in {files} files, more than the limit of {limit}; the largest are {largest}. \
          Move files that the run does not need out of the directory{}",
-        folder.display(), or_ignore_it(*.ignore_file)
+        folder.display(), advise_for_large_files(*.ignore_file)
     )]
     TooLarge {
         folder: PathBuf,
@@ -83,6 +83,11 @@ impl fmt::Display for LargestFiles {
         }
         Ok(())
     }
+}
+
+fn advise_for_large_files(ignore_file: Option<&'static str>) -> String {
+    let include = ignore_file.map(|_| ". The option --include then gives a run ignored data of any size");
+    or_ignore_it(ignore_file) + include.unwrap_or_default()
 }
 
 fn or_ignore_it(ignore_file: Option<&'static str>) -> String {

@@ -2,29 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use tidegate_os::{env_vars, search_path::shell_program};
+use tidegate_os::env_vars;
 
 use super::OwnPackage;
 use crate::containers::PreparedImage;
 
 /// The name that users are shown for a run without an environment.
 pub const HOST_PROGRAMS: &str = "the host's own programs";
-
-/// A shell script that activates the environment named by its first argument, and executes the other arguments.
-const ACTIVATE: &str = r#"
-activate() { for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do [ ! -r "$script" ] || . "$script"; done; }
-if [ -d "$1/conda-meta" ]; then
-  export CONDA_PREFIX="$1"
-  activate >&2
-elif [ -x "$1/bin/python" ]; then
-  export VIRTUAL_ENV="$1"
-else
-  echo "tidegate: this node has no usable virtual or conda environment at $1; submit with \`--environment requirements.txt\`" >&2
-  exit 127
-fi
-shift
-exec "$@"
-"#;
 
 /// The environment that a command runs in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,12 +20,12 @@ pub(crate) struct ChosenEnvironment {
     /// The folder whose `bin` comes first on the `PATH`: a virtual or a conda environment.
     pub(crate) venv: Option<PathBuf>,
     /// The environment that the job names by its path. The agent may be root, so only the run's own process looks into it.
-    pub(super) users_path: Option<PathBuf>,
+    pub(crate) users_path: Option<PathBuf>,
     /// The image in which the command runs, or `None` if it runs on the host.
     pub(crate) image: Option<PreparedImage>,
-    /// The run's own virtual environment, layered on `venv`. Used if the run has no overlay.
+    /// The run's own virtual environment, layered on `venv` or `users_path`. Used if the run has no overlay.
     pub(crate) layer: Option<PathBuf>,
-    /// The package of a project, which each run installs from its own code.
+    /// The packages of a project, which each run installs from its own code.
     pub(crate) own_package: Option<OwnPackage>,
     /// The variables that the environment sets, other than `PATH`.
     pub(super) sets: Vec<(String, String)>,
@@ -60,15 +44,6 @@ impl ChosenEnvironment {
 
     pub(super) fn from_users_path(path: &Path) -> Self {
         Self { name: path.display().to_string(), users_path: Some(path.to_owned()), ..Self::default() }
-    }
-
-    /// Returns the prefix for the command line that activates an environment which the job names by its path. The
-    /// prefix is empty for other environments.
-    pub(crate) fn build_activation(&self) -> Vec<String> {
-        let Some(path) = &self.users_path else { return Vec::new() };
-        [shell_program(), "-c", ACTIVATE, "tidegate-activate", &path.to_string_lossy()]
-            .map(str::to_owned)
-            .into()
     }
 
     /// Returns the variables that this environment adds to those of a command. `path` is the node's own `PATH`.

@@ -24,6 +24,7 @@ use super::{
     once::on_thread,
     project,
     recipe::{Described, Recipe, short_digest},
+    uv_workspace,
 };
 use crate::{containers::PreparedImage, folder::make_traversable};
 
@@ -96,7 +97,7 @@ impl NodeEnvironments {
         let forbidden = |error: OutsideForbidden| of_environment(error.to_string());
         let local = |text: &str| resolve_all(text, &self.settings.outside).map_err(forbidden);
         let content = match (&environment.project, &environment.conda_file) {
-            (Some(PythonProject { pyproject, lock }), _) => {
+            (Some(PythonProject { pyproject, lock, .. }), _) => {
                 let pyproject = project::for_uv(pyproject, lock.is_empty())
                     .map_err(|error| of_environment(format!("its pyproject.toml is invalid: {error}")))?;
                 Described::Project { pyproject: local(&pyproject)?, lock: local(lock)? }
@@ -118,7 +119,8 @@ impl NodeEnvironments {
             let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
             files.insert(name.clone(), local(&lines.join("\n"))?);
         }
-        Ok(Some(Recipe { files, ..Recipe::of(content) }))
+        let sync_options = environment.project.iter().flat_map(uv_workspace::list_sync_options).collect();
+        Ok(Some(Recipe { files, sync_options, ..Recipe::of(content) }))
     }
 
     async fn make_python(
@@ -174,11 +176,13 @@ impl NodeEnvironments {
         chosen.sets.extend(activation::variables(&place));
         match &recipe.content {
             Described::Conda(content) => chosen.sets.extend(content.variables.iter().cloned()),
-            Described::Project { pyproject, .. } => {
+            Described::Project { .. } => {
                 // Point uv at this environment, so that `uv run` in the command finds its packages installed.
                 chosen.sets.push(set(env_vars::UV_PROJECT_ENVIRONMENT));
                 let maker = self.maker(name, &recipe, &place, image, requester);
-                chosen.own_package = project::own_package(pyproject, &maker);
+                let definition = wanted.definition().and_then(|inline| inline.project.as_ref());
+                chosen.own_package =
+                    definition.and_then(|definition| project::own_package(definition, &maker));
             }
             Described::Packages { .. } => {}
         }

@@ -14,6 +14,7 @@ use tidegate_launch::container::can_overlay;
 use tidegate_os::{closed_folders::remove_folder, env_vars, unix_user::UnixAccount};
 
 use super::{BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments, once::on_thread};
+use crate::folder::LAYER;
 
 /// The line of a `.pth` file, executed when Python starts, that switches to the layer's Python. This is needed because
 /// programs such as `pip` and `torchrun` name the shared environment's Python in their first line. A program that only
@@ -91,6 +92,10 @@ impl NodeEnvironments {
         files: &Path,
         account: Option<&UnixAccount>,
     ) -> io::Result<Option<ChosenEnvironment>> {
+        if chosen.users_path.is_some() {
+            // The run's own process makes this kind of layer.
+            return Ok(Some(ChosenEnvironment { layer: Some(files.join(LAYER)), ..chosen.clone() }));
+        }
         let venv = self
             .folder_of(chosen)
             .and(chosen.venv.as_deref())
@@ -98,7 +103,7 @@ impl NodeEnvironments {
         let Some((venv, packages)) = venv.and_then(|venv| Some((venv, site_packages(venv)?))) else {
             return Ok(None);
         };
-        let layer = files.join("layer");
+        let layer = files.join(LAYER);
         make_layer(&layer, venv, &packages)?;
         let mut chosen = chosen.clone();
         let is_of_project = chosen.sets.iter().any(|(name, _)| name == env_vars::UV_PROJECT_ENVIRONMENT);

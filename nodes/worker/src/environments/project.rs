@@ -8,6 +8,7 @@ use std::{
 };
 
 use tidegate_os::env_vars;
+use tidegate_spec::PythonProject;
 use toml::{Table, Value};
 
 use super::{
@@ -15,6 +16,7 @@ use super::{
     indexes::PackageIndexes,
     recipe::{Described, Recipe},
     steps::EnvironmentBuilder,
+    uv_workspace,
 };
 
 /// The folder in an environment that has the project's settings for `uv`, with local addresses.
@@ -24,16 +26,26 @@ pub(super) const KEEP_SETTINGS: &str =
     r#"mkdir -m 700 "$1" && cp pyproject.toml "$1" && { [ ! -e uv.toml ] || cp uv.toml "$1"; }"#;
 /// The maximum number of folders of a run's code that are searched for its project.
 const MAX_FOLDERS: usize = 2000;
-/// A shell script that installs the project's own package, and then executes the command. Its arguments are `uv`, the
-/// settings, Python, the project, and the command.
+/// A shell script that installs the project's own packages, and then executes the command. Its arguments are `uv`, the
+/// settings, Python, the projects' directories, `--`, and the command.
 ///
 /// A package that cannot be built does not end the run: some backends need the repository itself, which is not
 /// uploaded, and the command may not import the package.
 const INSTALL: &str = r#"
-(eval "$TIDEGATE_PROJECT_SETTINGS"; exec "$1" pip install --quiet --no-deps --no-sources --directory "$2" --python "$3" --editable "$4") >&2 ||
-  echo "tidegate: the project's own package cannot be installed, so the command starts without it" >&2
+install_all() {
+  eval "$TIDEGATE_PROJECT_SETTINGS"
+  uv=$1 settings=$2 python=$3
+  shift 3
+  while [ "$1" != -- ]; do
+    "$uv" pip install --quiet --no-deps --no-sources --directory "$settings" --python "$python" --editable "$1" ||
+      echo "tidegate: the project's own package cannot be installed, so the command starts without it"
+    shift
+  done
+}
+(install_all "$@") >&2
 unset TIDEGATE_PROJECT_SETTINGS
-shift 4
+while [ "$1" != -- ]; do shift; done
+shift
 exec "$@"
 "#;
 
@@ -103,16 +115,17 @@ pub(super) fn python_for_conda(pyproject: &str, recipe: &Recipe) -> Option<Conda
 /// be converted.
 pub(super) fn as_conda_file(recipe: &Recipe) -> Option<CondaFileContent> {
     let Described::Project { pyproject, lock } = &recipe.content else { return None };
-    let python = python_for_conda(pyproject, recipe).filter(|_| lock.is_empty())?;
+    let python =
+        python_for_conda(pyproject, recipe).filter(|_| lock.is_empty() && recipe.sync_options.is_empty())?;
     let dependencies = find(pyproject, &["project", "dependencies"]);
     let dependencies = dependencies.iter().filter_map(Value::as_array).flatten().filter_map(Value::as_str);
     Some(CondaFileContent { pip: dependencies.map(str::to_owned).collect(), ..python })
 }
 
-/// The package of a project, and how it is installed.
+/// The package of a project and the local packages that it needs, and how they are installed.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct OwnPackage {
-    pub(crate) name: String,
+    pub(crate) names: Vec<String>,
     pub(crate) uv: PathBuf,
     settings: PathBuf,
     /// Shell commands that export the machine's variables for `uv`. They may contain passwords.
@@ -121,14 +134,19 @@ pub(crate) struct OwnPackage {
 
 impl fmt::Debug for OwnPackage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.name)
+        out.write_str(&self.names.join(", "))
     }
 }
 
-/// Returns the project's own package, or `None` if `uv` does not treat the project as a package.
-pub(super) fn own_package(pyproject: &str, maker: &EnvironmentBuilder<'_>) -> Option<OwnPackage> {
+/// Returns the project's own packages, or `None` if `uv` would install none from a local directory.
+pub(super) fn own_package(project: &PythonProject, maker: &EnvironmentBuilder<'_>) -> Option<OwnPackage> {
+    let pyproject = &project.pyproject;
     let is_package = find(pyproject, &["tool", "uv", "package"]).and_then(|value| value.as_bool());
-    if !is_package.unwrap_or_else(|| find(pyproject, &["build-system"]).is_some()) {
+    let is_package = is_package.unwrap_or_else(|| find(pyproject, &["build-system"]).is_some());
+    let root = text(pyproject, "name");
+    let names = uv_workspace::list_needed_packages(project)
+        .unwrap_or_else(|| root.into_iter().filter(|_| is_package).collect());
+    if names.is_empty() {
         return None;
     }
     let uv = maker.build_uv_step().ok()?;
@@ -145,13 +163,14 @@ pub(super) fn own_package(pyproject: &str, maker: &EnvironmentBuilder<'_>) -> Op
         .map(|(name, value)| format!("export {name}='{}'\n", value.replace('\'', r"'\''")))
         .collect();
     let settings = maker.place.join(SETTINGS);
-    Some(OwnPackage { name: text(pyproject, "name")?, uv: uv.program, settings, variables })
+    Some(OwnPackage { names, uv: uv.program, settings, variables })
 }
 
 impl OwnPackage {
-    /// Returns the project's folder in a run's `code`: the one nearest to the top whose `pyproject.toml` has this
-    /// package's name. Returns `None` if none is found. This function blocks.
-    pub(crate) fn find_in(&self, code: &Path) -> Option<PathBuf> {
+    /// Returns the project's folder in a run's `code`: the one nearest to the top whose `pyproject.toml` has the
+    /// package's `name`. Returns `None` if none is found. This function blocks.
+    pub(crate) fn find(name: &str, code: &Path) -> Option<PathBuf> {
+        let normalize = |name: &str| name.to_lowercase().replace(['_', '.'], "-");
         let mut folders = VecDeque::from([code.to_owned()]);
         for _ in 0..MAX_FOLDERS {
             let folder = folders.pop_front()?;
@@ -160,8 +179,9 @@ impl OwnPackage {
                 .symlink_metadata()
                 .is_ok_and(|found| found.is_file() && found.len() <= tidegate_spec::FILE_LIMIT);
             if is_file
-                && fs::read_to_string(file)
-                    .is_ok_and(|found| text(&found, "name").as_ref() == Some(&self.name))
+                && fs::read_to_string(file).is_ok_and(|found| {
+                    text(&found, "name").is_some_and(|found| normalize(&found) == normalize(name))
+                })
             {
                 return Some(folder);
             }
@@ -177,16 +197,17 @@ impl OwnPackage {
         None
     }
 
-    /// Returns a prefix for the command line that installs the package in `project` into `venv`, and the environment
+    /// Returns a prefix for the command line that installs the packages in `projects` into `venv`, and the environment
     /// variable that the prefix needs.
     pub(crate) fn installer(
         &self,
         shell: &str,
-        project: &Path,
+        projects: &[PathBuf],
         venv: &Path,
     ) -> (Vec<String>, (String, String)) {
-        let paths = [&self.uv, &self.settings, &venv.join("bin/python"), project]
-            .map(|path: &Path| path.display().to_string());
+        let python = venv.join("bin/python");
+        let paths = [&self.uv, &self.settings, &python].into_iter().chain(projects);
+        let paths = paths.map(|path| path.display().to_string()).chain(["--".to_owned()]);
         let args = [shell, "-c", INSTALL, "tidegate-project"].map(str::to_owned).into_iter().chain(paths);
         (args.collect(), (env_vars::TIDEGATE_PROJECT_SETTINGS.to_owned(), self.variables.clone()))
     }

@@ -70,6 +70,7 @@ impl EnvironmentBuilder<'_> {
         self.announce(require_program(self.uv.as_deref(), "uv")?);
         let mut sync = self.build_uv_step()?.args(["sync", "--no-install-project", "--compile-bytecode"]);
         sync = sync.args(is_locked.then_some("--frozen")).args(self.is_rebuild.then_some("--refresh"));
+        sync = sync.args(&self.recipe.sync_options);
         if self.conda.is_some()
             && !self.has_python(None).await?
             && let Some(python) = project::python_for_conda(pyproject, self.recipe)

@@ -24,6 +24,9 @@ pub(super) struct Recipe {
     /// The Python whose `venv` builds the environment in place of `uv`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) venv_python: Option<PathBuf>,
+    /// The options of `uv sync` that select the member, the extras and the groups of a project.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) sync_options: Vec<String>,
 }
 
 /// What an environment contains beside an image.
@@ -44,7 +47,14 @@ pub(super) enum Described {
 
 impl Recipe {
     pub(super) fn of(content: Described) -> Self {
-        Self { content, files: BTreeMap::new(), cuda: String::new(), image: None, venv_python: None }
+        Self {
+            content,
+            files: BTreeMap::new(),
+            cuda: String::new(),
+            image: None,
+            venv_python: None,
+            sync_options: Vec::new(),
+        }
     }
 
     /// Returns the digest of the recipe, which names the environment's folder.

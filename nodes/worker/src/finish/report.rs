@@ -197,7 +197,8 @@ impl CollectedResults {
     }
 
     fn read_code_files(&mut self, folder: &AttemptFolder) -> CodeFiles {
-        folder.read_code_files().unwrap_or_else(|error| {
+        let all = folder.read_code_files().and_then(|code| Ok(code.merge(folder.read_omitted_files()?)));
+        all.unwrap_or_else(|error| {
             self.notes.push(Note::incomplete(format!(
                 "files of the code may be kept as results, because their list cannot be read: {error}"
             )));

@@ -2,20 +2,22 @@
 
 use std::{
     fs,
-    io::{self, Write},
+    io::{self, Read, Write},
     os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
 use serde::{Deserialize, Serialize};
+use tidegate_launch::layer::OMITTED_FILES;
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_store::CodeFiles;
 use tidegate_types::{ids::Fence, message::Assignment};
 
-use super::{AttemptFolder, WorkerFolder};
+use super::{AttemptFolder, LAYER, WorkerFolder};
 use crate::attempts::{AttemptRecord, Parcel, RecoveredAttempt};
 
 const CODE_FILES: &str = "code-files";
+const MAX_OMITTED_LIST_BYTES: u64 = 64 << 20;
 
 /// The content of an attempt's file `report`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,6 +51,18 @@ impl AttemptFolder {
         match decode(&self.root.join(CODE_FILES)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(CodeFiles::default()),
             read => read,
+        }
+    }
+
+    /// Reads the list of the files that the run's layer has added from the user's checkout. The list is empty if there
+    /// are none.
+    pub(crate) fn read_omitted_files(&self) -> io::Result<CodeFiles> {
+        // The run has written this file, and may have replaced it with a link or a pipe.
+        let _acting = self.act_as_owner()?;
+        let path = self.files.join(LAYER).join(OMITTED_FILES);
+        match fs::File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(CodeFiles::default()),
+            file => Ok(serde_json::from_str(&io::read_to_string(file?.take(MAX_OMITTED_LIST_BYTES))?)?),
         }
     }
 

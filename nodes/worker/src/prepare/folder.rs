@@ -21,6 +21,7 @@ use tidegate_wire::note::Note;
 use super::{
     AttemptInputs, FetchedContents, Preparer,
     contents::{FolderFailure, folder_failure},
+    input_paths::place_inputs,
     own_packages::add_own_package,
     record,
 };
@@ -67,6 +68,7 @@ impl Preparer {
         }
         let mut paths = write_inputs(self, job, contents, &folder)?;
         paths.extend(data.paths.iter().cloned());
+        place_inputs(job, &folder, &paths)?;
         make_outputs(job, &folder).map_err(in_folder)?;
         let has_image = chosen.image.is_some();
         let place = checkpoint.install(self, job, assignment, &folder, has_image, account.as_deref())?;
@@ -85,7 +87,7 @@ impl Preparer {
             start.argv = self.prepare_launcher(&folder, &plan, has_image).map_err(in_folder)?;
         }
         add_preparation(&mut start, sources)?;
-        start.argv.splice(..0, chosen.build_activation());
+        self.add_activation(&mut start, sources)?;
         let not_installed = add_own_package(&mut start, chosen, &folder)?;
         let start = match (&chosen.image, account.clone()) {
             (Some(image), account) => {
@@ -123,10 +125,17 @@ impl Preparer {
         contents: &FetchedContents,
     ) -> Result<(), FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
+        // A spare folder must stay as it was made until its command starts.
+        if job.code.is_none() && !job.spec.tidegate.input_paths.is_empty() {
+            return folder.make().and_then(|()| folder.make_kept()).map_err(in_folder);
+        }
         let Some(code) = job.code else { return self.node.make(folder).map_err(in_folder) };
         folder.make().map_err(in_folder)?;
         let times = assignment.settings.code_times.map(Into::into);
         contents.write_code(code, times, job.spec.property(recorded::GIT_VERSION), folder)?;
+        if let Some(name) = job.spec.property(recorded::DIRECTORY_NAME) {
+            folder.link_directory_name(name).map_err(in_folder)?;
+        }
         folder.make_kept().map_err(in_folder)
     }
 

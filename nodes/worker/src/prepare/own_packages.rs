@@ -1,20 +1,55 @@
-//! Keeps what a run installs private to it by an overlay, and installs the package of its project before its command.
+//! Keeps what a run installs private to it by an overlay or a layer, and installs the packages of its project before its command.
 
 use std::path::Path;
 
 use tidegate_keeper::protocol::{StartRequest, ToKeeper};
 use tidegate_launch::container::{ContainerPlan, hold_variables};
+use tidegate_launch::layer::LayerPlan;
 use tidegate_os::{search_path::shell_program, unix_user::UnixAccount};
+use tidegate_spec::recorded;
 use tidegate_types::message::End;
 
 use super::{
     Preparer,
     container::container_files,
     contents::{FolderFailure, folder_failure},
+    folder::CommandSources,
 };
-use crate::{checkpoint::CheckpointPlace, environments::ChosenEnvironment, folder::AttemptFolder};
+use crate::{
+    checkpoint::CheckpointPlace,
+    environments::{ChosenEnvironment, OwnPackage},
+    folder::AttemptFolder,
+};
 
 impl Preparer {
+    /// Puts the activation of an environment that the job names by its path in front of the command.
+    pub(super) fn add_activation(
+        &self,
+        start: &mut StartRequest,
+        sources: CommandSources<'_>,
+    ) -> Result<(), FolderFailure> {
+        let CommandSources { job, chosen, .. } = sources;
+        let is_private = job.spec.tidegate.private_packages == Some(true);
+        if let (Some(environment), Some(layer)) = (&chosen.users_path, &chosen.layer) {
+            let input_paths = job.spec.tidegate.input_paths.values().map(String::as_str).collect();
+            let plan = LayerPlan {
+                environment,
+                is_private,
+                checkout: job.spec.property(recorded::CHECKOUT),
+                input_paths,
+            };
+            start.argv.splice(..0, plan.prepare(layer).map_err(|error| folder_failure(layer, &error))?);
+        } else if is_private && chosen.image.is_none() && self.environments.folder_of(chosen).is_none() {
+            let reason = format!(
+                "`tidegate.private_packages` cannot protect {}; submit with `--environment active` or the path of an \
+                 environment, or remove the key",
+                chosen.name
+            );
+            return Err(End::CannotStart { reason }.into());
+        }
+        Ok(())
+    }
+
     /// Puts the launcher in front of a command on the host, if its environment gets an overlay or its checkpoint directory a mount.
     pub(super) fn with_mounts(
         &self,
@@ -50,7 +85,7 @@ impl Preparer {
     }
 }
 
-/// Puts the installation of the project's own package in front of the command. Returns a note if the run's code does not have it.
+/// Puts the installation of the project's own packages in front of the command. Returns a note if the run's code lacks any.
 pub(super) fn add_own_package(
     start: &mut StartRequest,
     chosen: &ChosenEnvironment,
@@ -60,15 +95,21 @@ pub(super) fn add_own_package(
     else {
         return Ok(None);
     };
-    let Some(project) = package.find_in(&folder.work()) else {
-        let name = &package.name;
-        return Ok(Some(format!(
-            "the package {name} is not installed, since its pyproject.toml is not in the job's `code`"
-        )));
-    };
-    let shell = chosen.image.as_ref().map_or(Ok(shell_program()), |image| image.find_shell())?;
-    let (args, (name, value)) = package.installer(shell, &project, venv);
-    start.argv.splice(..0, args);
-    start.env.set(&name, value);
-    Ok(None)
+    let mut notes = Vec::new();
+    let mut projects = Vec::new();
+    for name in &package.names {
+        match OwnPackage::find(name, &folder.work()) {
+            Some(project) => projects.push(project),
+            None => notes.push(format!(
+                "the package {name} is not installed, since its pyproject.toml is not in the job's `code`"
+            )),
+        }
+    }
+    if !projects.is_empty() {
+        let shell = chosen.image.as_ref().map_or(Ok(shell_program()), |image| image.find_shell())?;
+        let (args, (name, value)) = package.installer(shell, &projects, venv);
+        start.argv.splice(..0, args);
+        start.env.set(&name, value);
+    }
+    Ok((!notes.is_empty()).then(|| notes.join("; ")))
 }

@@ -1,4 +1,4 @@
-"""Lets `mlflow.start_run` ignore the MLFLOW_RUN_ID that Tidegate has set.
+"""Lets `mlflow.start_run` ignore the MLFLOW_RUN_ID that Tidegate has set, and moves Python to the run's layer.
 
 With that variable, `start_run` fails in a script that has an experiment or a store of its own. Without it, scripts fail that read
 it. So it is set, and `start_run` alone does not see it: it creates a run, and the node makes the first one the job's own.
@@ -127,6 +127,18 @@ def fail_open_runs():
             mlflow.end_run("FAILED" if has_failed else "RUNNING")
 
 
+def enter_layer():
+    """Switches to the layer's Python if that of the user's environment was started by its path. Nothing else can, since Tidegate
+    adds no file to that environment."""
+    layer = os.environ.get("TIDEGATE_LAYER")
+    if not layer or "tidegate_layer" in sys.modules or os.path.realpath(layer + "/environment") != os.path.realpath(sys.prefix):
+        return
+    python = layer + "/bin/python"
+    if sys.executable != python and os.path.samefile("/proc/self/exe", python):
+        with open("/proc/self/cmdline", "rb") as file:
+            os.execv(python, [python] + file.read().split(b"\0")[1:-1])
+
+
 def step_aside():
     """Leaves `sys.path` as it would be without this folder, and executes the module that this one hides."""
     here = os.path.dirname(os.path.abspath(__file__))
@@ -144,6 +156,7 @@ def step_aside():
         sys.modules.setdefault(__name__, own)
 
 
+enter_layer()
 if hasattr(sys, "implementation"):
     sys.meta_path.insert(0, MlflowWatcher())
 step_aside()

@@ -51,7 +51,7 @@ pub(super) fn apply_default(
     let Some(active) = find_active().filter(|_| job.environment.is_host()) else { return Ok(None) };
     let path = active.display().to_string();
     let own_path = job.environment_variables.get(PATH).map(|value| value.to_text()).unwrap_or_default();
-    if [&job.command, &own_path].iter().any(|text| text.contains(&format!("{path}/bin"))) {
+    if !is_default && [&job.command, &own_path].iter().any(|text| text.contains(&format!("{path}/bin"))) {
         return Ok(None);
     }
     // Servers of earlier releases report no search path, and cannot run a job in an environment given by its directory

@@ -1,6 +1,7 @@
 //! Uploads the code of a submission, and records the paths that exist in the user's shell but are missing from the run.
 
 use super::SubmitArgs;
+use super::checkout::record_checkout;
 use super::command_line::file_head;
 use super::git_commit::record_commit;
 use super::included::IncludedPaths;
@@ -9,10 +10,11 @@ use super::source::JobSource;
 use crate::error::CliError;
 use crate::output::note;
 use crate::shell_record::{GIT_DIRECTORY, ShellRecord, UnusedEnvironment};
-use crate::upload::{gather_files_as, note_code, preview_files, send_files};
+use crate::upload::{gather_files_as, is_supplied, note_code, preview_files, send_files, warn_about_named};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_client::{Client, CodeOptions};
+use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::{CommandJob, LocalPathRole};
 use tidegate_store::{IgnoredPath, find_credentials, is_home_or_root, is_recreated};
 
@@ -41,25 +43,73 @@ impl SubmitArgs {
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let is_typed = matches!(source, Some(JobSource::Args(_) | JobSource::Script(_)));
         let code = find_code_directory(job, folder);
-        let included = IncludedPaths::resolve(&self.include, code.as_deref())?;
-        let options = CodeOptions { as_git: is_typed, included: &included.paths };
-        let (ignored, earlier_job) = if self.dry_run {
-            let ignored = note_code(job, folder, options)?;
+        let mut included = IncludedPaths::resolve(&self.include, code.as_deref(), &|| Ok(client.clone()))?;
+        if !self.dry_run {
+            record_commit(job, folder);
+        }
+        record_checkout(job, folder);
+        let (mut ignored, earlier_job) = if self.dry_run {
+            *job = with_included_inputs(job, &included)?;
+            let ignored =
+                note_code(job, folder, CodeOptions { as_git: is_typed, included: &included.paths })?;
             check_build_folder(client, job, folder)?;
             preview_files(job, folder)?;
             (ignored, None)
         } else {
-            record_commit(job, folder);
-            let gathered = gather_files_as(job, folder, options)?;
+            let (uploaded, gathered) = included.gather_within_limit(&|included| {
+                let mut job = with_included_inputs(job, included)?;
+                let options = CodeOptions { as_git: is_typed, included: &included.paths };
+                gather_files_as(&mut job, folder, options).map(|gathered| (job, gathered))
+            })?;
+            *job = uploaded;
             send_files(&gathered.upload, client)?;
             (gathered.ignored, gathered.earlier_job)
         };
-        let missing = code.map(|code| list_missing(&code, &job.command, &ignored, is_typed));
-        let record = ShellRecord { environment, missing: missing.unwrap_or_default() };
+        ignored.retain(|out| !included.provides(&out.path));
+        if !self.dry_run {
+            warn_about_named(&ignored, job, &included.paths);
+        }
+        let record = code.map(|code| self.compare_with_shell(&code, job, ignored, is_typed));
+        let record = ShellRecord { environment, ..record.unwrap_or_default() };
         record.summarize().into_iter().for_each(note);
         job.properties.extend(record.to_properties());
         Ok(earlier_job)
     }
+
+    /// Returns the part of the record that is about the directory `code`.
+    pub(super) fn compare_with_shell(
+        &self,
+        code: &Path,
+        job: &CommandJob,
+        mut ignored: Vec<IgnoredPath>,
+        is_typed: bool,
+    ) -> ShellRecord {
+        if job.property(CHECKOUT).is_some() {
+            note(
+                "editable packages are imported from the run's copy of the code, which also gets your ignored files",
+            );
+        }
+        ignored.retain(|out| !is_supplied(job, out));
+        let real = code.canonicalize().ok().filter(|_| is_typed && job.tidegate.slurm.is_none());
+        ShellRecord {
+            environment: None,
+            missing: list_missing(code, &job.command, &ignored, is_typed),
+            included: self.include.clone(),
+            directory_name: real.and_then(|real| Some(real.file_name()?.to_str()?.to_owned())),
+        }
+    }
+}
+
+fn with_included_inputs(job: &CommandJob, included: &IncludedPaths) -> Result<CommandJob, CliError> {
+    if included.inputs.is_empty() {
+        return Ok(job.clone());
+    }
+    if job.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.works_in_place()) {
+        return Err(CliError::Usage("--include: the script works in its own directory, to which nothing is added; use `--input NAME=PATH`".to_owned()));
+    }
+    let mut keys = serde_json::json!(job);
+    included.add_inputs(&mut keys)?;
+    CommandJob::from_json(&keys).map_err(|error| CliError::Usage(format!("--include: {error}")))
 }
 
 /// Returns the path of the job's code, or `None` if that is not a directory on this machine.
@@ -70,12 +120,7 @@ pub(super) fn find_code_directory(job: &CommandJob, folder: &Path) -> Option<Pat
 
 /// Lists the paths that `command` could read in the user's shell but not in a run. A job file chooses its code
 /// directory deliberately, so a git repository above that directory is listed only if `is_typed` is set.
-pub(super) fn list_missing(
-    code: &Path,
-    command: &str,
-    ignored: &[IgnoredPath],
-    is_typed: bool,
-) -> Vec<String> {
+fn list_missing(code: &Path, command: &str, ignored: &[IgnoredPath], is_typed: bool) -> Vec<String> {
     let is_git = |out: &IgnoredPath| out.path.trim_end_matches('/') == GIT_DIRECTORY;
     let repository = if ignored.iter().any(is_git) {
         Some(GIT_DIRECTORY.to_owned())

@@ -17,7 +17,9 @@ const ENDINGS: [&str; 6] = ["txt", "in", "yml", "yaml", "toml", "lock"];
 /// Parses the value of `--environment` into an `EnvironmentRef`.
 pub(in crate::commands) fn parse_environment(written: &str) -> Result<EnvironmentRef, CliError> {
     let path = written.strip_prefix("file:").unwrap_or(written);
-    let is_file = Path::new(path)
+    // A project may be followed by extras and groups, as in `pyproject.toml[train]`.
+    let file = path.strip_suffix(']').and_then(|rest| rest.rsplit_once('[')).map_or(path, |(file, _)| file);
+    let is_file = Path::new(file)
         .extension()
         .is_some_and(|ending| ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)));
     let reference = match written.strip_prefix("azureml:") {
@@ -47,10 +49,12 @@ pub(in crate::commands) fn parse_environment(written: &str) -> Result<Environmen
 }
 
 /// Returns the environment that `job` should use instead of the one that `--environment` named, or `None` to keep that
-/// one. A name that the server does not know must be `active` or a directory that holds an environment.
+/// one. A name that the server does not know must be `active` or a directory that holds an environment, unless it
+/// was `typed` as in a job file.
 pub(in crate::commands) fn adapt_environment(
     client: &Client,
     job: &CommandJob,
+    typed: &str,
 ) -> Result<Option<EnvironmentRef>, CliError> {
     let EnvironmentRef::Reference(written) = &job.environment else {
         return Ok(fall_back_to_venv(client, job));
@@ -64,6 +68,10 @@ pub(in crate::commands) fn adapt_environment(
     }
     if let Some(existing) = find_at(Path::new(name))? {
         return Ok(Some(existing));
+    }
+    // Scripts rely on such a reference falling back to the machine's programs with a warning, as it does in a job file.
+    if typed.starts_with("azureml:") || typed.ends_with("@latest") {
+        return Ok(None);
     }
     known.extend(client.assets(AssetKind::ENVIRONMENT)?.items.into_iter().map(|found| found.name));
     known.push(ACTIVE.to_owned());

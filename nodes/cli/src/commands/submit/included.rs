@@ -1,13 +1,16 @@
-//! Implements the option `--include PATH`. For `.git`, it uploads a new repository that holds only the current commit.
+//! Implements the option `--include`. For `.git`, it uploads a new repository that holds only the current commit.
 
+use super::placed_input::{PlacedInput, RUN};
 use crate::error::CliError;
+use crate::output::note;
 use crate::shell_record::GIT_DIRECTORY;
 use anyhow::{Context as _, bail};
+use serde_json::Value;
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
-use tidegate_client::IncludedPath;
+use tidegate_client::{Client, ClientError, IncludedPath, UploadError};
 use tidegate_os::command::exchange;
 use tidegate_os::env_vars::PATH;
 use tidegate_store::find_credentials;
@@ -17,17 +20,43 @@ const GIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct IncludedPaths {
+    /// The paths that become part of the code.
     pub(super) paths: Vec<IncludedPath>,
+    pub(super) inputs: Vec<PlacedInput>,
     /// The temporary directory that holds the new repository until its files are uploaded.
     scratch: Option<TempDir>,
 }
 
 impl IncludedPaths {
     /// Checks and resolves the values of `--include`, which are relative to the job's `code` directory.
-    pub(super) fn resolve(written: &[String], code: Option<&Path>) -> Result<IncludedPaths, CliError> {
+    pub(super) fn resolve(
+        written: &[String],
+        code: Option<&Path>,
+        connect: &dyn Fn() -> Result<Client, CliError>,
+    ) -> Result<IncludedPaths, CliError> {
         let mut all = IncludedPaths::default();
         for path in written {
             let refuse = |why: &str| CliError::Usage(format!("--include {path}: {why}"));
+            if code.is_none_or(|code| !code.join(path).exists())
+                && (path.contains('=') || path.starts_with(RUN))
+            {
+                let (target, source) = path.split_once('=').filter(|_| !path.starts_with(RUN)).unzip();
+                let source = source.unwrap_or(path);
+                let target = target.map(|target| target.trim_start_matches("./"));
+                let leaves = |target: &str| {
+                    target.is_empty() || target.starts_with('/') || target.split('/').any(|part| part == "..")
+                };
+                if target.is_some_and(leaves) || ["", RUN].contains(&source) {
+                    return Err(refuse(
+                        "give a path inside the working directory and a source, such as `data=/srv/images` or `models=run:train`",
+                    ));
+                }
+                all.inputs.push(match source.strip_prefix(RUN) {
+                    Some(run) => PlacedInput::from_run(target, run, &connect()?)?,
+                    None => PlacedInput::from_source(target.unwrap_or_default(), source)?,
+                });
+                continue;
+            }
             let code = code.ok_or_else(|| refuse("the job has no local `code` directory to add it to"))?;
             let code = std::path::absolute(code).context("cannot resolve the code directory")?;
             let name: PathBuf =
@@ -36,7 +65,7 @@ impl IncludedPaths {
                 || !name.components().all(|part| matches!(part, Component::Normal(_)))
             {
                 return Err(refuse(
-                    "give a relative path inside the uploaded directory; pass others with `--input NAME=PATH`",
+                    "give a relative path inside the uploaded directory, or say where the run gets it, as in `--include data=/srv/images`",
                 ));
             }
             let mut source = code.join(&name);
@@ -48,6 +77,12 @@ impl IncludedPaths {
                 continue;
             }
             if name == GIT_DIRECTORY {
+                let is_readable = run_git(&code, &["rev-parse", "--git-dir"]).is_ok();
+                if is_readable && run_git(&code, &["rev-parse", "--verify", "HEAD"]).is_err() {
+                    return Err(refuse(
+                        "the repository has no commit yet; commit first, or leave the option out",
+                    ));
+                }
                 let scratch =
                     all.scratch.insert(TempDir::new().context("cannot create a temporary directory")?);
                 copy_commit(&code, scratch.path())
@@ -57,6 +92,34 @@ impl IncludedPaths {
             all.paths.push(IncludedPath { name, source });
         }
         Ok(all)
+    }
+
+    pub(super) fn add_inputs(&self, job: &mut Value) -> Result<(), CliError> {
+        self.inputs.iter().try_for_each(|input| input.add_to(job))
+    }
+
+    pub(super) fn provides(&self, path: &str) -> bool {
+        self.inputs.iter().any(|input| input.provides(path))
+    }
+
+    /// Calls `gather` until the code is within its limit. Each path that exceeds the limit becomes an input.
+    pub(super) fn gather_within_limit<T>(
+        &mut self,
+        gather: &dyn Fn(&IncludedPaths) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        loop {
+            let result = gather(self);
+            let Err(CliError::Local(error)) = &result else { return result };
+            let Some(ClientError::Upload(UploadError::IncludedTooLarge(name))) = error.downcast_ref() else {
+                return result;
+            };
+            let Some(position) = self.paths.iter().position(|path| path.name == *name) else { return result };
+            let IncludedPath { name, source } = self.paths.remove(position);
+            note(format_args!(
+                "{name} is too large for the code, so it is an input at the same path; its files may be read-only"
+            ));
+            self.inputs.push(PlacedInput::from_source(&name, &source.to_string_lossy())?);
+        }
     }
 }
 

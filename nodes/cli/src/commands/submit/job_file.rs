@@ -55,6 +55,7 @@ impl JobFile {
             }
         };
         record_commit(&mut job, folder);
+        super::checkout::record_checkout(&mut job, folder);
         let (upload, earlier_job) = gather_files(&mut job, folder)?;
         Ok(JobFile { job, pipeline: None, without_effect, upload, earlier_job })
     }

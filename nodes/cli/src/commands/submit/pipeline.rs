@@ -3,7 +3,8 @@
 use super::active_environment::apply_default;
 use super::buildable::{WithoutPackages, require};
 use super::change::{set_all, with_labels, with_variables};
-use super::code_upload::{find_code_directory, list_missing};
+use super::checkout::{find_checkout, record_checkouts};
+use super::code_upload::find_code_directory;
 use super::environment::adapt_environment;
 use super::git_commit::record_commit;
 use super::included::IncludedPaths;
@@ -21,10 +22,12 @@ use tidegate_api::{SubmitRequest, friendly_name};
 use tidegate_client::{Client, ClientError, CodeOptions};
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::changes::{mentions, set, set_entry};
+use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::{
     CompiledPipeline, DataPath, FindComponent, PipelineDocument, PipelinePlan, SpecError, SpecProblem,
     nearest,
 };
+use tidegate_store::IgnoredPath;
 
 /// The maximum number of distinct step environments that are checked against what the server can build.
 const CHECKED_ENVIRONMENTS: usize = 10;
@@ -42,20 +45,20 @@ impl SubmitArgs {
         let changed =
             if is_sweep { self.change_sweep(&mut document) } else { self.change_pipeline(&mut document) }?;
         let code = find_trial_code(&document, folder).filter(|_| is_sweep);
-        let included = IncludedPaths::resolve(&self.include, code.as_ref().map(|(code, _)| code.as_path()))?;
-        // With `--like`, keep the original's git commit instead of recording the current one.
-        let gather_files = if self.like.is_some() { gather_pipeline_as } else { gather };
-        let files =
-            gather_files(&mut document, folder, CodeOptions { as_git: false, included: &included.paths })?;
-        let client = global.client_for_child_of(document.json["parent_job_name"].as_str())?;
+        let parent = document.json["parent_job_name"].clone();
+        let connect = || global.client_for_child_of(parent.as_str());
+        let mut included = IncludedPaths::resolve(&self.include, code.as_deref(), &connect)?;
+        let (mut document, mut files) =
+            included.gather_within_limit(&|included| self.gather_with(document.clone(), folder, included))?;
+        let client = connect()?;
         let mut compiled = compile_as_written(&mut document, &client)?;
         let mut obstacle = None;
         if is_sweep {
             obstacle = self.fit_trial_environment(&client, &mut document, &mut compiled)?;
             let environment = self.apply_default_to_trial(&client, &mut document, &mut compiled)?;
-            let missing = code
-                .map(|(code, command)| list_missing(&code, &command, &files.ignored, self.file.is_none()));
-            store_record(&mut document, &ShellRecord { environment, missing: missing.unwrap_or_default() });
+            files.ignored.retain(|out| !included.provides(&out.path));
+            let record = self.compare_sweep_with_shell(&mut document, &compiled.plan, code, files.ignored);
+            store_record(&mut document, &ShellRecord { environment, ..record });
         }
         let CompiledPipeline { mut head, plan, warnings, .. } = compiled;
         refuse_idle_changes(&changed, &warnings)?;
@@ -93,6 +96,37 @@ impl SubmitArgs {
         self.finish(format, &client, &response, &head)
     }
 
+    fn gather_with(
+        &self,
+        mut document: PipelineDocument,
+        folder: &Path,
+        included: &IncludedPaths,
+    ) -> Result<(PipelineDocument, GatheredFiles), CliError> {
+        included.add_inputs(&mut document.json)?;
+        // With `--like`, keep the original's git commit instead of recording the current one.
+        let gather_files = if self.like.is_some() { gather_pipeline_as } else { gather };
+        let files =
+            gather_files(&mut document, folder, CodeOptions { as_git: false, included: &included.paths })?;
+        Ok((document, files))
+    }
+
+    /// Records the checkout of a sweep, whose environment is resolved by now, and returns the rest of its record.
+    fn compare_sweep_with_shell(
+        &self,
+        sweep: &mut PipelineDocument,
+        plan: &PipelinePlan,
+        code: Option<PathBuf>,
+        ignored: Vec<IgnoredPath>,
+    ) -> ShellRecord {
+        let Some((code, trial)) = code.zip(plan.steps.first()) else { return ShellRecord::default() };
+        let mut job = trial.job.clone();
+        if let Some(checkout) = find_checkout(&job.environment, &code) {
+            job.set_property(CHECKOUT, &checkout);
+            sweep.json["properties"][CHECKOUT] = checkout.into();
+        }
+        self.compare_with_shell(&code, &job, ignored, self.file.is_none())
+    }
+
     /// Adapts the environment that the command line gives a sweep to the nodes, and fails if they cannot build it. In a
     /// dry run, returns the reason instead of failing.
     fn fit_trial_environment(
@@ -108,9 +142,9 @@ impl SubmitArgs {
             None if self.file.is_none() && self.like.is_none() => WithoutPackages::Refuse,
             None => return Ok(None),
         };
-        if self.environment.is_some()
+        if let Some(typed) = &self.environment
             && let Some(trial) = compiled.plan.steps.first()
-            && let Some(environment) = adapt_environment(client, &trial.job)?
+            && let Some(environment) = adapt_environment(client, &trial.job, typed)?
         {
             document.json["environment"] = json!(environment);
             *compiled = compile(document, client)?;
@@ -145,7 +179,7 @@ impl SubmitArgs {
         let others = [
             ("--count", "", self.count.is_some()),
             ("--environment", "environment=NAME", self.environment.is_some()),
-            ("--include", "", !self.include.is_empty()),
+            ("--include", "tidegate.input_paths.INPUT=PATH", !self.include.is_empty()),
             ("--require", "tidegate.require.LABEL=VALUE", !self.require.is_empty()),
             ("--max-concurrent", "", self.max_concurrent.is_some()),
             ("--from-checkpoint", "", self.from_checkpoint.is_some()),
@@ -263,13 +297,9 @@ impl SubmitArgs {
     }
 }
 
-/// Returns the code directory and the command of a sweep's trials, or `None` if the code is not a directory on this
-/// machine.
-fn find_trial_code(sweep: &PipelineDocument, folder: &Path) -> Option<(PathBuf, String)> {
-    sweep
-        .parts()
-        .into_iter()
-        .find_map(|part| Some((find_code_directory(&part.job, folder)?, part.job.command)))
+/// Returns the code directory of a sweep's trials, or `None` if the code is not a directory on this machine.
+fn find_trial_code(sweep: &PipelineDocument, folder: &Path) -> Option<PathBuf> {
+    sweep.parts().into_iter().find_map(|part| find_code_directory(&part.job, folder))
 }
 
 fn store_record(sweep: &mut PipelineDocument, record: &ShellRecord) {
@@ -386,6 +416,7 @@ pub(super) fn gather(
     if !head.properties.is_empty() {
         document.json["properties"] = json!(head.properties);
     }
+    record_checkouts(&mut document.json, folder);
     gather_pipeline_as(document, folder, options)
 }
 

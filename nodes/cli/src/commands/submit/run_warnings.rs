@@ -7,7 +7,7 @@ use crate::commands::run::show::format_defaults;
 use crate::error::CliError;
 use crate::output::note;
 use std::path::Path;
-use tidegate_api::{PreparationView, RunDetails, StatusView};
+use tidegate_api::{PreparationView, RunDetails, StatusView, SubmitAnswer};
 use tidegate_client::Client;
 use tidegate_scheduler::state::pools::{SERVERLESS, THIS_MACHINE};
 use tidegate_server::default_pool::NAME as DEFAULT_POOL;
@@ -32,6 +32,20 @@ pub(super) fn warn(client: &Client, job: &CommandJob) {
             note(format_args!("warning: the machine is overbooked: {text}"));
         }
     }
+}
+
+/// Returns `job` with the pool that the server has chosen in place of the default one, since the nodes of that pool may
+/// build other environments. The server announces such a choice with a warning.
+pub(super) fn with_chosen_pool(client: &Client, response: &SubmitAnswer, job: &CommandJob) -> CommandJob {
+    let mut job = job.clone();
+    if job.compute.is_none()
+        && job.serverless().is_none()
+        && !response.warnings.is_empty()
+        && let Ok(run) = client.clone().without_retries().run(&response.name, None)
+    {
+        job.compute = Some(run.summary.pool).filter(|pool| !pool.is_empty() && !pool.starts_with(SERVERLESS));
+    }
+    job
 }
 
 /// Prints a note if a gang was moved from the machine's single node to imitated nodes.
@@ -162,6 +176,10 @@ fn unknown_environment(
         (None, Some(remedy)) if name.contains("spark-") => {
             format!("they must include Spark and Java. Nodes can install both: {remedy}")
         }
+        (None, Some(remedy)) if environment.needs_only_uv() && made.local.is_none() => format!(
+            "none of its packages are installed, although nodes can build it: {remedy}. Despite its name, that setting needs \
+             only `uv` on the machines"
+        ),
         (None, Some(remedy)) => format!("nodes can build it: {remedy}"),
         (None, None) => {
             "add it to `environments` in the server's configuration, or remove `environment` from the job"

@@ -49,7 +49,8 @@ pub(super) struct TrialOptions {
     /// Requirements file, image, registered environment, virtual environment, or `active`
     #[arg(long, value_name = "ENV")]
     environment: Option<String>,
-    /// Also upload this ignored file or directory; `.git` adds only the current commit; can be repeated
+    /// Also give the run an ignored path of any size, `.git` for the current commit, `PATH=SOURCE` for other data, or
+    /// `run:NAME` for the files of a run; can be repeated
     #[arg(long, value_name = "PATH")]
     include: Vec<String>,
     /// Set an environment variable; without a value, it is copied from your shell; can be repeated

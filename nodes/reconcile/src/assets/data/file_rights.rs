@@ -12,7 +12,7 @@ static ACCOUNTS: LazyLock<Accounts> =
 
 /// Returns the Unix user for a caller who has none, which is the default user of runs. `None` means the server's own
 /// user.
-pub(super) async fn resolve_default_user(
+pub(crate) async fn resolve_default_user(
     app: &Services,
     caller: &Requester,
 ) -> ReconcileResult<Option<RunUser>> {

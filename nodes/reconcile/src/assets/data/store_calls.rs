@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 /// Spawns a thread for `call`, and returns a receiver for the result. The call continues even if the receiver is
 /// dropped, and counts against the limits until it has returned.
-pub(super) async fn start<T: Send + 'static>(
+pub(crate) async fn start<T: Send + 'static>(
     workspace: &str,
     store: &RemoteStore,
     call: impl FnOnce() -> T + Send + 'static,

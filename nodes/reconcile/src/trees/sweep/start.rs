@@ -3,7 +3,8 @@
 use super::facts::SweepSnapshot;
 use crate::error::{ReconcileResult, internal};
 use crate::services::run_blocking;
-use crate::trees::freshness::{FreshnessCheck, resolve_environment};
+use crate::trees::freshness::FreshnessCheck;
+use crate::trees::installed_packages::InstalledPackages;
 use crate::trees::pipeline::{OpenPipeline, send};
 use crate::trees::reuse::{self, EarlierStep, ReuseVerdict};
 use crate::trees::step;
@@ -124,11 +125,13 @@ impl AdmittedTrial {
         let name = step::pick_unused_name(state, &parent.submit, &planned.name);
         let AdmittedCommand { job, pinned, .. } =
             step::admit_below(&submissions, &parent.submit, &name, job).await?;
-        let why_never = reuse::explain_never_reused(app, planned, &job, &pinned).await?;
+        let packages = InstalledPackages::inspect(app, &job, &pinned).await?;
+        let why_never =
+            reuse::explain_never_reused(app, planned, &job, &pinned).await?.or(packages.why_unknown);
         let secrets = Vec::from_iter(
             pinned.secrets().iter().map(|name| state.secrets().get(workspace, name).map(|secret| secret.set)),
         );
-        let circumstances = json!([workspace, resolve_environment(app, &pinned.environment), secrets]);
+        let circumstances = json!([workspace, packages.identity, secrets]);
         let objective = json!([sweep.metric, sweep.rules.goal]);
         Ok(AdmittedTrial {
             at: Instant::now(),

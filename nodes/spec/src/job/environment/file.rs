@@ -18,7 +18,8 @@ use crate::reader::tree::{Value, parse_yaml};
 /// # Errors
 /// When the file cannot be read or describes no environment. The error has its position.
 pub fn read_environment(path: &Path) -> Result<InlineEnvironment, SpecError> {
-    read(&read_source(path)?, path, Path::new(""))
+    let (path, selected) = project::split_selection(path);
+    read(&read_source(path)?, path, Path::new(""), &selected)
 }
 
 /// Reads the file that a job's `environment` names. Relative paths in it become relative to the job's folder.
@@ -31,19 +32,26 @@ pub(super) fn read_for_job(
         return Err(field
             .invalid("an environment without a `file:` reference, because a request body has no directory"));
     };
+    let (path, selected) = project::split_selection(path);
     let whole = folder.join(path);
     let source = read_source(&whole).map_err(|error| {
         let what = format!("the environment file `{}` {}", path.display(), error.problem());
         field.error(SpecProblem::LocalPath { what })
     })?;
-    read(&source, &whole, path.parent().unwrap_or(Path::new("")))
+    read(&source, &whole, path.parent().unwrap_or(Path::new("")), &selected)
 }
 
 /// Reads an environment from `source`, the text of the file at `path`. `folder` is prepended to its relative paths.
-fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEnvironment, SpecError> {
+/// `selected` has the extras and groups of a project.
+fn read(
+    source: &Arc<SourceText>,
+    path: &Path,
+    folder: &Path,
+    selected: &[&str],
+) -> Result<InlineEnvironment, SpecError> {
     let beside = path.parent().unwrap_or(Path::new(""));
     match path.file_name().and_then(|name| name.to_str()) {
-        Some("pyproject.toml" | "uv.lock") => return project::read(beside),
+        Some("pyproject.toml" | "uv.lock") => return project::read(beside, selected),
         Some(name) if name.starts_with("Dockerfile") || name.starts_with("Containerfile") => {
             let path = Some(DataPath::parse(".").rebase(folder));
             let build = Some(Build { path, dockerfile_path: Some(name.to_owned()) });

@@ -41,8 +41,10 @@ impl EnvironmentRef {
     /// Returns a copy that [allows `venv`](Self::allows_venv), or `None` if pip cannot install the environment.
     pub fn with_venv_allowed(&self) -> Option<EnvironmentRef> {
         let EnvironmentRef::Inline(environment) = self else { return None };
-        let is_locked = environment.project.as_ref().is_some_and(|project| !project.lock.is_empty());
-        (self.needs_only_uv() && !is_locked).then(|| {
+        let needs_uv = environment.project.as_ref().is_some_and(|project| {
+            !(project.lock.is_empty() && project.extras.is_empty() && project.groups.is_empty())
+        });
+        (self.needs_only_uv() && !needs_uv).then(|| {
             let mut environment = environment.clone();
             environment.tags.insert(VENV_TAG.to_owned(), Some("yes".to_owned()));
             EnvironmentRef::Inline(environment)

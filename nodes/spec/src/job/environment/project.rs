@@ -1,7 +1,7 @@
-//! Reads a Python project: its `pyproject.toml`, with the `uv.lock` beside it if there is one.
+//! Reads a Python project: its `pyproject.toml`, with its own `uv.lock` or that of its workspace if there is one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use toml::{Table, Value};
@@ -18,14 +18,35 @@ const LOCK: &str = "run `uv lock` beside it, and submit again";
 /// The other files that `uv` reads in a project's folder.
 const FURTHER_FILES: [&str; 2] = [".python-version", "uv.toml"];
 
-/// Reads the Python project in `folder` as an environment.
-pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
-    let project = read_source(&folder.join("pyproject.toml"))?;
+/// Splits `pyproject.toml[train,gpu]` into the path and the names. Any other path has no names.
+pub(super) fn split_selection(path: &Path) -> (&Path, Vec<&str>) {
+    match path.to_str().and_then(|text| text.strip_suffix(']')?.rsplit_once('[')) {
+        Some((file, names))
+            if ["pyproject.toml", "uv.lock"].iter().any(|name| Path::new(file).ends_with(name)) =>
+        {
+            (Path::new(file), names.split(',').map(str::trim).collect())
+        }
+        _ => (path, Vec::new()),
+    }
+}
+
+/// Reads the Python project in `own_folder` as an environment, with the extras and groups in `selected`.
+pub(super) fn read(own_folder: &Path, selected: &[&str]) -> Result<InlineEnvironment, SpecError> {
+    let project = read_source(&own_folder.join("pyproject.toml"))?;
     let table = parse_table(&project)?;
     let dependencies = table.get("project").and_then(|project| project.get("dependencies")?.as_array());
     if dependencies.is_none() && table.get("tool").is_some_and(|tool| tool.get("poetry").is_some()) {
         let what = "its packages are in Poetry's own table; run `poetry export -o requirements.txt`, and name that file";
         return Err(refuse(&project, what.to_owned()));
+    }
+    let (mut chosen, optional) = select(&project, &table, selected)?;
+    let workspace = find_workspace(own_folder)?;
+    let (folder, member) =
+        workspace.as_ref().map_or((own_folder, "."), |(root, member)| (root.as_path(), member.as_str()));
+    if workspace.is_some() {
+        chosen.pyproject.clone_from(&read_source(&folder.join("pyproject.toml"))?.text);
+        chosen.package =
+            table.get("project").and_then(|project| project.get("name")?.as_str()).map(normalize);
     }
     let mut files = BTreeMap::new();
     let lock = folder.join("uv.lock");
@@ -41,7 +62,7 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
         files.insert(name.to_owned(), source.text.clone());
     }
     let with_lock = |lock: String| {
-        let project = Some(PythonProject { pyproject: project.text.clone(), lock });
+        let project = Some(PythonProject { lock, ..chosen });
         InlineEnvironment { project, files, ..InlineEnvironment::default() }
     };
     if !lock.exists() {
@@ -50,18 +71,78 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
     let lock = read_source(&lock)?;
     check_sources(&lock)?;
     let locked = parse_table(&lock)?;
-    if let Some(line) =
-        dependencies.into_iter().flatten().filter_map(Value::as_str).find(|line| !is_locked(line, &locked))
-    {
+    let mut lines = dependencies.into_iter().flatten().chain(optional).filter_map(Value::as_str);
+    if let Some(line) = lines.find(|line| !is_locked(line, &locked, member)) {
         return Err(refuse(&project, format!("`{line}` is not in uv.lock, which is older; {LOCK}")));
     }
     Ok(with_lock(lock.text.clone()))
 }
 
+fn normalize(name: &str) -> String {
+    name.to_lowercase().replace(['_', '.'], "-")
+}
+
+/// Returns the project with those of its extras and groups that `selected` names, and the dependencies of these extras.
+fn select<'a>(
+    source: &SourceText,
+    whole: &'a Table,
+    selected: &[&str],
+) -> Result<(PythonProject, Vec<&'a Value>), SpecError> {
+    let list = |table: Option<&'a Value>| -> BTreeMap<String, &'a Value> {
+        table
+            .and_then(Value::as_table)
+            .into_iter()
+            .flatten()
+            .map(|(name, lines)| (normalize(name), lines))
+            .collect()
+    };
+    let mut extras = list(whole.get("project").and_then(|project| project.get("optional-dependencies")));
+    let mut groups = list(whole.get("dependency-groups"));
+    let selected: Vec<String> = selected.iter().copied().map(normalize).collect();
+    let known: Vec<&str> = extras.keys().chain(groups.keys()).map(String::as_str).collect();
+    if let Some(name) = selected.iter().find(|name| !known.contains(&name.as_str())) {
+        let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+        return Err(refuse(
+            source,
+            format!("the project has no extra or dependency group `{name}`; it has {known}"),
+        ));
+    }
+    extras.retain(|name, _| selected.contains(name));
+    groups.retain(|name, _| selected.contains(name));
+    let dependencies = extras.values().copied().filter_map(Value::as_array).flatten().collect();
+    let (extras, groups) = (extras.into_keys().collect(), groups.into_keys().collect());
+    Ok((
+        PythonProject { pyproject: source.text.clone(), extras, groups, ..PythonProject::default() },
+        dependencies,
+    ))
+}
+
+/// Returns the root of the locked workspace above `folder`, and the path of `folder` in it, if `folder` is a member.
+fn find_workspace(folder: &Path) -> Result<Option<(PathBuf, String)>, SpecError> {
+    let Ok(folder) = folder.join(".").canonicalize() else { return Ok(None) };
+    let root = folder.ancestors().find(|above| above.join("uv.lock").exists());
+    let Some(root) = root.filter(|root| *root != folder) else { return Ok(None) };
+    let member = folder.strip_prefix(root).unwrap_or(&folder).display().to_string();
+    let lock = parse_table(&read_source(&root.join("uv.lock"))?)?;
+    let name = find_package(&lock, &member).and_then(|package| package.get("name"));
+    let members = lock.get("manifest").and_then(|manifest| manifest.get("members")?.as_array());
+    Ok(name
+        .zip(members)
+        .is_some_and(|(name, members)| members.contains(name))
+        .then(|| (root.to_owned(), member)))
+}
+
+/// Returns the entry of `lock` for the package in the relative `directory`.
+fn find_package<'a>(lock: &'a Table, directory: &str) -> Option<&'a Value> {
+    lock.get("package")?.as_array()?.iter().find(|package| {
+        let source = package.get("source").and_then(Value::as_table);
+        source.is_some_and(|source| source.values().any(|place| place.as_str() == Some(directory)))
+    })
+}
+
 /// Returns `true` if `lock` was made for `dependency`, judging by its name and plain version limits. Nodes install the
 /// lock file without checking with an index whether it still fits.
-fn is_locked(dependency: &str, lock: &Table) -> bool {
-    let plain = |name: &str| name.to_lowercase().replace(['_', '.'], "-");
+fn is_locked(dependency: &str, lock: &Table, member: &str) -> bool {
     // Normalize versions, because uv compares them numerically: 2023.07.0 equals 2023.7.
     let limit = |text: &str| {
         let (operator, version) = text.split_at(text.find(|c: char| c.is_ascii_digit()).unwrap_or(0));
@@ -74,24 +155,25 @@ fn is_locked(dependency: &str, lock: &Table) -> bool {
     let end = dependency.find(|c: char| !c.is_alphanumeric() && !"-_.".contains(c));
     let (name, rest) = dependency.split_at(end.unwrap_or(dependency.len()));
     let is_plain = rest.chars().all(|c| c.is_ascii_digit() || " .,<>=!~*".contains(c));
-    let mut packages = lock.get("package").and_then(Value::as_array).into_iter().flatten();
-    let is_project = |package: &&Value| {
-        let source = package.get("source").and_then(Value::as_table);
-        source.is_some_and(|source| source.values().any(|place| place.as_str() == Some(".")))
-    };
-    let Some(project) = packages.find(is_project) else { return true };
+    let Some(project) = find_package(lock, member) else { return true };
+    // An extra may name other extras of the same project, which uv can replace by their packages.
+    if project.get("name").and_then(Value::as_str) == Some(&normalize(name)) {
+        return true;
+    }
     let requirements = project.get("metadata").and_then(|metadata| metadata.get("requires-dist")?.as_array());
     requirements.into_iter().flatten().any(|requirement| {
         let text = |key: &str| requirement.get(key).and_then(Value::as_str).unwrap_or_default();
         // The lock file has no version specifier for a package from git, a URL or a path.
-        let has_source = ["git", "url", "path"].iter().any(|key| requirement.get(key).is_some());
-        plain(text("name")) == plain(name)
+        let has_source = ["git", "url", "path", "editable", "virtual", "directory"]
+            .iter()
+            .any(|key| requirement.get(key).is_some());
+        normalize(text("name")) == normalize(name)
             && (!is_plain || has_source || limits(text("specifier")) == limits(rest))
     })
 }
 
-/// Returns an error if `lock` has packages in other local folders, which a node does not have. The project itself is
-/// installed from the job's `code`.
+/// Returns an error if `lock` has local archives, or packages outside its own folder, which a node does not have. The
+/// packages inside it are installed from the job's `code`.
 fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
     let lock_table = parse_table(lock)?;
     let packages = lock_table.get("package").and_then(Value::as_array).into_iter().flatten();
@@ -101,7 +183,12 @@ fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
         if let Some(index) = source.get("registry").and_then(Value::as_str).filter(|at| is_relative(at)) {
             return Err(refuse(lock, format!("`{index}` {RELATIVE_INDEX}; then {LOCK}")));
         }
-        let Some(place) = local.and_then(Value::as_str).filter(|place| *place != ".") else {
+        let is_inside = |place: &str| {
+            Path::new(place).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
+        };
+        let Some(place) =
+            local.and_then(Value::as_str).filter(|place| source.contains_key("path") || !is_inside(place))
+        else {
             continue;
         };
         let name = package.get("name").and_then(Value::as_str).unwrap_or_default();
@@ -179,7 +266,7 @@ mod tests {
             std::fs::write(folder.path().join("pyproject.toml"), pyproject).unwrap();
             std::fs::write(folder.path().join("uv.lock"), lock).unwrap();
             let message =
-                read(folder.path()).map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
+                read(folder.path(), &[]).map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
             assert!(message.contains(expected), "{pyproject}: {message}");
         }
     }

@@ -7,7 +7,7 @@ use super::{CondaFile, EXISTING, EnvironmentRef, InlineEnvironment, PythonProjec
 use crate::addresses::data_path::DataPath;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::output::read_version;
-use crate::keys::types::{KeyType, between};
+use crate::keys::types::{KeyType, TEXTS, between};
 use crate::keys::{DeclaredKeys, JobKey, KeyMap, KeyShape};
 use crate::reader::fields::Field;
 use crate::reader::tree::Value;
@@ -103,6 +103,14 @@ const PROJECT_KEYS: &KeyMap = &KeyMap::new(&[&[
         "The text of `uv.lock`, or the address of a long one: `blob:sha256-...`.",
     )
     .default("nodes lock the project"),
+    JobKey::new("package", KeyShape::Text, "The member of the workspace whose dependencies are installed.")
+        .default("the root"),
+    JobKey::new("extras", TEXTS.shape(), "The extras to install."),
+    JobKey::new(
+        "groups",
+        TEXTS.shape(),
+        "The dependency groups to install, in addition to the default ones.",
+    ),
 ]])
 .schema("JobEnvironmentProject")
 .description("A Python project that `uv` has locked.");
@@ -110,7 +118,13 @@ const PROJECT_KEYS: &KeyMap = &KeyMap::new(&[&[
 fn project(field: &Field<'_>) -> Result<PythonProject, SpecError> {
     let fields = field.read_declared(PROJECT_KEYS)?;
     let lock = fields.text("lock")?.unwrap_or_default();
-    Ok(PythonProject { pyproject: fields.required("pyproject")?.text()?, lock })
+    Ok(PythonProject {
+        pyproject: fields.required("pyproject")?.text()?,
+        lock,
+        package: fields.text("package")?,
+        extras: fields.read("extras", TEXTS.read)?.unwrap_or_default(),
+        groups: fields.read("groups", TEXTS.read)?.unwrap_or_default(),
+    })
 }
 
 pub(super) const FILES: KeyType<BTreeMap<String, String>> =

@@ -26,7 +26,7 @@ pub(super) fn read(source: &SourceText) -> Result<InlineEnvironment, SpecError> 
     check_indexes(source, tool.as_ref().and_then(|tool| tool.get("uv")?.as_table()))?;
     let mut whole = Table::from_iter([("project".into(), Value::Table(project))]);
     whole.extend(tool.map(|tool| ("tool".to_owned(), tool)));
-    let project = PythonProject { pyproject: whole.to_string(), lock: String::new() };
+    let project = PythonProject { pyproject: whole.to_string(), ..PythonProject::default() };
     Ok(InlineEnvironment { project: Some(project), ..InlineEnvironment::default() })
 }
 

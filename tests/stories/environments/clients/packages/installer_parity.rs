@@ -109,3 +109,48 @@ fn a_project_gets_its_python_from_conda_where_uv_has_none() -> Result<()> {
     ensure!(ran.stdout.contains("\npython-3.") && last_line(&ran) == "3", "{ran}");
     Ok(())
 }
+
+#[test]
+fn extras_groups_and_workspaces_get_the_same_packages_as_with_uv_run() -> Result<()> {
+    let Some(site) = PackageSite::start("extras_groups_and_workspaces_get_the_same_packages_as_with_uv_run")?
+    else {
+        return Ok(());
+    };
+    let cluster = site.cluster(TestCluster::options(), "")?;
+    let project = |name: &str, more: &str| {
+        format!("[project]\nname = '{name}'\nversion = '7'\nrequires-python = '>=3.8'\n{more}\n")
+    };
+    let member = |name, more| {
+        project(name, more) + "[build-system]\nrequires = ['uv_build']\nbuild-backend = 'uv_build'"
+    };
+    let root = "dependencies = ['core>=7']\noptional-dependencies.Big_One = ['core[all]']\n[dependency-groups]\ngpu = ['tensors']\n\
+                [tool.uv]\nworkspace.members = ['core', 'tool']\nsources = { core.workspace = true, tool.workspace = true }";
+    let files: [(&str, &str); 6] = [
+        ("packages.py", PACKAGES),
+        ("pyproject.toml", &project("mine", root)),
+        ("core/pyproject.toml", &member("core", "optional-dependencies.all = ['tool']")),
+        (
+            "tool/pyproject.toml",
+            &member("tool", "dependencies = ['lib']\noptional-dependencies.web = ['app']"),
+        ),
+        ("core/src/core/__init__.py", ""),
+        ("tool/src/tool/__init__.py", ""),
+    ];
+    let folder = site.write("workspace", &files)?;
+    for (file, options, packages) in [
+        ("pyproject.toml", "", "core-7"),
+        ("pyproject.toml[big-one,gpu]", "--extra big-one --group gpu", "core-7 lib-3 tensors-9 tool-7"),
+        ("tool/pyproject.toml[web]", "--package tool --extra web", "app-1 lib-3 tool-7"),
+    ] {
+        let by_hand = site.by_hand(&folder, &format!("uv run --exact {options} python packages.py"))?;
+        for ran in [by_hand, submit(&cluster, &folder, file, &["--stream"], "python packages.py")?] {
+            ensure!(last_line(&ran) == packages, "{file}: {ran}");
+        }
+    }
+    for (file, hint) in [("pyproject.toml", "(big-one, gpu)"), ("pyproject.toml[cpu]", "it has big-one, gpu")]
+    {
+        let failed = submit(&cluster, &folder, file, &["--wait"], "python -c 'import tensors'")?;
+        ensure!(failed.stderr.contains(hint), "{failed}");
+    }
+    Ok(())
+}

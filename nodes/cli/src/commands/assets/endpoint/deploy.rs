@@ -109,8 +109,8 @@ impl DeployArgs {
     /// Reads the deployment, and adapts the environment of `--environment` to the nodes or refuses it.
     fn read_spec(&self, mut keys: Value, here: &Path, client: &Client) -> Result<DeploymentSpec, CliError> {
         let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
-        if self.environment.is_some() {
-            if let Some(environment) = adapt_environment(client, &spec.job)? {
+        if let Some(typed) = &self.environment {
+            if let Some(environment) = adapt_environment(client, &spec.job, typed)? {
                 keys["environment"] = json!(environment);
                 spec = DeploymentSpec::from_json(&keys, Some(here))?;
             }
