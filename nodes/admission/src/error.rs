@@ -92,6 +92,9 @@ pub enum AdmissionFault {
     UnknownSize(#[from] UnknownVmSize),
     #[error("use `compute: {THIS_MACHINE}` in place of `instance_type`")]
     SizeOfThisMachine,
+    /// The default pool has refused a run that names no pool. `advice` names the other pools that have machines for it.
+    #[error("{refusal}. {advice}")]
+    NoObviousPool { refusal: AdmissionError, advice: String },
     #[error(
         "the job asks for `serverless`, a VM size or a tier, but no provider rents VMs for this workspace, and the controllers \
          execute no runs; name a pool from `tidegate pool list` as `compute`. {ALLOW_LOCAL_NODES}"

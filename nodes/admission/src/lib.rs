@@ -27,6 +27,7 @@ mod job;
 mod local_inputs;
 mod locality;
 mod model_inputs;
+mod obvious_pool;
 mod once_cache;
 mod passwords;
 mod pipeline;

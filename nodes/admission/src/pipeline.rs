@@ -8,6 +8,7 @@ use crate::data::job_paths::REMOTE_MODEL;
 use crate::earlier_job::load_body;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::job::{self, CheckedSubmission};
+use crate::obvious_pool::keep_chosen_pool;
 use crate::request::CommandRequest;
 use crate::submissions::{AdmittedCommand, AdmittedJob, Submissions, SubmitPurpose};
 use crate::try_out::try_out;
@@ -151,6 +152,7 @@ impl Submissions<'_> {
             let AdmittedCommand { job, mut pinned, warnings: more } =
                 admitted.map_err(|error| in_step(&compiled, position, error))?;
             warnings.extend(cost_is_not_counted(&compiled.plan.steps[position], &job.submit, &state));
+            keep_chosen_pool(&state, &job.submit, &mut pinned);
             let key = if job.submit.pool.is_some() { "job.compute" } else { "job" };
             let refused = |refusal| in_step(&compiled, position, AdmissionError::new(refusal, key));
             check.check(job, position + 1 == compiled.plan.steps.len()).map_err(refused)?;

@@ -8,6 +8,7 @@ use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::gpu_numbers::{gpu_warning, warn_if_no_gpu};
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
+use crate::obvious_pool::{ObviousPools, PoolProbe};
 use crate::once_cache::OnceCache;
 use crate::passwords::password_warning;
 use crate::pool_fit::{RequestedMachines, apply_default_cpus, choose_machines, reserve_whole_nodes};
@@ -15,7 +16,7 @@ use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::request::{CommandRequest, JobRequest};
 use crate::shares::{TakenShare, budgets};
-use crate::this_machine::{MachineChoices, choose_this_machine};
+use crate::this_machine::{MachineChoices, choose_this_machine, load_choice};
 use crate::unmet_requirements::{MachineSearches, warn_if_unmet};
 use crate::vm_gpus::match_vm_gpus;
 use crate::{local_inputs, model_inputs, programs, serverless};
@@ -26,6 +27,7 @@ use tidegate_scheduler::Refusal;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::job::{AttemptSettings, Job, JobSettings};
+use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::version;
 use tidegate_spec::{CommandJob, PipelinePlan};
@@ -74,6 +76,7 @@ pub struct SharedLookups {
     environments: KnownEnvironments,
     machine_choices: MachineChoices,
     machine_searches: MachineSearches,
+    obvious_pools: ObviousPools,
     pool_mounts: job_paths::KnownPoolMounts,
     /// Whether each workspace has reached its storage limit.
     full_storage: OnceCache<String, bool>,
@@ -159,6 +162,7 @@ impl<'a> Submissions<'a> {
             user = self.user,
             "admitting a job"
         );
+        request.job.check_input_paths().map_err(AdmissionError::in_job)?;
         let mut admitted = self.pin_and_check(request, false).await?;
         let submit = &admitted.job.submit;
         tracing::debug!(run = submit.name, purpose = ?self.purpose, pool = submit.pool.as_deref(), "admitted a job");
@@ -214,11 +218,7 @@ impl<'a> Submissions<'a> {
         let admission = self.admission;
         let controller = &admission.controller;
         let mut warnings = self.pin(&mut request, is_step).await?;
-        let rented = if controller.accounts().is_empty() {
-            None
-        } else {
-            Box::pin(RentedSizes::of(controller, &request)).await?
-        };
+        let rented = self.load_rented_sizes(&request).await?;
         let name = request.name.clone();
         let machines = RequestedMachines::take(&mut request.job);
         let mut other_accounts = Vec::new();
@@ -233,26 +233,25 @@ impl<'a> Submissions<'a> {
         settings.other_accounts = other_accounts;
         let references = references.into_iter().filter(|found| !self.is_uploaded_later(found));
         let references = references.collect::<Result<Vec<_>, _>>()?;
-        admission
-            .check_secrets(&submit.workspace, secrets)
-            .await
-            .map_err(|error| error.at("job.environment_variables"))?;
-        if pinned.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.exclusive) {
-            warnings.extend(Box::pin(reserve_whole_nodes(controller, &mut submit, &mut settings)).await?);
+        let checked = admission.check_secrets(&submit.workspace, secrets).await;
+        checked.map_err(|error| error.at("job.environment_variables"))?;
+        if submit.pool.is_none()
+            && submit.scheduling.serverless.is_none()
+            && load_choice(controller, &self.lookups.machine_choices, &submit).await?.1
+        {
+            let (machines, has_parent) = (machines.as_ref(), is_step || settings.tree.parent.is_some());
+            let probe = PoolProbe {
+                submissions: self,
+                submit: &submit,
+                settings: &settings,
+                pinned: &pinned,
+                machines,
+                has_parent,
+            };
+            submit.pool = Box::pin(probe.choose(&self.lookups.obvious_pools, &mut warnings)).await?;
         }
-        let imitated = choose_this_machine(controller, &self.lookups.machine_choices, &mut submit).await?;
-        if pinned.has_implied_cpus() {
-            Box::pin(apply_default_cpus(controller, &pinned, &mut submit, &settings)).await?;
-        }
-        if let Some(request) = machines {
-            let has_pool = imitated.is_none() && submit.scheduling.serverless.is_none();
-            warnings.extend(
-                Box::pin(choose_machines(controller, request, (&submit, has_pool), &mut settings)).await?,
-            );
-        }
-        if !settings.require.is_empty() || !settings.gpus.is_empty() {
-            warnings.extend(Box::pin(self.check_requirements(&submit, &mut settings)).await?);
-        }
+        let (imitated, of_pool) = self.fit_to_pool(&pinned, machines, &mut submit, &mut settings).await?;
+        warnings.extend(of_pool);
         if let Some(data) =
             job_paths::resolve_pool_data(admission, &self.lookups.pool_mounts, &submit).await?
         {
@@ -269,6 +268,48 @@ impl<'a> Submissions<'a> {
         }
         warnings.extend(self.drop_newer_settings(&mut settings).await?);
         Ok(AdmittedCommand { job: Box::new(Job::new(submit, settings)), pinned, warnings })
+    }
+
+    async fn load_rented_sizes(
+        &self,
+        request: &CommandRequest,
+    ) -> Result<Option<RentedSizes>, AdmissionError> {
+        let controller = &self.admission.controller;
+        let rented = if controller.accounts().is_empty() {
+            None
+        } else {
+            Box::pin(RentedSizes::of(controller, request)).await?
+        };
+        Ok(rented)
+    }
+
+    /// Adapts a run to the nodes of its pool. Returns the imitated nodes that it gets instead, if any, and warnings.
+    pub(crate) async fn fit_to_pool(
+        &self,
+        pinned: &CommandJob,
+        machines: Option<RequestedMachines>,
+        submit: &mut Submit,
+        settings: &mut JobSettings,
+    ) -> Result<(Option<Serverless>, Vec<String>), AdmissionError> {
+        let controller = &self.admission.controller;
+        let mut warnings = Vec::new();
+        if pinned.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.exclusive) {
+            warnings.extend(Box::pin(reserve_whole_nodes(controller, submit, settings)).await?);
+        }
+        let imitated = choose_this_machine(controller, &self.lookups.machine_choices, submit).await?;
+        if pinned.has_implied_cpus() {
+            Box::pin(apply_default_cpus(controller, pinned, submit, settings)).await?;
+        }
+        if let Some(request) = machines {
+            let has_pool = imitated.is_none() && submit.scheduling.serverless.is_none();
+            warnings.extend(
+                Box::pin(choose_machines(controller, request, (&*submit, has_pool), settings)).await?,
+            );
+        }
+        if !settings.require.is_empty() || !settings.gpus.is_empty() {
+            warnings.extend(Box::pin(self.check_requirements(submit, settings)).await?);
+        }
+        Ok((imitated, warnings))
     }
 
     /// Drops the optional settings that some controller could not read yet. Returns a warning if the user may miss one.

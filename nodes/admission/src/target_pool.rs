@@ -34,3 +34,14 @@ pub(crate) fn list_reachable_pools(state: &State, first: PoolId) -> Vec<PoolId> 
     }
     found
 }
+
+/// Returns the names of the workspace's pools of machines that join, other than its default pool.
+pub(crate) fn list_machine_pools(state: &State, workspace: &str) -> Vec<String> {
+    let Some((default, Pool { workspace, .. })) = target_pool(state, workspace, None) else {
+        return Vec::new();
+    };
+    let others = state.pools().filter(|(id, pool)| {
+        *id != default && pool.workspace == *workspace && state.machines().has_pool(*id)
+    });
+    others.map(|(_, pool)| pool.settings.name.clone()).collect()
+}

@@ -2,6 +2,7 @@
 //! there, and the machine in a pool of its own.
 
 use crate::once_cache::OnceCache;
+use crate::target_pool::list_machine_pools;
 use tidegate_controller::{Controller, Stopping};
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::policy::Serverless;
@@ -22,8 +23,9 @@ pub(crate) enum LocalPoolChoice {
     Imitated(Serverless),
 }
 
-/// Caches [`LocalPoolChoice`] by workspace, pool, requested resources and size of the gang.
-pub(crate) type MachineChoices = OnceCache<(String, Option<String>, Need, u64), LocalPoolChoice>;
+/// Caches [`LocalPoolChoice`] by workspace, pool, requested resources and size of the gang. Beside it is whether the
+/// workspace has other pools of own machines, which saves each submission a second read of the state.
+pub(crate) type MachineChoices = OnceCache<(String, Option<String>, Need, u64), (LocalPoolChoice, bool)>;
 
 /// Gives a run its pool, or its share of the machine. Returns imitated nodes for a run that the machine's one node cannot hold.
 pub(crate) async fn choose_this_machine(
@@ -35,6 +37,23 @@ pub(crate) async fn choose_this_machine(
     if names_other || submit.scheduling.serverless.is_some() {
         return Ok(None);
     }
+    match load_choice(controller, known, submit).await?.0 {
+        LocalPoolChoice::AsRequested => {}
+        LocalPoolChoice::Pool(pool) => submit.pool = Some(pool),
+        LocalPoolChoice::Share(share) => submit.need = Need::Part(share),
+        LocalPoolChoice::Imitated(nodes) => {
+            return Ok(controller.settings().allows_local_nodes().then_some(nodes));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the entry of [`MachineChoices`] for a run.
+pub(crate) async fn load_choice(
+    controller: &Controller,
+    known: &MachineChoices,
+    submit: &Submit,
+) -> Result<(LocalPoolChoice, bool), Stopping> {
     let members = match (submit.scheduling.gang, submit.need) {
         (None, _) => 1,
         // Count at least two members, so that an elastic run with a minimum of one gets whole nodes and not a plain
@@ -48,24 +67,17 @@ pub(crate) async fn choose_this_machine(
     let question = (workspace.clone(), submit.pool.clone(), need, members);
     let choose = move |core: &Core| {
         let state = core.state();
-        match state.workspace(&workspace).and_then(|id| state.default_pool(id)) {
+        let choice = match state.workspace(&workspace).and_then(|id| state.default_pool(id)) {
             Some((id, pool)) if pool.has_alias(THIS_MACHINE) => {
                 in_one_pool(pool, &state.find_run_rules(id, None), need, members)
             }
             _ if names_pool => LocalPoolChoice::AsRequested,
             _ => choose_machine_pool(state, &workspace, need, members)
                 .map_or(LocalPoolChoice::AsRequested, LocalPoolChoice::Pool),
-        }
+        };
+        (choice, !list_machine_pools(state, &workspace).is_empty())
     };
-    match known.get(question, || controller.read(choose)).await? {
-        LocalPoolChoice::AsRequested => {}
-        LocalPoolChoice::Pool(pool) => submit.pool = Some(pool),
-        LocalPoolChoice::Share(share) => submit.need = Need::Part(share),
-        LocalPoolChoice::Imitated(nodes) => {
-            return Ok(controller.settings().allows_local_nodes().then_some(nodes));
-        }
-    }
-    Ok(None)
+    known.get(question, || controller.read(choose)).await
 }
 
 fn in_one_pool(machine: &Pool, rules: &RunRules, need: Need, members: u64) -> LocalPoolChoice {

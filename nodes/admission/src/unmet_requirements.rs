@@ -38,27 +38,48 @@ pub(crate) async fn warn_if_unmet(
     if !settings.matching_pools.is_empty() || (settings.require.is_empty() && settings.gpus.is_empty()) {
         return Ok(None);
     }
-    let mut labels = settings.require.clone();
-    labels.remove(GPU_LABEL);
-    let gpus = WantedGpus::of(settings);
-    let stated = match submit.need {
-        Need::Part(part) => part.gpu_milli.div_ceil(1000) as usize,
-        Need::WholeNode => 0,
-    };
-    let search = MachineSearch {
-        workspace: submit.workspace.clone(),
-        pool: submit.pool.clone(),
-        labels,
-        gpu_count: stated.max(usize::from(!gpus.is_empty())),
-        gpus,
-        is_uniform: settings.gpus.is_uniform,
-    };
+    let search = MachineSearch::new(submit, settings);
     known
         .get(search.clone(), || controller.read(move |core: &Core| search.explain_failure(core.state())))
         .await
 }
 
 impl MachineSearch {
+    pub(crate) fn new(submit: &Submit, settings: &JobSettings) -> MachineSearch {
+        let mut labels = settings.require.clone();
+        labels.remove(GPU_LABEL);
+        let gpus = WantedGpus::of(settings);
+        let stated = match submit.need {
+            Need::Part(part) => part.gpu_milli.div_ceil(1000) as usize,
+            Need::WholeNode => 0,
+        };
+        MachineSearch {
+            workspace: submit.workspace.clone(),
+            pool: submit.pool.clone(),
+            labels,
+            gpu_count: stated.max(usize::from(!gpus.is_empty())),
+            gpus,
+            is_uniform: settings.gpus.is_uniform,
+        }
+    }
+
+    /// Returns how many instances with `need` the suitable machines of the run's own pool hold while they are empty.
+    pub(crate) fn count_places(&self, state: &State, need: Need) -> u64 {
+        let Some((own, pool)) = target_pool(state, &self.workspace, self.pool.as_deref()) else { return 0 };
+        let suitable = state
+            .machines()
+            .nodes()
+            .filter(|(id, machine)| !machine.is_revoked && self.accepts(state, *id, &machine.labels));
+        let nodes = suitable.filter_map(|(id, _)| state.node(id)).filter(|node| node.pool == own);
+        nodes
+            .map(|node| node.capacity(pool).times(&need.on(node.capacity(pool))))
+            .fold(0, u64::saturating_add)
+    }
+
+    fn accepts(&self, state: &State, node: NodeId, labels: &Labels) -> bool {
+        self.labels.iter().all(|(name, value)| labels.get(name) == Some(value)) && self.has_gpus(state, node)
+    }
+
     fn explain_failure(&self, state: &State) -> Option<String> {
         let (own, pool) = target_pool(state, &self.workspace, self.pool.as_deref())
             .filter(|(id, _)| state.machines().has_pool(*id))?;
@@ -70,8 +91,7 @@ impl MachineSearch {
             .filter(|(id, machine)| state.is_own_machine(*id) && !machine.is_revoked && is_reachable(*id));
         let (mut nodes, mut is_met) = (Vec::new(), false);
         for (id, machine) in machines {
-            let has_labels = self.labels.iter().all(|(name, value)| machine.labels.get(name) == Some(value));
-            is_met = is_met || (has_labels && self.has_gpus(state, id));
+            is_met = is_met || self.accepts(state, id, &machine.labels);
             nodes.push(id);
         }
         let fallbacks = if pools.len() > 1 { " or its fallbacks" } else { "" };

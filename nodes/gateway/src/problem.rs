@@ -444,6 +444,11 @@ impl From<AdmissionError> for ApiError {
         let wrong = |code, title| ApiError::new(422, code, title, &detail);
         let problem = match *cause {
             AdmissionFault::Refused(refusal) => refusal.into(),
+            AdmissionFault::NoObviousPool { refusal, .. } => {
+                let mut problem = ApiError::from(refusal);
+                problem.0.detail = detail;
+                problem
+            }
             AdmissionFault::Spec { prefix, errors } => bad_spec(prefix, &errors),
             AdmissionFault::NoDefinition(_) | AdmissionFault::Definition(_) => bad_request(detail),
             AdmissionFault::JobTooLarge(_)

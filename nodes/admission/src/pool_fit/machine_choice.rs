@@ -20,6 +20,7 @@ use tidegate_scheduler::{Core, Refusal, State, version};
 use tidegate_spec::{CommandJob, compress_host_list};
 
 /// What a job says about its machines beside their names.
+#[derive(Clone, Debug)]
 pub(crate) struct RequestedMachines {
     is_script: bool,
     constraint: Option<String>,

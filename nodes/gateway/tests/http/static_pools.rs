@@ -16,13 +16,18 @@ fn pool(tidegate: Value) -> Value {
 
 /// Lets a machine with twice the size of a node join the pool `lab`.
 pub(crate) fn join(server: &TestGateway) {
-    let token = ContentId([7; 32]);
-    let admits = Admits::Workers { workspace: "default".into(), pool: "lab".into(), node: None };
+    join_pool(server, "lab", "gpu-box", 1);
+}
+
+/// Lets the `number`th machine of the cluster join `pool`.
+fn join_pool(server: &TestGateway, pool: &str, name: &str, number: u8) {
+    let token = ContentId([6 + number; 32]);
+    let admits = Admits::Workers { workspace: "default".into(), pool: pool.into(), node: None };
     let admission = JoinToken { admits, expires: WallMicros(u64::MAX >> 1), uses: 1 };
     let machine = JoiningMachine {
         token,
-        name: "gpu-box".into(),
-        key: ContentId([1; 32]),
+        name: name.into(),
+        key: ContentId([number; 32]),
         capacity: Resources { vcpu: 16, memory_mib: 65_536, gpu_milli: 2000 },
         labels: [("gpu".to_owned(), "NVIDIA A100".to_owned())].into(),
     };
@@ -31,7 +36,45 @@ pub(crate) fn join(server: &TestGateway) {
         controller.execute(None, ClientCommand::AddJoinToken { id: token, token: admission }).await?;
         controller.execute(None, ClientCommand::JoinMachine(Box::new(machine))).await
     });
-    assert_eq!(joined, Ok(Outcome::Machine { nodes: vec![NodeId(1), NodeId(2)] }));
+    assert_eq!(
+        joined,
+        Ok(Outcome::Machine { nodes: vec![NodeId((2 * number - 1).into()), NodeId((2 * number).into())] })
+    );
+}
+
+#[test]
+fn a_run_that_the_default_pool_refuses_goes_to_the_only_pool_of_machines_that_accepts_it() {
+    let server = TestGateway::with_pool();
+    let [ann, ben] = ["ann", "ben"].map(|user| create(&server, user, "contributor", &["default"]));
+    server.put("/teams/nlp", &json!({"add": ["ann"], "closed": true}));
+    let mut keys = json!({"provider": "static", "cpus": 8, "memory": "32Gi", "gpus": 1});
+    for name in ["empty", "open"] {
+        server.put(&format!("/pools/{name}"), &pool(keys.clone()));
+    }
+    keys["team"] = json!("nlp");
+    server.put("/pools/lab", &pool(keys));
+    server.put("/pools/vms", &json!({"type": "amlcompute", "size": "Standard_NC96ads_A100_v4"}));
+    join(&server);
+    let gpu = json!({"command": "true", "resources": {"gpus": 1}});
+    let with = |keys: Value| json!({"command": "true", "resources": {"gpus": 1}, "tidegate": keys});
+    let check = |token: &str, name: &str, job: &Value, status: u16, message: &str| {
+        let answer = send(&server, token, "POST", "/runs", &json!({"name": name, "job": job}));
+        assert!(answer.0 == status && answer.1.contains(message), "{name}: {answer:?}");
+    };
+    check(&ann, "first", &gpu, 201, "goes to pool lab");
+    check(&ann, "model", &with(json!({"require": {"gpu": "A100"}})), 201, "goes to pool lab");
+    check(&ann, "absent", &with(json!({"require": {"gpu": "H100"}})), 422, "name another pool");
+    check(&ann, "steps", &json!({"jobs": {"only": gpu}}), 201, "goes to pool lab");
+    check(&ben, "closed", &gpu, 422, "Pool lab has machines for it, but refuses it");
+    join_pool(&server, "open", "second", 2);
+    check(&ben, "guest", &gpu, 201, "goes to pool open");
+    check(&ann, "both", &gpu, 422, "These pools can run it: open, lab");
+    check(&ann, "both", &gpu, 422, "never-fits");
+    check(&ann, "first", &gpu, 200, "");
+    check(&ann, "plain", &json!({"command": "true"}), 201, "");
+    let pools =
+        ["first", "guest", "plain"].map(|name| server.get(&format!("/runs/{name}")).json()["pool"].take());
+    assert_eq!(pools, ["lab", "open", "default"]);
 }
 
 #[test]
