@@ -234,6 +234,7 @@ pages! {
     guides_endpoints: "docs/guides/endpoints.md",
     guides_environments: "docs/guides/environments.md",
     guides_existing_project: "docs/guides/existing-project.md",
+    guides_project_results: "docs/guides/project-results.md",
     guides_interactive: "docs/guides/interactive.md",
     guides_metrics: "docs/guides/metrics.md",
     guides_models: "docs/guides/models.md",
