@@ -67,7 +67,7 @@ pub(super) struct JobKeyOptions {
     /// Earliest start, such as `22:00`, `friday 09:00` or `now+2h`
     #[arg(long, value_name = "TIME", value_parser = tidegate_spec::resolve_begin)]
     begin: Option<String>,
-    /// Allow starting where a booking will stop the run; `=false` forbids it
+    /// Allow starting where a booking may stop the run; `=false` forbids it
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(hide_possible_values = true)]
     cross_bookings: Option<bool>,
