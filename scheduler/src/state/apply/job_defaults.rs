@@ -35,7 +35,7 @@ pub(super) fn apply_rules(
     if let Some(max) = limits.time.filter(|max| settings.is_service && values.time > Some(*max)) {
         // A deployment has no time limit that its user could lower.
         return Some(format!(
-            "allows a run time of at most {}, and a deployment runs until it is deleted; choose a pool without \
+            "allows a run time of at most {}, and a deployment asks for no time limit; choose a pool without \
              `limits.time`, or ask an operator to deploy it",
             format_exact(max.0)
         ));

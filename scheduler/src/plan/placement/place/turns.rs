@@ -181,7 +181,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         // them.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
         let is_gathering = self.is_gathering(run, plan);
-        let result = if is_gathering || self.awaits_larger_claim(run, &demand) {
+        let result = if is_gathering || self.has_larger_claim(run, &demand) {
             PlaceResult::Blocked(0)
         } else {
             self.place_elements(run, &mut group, max, plan)
@@ -217,7 +217,7 @@ impl<'q> PoolPlacement<'_, 'q> {
     }
 
     /// Returns whether an elastic run has claimed more than its minimum, so that it must not start with less.
-    fn awaits_larger_claim(&self, run: RunId, demand: &Demand) -> bool {
+    fn has_larger_claim(&self, run: RunId, demand: &Demand) -> bool {
         self.input.state.claim(run).is_some_and(|claim| claim.places.len() as u32 > demand.members)
     }
 
