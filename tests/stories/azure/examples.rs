@@ -42,6 +42,7 @@ const EXPECTED: &[ExampleJob] = &[
     completes("env-vars.yml", |text| {
         text.starts_with("GREETING=good morning RETRIES=3 DEBUG=") && text.contains("TIDEGATE_RUN=env-vars")
     }),
+    completes("input-paths.yml", |text| text == include_str!("../../../examples/data/animals/cats.txt")),
     completes("container.yml", |text| text.starts_with("hello from ")),
     completes("debug-class.yml", |text| text == "at most 30 minutes, at high priority\n"),
     completes("environment.yml", |text| text.starts_with("Python 3.")),
@@ -211,6 +212,8 @@ fn every_example_job_is_tested() -> Result<()> {
     expected.push("gpu-model.yml".to_owned());
     // This example needs a parent run, so `check_child` submits it.
     expected.push("child.yml".to_owned());
+    // This example needs a package index. The stories of editable packages test its key with a local wheel.
+    expected.push("private-packages.yml".to_owned());
     // These examples need Open MPI and Ray. Other tests start their programs on several hosts.
     expected.extend(["mpi.yml".to_owned(), "ray.yml".to_owned()]);
     expected.sort();

@@ -93,6 +93,12 @@ fn a_model_is_evaluated_in_a_second_run_and_then_replaces_the_local_one() -> Res
     assert_eq!(updated.stdout, "old\nnew\nnew\nmine\n");
     assert_contains(&updated.stderr, &["replacing out/best\nreplacing out/model\n"]);
     assert!(!run_stdout(&cluster, "tidegate download train --update 2>&1")?.contains("replacing"));
+    let edit = "echo edited > out/model; tidegate download train --update >&2; cat out/model out/model.~1~";
+    assert_eq!(run_stdout(&cluster, edit)?, "new\nedited\n");
+    assert_contains(
+        &sh(&cluster, "tidegate download held --update")?.ended_with(2)?.stderr,
+        &["has not completed"],
+    );
     sh(&cluster, "rm out/model; mkdir out/model; tidegate download train --update")?.ended_with(2)?;
 
     run_stdout(&cluster, "tidegate model register m out/model --run train")?;

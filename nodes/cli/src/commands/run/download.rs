@@ -1,5 +1,6 @@
 //! `tidegate run download` downloads outputs.
 
+mod local_edits;
 mod outputs;
 
 pub(crate) use self::outputs::list_blob;
@@ -17,7 +18,7 @@ use anyhow::Context as _;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use tidegate_api::{OutputList, RunDetails, TrackedRun};
+use tidegate_api::{OutputList, RunDetails, RunState, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, SharedServerBlobs};
 use tidegate_spec::{ArrayIndices, PipelineDocument, SHARDS};
 use tidegate_store::{DOWNLOAD_MARKER, MaterializeError, MissingEntries};
@@ -55,6 +56,14 @@ impl RunDownloadArgs {
             Err(error) if is_unknown_run(&error) => return self.run_tracked(format, client, error),
             run => run?,
         };
+        let is_part_named = self.checkpoint || self.attempt.or(self.element).is_some();
+        if self.update && !is_part_named && run.summary.state != RunState::Completed {
+            return Err(CliError::Usage(format!(
+                "run {} has not completed, so its files may be incomplete; download them without `--update`, and copy \
+                 those that you want",
+                run.summary.name
+            )));
+        }
         let attempt = self.attempt.map(|attempt| format!("-attempt-{attempt}")).unwrap_or_default();
         let folder = self.choose_folder(&format!("{}{attempt}", run.summary.name));
         let mut found = match self.find_checkpoint_trial(client, &run)? {
@@ -64,7 +73,7 @@ impl RunDownloadArgs {
             }
             None => self.find(client, &run, &folder)?,
         };
-        self.write(client, &mut found, &folder)?;
+        self.write(client, &mut found, &folder, run.summary.submitted_at.as_ref())?;
         self.report(&run, &found, &list_remote_outputs(client, &run)?);
         note_caveats(client, &run)?;
         format.print(
@@ -101,7 +110,7 @@ impl RunDownloadArgs {
             attempt: None,
         };
         let mut found = all.find(client, &client.run(&all.name, None)?, folder)?;
-        all.write(client, &mut found, folder)?;
+        all.write(client, &mut found, folder, None)?;
         client.run_status(&all.name)?.notes.iter().for_each(note);
         Ok(found.into_iter().map(|found| found.place).collect())
     }
@@ -128,7 +137,7 @@ impl RunDownloadArgs {
         }
         let folder = self.choose_folder(&run.id);
         let mut found = DownloadOutput::list_logged(client, &run, &folder)?;
-        self.write(client, &mut found, &folder)?;
+        self.write(client, &mut found, &folder, None)?;
         if found.is_empty() {
             note(format_args!("run {} has no artifacts on this server", run.id));
         }
@@ -142,7 +151,13 @@ impl RunDownloadArgs {
         self.path.clone().unwrap_or_else(|| if self.update { "." } else { default }.into())
     }
 
-    fn write(&self, client: &Client, found: &mut [DownloadOutput], folder: &Path) -> Result<(), CliError> {
+    fn write(
+        &self,
+        client: &Client,
+        found: &mut [DownloadOutput],
+        folder: &Path,
+        submitted: Option<&Timestamp>,
+    ) -> Result<(), CliError> {
         let trees = found.iter().map(|found| fetch_files(client, found)).collect::<Result<Vec<_>, _>>()?;
         // Check all outputs before any file is written.
         let missing = found
@@ -158,10 +173,14 @@ impl RunDownloadArgs {
         for (output, missing) in found.iter_mut().zip(&missing) {
             output.replaced = missing.list_replaced();
             for path in &output.replaced {
-                note(format_args!(
-                    "replacing {}",
-                    one_line(&path.strip_prefix(".").unwrap_or(path).to_string_lossy())
-                ));
+                let show = |path: &Path| {
+                    one_line(&path.strip_prefix(".").unwrap_or(path).to_string_lossy()).to_string()
+                };
+                let backup = local_edits::back_up_if_edited(path, submitted)?;
+                let kept = backup.map(|backup| {
+                    format!("; it changed after the submission, and is kept as {}", show(&backup))
+                });
+                note(format_args!("replacing {}{}", show(path), kept.unwrap_or_default()));
             }
         }
         if !found.is_empty() {
@@ -322,7 +341,7 @@ impl RunDownloadArgs {
             note(format_args!("attempt {attempt} of run {name} has stored no output files"));
         } else if found.is_empty()
             && PipelineDocument::is_sweep(&run.job)
-            && run.summary.state != tidegate_api::RunState::Completed
+            && run.summary.state != RunState::Completed
         {
             note(format_args!(
                 "sweep {name} has not completed, so it has no outputs; `tidegate run best {name}` fetches those of a trial"
