@@ -42,7 +42,7 @@ const EXPECTED: &[ExampleJob] = &[
     completes("env-vars.yml", |text| {
         text.starts_with("GREETING=good morning RETRIES=3 DEBUG=") && text.contains("TIDEGATE_RUN=env-vars")
     }),
-    completes("input-paths.yml", |text| text == include_str!("../../../examples/data/animals/cats.txt")),
+    completes("input-paths.yml", |text| text == "Minka\nTom\n"),
     completes("container.yml", |text| text.starts_with("hello from ")),
     completes("debug-class.yml", |text| text == "at most 30 minutes, at high priority\n"),
     completes("environment.yml", |text| text.starts_with("Python 3.")),

@@ -29,9 +29,9 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         Cmd::Hold { workspace, run, held } => {
             of_run(workspace, run, &|_, run| run.is_some_and(|run| run.elements.is_held() == *held))
         }
-        Cmd::SetRun { workspace, run, settings } => of_run(workspace, run, &|id, run| {
-            run.is_some_and(|run| settings.iter().all(|setting| has(run, after.settings(id), setting)))
-        }),
+        Cmd::SetRun { workspace, run, settings } => {
+            check_settings(find(before, workspace, run), settings, after)
+        }
         Cmd::DeleteRun { workspace, run } => of_run(workspace, run, &|_, run| run.is_none()),
         Cmd::DrainNode { node, .. } | Cmd::DrainNodeWithin { node, .. } => check_drain(*node, true, after),
         Cmd::ResumeNode { node } => check_drain(*node, false, after),
@@ -91,6 +91,27 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         | Cmd::EndAuthorityRenewal { .. } => return Err(judged_elsewhere(command)),
     };
     differs.no_more_than(&allowed).and_then(|()| require_effect(is_so, command))
+}
+
+/// Checks a change of settings. A new run time may also move the expected ends of the run's attempts, to exactly that time.
+fn check_settings(
+    found: Option<(RunId, &Run)>,
+    settings: &[RunSetting],
+    after: &State,
+) -> (Difference, bool) {
+    let (mut allowed, is_so) = check_run_change(found, after, &|id, run| {
+        run.is_some_and(|run| settings.iter().all(|setting| has(run, after.settings(id), setting)))
+    });
+    if let Some(run) =
+        found.and_then(|(id, old)| after.run(id).filter(|run| run.expected_time() != old.expected_time()))
+    {
+        allowed.attempts.extend(run.elements.placed().map(|(_, fence)| fence).filter(|fence| {
+            after
+                .attempt(*fence)
+                .is_some_and(|attempt| attempt.until == attempt.placed.after(run.expected_time()))
+        }));
+    }
+    (allowed, is_so)
 }
 
 fn require_effect(is_so: bool, command: &ClientCommand) -> Judged {
