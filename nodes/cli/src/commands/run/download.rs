@@ -465,7 +465,7 @@ pub(super) fn list_remote_outputs(
     let workspace = client.workspace_option();
     if PipelineDocument::is_sweep(&run.job) {
         let best = resolve_to_one_run(client, run)?;
-        return match best.filter(|_| run.summary.state == tidegate_api::RunState::Completed) {
+        return match best.filter(|_| run.summary.state == RunState::Completed) {
             Some(trial) => list_remote_outputs(client, &client.run(&trial, None)?),
             None => Ok(BTreeMap::new()),
         };
