@@ -19,7 +19,9 @@ def package(folder: Path) -> Path:
     return package
 
 
-def test_private_keys_are_excluded_from_an_uploaded_directory(client: tidegate.Client, package: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_private_keys_are_excluded_from_an_uploaded_directory(
+    client: tidegate.Client, package: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     address = client.upload({"code": package})
     assert "credentials are not uploaded: id_ed25519" in caplog.text
     (package / "id_ed25519").unlink()

@@ -109,7 +109,9 @@ def test_each_failed_item_is_counted_and_listed(client: tidegate.LocalServer, fi
         ("def run(paths): 1 / 0", {"mini_batch_error_threshold": 0}, "`mini_batch_error_threshold` allows (0)"),
     ],
 )
-def test_a_failed_parallel_run_reports_the_cause(client: tidegate.LocalServer, files: Any, script: str, keys: Any, expected: str) -> None:
+def test_a_failed_parallel_run_reports_the_cause(
+    client: tidegate.LocalServer, files: Any, script: str, keys: Any, expected: str
+) -> None:
     output, _ = score(client, script, files, mini_batch_size=4, **keys)
     assert "Failed" in output and expected in output
 

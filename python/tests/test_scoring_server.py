@@ -130,7 +130,9 @@ def seen(port: int, *request: Any) -> tuple[Any, ...]:
 
 
 @pytest.mark.parametrize("script", TABLE, ids=["plain", "raw", "flask", "schema"])
-def test_responses_match_those_of_azures_inference_server(script: str, start: Start, processes: list[subprocess.Popen[str]]) -> None:
+def test_responses_match_those_of_azures_inference_server(
+    script: str, start: Start, processes: list[subprocess.Popen[str]]
+) -> None:
     _, ours = start(script, python=tool("inference") if script in (FLASK, SCHEMA) else sys.executable)
     # Azure's own command listens on all addresses, so its application gets a socket of ours.
     with socket.create_server(("127.0.0.1", 0)) as listener:

@@ -153,6 +153,10 @@ impl TriesAreCounted {
         self.tries.retain(|slot, _| !runs.contains(&slot.run));
     }
 
+    fn forget_elements(&mut self, run: RunId, elements: std::ops::Range<u32>) {
+        self.live.retain(|_, live| live.slot.run != run || !elements.contains(&live.slot.element));
+    }
+
     fn follow(&mut self, what: &What, at: &AppliedEntry<'_>) -> Option<String> {
         match what {
             What::Submitted { run, submit, .. } => {
@@ -192,9 +196,7 @@ impl TriesAreCounted {
                     format!("{slot:?} counts as completed, and its command ended with: {}", report.end)
                 });
             }
-            What::Canceled { run, from, to } => {
-                self.live.retain(|_, live| live.slot.run != *run || !(*from..*to).contains(&live.slot.element));
-            }
+            What::Canceled { run, from, to } => self.forget_elements(*run, *from..*to),
             What::RunEnded { run, .. } => self.runs.get_mut(run)?.is_over = true,
             What::Retried { run, element } => self.record_retry(*run, *element, at),
             What::Forgotten { runs } => self.forget(runs),
