@@ -83,7 +83,7 @@ test: $(TOOLS)/nextest ## Build and run the tests; prints how long each phase to
 
 test-clients: client-tools ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
 	.ci/needs test clients java node browser
-	.ci/phases test-build test-clients-run+test-python+test-azure-sdk+test-portal
+	.ci/phases test-build test-clients-run test-python+test-azure-sdk+test-portal
 
 client-tools: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(BATCH_AI_CLIENTS) $(INFERENCE_SERVER) $(AZURE_SDK) $(SERVERS) $(TYPESCRIPT)
 
