@@ -22,7 +22,7 @@ declare -A completions=(
 )
 
 if [ "$2" = --remove ]; then
-  rm -f "$program" "$man"/tidegate{,-*}.1 "${completions[@]}" "$root"/share/tidegate/{alerts.yml,dashboard.json}
+  rm -f "$program" "$man"/tidegate{,-*}.1 "${completions[@]}" "$root"/share/tidegate/{alerts.yml,dashboard.json,gpu-dashboard.json}
   for unit in "$(dirname "$0")"/*.service; do rm -f "$units/${unit##*/}"; done
   exit
 fi

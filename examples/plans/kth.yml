@@ -13,3 +13,5 @@ seeds: 1
 variations:
   - name: predictions and yields
     pools: [{name: main, backfill: predicted, yield_after: 2h}]
+  - name: short runs first
+    pools: [{name: main, short_first: true}]

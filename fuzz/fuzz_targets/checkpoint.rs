@@ -23,9 +23,11 @@ fuzz_target!(|bytes: &[u8]| {
             origin: None,
         };
         let entries = line.split(' ').map(entry).collect();
-        records[time as usize % 2].add(CheckpointSave { entries, ..CheckpointSave::default() });
+        let record = &mut records[time as usize % 2];
+        let save = CheckpointSave { entries, ..CheckpointSave::default() };
+        record.add(CheckpointSave { mark: record.find_new_mark(&save, time), ..save });
     }
     let found = resumable(&(0..).zip(records).collect(), 0).checkpoints;
-    assert!(found.len() <= 2);
+    assert!(found.len() <= 20);
     found.iter().for_each(|save| drop(save.directory_tree()));
 });

@@ -127,3 +127,27 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.reconciler }} reconciler at {{ $labels.instance }} makes no progress on some of its work."
+      - alert: TidegateGpuUnhealthy
+        expr: tidegate_gpu_state{state="unhealthy"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "GPU {{ $labels.gpu }} of {{ or $labels.machine $labels.node }} is unhealthy. `tidegate gpu list` gives the reason."
+      - alert: TidegateGpuThrottled
+        expr: tidegate_gpu_throttled{reason!="power_cap"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "GPU {{ $labels.gpu }} of {{ or $labels.machine $labels.node }} is throttled ({{ $labels.reason }}). Check its cooling and power supply."
+      - alert: TidegateGpuHot
+        expr: tidegate_gpu_temperature_celsius > 88
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "GPU {{ $labels.gpu }} of {{ or $labels.machine $labels.node }} is at {{ $value }} °C."
+      - alert: TidegateGpuHeldButIdle
+        expr: tidegate_gpu_held_ratio > 0 and ignoring (user) tidegate_gpu_load_ratio < 0.05
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "GPU {{ $labels.gpu }} of {{ or $labels.machine $labels.node }} is held by {{ $labels.user }}, but idle."

@@ -19,7 +19,19 @@ from ._link import Link, segment
 from ._modes import Awaiting, HasCalls, Mode, call, stream
 from ._program import log
 from .errors import Refused, RunFailed, Unreachable, WaitTimeout
-from .types import ElementView, Explanation, KeepAnswer, OutputView, RunChange, RunDetails, RunState, RunStatus, Touched, TrialView
+from .types import (
+    ElementView,
+    Explanation,
+    KeepAnswer,
+    OutputView,
+    RunChange,
+    RunDetails,
+    RunState,
+    RunStatus,
+    SaveView,
+    Touched,
+    TrialView,
+)
 
 LogStream = Literal["stdout", "stderr", "both"]
 
@@ -319,13 +331,20 @@ class Run(HasCalls[Mode]):
         element: int | None = None,
         attempt: int | None = None,
         progress: bool | None = None,
+        save: int | None = None,
     ) -> Path:
-        """Writes all outputs, or one, to a folder, as `tidegate run download` does. Returns the folder."""
+        """Writes all outputs, one output or one save to a folder, as `tidegate run download` does. Returns the folder."""
         target = Path(self.name if folder is None else folder).absolute()
-        given = {"path": target, "output-name": output, "element": element, "attempt": attempt}
-        options = [f"--{key}={value}" for key, value in given.items() if value is not None] + ([] if output else ["--all"])
+        given = {"path": target, "output-name": output, "element": element, "attempt": attempt, "save": save}
+        options = [f"--{key}={value}" for key, value in given.items() if value is not None] + ([] if output or save else ["--all"])
         await self._link.program(["run", "download", *options, "--", self.name], progress=progress)
         return target
+
+    @call
+    async def saves(self, element: int | None = None) -> list[SaveView]:
+        """The kept saves of the checkpoint directory, the newest first."""
+        saves: list[SaveView] = (await self._request("GET", "/saves", element=element))["items"]
+        return saves
 
     @call
     async def cancel(self, element: int | None = None) -> Touched:
@@ -333,8 +352,8 @@ class Run(HasCalls[Mode]):
         return await self._request("POST", "/cancel", element=element)
 
     @call
-    async def retry(self, element: int | None = None, *, checkpoint: str | None = None) -> Touched:
-        """Queues again what has failed or was cancelled. It resumes from the `checkpoint` "latest", "previous" or "none"."""
+    async def retry(self, element: int | None = None, *, checkpoint: str | int | None = None) -> Touched:
+        """Queues again what has failed or was cancelled. `checkpoint` is "latest", "previous", "none" or a save's number."""
         return await self._request("POST", "/retry", element=element, checkpoint=checkpoint)
 
     @call

@@ -7,10 +7,10 @@ use crate::ids::NodeId;
 use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-pub use tidegate_types::booking::{BookingHolder, BookingWindow};
+pub use tidegate_types::booking::{BookingHolder, BookingWindow, PersonalBookingLimits};
 
 /// A booking, as a client submits it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Booking {
     pub workspace: String,
@@ -24,6 +24,13 @@ pub struct Booking {
     /// Data that the driver needs to display the booking and to compute later windows. The core does not read it.
     #[serde(with = "serde_bytes")]
     pub definition: Vec<u8>,
+    /// Whether the booking's only user has made it within the pool's [limits](PersonalBookingLimits). Such a booking
+    /// counts against that user's quota and budget.
+    #[serde(default)]
+    pub is_personal: bool,
+    /// The most booked GPUs that the runs of one user hold together, or `None` for no limit.
+    #[serde(default)]
+    pub gpus_per_user: Option<u32>,
 }
 
 impl Booking {
@@ -36,7 +43,17 @@ impl Booking {
         resources: BookedResources,
     ) -> Booking {
         let (workspace, name, pool) = (workspace.to_owned(), name.to_owned(), pool.to_owned());
-        Booking { workspace, name, pool, holder, resources, windows: Vec::new(), definition: Vec::new() }
+        Booking {
+            workspace,
+            name,
+            pool,
+            holder,
+            resources,
+            windows: Vec::new(),
+            definition: Vec::new(),
+            gpus_per_user: None,
+            is_personal: false,
+        }
     }
 
     /// Returns the windows that have not ended at `wall`.
@@ -52,6 +69,23 @@ impl Booking {
     /// Returns whether any of the booking's windows overlaps `other`.
     pub fn overlaps(&self, other: BookingWindow) -> bool {
         self.list_windows_from(other.from).first().is_some_and(|window| window.from < other.until)
+    }
+
+    /// Returns the user and the number of GPUs of a personal booking, or `None` for any other booking.
+    pub fn find_personal_terms(&self) -> Option<(&str, u32)> {
+        match (&self.holder, &self.resources) {
+            (BookingHolder::Users(users), BookedResources::Gpus { count, .. })
+                if self.is_personal && users.len() == 1 =>
+            {
+                Some((users.first()?.as_str(), *count))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns whether this is a personal booking of `user`.
+    pub fn is_personal_for(&self, user: &str) -> bool {
+        self.find_personal_terms().is_some_and(|(own, _)| own == user)
     }
 
     /// Returns whether the booking is for maintenance, so that no run may use its resources.

@@ -23,7 +23,10 @@ pub use rearrangement::{PlannedStop, Rearrangement, StopRule};
 pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingLimits};
 pub use tidegate_types::settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
 pub use tree::{LoanOffer, RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};
-pub use webhook::{TroubleKey, WebhookCommand, WebhookEvent};
+pub use webhook::{
+    NotificationCommand, PersonalChannel, Reminder, RunAnnouncement, Subscription, TroubleKey,
+    WebhookCommand, WebhookEvent,
+};
 
 use crate::ids::RequestKey;
 use crate::stored::{self, Unreadable};

@@ -6,19 +6,20 @@
 
 mod applying;
 mod authority;
+mod clocks;
 mod configuration;
-mod disk_space;
+mod fitness;
 mod following;
 mod forecast_fork;
 mod gpu_reports;
 mod handle_input;
 mod leader_clock;
 mod leadership;
-mod leadership_transfer;
 mod leases;
 mod linearizable_reads;
 mod machine_health;
 mod membership;
+mod overdue_stops;
 mod pending_reads;
 mod proposing;
 mod snapshot_schedule;
@@ -40,7 +41,7 @@ use crate::plan::DrainMode;
 use crate::state::State;
 use crate::state::nodes::Node;
 use crate::time::{Millis, Moment};
-use disk_space::DiskSpaceReports;
+use fitness::FitnessReports;
 use following::FollowedLeader;
 use leader_clock::{LeaderClock, LeaderSeen};
 use pending_reads::PendingReads;
@@ -97,7 +98,11 @@ pub struct Core {
     /// The drain mode of this process alone, which is set when the process is about to stop.
     drain: DrainMode,
     pressure: Option<String>,
-    disk_space: DiskSpaceReports,
+    /// The driver's latest [`Input::Fitness`].
+    driver_problem: Option<String>,
+    clocks: clocks::ClockReadings,
+    stop_watch: overdue_stops::StopWatchdog,
+    fitness: FitnessReports,
     /// The driver's last scan for missing files, which may predate the current membership.
     file_scan: FileSurvey,
     /// Whether this controller was removed, or encountered an entry that it cannot read. A stopped controller ignores
@@ -147,7 +152,10 @@ impl Core {
             holds: BTreeSet::new(),
             drain: DrainMode::No,
             pressure: None,
-            disk_space: DiskSpaceReports::default(),
+            driver_problem: None,
+            clocks: Default::default(),
+            stop_watch: Default::default(),
+            fitness: FitnessReports::default(),
             file_scan: FileSurvey::default(),
             stopped: false,
         };
@@ -321,7 +329,7 @@ impl Core {
             let requested = self.request_reads();
             self.propose_version();
             self.propose_end_of_renewal();
-            let changed = self.change_members() || self.transfer_without_disk_space();
+            let changed = self.change_members() || self.transfer_if_unfit();
             if !(self.propose() || self.consensus.elect_sole_voter() || moved || requested || changed) {
                 return;
             }

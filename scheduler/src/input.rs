@@ -129,6 +129,12 @@ pub enum Input {
     /// The disk seems to hang. An idle leader then proposes an empty entry, and steps down if only other controllers
     /// can write it.
     ProbeDisk,
+    /// The driver cannot do a leader's work, such as storing results, or can do so again. Unlike `Storage`, this refuses
+    /// no runs.
+    Fitness {
+        /// What is wrong, or `None` if nothing is.
+        problem: Option<String>,
+    },
 }
 
 /// An event that a provider reports about a node.

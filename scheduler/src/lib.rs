@@ -138,5 +138,6 @@ pub use state::State;
 #[doc(inline)]
 pub use tidegate_types::{
     access, action, allowance, asset, duration, event, every_asset_kind, gpu_model, gpu_record, gpus, ids,
-    job, machine, message, policy, refusal, resources, run_quota, run_rules, sorting, stall, time, version,
+    job, machine, message, notification, policy, refusal, resources, run_quota, run_rules, sorting, stall,
+    time, version,
 };

@@ -305,6 +305,8 @@ declare_mutants! {
     ChargeRejection,
     /// A node that has rejected a run gets the next one.
     UseRejectingNode,
+    /// A node that sends heartbeats is trusted to end the attempts that it must stop.
+    TrustHeartbeats,
     /// A GPU whose check has failed gets runs.
     UseSickGpu,
     /// A GPU with foreign use gets runs although its pool excludes it.

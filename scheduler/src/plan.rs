@@ -20,6 +20,7 @@ mod scenario;
 mod stopping;
 
 use crate::ids::PoolId;
+use crate::ids::RunId;
 use crate::index::{Index, Queue, TakenCapacity};
 /// The name of [`packing`](crate::packing) at release 0037fe1.
 #[doc(hidden)]
@@ -79,8 +80,14 @@ pub(crate) fn plan_ahead(
     let mut growth = Growth::of(input);
     prepare_pass(input, index, &mut plan);
     let arrivals = &moves::fallback::list_arrivals(input, index);
-    let (first, empty_queue) = (input.state.turn(input.now), Queue::default());
-    for id in dirty.range(first..).chain(dirty.range(..first)) {
+    growth.arrivals.clone_from(arrivals);
+    let empty_queue = Queue::default();
+    for id in &order_pools(input, dirty, arrivals) {
+        // A run that has moved is charged but holds no GPUs yet, which would hide what its team does not lend.
+        if !growth.moved.is_empty() && growth.quota.may_withhold() {
+            plan.unfinished.insert(*id);
+            continue;
+        }
         let Some(pool) = input.state.pool(*id) else {
             continue;
         };
@@ -117,20 +124,36 @@ pub(crate) fn plan_ahead(
             let stage = StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota, arrivals };
             stage.decide(&mut plan).pass_on(pool, &mut unplaced, &mut growth);
         }
+        queue::overruns::record_overrun(view, &mut plan);
         let scaled = ScaledPool { id: *id, pool, nodes, growth: open };
         requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing
         // happens.
         plan.waits |= !unplaced.is_empty() || unplaced.has_blocked;
     }
-    if input.drain == DrainMode::No {
-        scaling::serverless_pools::delete_unused(input, &mut plan);
-        moves::deadlines::keep_deadlines(input, index, &mut growth, &mut plan);
-        moves::fallback::move_guests(input, index, &mut growth, &mut plan);
-    }
+    plan_across_pools(input, index, &mut growth, &mut plan);
     quota::grant::grant(input, index, requests, &mut plan);
     cluster::retention::retain(input, &mut plan);
     (plan, taken)
+}
+
+/// Makes the decisions that need all pools' starts: moves for deadlines and back home, and the deletion of unused pools.
+fn plan_across_pools(input: &PlanInput<'_>, index: &Index, growth: &mut Growth<'_>, plan: &mut Plan) {
+    if input.drain == DrainMode::No {
+        scaling::serverless_pools::delete_unused(input, plan);
+        moves::deadlines::keep_deadlines(input, index, growth, plan);
+        moves::fallback::move_guests(input, index, growth, plan);
+    }
+}
+
+/// Orders the pools of a pass. Those to which runs have just moved come first, so that no other run takes their quota.
+fn order_pools(input: &PlanInput<'_>, dirty: &BTreeSet<PoolId>, arrivals: &[RunId]) -> Vec<PoolId> {
+    let first = input.state.turn(input.now);
+    let hosts = BTreeSet::from_iter(arrivals.iter().filter_map(|id| Some(input.state.run(*id)?.pool)));
+    let (mut pools, others): (Vec<PoolId>, _) =
+        dirty.range(first..).chain(dirty.range(..first)).partition(|id| hosts.contains(id));
+    pools.extend(others);
+    pools
 }
 
 /// Makes the decisions that do not depend on any pool's queue.

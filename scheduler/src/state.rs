@@ -16,8 +16,9 @@ pub mod elements;
 pub mod environments;
 pub mod failures;
 pub(crate) mod gpus;
-mod guests;
+pub mod guests;
 pub mod idempotency_keys;
+mod job_warnings;
 pub mod loans;
 mod locality;
 pub mod machines;
@@ -29,6 +30,7 @@ pub mod rentals;
 mod restore;
 pub mod run_quota;
 pub mod runs;
+mod saves;
 pub mod scarce;
 pub mod secrets;
 mod settings;
@@ -157,6 +159,9 @@ pub struct State {
     pub(crate) deferred: PageMap<(WallMicros, RunId), ()>,
     #[serde(default)]
     pub(crate) run_times: predictions::RunTimesByOwner,
+    /// By pool and a hash of a user's name, the time until which that user's new runs are backfilled by their time limits.
+    #[serde(default)]
+    pub(crate) overruns: PageMap<(PoolId, u64), Millis>,
 }
 
 impl State {

@@ -1,6 +1,7 @@
 //! A simulated agent, which executes attempts in virtual time and follows one leader by the real agent's rule. It does
 //! no I/O; the caller delivers its messages.
 
+mod hangs;
 mod lease;
 mod stalls;
 
@@ -100,6 +101,7 @@ pub struct SimulatedAgent {
     thaws: u64,
     /// The attempts in the agent's last stall report, or `None` if it has never sent one.
     stalled: Option<Vec<Fence>>,
+    hangs: hangs::NodeHangs,
 }
 
 fn wall(at: Micros) -> WallMicros {
@@ -125,6 +127,7 @@ impl SimulatedAgent {
             named: Vec::new(),
             thaws: 0,
             stalled: None,
+            hangs: Default::default(),
         }
     }
 
@@ -207,7 +210,9 @@ impl SimulatedAgent {
                 }
                 Vec::new()
             }
-            ToWorker::Stop { fence, .. } => self.stop(now, fence).into_iter().collect(),
+            ToWorker::Stop { fence, .. } | ToWorker::Kill { fence } => {
+                self.stop(now, fence).into_iter().collect()
+            }
             ToWorker::Acknowledge { fence } => {
                 if self.attempts.get(&fence).is_some_and(|attempt| attempt.report.is_some()) {
                     self.acknowledged = self.attempts.remove(&fence).and_then(|attempt| attempt.report);
@@ -312,6 +317,10 @@ impl SimulatedAgent {
         let Some(attempt) = self.attempts.get_mut(&fence).filter(is_due) else {
             return Vec::new();
         };
+        if self.hangs.holds_back(attempt, now) {
+            attempt.due = now.after(Micros::seconds(1));
+            return vec![AgentAction::Wake { at: attempt.due, fence }];
+        }
         let next = match (attempt.phase, attempt.stopped) {
             (Phase::Preparing, false) if !is_rejection(&attempt.script.end) => {
                 attempt.started = now;
@@ -441,6 +450,7 @@ impl SimulatedAgent {
     /// Makes the current phase of each live attempt end no later than `by`, and caps each attempt's run time at one
     /// second. Returns the wake-ups to schedule.
     pub fn shorten(&mut self, by: Micros) -> Vec<AgentAction> {
+        self.hangs = Default::default();
         let running = self.attempts.iter_mut().filter(|(_, attempt)| attempt.report.is_none());
         running
             .map(|(fence, attempt)| {

@@ -1,6 +1,7 @@
 //! The checkers of the simulator's guarantees, with one file for each guarantee. They run after every applied entry
 //! unless a file says otherwise.
 
+pub(crate) mod attempts_end_or_are_reported;
 mod bookings;
 mod elastic;
 mod gpus;

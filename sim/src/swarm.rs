@@ -49,7 +49,10 @@ impl Swarm {
         let share = [100_000, 250_000, 400_000, 600_000][random.below(4) as usize];
         let mut on: BTreeSet<FaultKind> = BTreeSet::new();
         let mut gaps = BTreeMap::new();
+        // Later kinds have their own stream, so that the seeds of known bugs keep their settings.
+        let mut later = Random::stream(seed, "later faults");
         for kind in FaultKind::ALL {
+            let random = if *kind > FaultKind::HungDisk { &mut later } else { &mut random };
             let chosen = random.chance(share);
             let gap = Micros::seconds(random.scale(20..=300));
             if !chosen || without.contains(kind) {

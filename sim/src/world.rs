@@ -13,8 +13,10 @@ mod membership;
 mod observe;
 mod requests;
 mod snapshots;
+mod stuck_attempts;
 mod vms;
 
+use crate::checkers::attempts_end_or_are_reported::AttemptsEndOrAreReported;
 use crate::checkers::placement::possible_work::{PossibleWork, ScanContext};
 use crate::checkers::pools::lost_nodes_were_silent::LostNodesWereSilent;
 use crate::checkers::pools::vms_are_known::VmsAreKnown;
@@ -82,6 +84,7 @@ pub(crate) struct SimulatedWorld {
     cloud_at: Option<Micros>,
     one_leader: OneLeaderPerTerm,
     pub(crate) silence: LostNodesWereSilent,
+    ends: AttemptsEndOrAreReported,
     /// Some old messages between controllers, to be sent again.
     old_messages: VecDeque<PeerMessage>,
     pub(crate) vm_checker: VmsAreKnown,
@@ -134,6 +137,7 @@ impl SimulatedWorld {
             cloud_at: None,
             one_leader: OneLeaderPerTerm::default(),
             silence: LostNodesWereSilent::default(),
+            ends: AttemptsEndOrAreReported::default(),
             old_messages: VecDeque::new(),
             vm_checker: VmsAreKnown::default(),
             possible_work: PossibleWork::default(),
@@ -208,6 +212,7 @@ impl SimulatedWorld {
         }
         self.confirm_progress();
         self.probe_hung_disks();
+        self.check_stuck_attempts();
         self.maintain_membership();
         self.upgrade_now_and_then();
         self.engine.after(Micros::seconds(1), ClusterEvent::Second);

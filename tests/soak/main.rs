@@ -9,6 +9,7 @@ mod azure_jobs;
 mod datastores;
 mod fault;
 mod flaml;
+mod greedy_user;
 mod language_model;
 mod large_data;
 mod large_requests;

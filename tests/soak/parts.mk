@@ -49,9 +49,9 @@ soak: $(PROGRAM) test-build ## Run all parts below in turn, also after one has f
 soak-simulator: $(PROGRAM) ## Search for bugs in the simulator, for SOAK_MINUTES
 	$(abspath $(PROGRAM)) sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
 
-soak-portal: $(PROGRAM) $(PORTAL_TOOLS) ## Test the portal with 100,000 runs, and with its slow checks
+soak-portal: $(PROGRAM) $(PORTAL_TOOLS) $(TOOLS)/mlflow3/installed ## Test the portal with 100,000 runs, with JupyterLab, and with its slow checks
 	.ci/needs test node browser
-	$(PORTAL) TIDEGATE_BIN=$(abspath $(PROGRAM)) npm run --silent soak
+	$(PORTAL) TIDEGATE_BIN=$(abspath $(PROGRAM)) JUPYTER_LAB=$(abspath $(TOOLS))/mlflow3/bin/jupyter-lab npm run --silent soak
 
 soak-cloud-init: $(PROGRAM) $(PYTHON_TOOLS) $(TOOLS)/cloud-image/installed ## Run the user data under the real cloud-init, in a guest; needs root
 	.ci/needs test cloud-image

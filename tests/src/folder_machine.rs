@@ -39,7 +39,25 @@ impl FolderMachine {
     ) -> Result<FolderMachine> {
         let lines = models.iter().enumerate().map(|(index, model)| format!("echo 'GPU {index}: {model}'\n"));
         let listing = format!("#!/bin/sh\n[ \"$1\" = -L ] || exit 1\n{}", lines.collect::<String>());
-        let program = cluster.home().write(&format!("{name}-bin/nvidia-smi"), listing)?;
+        FolderMachine::join_with_driver(cluster, name, cpus, &listing, options)
+    }
+
+    /// Joins like [`FolderMachine::join`], with eight mock H100s. Files in the folder `NAME-bin` of the cluster's home
+    /// break them, as the script describes.
+    pub fn join_with_eight_gpus(cluster: &TestCluster, name: &str) -> Result<FolderMachine> {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../nodes/worker/src/gpus/mock_nvidia_smi.sh");
+        let script = format!("#!/bin/sh\n{}", fs::read_to_string(file)?);
+        FolderMachine::join_with_driver(cluster, name, 8, &script, &[])
+    }
+
+    fn join_with_driver(
+        cluster: &TestCluster,
+        name: &str,
+        cpus: u32,
+        script: &str,
+        options: &[&str],
+    ) -> Result<FolderMachine> {
+        let program = cluster.home().write(&format!("{name}-bin/nvidia-smi"), script)?;
         fs::set_permissions(&program, Permissions::from_mode(0o755))?;
         let path = format!("{}:{}", program.with_file_name("").display(), std::env::var("PATH")?);
         let worker = |action: &str| {

@@ -108,7 +108,22 @@ fn runs_report_resource_usage_and_unused_allocations() -> Result<()> {
     for name in ["short", "plain", "blind"] {
         assert!(!cluster.run(name)?["notes"].to_string().contains("the run"), "{name}");
     }
-    Ok(())
+    check_waste(&cluster)
+}
+
+/// `train` had one GPU at 90% and one at 2%. The GPUs of the other runs were not measured.
+fn check_waste(cluster: &TestCluster) -> Result<()> {
+    let report = cluster.json(["usage", "--waste"])?;
+    let (worst, user) = (&report["runs"][0], &report["users"][0]["gpu_hours"]);
+    let [reserved, used, idle, unknown] =
+        ["reserved", "used", "idle", "unknown"].map(|part| number(&user[part]));
+    assert!(worst["run"] == "train" && (used / (used + idle) - 0.46).abs() < 1e-6, "{report}");
+    assert!(
+        unknown > number(&worst["gpu_hours"]["unknown"]) && (used + idle + unknown - reserved).abs() < 1e-9,
+        "{report}"
+    );
+    assert_eq!(cluster.json(["usage", "--waste", "--team", "other"])?["users"], json!([]));
+    prints(cluster, &["usage", "--waste", "--csv"], &["gpu_hours_idle", "run,default,,admin,train,"])
 }
 
 #[test]

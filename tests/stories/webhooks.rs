@@ -1,5 +1,7 @@
 //! Webhooks, with a receiver on loopback.
 
+mod personal;
+
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
 """A real training yields to two short runs, and ends as if it had not."""
 
+import re
 from pathlib import Path
 
 import torch
@@ -33,3 +34,26 @@ def test_training_that_yields_twice_gives_the_same_result_as_uninterrupted_train
         undisturbed = Training(cluster, "undisturbed", job, 1, [])
         torch.testing.assert_close(found, weights(undisturbed, "torchrun"), rtol=0, atol=0)
         assert training.best() == undisturbed.best()
+
+
+def test_trainer_with_tensorboard_yields_only_at_its_saves(tmp_path: Path) -> None:
+    job = {"code": str(Path(__file__).with_name("libraries")), "command": "python with_tensorboard.py", "compute": "turns"}
+    with started(tmp_path) as cluster:
+        (tmp_path / "pool.yml").write_text(yaml.safe_dump(POOL))
+        cluster.cli("pool", "apply", "pool.yml")
+        training = Training(cluster, "logging", job, 1, [])
+        for short in ("first", "second"):
+            cluster.cli("submit", "--pool", "turns", "--name", short, "--", "true")
+
+        def list_steps(attempt: int) -> list[int]:
+            log = cluster.cli("run", "logs", "logging", "--attempt", attempt, check=False)
+            return [int(step) for step in re.findall(r"^step (\d+)$", log, re.MULTILINE)]
+
+        training.wait("a step after the first yield", lambda: bool(list_steps(2)))
+        training.wait("a step after the second yield", lambda: bool(list_steps(3)))
+        for attempt in (1, 2):
+            reached, resumed = list_steps(attempt)[-1], list_steps(attempt + 1)[0] - 1
+            print(f"attempt {attempt} reached step {reached}, and the next resumed from {resumed}")
+            assert resumed >= 20 * attempt, training.describe()
+            assert reached - resumed <= 2, training.describe()
+        print(cluster.cli("run", "saves", "logging"), cluster.cli("run", "show", "logging"))

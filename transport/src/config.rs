@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{error::ConfigError, tls::PeerRole};
 
 /// The protocol version of this release. Increase it whenever the encoding of messages changes.
-const PROTOCOL: u32 = 8;
+const PROTOCOL: u32 = 9;
 /// The oldest protocol version that nodes and controllers may still speak.
 const OLDEST_PROTOCOL: u32 = 5;
 const KIB: usize = 1024;

@@ -185,6 +185,18 @@ impl HostList {
         Err(refusal)
     }
 
+    /// Returns `false` if [`check`](Self::check) would refuse `host` whatever it resolves to. Contacts no name server.
+    pub fn may_allow(&self, host: &str, port: u16) -> bool {
+        if let Ok(address) = host.trim_matches(['[', ']']).parse() {
+            return self.check(host, SocketAddr::new(address, port)).is_ok();
+        }
+        let host = host.trim_end_matches('.').to_ascii_lowercase();
+        self.0.iter().filter(|rule| rule.port.is_none_or(|own| own == port)).any(|rule| match &rule.hosts {
+            RuleHosts::Network(..) => true,
+            RuleHosts::Name(name) => host == *name || name.starts_with('.') && host.ends_with(name),
+        })
+    }
+
     /// Wraps `inner` in a resolver that returns only the addresses that the list allows.
     pub fn resolver<R: Resolver>(&self, inner: R) -> impl Resolver + use<R> {
         CheckedResolver { allowed: self.clone(), inner }

@@ -1,9 +1,11 @@
-//! Warns of jobs that choose GPUs by numbers which do not mean what their authors expect.
+//! Warns of jobs that do not use their GPUs as their authors expect.
 
+use tidegate_os::env_vars::PET_NNODES;
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::resources::Need;
-use tidegate_spec::CommandJob;
+use tidegate_spec::{CommandJob, torchrun};
+use tidegate_wire::usage::LONE_TRAINING;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 
@@ -47,4 +49,13 @@ pub(crate) fn warn_if_no_gpu(submit: &Submit, settings: &JobSettings) -> Option<
         "the run gets no GPU, because `gpu_memory` and `same_gpu_model` do not ask for one; add --gpus or `resources.gpus`"
             .to_owned()
     })
+}
+
+/// Returns a warning if the job has several nodes, but its `torchrun` expects one.
+pub(crate) fn warn_if_training_alone(job: &CommandJob) -> Option<String> {
+    let is_alone = job.instance_count() > 1
+        && torchrun::script_trains_alone(&job.command)
+        && !job.command.contains(PET_NNODES)
+        && !job.environment_variables.contains_key(PET_NNODES);
+    is_alone.then(|| LONE_TRAINING.to_owned())
 }

@@ -48,6 +48,9 @@ pub(crate) fn convert(
     }
     let references = list_references(&job);
     let mut settings = job.tidegate.for_core();
+    // The mark is a variable, because controllers and agents of earlier releases would refuse a new key.
+    settings.starts_once = job.tidegate.slurm.is_some()
+        && job.environment_variables.contains_key(tidegate_os::env_vars::SLURM_NO_REQUEUE);
     settings.elasticity = job.elasticity();
     settings.locality = crate::locality::keys(&job);
     // Move the parent from the job body to the core's settings, because agents of earlier releases would reject the
@@ -119,7 +122,7 @@ fn record_stated(job: &CommandJob, settings: &mut JobSettings) {
     settings.stated.time_limit = timeout.map(Millis::seconds);
     settings.stated.priority = job.states_priority();
     settings.stated.preemptible = job.tidegate.preemptible.is_some();
-    settings.is_session = purpose == RunPurpose::Interactive;
+    settings.is_session = job.is_session();
     settings.is_service = purpose == RunPurpose::Endpoint;
 }
 

@@ -22,8 +22,11 @@ mod environment;
 mod environment_support;
 mod error;
 mod gpu_numbers;
+#[cfg(test)]
+mod greedy_tests;
 mod image_digest;
 mod job;
+mod limit_warnings;
 mod local_inputs;
 mod locality;
 mod model_inputs;

@@ -36,9 +36,10 @@ const STEP_NAME_LIMIT: usize = 255 - 3;
 impl Submissions<'_> {
     pub(crate) async fn admit_pipeline(
         &self,
-        head: CommandRequest,
+        mut head: CommandRequest,
         mut document: PipelineDocument,
     ) -> Result<AdmittedJob, AdmissionError> {
+        let notices = self.check_notifications(&mut head.job, false).await?;
         let no_size = |_: &_, _, _: &_| Err(AdmissionError::internal("a pipeline has no VM size"));
         let CheckedSubmission { mut submit, job: head, mut settings, .. } = job::convert(head, no_size)?;
         // The core rejects a long name too, but only after every `${{name}}` has been expanded to it, so check early.
@@ -97,6 +98,7 @@ impl Submissions<'_> {
         };
         submit.digest = Digest::of(&submit.body).into();
         tracing::debug!(run = submit.name, purpose = ?self.purpose, steps = plan.steps.len(), "admitted a pipeline");
+        let warnings = [warnings, notices].concat();
         Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings, plan: Some(Box::new(plan)) })
     }
 

@@ -1,13 +1,16 @@
 //! The steps of admission, in their order.
 
+mod notifications;
+
 use crate::admission::Admission;
 use crate::data::job_paths;
 use crate::earlier_job::EarlierJob;
 use crate::environment::{KnownEnvironments, complete_environment};
 use crate::error::{AdmissionError, AdmissionFault, PathError};
-use crate::gpu_numbers::{gpu_warning, warn_if_no_gpu};
+use crate::gpu_numbers::{gpu_warning, warn_if_no_gpu, warn_if_training_alone};
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
+use crate::limit_warnings::{KnownLimits, warn_of_limits};
 use crate::obvious_pool::{ObviousPools, PoolProbe};
 use crate::once_cache::OnceCache;
 use crate::passwords::password_warning;
@@ -76,6 +79,7 @@ pub struct SharedLookups {
     environments: KnownEnvironments,
     machine_choices: MachineChoices,
     machine_searches: MachineSearches,
+    limits: KnownLimits,
     obvious_pools: ObviousPools,
     pool_mounts: job_paths::KnownPoolMounts,
     /// Whether each workspace has reached its storage limit.
@@ -189,6 +193,7 @@ impl<'a> Submissions<'a> {
         if job_paths::may_have_data(&request.job) {
             warnings = Box::pin(job_paths::pin(admission, request, &mut earlier, uploader, is_step)).await?;
         }
+        warnings.extend(self.check_notifications(&mut request.job, is_step).await?);
         warnings.extend(request.job.purpose().err().map(|unknown| unknown.to_string()));
         let password = password_warning(&request.job);
         warnings.extend(
@@ -204,6 +209,7 @@ impl<'a> Submissions<'a> {
         );
         warnings.extend(password);
         warnings.extend(gpu_warning(&request.job));
+        warnings.extend(warn_if_training_alone(&request.job));
         Ok(warnings)
     }
 
@@ -266,8 +272,14 @@ impl<'a> Submissions<'a> {
         for reference in &references {
             warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
         }
+        if settings.starts_once && self.load_machine_version().await? < version::SLURM_LABS {
+            settings.starts_once = false;
+            warnings.push("--no-requeue has no effect until all controllers are upgraded".to_owned());
+        }
         warnings.extend(self.drop_newer_settings(&mut settings).await?);
-        Ok(AdmittedCommand { job: Box::new(Job::new(submit, settings)), pinned, warnings })
+        let job = Box::new(Job::new(submit, settings));
+        warnings.extend(warn_of_limits(controller, &self.lookups.limits, self.user, &job, &pinned).await?);
+        Ok(AdmittedCommand { job, pinned, warnings })
     }
 
     async fn load_rented_sizes(

@@ -6,6 +6,7 @@ use crate::target_pool::{list_reachable_pools, target_pool};
 use crate::wanted_gpus::WantedGpus;
 use tidegate_controller::{Controller, Stopping};
 use tidegate_scheduler::command::Submit;
+use tidegate_scheduler::gpu_model;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::machine::{GPU_LABEL, Labels};
@@ -28,20 +29,25 @@ pub(crate) struct MachineSearch {
 pub(crate) type MachineSearches = OnceCache<MachineSearch, Option<String>>;
 
 /// Returns a warning if neither the run's pool nor a fallback has a node that meets its requirements, or one of the GPU
-/// models that it accepts.
+/// models that it accepts, or if its several GPUs may be MIG slices.
 pub(crate) async fn warn_if_unmet(
     controller: &Controller,
     known: &MachineSearches,
     submit: &Submit,
     settings: &JobSettings,
 ) -> Result<Option<String>, Stopping> {
-    if !settings.matching_pools.is_empty() || (settings.require.is_empty() && settings.gpus.is_empty()) {
+    let has_requirements = !settings.require.is_empty() || !settings.gpus.is_empty();
+    let has_several_gpus = matches!(submit.need, Need::Part(part) if part.gpu_milli > 1000);
+    if !settings.matching_pools.is_empty() || !(has_requirements || has_several_gpus) {
         return Ok(None);
     }
     let search = MachineSearch::new(submit, settings);
-    known
-        .get(search.clone(), || controller.read(move |core: &Core| search.explain_failure(core.state())))
-        .await
+    let key = search.clone();
+    let explain = move |core: &Core| {
+        let failure = if has_requirements { search.explain_failure(core.state()) } else { None };
+        failure.or_else(|| search.warn_of_slices(core.state()))
+    };
+    known.get(key, || controller.read(explain)).await
 }
 
 impl MachineSearch {
@@ -78,6 +84,26 @@ impl MachineSearch {
 
     fn accepts(&self, state: &State, node: NodeId, labels: &Labels) -> bool {
         self.labels.iter().all(|(name, value)| labels.get(name) == Some(value)) && self.has_gpus(state, node)
+    }
+
+    fn warn_of_slices(&self, state: &State) -> Option<String> {
+        let (own, pool) =
+            target_pool(state, &self.workspace, self.pool.as_deref()).filter(|_| self.gpu_count > 1)?;
+        let has_slices = |id: NodeId| {
+            let is_slice = |device: usize| {
+                state.find_device_model(id, device).and_then(gpu_model::split_slice).is_some()
+            };
+            state.select_gpus(id, self.gpus.model.as_deref(), self.gpus.min_memory_mib).iter().any(is_slice)
+        };
+        let mut machines =
+            state.machines().nodes().filter(|(id, _)| state.node(*id).is_some_and(|node| node.pool == own));
+        machines.any(|(id, machine)| has_slices(id) && self.accepts(state, id, &machine.labels)).then(|| {
+            format!(
+                "the run's {} GPUs may be MIG slices in pool {}, and most programs can use only one slice; --gpu-memory \
+                 excludes small slices",
+                self.gpu_count, pool.settings.name
+            )
+        })
     }
 
     fn explain_failure(&self, state: &State) -> Option<String> {

@@ -35,6 +35,10 @@ pub struct BookingPut {
     /// The users whose runs may use the booking.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<String>,
+    /// Whether the booking is for the caller, within the pool's limits on personal bookings. It needs no other holder, and
+    /// counts against the caller's quota and budget.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub personal: bool,
     /// Whether the booking is for maintenance, so that no run may use it.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub maintenance: bool,
@@ -59,6 +63,9 @@ pub struct BookingPut {
     /// The purpose of the booking, as free text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// The most booked GPUs that the runs of one user may hold together. Absent if there is no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpus_per_user: Option<u32>,
 }
 
 impl BookingPut {
@@ -95,6 +102,9 @@ pub struct BookingView {
     pub time_zone: String,
     /// The windows that have not ended, up to a year ahead, or the last one if all have ended.
     pub windows: Vec<BookingWindowView>,
+    /// The earlier windows of a weekly booking, up to a year back. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub past_windows: Vec<BookingWindowView>,
     /// The booked part of each node in the booking's next window. Absent in the response to a change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<BookedNodeView>,
@@ -104,6 +114,11 @@ pub struct BookingView {
     /// Warnings about why the booking may not have the intended effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+}
+
+impl BookingView {
+    /// The `holder` of a booking whose users have all been deleted.
+    pub const DELETED_USERS: &str = "deleted users";
 }
 
 /// The state of a booking.

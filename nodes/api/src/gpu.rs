@@ -1,5 +1,7 @@
 //! Types of the routes for single GPUs.
 
+pub(crate) mod timeline;
+
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
@@ -34,12 +36,12 @@ pub struct GpuView {
     pub links: Vec<u32>,
     /// The GPU's current state.
     pub state: GpuState,
-    /// Why the GPU is unhealthy, drained, foreign or unavailable.
+    /// Why the GPU is unhealthy, drained, foreign or unavailable, or else that it is throttled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Whether an operator has drained the GPU. An unhealthy GPU can be drained too.
     pub is_drained: bool,
-    /// The fraction of the GPU that a new run can get, from 0 to 1.
+    /// The fraction of the GPU that is free, from 0 to 1. A foreign GPU is not free.
     pub free: f64,
     /// The runs that hold the GPU, or a fraction of it.
     pub holders: Vec<GpuHolderView>,
@@ -49,6 +51,15 @@ pub struct GpuView {
     /// The GPU memory that all processes use, in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_mib: Option<u64>,
+    /// The GPU's temperature, in degrees Celsius.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub temperature_celsius: Option<u64>,
+    /// The power that the GPU draws, in watts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub power_watts: Option<u64>,
+    /// The reasons for which the GPU has lowered its clocks: `power_cap`, `thermal`, `power_brake` or `hardware`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub throttling: Option<Vec<String>>,
 }
 
 /// A run that holds a GPU.

@@ -28,6 +28,7 @@ mod model;
 mod node;
 mod output;
 mod page;
+mod policy;
 mod pool;
 mod problem;
 mod provider;
@@ -74,6 +75,7 @@ pub use damage::{
 };
 pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STDOUT_BYTE, TerminalSize};
 pub use folder::UploadedFolder;
+pub use gpu::timeline::{GpuSpan, GpuSpanKind, GpuTimeline};
 pub use gpu::{GpuHolderView, GpuIssueView, GpuState, GpuView};
 pub use join::{
     ControllerMember, CreatedToken, JoinAnswer, JoinRequest, Joins, MachineMember, MachineRequest,
@@ -87,8 +89,12 @@ pub use node::capacity::{
     NodeMapGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolder, PoolHolders,
 };
 pub use node::{Eviction, IncidentView, NodeDrain, NodeState, NodeView, QuarantineView};
-pub use output::{OutputList, OutputView};
+pub use output::{OutputList, OutputView, SaveList, SaveView};
 pub use page::Page;
+pub use policy::{
+    AffectedRunView, KeyDifference, PolicyApplied, PolicyChange, PolicyItem, PolicyItemEffect, PolicyKind,
+    PolicyPut, PolicyQuota,
+};
 pub use pool::{MachineSizeView, NodeCounts, PoolDelete, PoolView, SizeView};
 pub use problem::{Finding, Problem};
 pub use provider::{
@@ -116,7 +122,7 @@ pub use run::{
     LoanAnswer, NeedView, ProgressView, Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary,
     Touched,
 };
-pub use run_change::{DrainReason, RunChange};
+pub use run_change::{DrainReason, RunChange, RunDependency};
 pub use run_name::{friendly_name, name_from_seed};
 pub use secret::{SecretPut, SecretView, ShellCreate, ShellView};
 pub use spelling::{UnknownWord, read_region, read_tier};
@@ -137,12 +143,19 @@ pub use tracking::experiment::{
     AttemptMark, CurveBucket, ExperimentView, LoggedKey, MetricCurve, TrackedRunKeys,
 };
 pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
-pub use user::session::{SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView};
+pub use user::notifications::{
+    ChannelStatus, KnownEvent, NotificationsPut, NotificationsView, PersonalWebhook, WeeklyReportScope,
+};
+pub use user::session::{
+    BrowserLink, BrowserLinkCreate, BrowserTool, PortalFeatures, SessionCreate, SessionView, SignInCode,
+    SignInRequest, TicketCreate, TicketView,
+};
 pub use user::sign_in::{
     IssuerView, PersonView, SIGN_IN_PATH, SignInBegin, SignInFinish, SignInFlow, SignInMethods,
     SignInProgress, SignInView,
 };
 pub use user::team::{TeamPut, TeamView};
+pub use user::waste::{ReservedHours, WasteReport, WasteRow};
 pub use user::{
     AuditEntry, NamedTokenCreate, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate,
     UserToken, UserTokenCreate, UserTokenView, UserView,

@@ -1,5 +1,6 @@
 //! Types of the output routes.
 
+use crate::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -39,4 +40,33 @@ pub struct OutputView {
     pub files: u64,
     /// Total size of the files in bytes.
     pub bytes: u64,
+}
+
+/// The saves that are kept of a run, or of one element of an array.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct SaveList {
+    /// The saves, the newest first.
+    pub items: Vec<SaveView>,
+    /// Why files that were stored later are not used, and what is doubtful about the newest save.
+    pub notes: Vec<String>,
+}
+
+/// A state that a program has saved in its checkpoint directory, with the files of all instances.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct SaveView {
+    /// The number of the save, from 1. Later saves have higher numbers.
+    pub number: u32,
+    /// Number of the attempt that made the save.
+    pub attempt: u32,
+    /// When the program finished writing it.
+    pub saved_at: Timestamp,
+    /// The last step that the attempt had logged a metric for by then. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<i64>,
+    /// Number of files in the checkpoint directory.
+    pub files: u64,
+    /// Total size of the files in bytes.
+    pub bytes: u64,
+    /// Whether the program declared the save complete.
+    pub declared: bool,
 }

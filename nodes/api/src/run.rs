@@ -185,6 +185,9 @@ pub struct RunSummary {
     /// The most informative of the reasons in `waits_for`, as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<String>,
+    /// The median estimate of the time until the next element starts, in milliseconds. Present only with `waits_for`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starts_in_ms: Option<u64>,
     /// The cost of the run and its descendants on rented VMs, in US dollars. Only in lists with `details`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total_cost: Option<f64>,
@@ -293,6 +296,9 @@ pub struct RunDetails {
     /// When the element last saved a checkpoint. Only while it is on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpointed_at: Option<Timestamp>,
+    /// The number of saves that the element has made in all attempts. Absent if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub save_count: Option<u32>,
     /// The cost so far of all elements and all descendant runs. Present only if any of them used a rented VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<crate::provider::CostView>,

@@ -1,5 +1,7 @@
 //! Types of the routes that change runs that have not ended, and drain nodes and pools.
 
+use crate::run::DependsOnName;
+use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -23,6 +25,28 @@ pub struct RunChange {
     /// running attempts, and can be set for a run that has failed or was cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
+    /// The pool of a queued run. The run is checked like a new submission, and gets the defaults of that pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    /// The class of a queued run, or an empty string for the default of its pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub class: Option<String>,
+    /// The earliest start of a queued run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub begin: Option<Timestamp>,
+    /// Replaces all dependencies of a run that is queued, has failed or was cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<Vec<RunDependency>>,
+}
+
+/// A run that must end before another one starts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RunDependency {
+    /// The name of the run.
+    pub run: String,
+    /// How the run must end.
+    pub on: DependsOnName,
 }
 
 /// A request to drain a pool.

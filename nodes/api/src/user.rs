@@ -1,8 +1,10 @@
 //! Types of the routes for users, their use of the cluster, and the audit log.
 
+pub(crate) mod notifications;
 pub(crate) mod session;
 pub(crate) mod sign_in;
 pub(crate) mod team;
+pub(crate) mod waste;
 
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};

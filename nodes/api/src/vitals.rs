@@ -54,6 +54,12 @@ pub struct VitalsView {
     pub events: BTreeMap<String, u64>,
     /// The reason why new runs are refused. Null if they are accepted.
     pub refusing: Option<String>,
+    /// The reason why the controller is not fit to lead. Null if it is fit.
+    #[serde(default)]
+    pub unfit: Option<String>,
+    /// On the leader, the numbers of the other controllers that report that they cannot store results.
+    #[serde(default)]
+    pub unfit_peers: Vec<u64>,
     /// Whether the whole cluster is drained.
     pub draining: bool,
     /// Whether the cluster was restored, and has not taken over.
@@ -75,6 +81,9 @@ pub struct VitalsView {
     /// The webhooks whose last delivery has failed.
     #[serde(default)]
     pub failing_webhooks: Vec<WebhookStatus>,
+    /// The channels of people in which messages wait after a failed delivery.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_channels: Vec<crate::ChannelStatus>,
     /// The state of each of the controller's background loops.
     #[serde(default)]
     pub reconcilers: Vec<ReconcilerView>,
@@ -188,6 +197,9 @@ pub struct NodeVitalsView {
     pub state: NodeState,
     /// The reason why the node is unusable, draining or drained.
     pub reason: Option<String>,
+    /// The failing health check or the stuck attempts of the node, even if it is also drained. Null if there are none.
+    #[serde(default)]
+    pub problem: Option<String>,
     /// The release of the node's agent.
     pub version: Option<String>,
     /// The number of seconds by which the node's clock is ahead of the controller's.

@@ -17,7 +17,8 @@ pub struct WebhookDefinition {
     /// The format of the messages.
     #[serde(default)]
     pub format: WebhookFormat,
-    /// The events to send, such as `run.failed`, or groups of events, such as `run`. If absent, all events are sent.
+    /// The events to send, such as `run.failed`, or groups of events, such as `run`. If absent, all groups are sent.
+    /// Some events, such as `run.saved`, belong to no group and must be named.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<String>,
 }

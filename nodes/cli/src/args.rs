@@ -13,9 +13,9 @@ pub(crate) use reading::expand_args;
 pub(crate) use reading::{TypedLine, command_position, program, read, short_forms};
 
 use crate::commands::access::{
-    audit, azureml, context, login, secret, sign_in, team, token, ui, usage, user, workspace,
+    audit, azureml, context, login, notify, secret, sign_in, team, token, ui, usage, user, workspace,
 };
-use crate::commands::capacity::{booking, cost, gpu, node, pool, provider, quota, share, size};
+use crate::commands::capacity::{booking, cost, gpu, node, policy, pool, provider, quota, share, size};
 use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
 use crate::commands::internal::{check_cuda, contained, find_credentials, inside, keeper, ranks, transfer};
@@ -91,6 +91,9 @@ pub(crate) enum CliCommand {
     /// Book GPUs or machines for a team, users or maintenance
     #[command(subcommand)]
     Booking(booking::BookingSubcommand),
+    /// Export users, teams, quotas, pools and bookings as a file
+    #[command(subcommand)]
+    Policy(policy::PolicyCommand),
     /// Show who holds how many GPUs, and what is free
     Share(share::ShareArgs),
     /// List and check cloud accounts
@@ -106,6 +109,9 @@ pub(crate) enum CliCommand {
     /// Store secrets for the environment variables of runs
     #[command(subcommand)]
     Secret(secret::SecretCommand),
+    /// Get email or chat messages about your runs
+    #[command(subcommand)]
+    Notify(notify::NotifyCommand),
     /// Manage users and their roles
     #[command(subcommand)]
     User(user::UserCommand),
@@ -195,6 +201,13 @@ pub(crate) enum CliCommand {
     /// Enter a container image and execute a run's command there; started by nodes
     #[command(hide = true)]
     Contained(contained::ContainedArgs),
+    #[command(flatten)]
+    Helper(HelperCommand),
+}
+
+// Hidden commands that need neither a server nor the global options. clap would show a doc comment as help.
+#[derive(Debug, Subcommand)]
+enum HelperCommand {
     /// Check whether CUDA initialises; started by nodes
     #[command(hide = true)]
     CheckCuda,
@@ -204,6 +217,16 @@ pub(crate) enum CliCommand {
     /// List the files that must not be uploaded; started by the Python library
     #[command(hide = true)]
     FindCredentials(find_credentials::FindCredentialsArgs),
+}
+
+impl HelperCommand {
+    fn run(self) -> Result<(), CliError> {
+        match self {
+            Self::CheckCuda => check_cuda::run(),
+            Self::Transfer(transfer) => transfer.run(),
+            Self::FindCredentials(find) => find.run(),
+        }
+    }
 }
 
 impl Cli {
@@ -235,11 +258,13 @@ impl Cli {
             CliCommand::Size(size) => size.run(format, &client()?),
             CliCommand::Quota(quota) => quota.run(format, &client()?),
             CliCommand::Booking(booking) => booking.run(format, &client()?),
+            CliCommand::Policy(policy) => policy.run(format, client()?),
             CliCommand::Share(share) => share.run(format, &client()?),
             CliCommand::Provider(provider) => provider.run(format, &client()?),
             CliCommand::Cost(cost) => cost.run(format, &client()?),
             CliCommand::Workspace(workspace) => workspace.run(format, &client()?),
             CliCommand::Asset(asset) => asset.run(format, global),
+            CliCommand::Notify(notify) => notify.run(format, &client()?),
             CliCommand::Secret(secret) => secret.run(format, &client()?),
             CliCommand::User(user) => user.run(format, &client()?),
             CliCommand::Team(team) => team.run(format, &client()?),
@@ -276,9 +301,7 @@ impl Cli {
             CliCommand::Inside(inside) => return inside.run().map(Ok),
             CliCommand::AsSlurm(tool) => tool.run(global),
             CliCommand::Ranks(ranks) => ranks.run(),
-            CliCommand::Transfer(transfer) => transfer.run(),
-            CliCommand::FindCredentials(find) => find.run(),
-            CliCommand::CheckCuda => check_cuda::run(),
+            CliCommand::Helper(helper) => helper.run(),
             CliCommand::Contained(contained) => contained.run(),
         })
     }

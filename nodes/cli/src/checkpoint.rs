@@ -4,13 +4,16 @@ use crate::error::CliError;
 use crate::output::note;
 use crate::table::{count, size};
 use std::collections::HashMap;
-use tidegate_api::RunDetails;
+use std::time::{Duration, Instant};
+use tidegate_api::{RunDetails, RunState};
 use tidegate_client::Client;
-use tidegate_spec::{ArrayElements, CommandJob};
+use tidegate_spec::{After, ArrayElements, CommandJob, DependsOn};
 use tidegate_store::ContentAddress;
 
 /// The maximum number of checkpoint addresses that fit into a job.
 const MAX_ELEMENTS: u32 = 500;
+/// How long a submission waits for a run that is storing its last checkpoint.
+const MAX_STORING_WAIT: Duration = Duration::from_secs(600);
 
 /// Prints a note on how to continue, if the first element of the ended run `name` has a checkpoint.
 pub(crate) fn note_after_end(client: &Client, name: &str) {
@@ -25,22 +28,79 @@ pub(crate) fn note_after_end(client: &Client, name: &str) {
     ));
 }
 
-/// Makes `job` start from the checkpoints of the run `name`, and use the same datastore unless the job names one.
+/// Makes `job` start from the checkpoints of `source`, which is `RUN` or `RUN@SAVE`, and use the same datastore unless
+/// the job names one.
 pub(crate) fn begin_from(
     client: &Client,
-    name: &str,
+    source: &str,
     job: &mut CommandJob,
     count: Option<u32>,
 ) -> Result<(), CliError> {
-    let run = client.run(name, None)?;
+    let (name, save) = source.split_once('@').map_or((source, None), |(name, save)| (name, Some(save)));
+    let save = save.map(str::parse::<u32>).transpose().map_err(|_| {
+        CliError::Usage(format!(
+            "write the number of a save after `@`; `tidegate run saves {name}` lists them"
+        ))
+    })?;
+    let mut run = client.run(name, None)?;
     if run.summary.steps.is_some() {
         return Err(none(&run));
     }
-    job.tidegate.checkpoints = fetch_addresses(client, &run, job, count)?;
+    let is_deferred = save.is_none() && await_final_save(client, &mut run, job)?;
+    let sources = match_elements(client, &run, job, count)?;
+    job.set_fork_source(is_deferred.then_some(run.summary.name.as_str()), &sources);
+    job.tidegate.checkpoints.clear();
+    for &source in &sources {
+        let kept = match (source, save) {
+            (None, _) => None,
+            (_, Some(number)) => Some(client.get_save(name, source, number)?),
+            (_, None) => client.outputs(name, source)?.checkpoint,
+        };
+        let tree = kept.map(|kept| kept.tree.parse()).transpose().map_err(anyhow::Error::from)?;
+        job.tidegate
+            .checkpoints
+            .push(tree.map(|tree| ContentAddress::Tree(tree).to_string()).unwrap_or_default());
+    }
+    match job.tidegate.checkpoints.iter().filter(|address| !address.is_empty()).count() {
+        _ if is_deferred => note(format_args!(
+            "the new run starts from the final checkpoint of run {name}, once that has ended"
+        )),
+        0 => return Err(none(&run)),
+        some if some < sources.len() => {
+            note(format_args!("{some} of {} elements get a checkpoint of run {name}", sources.len()))
+        }
+        _ if save.is_none() && !run.summary.state.is_over() => note(format_args!(
+            "run {name} has not ended, so its present checkpoint is used; with `--after {name}` it would be the final one"
+        )),
+        _ => {}
+    }
     if job.tidegate.checkpoint_store.is_none() {
         job.tidegate.checkpoint_store = store_of(&run).map(str::to_owned);
     }
     Ok(())
+}
+
+/// Sees to it that `job` misses no save of a `run` that it waits for, or that is stopping. Returns `true` if the job's
+/// node has to look the checkpoint up, because the run will end only later.
+fn await_final_save(client: &Client, run: &mut RunDetails, job: &mut CommandJob) -> Result<bool, CliError> {
+    let name = run.summary.name.clone();
+    if job.tidegate.after.iter().any(|after| after.run == name && after.on != DependsOn::Started) {
+        return Ok(!run.summary.state.is_over());
+    }
+    // Such a run may be requeued, so a dependency on its end could hold the job for days.
+    if run.summary.state == RunState::Finalizing {
+        note(format_args!("waiting until run {name} has stored its last checkpoint"));
+    }
+    let started = Instant::now();
+    while run.summary.state == RunState::Finalizing && started.elapsed() < MAX_STORING_WAIT {
+        std::thread::sleep(Duration::from_millis(500));
+        *run = client.run(&name, None)?;
+    }
+    let is_canceled = run.summary.state == RunState::CancelRequested;
+    if is_canceled {
+        job.tidegate.after.push(After { run: name, on: DependsOn::Ended, element: None });
+    }
+    Ok(is_canceled)
 }
 
 /// Returns the address of the datastore that has the checkpoints of `run`, or `None` if it uses none.
@@ -48,14 +108,13 @@ pub(crate) fn store_of(run: &RunDetails) -> Option<&str> {
     run.job["tidegate"]["data"]["checkpoints"]["address"].as_str()
 }
 
-/// Returns the value of `tidegate.checkpoints` with which a new run starts where `run` has stopped. `job` and `count`
-/// are those of the new run.
-fn fetch_addresses(
+/// Returns the element of `run` that each element of a new run continues. `job` and `count` are those of the new run.
+fn match_elements(
     client: &Client,
     run: &RunDetails,
     job: &CommandJob,
     count: Option<u32>,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<Option<u32>>, CliError> {
     let name = &run.summary.name;
     let elements = run.summary.count;
     if elements > MAX_ELEMENTS {
@@ -65,42 +124,27 @@ fn fetch_addresses(
             client.workspace_option()
         )));
     }
-    let mut addresses = Vec::new();
-    for element in 0..elements {
-        let kept = client.outputs(name, Some(element))?.checkpoint;
-        let tree = kept.map(|kept| kept.tree.parse()).transpose().map_err(anyhow::Error::from)?;
-        addresses.push(tree.map(|tree| ContentAddress::Tree(tree).to_string()).unwrap_or_default());
-    }
-    if addresses.iter().all(String::is_empty) {
-        return Err(none(run));
-    }
     let before = CommandJob::from_json(&run.job)?.tidegate.array;
     let now = &job.tidegate.array;
-    if elements > 1 && (before.is_some() || now.is_some()) {
-        let value = |array: &Option<ArrayElements>, element: u32| {
-            array
-                .as_ref()
-                .and_then(|array| array.get(element))
-                .map_or_else(|| element.to_string(), |(_, value)| value)
-        };
-        let by_value: HashMap<String, String> =
-            (0..).map(|element| value(&before, element)).zip(addresses).collect();
-        let new = 0..now.as_ref().map(ArrayElements::count).or(count).unwrap_or(1);
-        addresses =
-            new.map(|element| by_value.get(&value(now, element)).cloned().unwrap_or_default()).collect();
+    if elements == 1 || before.is_none() && now.is_none() {
+        return Ok((0..elements).map(Some).collect());
     }
-    match addresses.iter().filter(|address| !address.is_empty()).count() {
-        0 => {
-            return Err(CliError::Usage(format!(
-                "run {name} has no checkpoint for these elements; they are matched by index or value, so choose some of its own with `--array`"
-            )));
-        }
-        some if some < addresses.len() => {
-            note(format_args!("{some} of {} elements get a checkpoint of run {name}", addresses.len()))
-        }
-        _ => {}
+    let value = |array: &Option<ArrayElements>, element: u32| {
+        array
+            .as_ref()
+            .and_then(|array| array.get(element))
+            .map_or_else(|| element.to_string(), |(_, value)| value)
+    };
+    let by_value: HashMap<String, u32> =
+        (0..elements).map(|element| (value(&before, element), element)).collect();
+    let new = 0..now.as_ref().map(ArrayElements::count).or(count).unwrap_or(1);
+    let sources: Vec<Option<u32>> = new.map(|element| by_value.get(&value(now, element)).copied()).collect();
+    if sources.iter().all(Option::is_none) {
+        return Err(CliError::Usage(format!(
+            "run {name} has no checkpoint for these elements; they are matched by index or value, so choose some of its own with `--array`"
+        )));
     }
-    Ok(addresses)
+    Ok(sources)
 }
 
 pub(crate) fn none(run: &RunDetails) -> CliError {

@@ -17,7 +17,7 @@ use tidegate_os::env_vars;
 const FIRST: &str = "up submit list show logs download cancel sweep deploy ui";
 const ASSETS: &str = "Assets";
 const GROUPS: [(&str, &str); 8] = [
-    ("Start", "up down status ui login logout whoami context"),
+    ("Start", "up down status ui login logout whoami context notify"),
     ("Submit", "submit sbatch sweep automl schedule apply convert"),
     (
         "Runs",
@@ -25,7 +25,7 @@ const GROUPS: [(&str, &str); 8] = [
     ),
     (ASSETS, "environment data datastore component model secret"),
     ("Serving", "deploy endpoint deployment batch-endpoint batch-deployment"),
-    ("Capacity", "pool node gpu size quota booking share provider cost usage plan"),
+    ("Capacity", "pool node gpu size quota booking policy share provider cost usage plan"),
     ("Access", "user team workspace audit sign-in"),
     ("Cluster", "controller worker token config doctor webhook backup drain resume drill"),
 ];

@@ -5,7 +5,9 @@ use crate::printable;
 use clap::ValueEnum;
 use serde::Serialize;
 use std::io::{self, ErrorKind, Write};
+use std::sync::Mutex;
 use tidegate_client::Client;
+use tidegate_os::locked;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputFormat {
@@ -110,8 +112,31 @@ pub(crate) fn write_bytes(bytes: &[u8], to: &mut impl Write) -> Result<(), CliEr
     }
 }
 
+/// The messages that wait for [`release_notes`], or `None` if messages are printed at once.
+static HELD_NOTES: Mutex<Option<Vec<String>>> = Mutex::new(None);
+
+/// Holds back all messages until [`release_notes`], for a command whose result must be its first line.
+pub(crate) fn hold_notes() {
+    locked(&HELD_NOTES).get_or_insert_default();
+}
+
+/// Prints the messages that were held back, and returns whether there were any.
+pub(crate) fn release_notes() -> bool {
+    let held = locked(&HELD_NOTES).take().unwrap_or_default();
+    held.iter().for_each(note_at_once);
+    !held.is_empty()
+}
+
 /// Prints a message on standard error.
 pub(crate) fn note(text: impl std::fmt::Display) {
+    match &mut *locked(&HELD_NOTES) {
+        Some(held) => held.push(text.to_string()),
+        None => note_at_once(text),
+    }
+}
+
+/// Prints a message on standard error, even while others are held back.
+pub(crate) fn note_at_once(text: impl std::fmt::Display) {
     // Nothing can be done if standard error is closed.
     drop(writeln!(io::stderr(), "{}", printable::lines(&text.to_string())));
 }

@@ -8,6 +8,8 @@ mod capacity;
 mod cluster;
 mod data;
 mod endpoints;
+mod notifications;
+mod policy;
 mod providers;
 mod runs;
 mod stalls;

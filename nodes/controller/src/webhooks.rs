@@ -3,8 +3,11 @@
 //! A message is removed from the state only after its receiver has accepted it, so the next leader resends unconfirmed
 //! messages, with the same id.
 
-mod message;
+mod email;
+pub(crate) mod message;
+pub(crate) mod personal;
 mod post;
+pub(crate) mod settings;
 
 use crate::controller::Controller;
 use crate::rentals::on_thread;
@@ -54,7 +57,9 @@ async fn lead(controller: Controller) -> Option<()> {
             if queue.waiting() > 0 && !tasks.contains_key(key) {
                 let definition = load_definition(&state, key);
                 let is_wanted = |message: &WebhookMessage| {
-                    definition.as_ref().map_or(true, |definition| definition.wants(&message.event.kind))
+                    definition
+                        .as_ref()
+                        .map_or(true, |definition| is_subscribed(definition, &message.event.kind))
                 };
                 let unwanted = queue
                     .messages()
@@ -73,6 +78,16 @@ async fn lead(controller: Controller) -> Option<()> {
         if let Some(troubles) = troubles {
             report(&controller, troubles).await;
         }
+    }
+}
+
+/// Returns whether a webhook gets events of `kind`. Only the original kinds belong to groups, so that an existing
+/// receiver never gets an event that it does not know.
+fn is_subscribed(definition: &WebhookDefinition, kind: &str) -> bool {
+    if WebhookEvent::KINDS.contains(&kind) {
+        definition.wants(kind)
+    } else {
+        definition.events.iter().any(|name| name == kind)
     }
 }
 
@@ -126,12 +141,16 @@ async fn deliver(
     reason
 }
 
+/// Returns the ID of a message. It includes the time, because a cluster that is restored from a backup reuses numbers.
+fn format_id(number: u64, message: &WebhookMessage) -> String {
+    format!("msg_{}_{number}", message.happened.0)
+}
+
 fn send(target: &WebhookTarget, due: &[(u64, WebhookMessage)]) -> (Vec<u64>, Option<(u64, DeliveryError)>) {
     let started = Instant::now();
     let mut sent = Vec::new();
     for (number, message) in due {
-        // The message ID includes the time, because a cluster that is restored from a backup reuses message numbers.
-        match target.post(&format!("msg_{}_{number}", message.happened.0), message) {
+        match target.post(&format_id(*number, message), message) {
             Ok(()) => sent.push(*number),
             Err(error) => return (sent, Some((*number, error))),
         }

@@ -82,9 +82,20 @@ fn panic_to_error<T>(
                 .cloned()
                 .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).into()))
                 .unwrap_or_else(|| "the storage engine panicked".into());
+            let detail = describe_failed_sync(&detail).map_or(detail, str::to_owned);
             Err(LogError::Engine { action, folder: folder.into(), detail })
         }
     }
+}
+
+/// Translates the panic with which the engine reports an I/O error. Returns `None` for any other panic.
+fn describe_failed_sync(panic: &str) -> Option<&'static str> {
+    let (_, kind) = panic.split_once("kind: ")?;
+    Some(match kind.split(',').next()? {
+        "ReadOnlyFilesystem" => "the file system has become read-only; check the disk and the kernel's log",
+        "StorageFull" | "QuotaExceeded" => "the disk is full",
+        _ => "the disk has failed to store a write; check it and the kernel's log",
+    })
 }
 
 pub(super) fn error(folder: &Path, action: &'static str, error: raft_engine::Error) -> LogError {

@@ -17,6 +17,8 @@ pub struct GatewayConfig {
     pub token: String,
     /// Host names, besides loopback names, under which clients may reach the gateway.
     pub names: Vec<String>,
+    /// The domain, in lower case, under which each notebook gets a host name. `None` if notebooks are off.
+    pub notebook_domain: Option<String>,
     pub limits: BodyLimits,
     /// The GPUs that the server's own machine offers, as they were at its start.
     pub own_gpus: Vec<GpuRecord>,
@@ -51,6 +53,7 @@ impl GatewayConfig {
         GatewayConfig {
             token: token.into(),
             names: Vec::new(),
+            notebook_domain: None,
             limits: BodyLimits::default(),
             own_gpus: Vec::new(),
             outside: OutsideAccess::default(),

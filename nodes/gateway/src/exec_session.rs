@@ -70,7 +70,7 @@ pub(crate) async fn serve(
 }
 
 /// Waits until the user is no longer allowed to enter the run, and returns the reason.
-async fn wait_for_revocation(app: &App, entry: &AttemptEntry) -> ApiError {
+pub(crate) async fn wait_for_revocation(app: &App, entry: &AttemptEntry) -> ApiError {
     loop {
         sleep(RECHECK_INTERVAL).await;
         let user = entry.caller.user().to_owned();

@@ -13,9 +13,10 @@ use tidegate_scheduler::state::runs::Attempt;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Core, State};
 
-/// Returns the thousandths of the GPU `device` that a new run can get, provided that `node` accepts runs.
+/// Returns the thousandths of the GPU `device` that are free, provided that `node` accepts runs. Every view counts
+/// with this function. A foreign GPU is not free, even if its pool gives it out as a last resort.
 pub(crate) fn count_free_milli(state: &State, id: NodeId, node: &Node, device: usize) -> u32 {
-    let free = node.gpus.free().get(device).filter(|_| state.find_gpu_outage(id, device).is_none());
+    let free = node.gpus.free().get(device).filter(|_| find_issue(state, id, device).is_none());
     free.copied().map_or(0, u32::from)
 }
 
@@ -76,6 +77,9 @@ pub(crate) fn list_gpus(app: &App, core: &Core, id: NodeId, node: &Node) -> Vec<
             holders,
             load_percent: None,
             memory_mib: None,
+            temperature_celsius: None,
+            power_watts: None,
+            throttling: None,
         }
     };
     (0..node.gpus.free().len()).map(build).collect()
@@ -111,5 +115,14 @@ pub(crate) fn add_readings(app: &App, node: NodeId, views: &mut [GpuView]) {
         view.load_percent = reading.load_percent;
         view.memory_mib = reading.memory_mib;
         view.total_memory_mib = view.total_memory_mib.or(reading.total_memory_mib);
+        let sensors = reading.sensors.unwrap_or_default();
+        view.temperature_celsius = sensors.temperature_celsius;
+        view.power_watts = sensors.power_watts;
+        let Some(reasons) = sensors.throttling else { continue };
+        view.throttling = Some(reasons.list_names().into_iter().map(str::to_owned).collect());
+        if let Some(abnormal) = reasons.find_abnormal() {
+            view.reason
+                .get_or_insert_with(|| format!("it is throttled ({})", abnormal.list_names().join(", ")));
+        }
     }
 }

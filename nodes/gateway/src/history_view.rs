@@ -177,7 +177,7 @@ pub(crate) async fn load_missing_result_notes(
             let kinds = Artifacts::decode(&report.artifacts).map_err(internal)?.note_kinds;
             let notes = report.notes.into_iter().map(|text| kinds.restore(text));
             for Note { kind, text } in notes.filter(|note| note.kind.concerns_run()) {
-                let of_all = count == 1 || kind == NoteKind::FirstFailure;
+                let of_all = count == 1 || matches!(kind, NoteKind::FirstFailure | NoteKind::Misconfigured);
                 let line = if of_all {
                     text
                 } else {

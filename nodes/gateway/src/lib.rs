@@ -37,6 +37,7 @@ mod log_position;
 mod log_tail;
 mod machine_state;
 mod named_fields;
+mod notebooks;
 mod other_controllers;
 mod over_reservation;
 mod problem;

@@ -167,6 +167,21 @@ pub(crate) fn blockage_notes(app: &App, workspace: &str, name: &str) -> Vec<Stri
     warnings.into_iter().map(|warning| format!("warning: {warning}")).collect()
 }
 
+/// Returns warnings about the unhealthy nodes on which `run` has attempts. They name what a stuck attempt waits for.
+pub(crate) fn list_node_warnings(core: &Core, run: RunId) -> Vec<String> {
+    const NAMED: usize = 3;
+    let state = core.state();
+    let placed = state.run(run).into_iter().flat_map(|run| run.elements.placed());
+    let nodes: std::collections::BTreeSet<NodeId> =
+        placed.filter_map(|(_, fence)| Some(state.attempt(fence)?.node)).collect();
+    let describe = |node: NodeId| {
+        let problem = state.health_problem(node)?;
+        let machine = state.machines().node(node).map(|machine| format!(" on machine {}", machine.name));
+        Some(format!("warning: node {node}{} is unhealthy: {problem}", machine.unwrap_or_default()))
+    };
+    nodes.into_iter().filter_map(describe).take(NAMED).collect()
+}
+
 /// Returns a note if the results of an ending run cannot be stored yet, because disks are full or cannot be written.
 pub(crate) fn storage_note(app: &App, state: RunState) -> Option<String> {
     let is_ending = matches!(state, RunState::Finalizing | RunState::CancelRequested);

@@ -57,7 +57,7 @@ fn by_role() -> Vec<Route> {
         User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::create_ticket, sign_in::end],
         InWorkspace(Reader) => [
             runs::element_summary::get_summary, history::timeline::get_timeline, history::series::get_run_series, portal::plan::run_plan,
-            runs::stacks::get_stacks, history::goodput::get_run_goodput,
+            runs::stacks::get_stacks, runs::saves::list_saves, runs::saves::get_save, history::goodput::get_run_goodput,
         ],
         InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements, runs::job_numbers::reserve],
         InWorkspaces(Reader) => [
@@ -72,9 +72,13 @@ fn by_role() -> Vec<Route> {
             submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put, blobs::upload, folders::upload,
         ],
         Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],
+        User => [access::notifications::show, access::notifications::set, access::notifications::clear, access::notifications::send_test],
+        InWorkspaces(Reader) => [access::waste::report],
         Anywhere(Reader) => [users::list],
         Anywhere(Operator) => [pools::gpus::drain, pools::gpus::resume],
-        InWorkspaces(Reader) => [pools::gpus::list],
+        InWorkspaces(Reader) => [pools::gpus::list, pools::gpu_timeline::show],
+        User => [portal::links::show_features],
+        InWorkspace(Contributor) => [portal::links::create],
         Anywhere(Owner) => [users::create, users::set_role, users::delete],
         InWorkspace(Reader) => [
             show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
@@ -87,7 +91,7 @@ fn by_role() -> Vec<Route> {
             assets::data::get_lineage, assets::data::files::list, assets::data::files::get_content,
         ],
         InWorkspace(Contributor) => [
-            runs::lend::lend, runs::resubmit::resubmit, runs::resubmit::dry_run,
+            runs::lend::lend, runs::resubmit::resubmit, runs::resubmit::dry_run, teams::choose_default,
             change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
             control::delete, exec::exec, secrets::put, secrets::delete, secrets::store_shell, pools::dry_run, models::set,
             tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
@@ -101,9 +105,18 @@ fn by_role() -> Vec<Route> {
         ],
         InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::list_top, costs::report, run_quotas::list],
         InWorkspace(Reader) => [bookings::list, bookings::show],
-        InWorkspace(Operator) => [bookings::put, bookings::dry_run, bookings::delete],
+        InWorkspace(Contributor) => [bookings::put, bookings::dry_run, bookings::delete],
+        InWorkspaces(Reader) => [pools::policy::export],
+        Anywhere(Operator) => [pools::policy::put, pools::policy::dry_run],
         InWorkspaces(Reader) => [bookings::usage::list],
-        InWorkspaces(Operator) => [audit::list, tokens::list],
+        InWorkspaces(Operator) => [audit::list, tokens::list];
+        ..list_cluster_routes()
+    }
+}
+
+/// Returns the routes that need a role in the whole cluster, followed by those of assets and of other products' APIs.
+fn list_cluster_routes() -> Vec<Route> {
+    table::routes! {
         InCluster(Reader) => [providers::list, vitals::vitals, metrics::metrics, configuration::show],
         InCluster(Operator) => [
             quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,

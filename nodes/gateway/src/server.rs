@@ -179,6 +179,7 @@ impl Gateway {
                 .wrap(middleware::from_fn(guard_request))
                 .wrap(middleware::from_fn(routes::portal::for_browsers))
                 .wrap(middleware::from_fn(refusals::audit))
+                .wrap(middleware::from_fn(crate::notebooks::intercept))
                 .default_service(web::route().to(relay::relay))
         };
         let server = match &certificates {

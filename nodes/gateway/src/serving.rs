@@ -3,7 +3,7 @@
 mod access;
 mod cors;
 mod exchange;
-mod headers;
+pub(crate) mod headers;
 mod multipart;
 mod openai;
 pub(crate) mod proxy;

@@ -1,13 +1,40 @@
 //! Turns the samples of nodes, and what is stored of ended attempts, into the types of the API.
 
 use crate::app::App;
+use crate::problem::ApiError;
 use tidegate_api::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, NodeView};
-use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_scheduler::Core;
+use tidegate_scheduler::ids::{Fence, NodeId, Slot};
+use tidegate_wire::note::{Note, NoteKind};
 use tidegate_wire::usage::{AttemptUsage, Gauge, GpuReading, GpuUsage};
 
 /// Returns the current resource usage of the attempt `fence` on `node`, or `None` if there is no sample.
 pub(crate) fn running(app: &App, node: NodeId, fence: Fence) -> Option<AttemptUseView> {
     attempt(app.controller.node_sample(node)?.attempts.get(&fence.0)?, true)
+}
+
+/// Adds the notes from the latest readings of the running attempt in `slot`, and of the rest of its gang, since one slow
+/// member slows all.
+pub(crate) async fn add_live_notes(app: &App, slot: Slot, notes: &mut Vec<String>) -> Result<(), ApiError> {
+    let list_attempts = move |core: &Core| -> Vec<(u32, Fence, NodeId)> {
+        let Some(run) = core.state().run(slot.run) else { return Vec::new() };
+        let placed =
+            run.elements.placed().filter(|(element, _)| *element == slot.element || run.gang().is_some());
+        placed
+            .filter_map(|(element, fence)| Some((element, fence, core.state().attempt(fence)?.node)))
+            .collect()
+    };
+    for (element, fence, node) in app.read(list_attempts).await? {
+        let Some(sample) = app.controller.node_sample(node) else { continue };
+        for Note { kind, text } in sample.list_notes(fence.0) {
+            let is_own = element == slot.element || kind == NoteKind::Misconfigured;
+            let line = if is_own { text } else { format!("element {element}: {text}") };
+            if !notes.contains(&line) {
+                notes.push(line);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Converts the stored resource usage of an ended attempt to its view.

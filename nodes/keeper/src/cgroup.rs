@@ -215,7 +215,10 @@ impl Cgroup {
         let deadline = Instant::now() + KILL_TIMEOUT;
         while self.has_leftovers()? == Some(true) {
             if Instant::now() > deadline {
-                return Err(io::Error::other("processes of the run are still alive after SIGKILL"));
+                return Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "processes of the run are still alive after SIGKILL",
+                ));
             }
             self.kill()?;
             super::reaper::reap()?;

@@ -55,12 +55,13 @@ impl RunProcess {
         self.control().freezes.spans.last().is_some_and(|span| span.until_ms.is_none())
     }
 
-    /// Creates or removes the checkpoint request file, once for each change of `is_wanted`. The command may remove the
-    /// file when it has saved.
+    /// Records whether a checkpoint is wanted, and returns `true` if that has changed.
+    pub(super) fn want_checkpoint(&self, is_wanted: bool) -> bool {
+        std::mem::replace(&mut self.control().freezes.is_requested, is_wanted) != is_wanted
+    }
+
+    /// Creates or removes the checkpoint request file. The command may remove the file when it has saved.
     pub(super) fn request_checkpoint(&self, is_wanted: bool) -> io::Result<()> {
-        if std::mem::replace(&mut self.control().freezes.is_requested, is_wanted) == is_wanted {
-            return Ok(());
-        }
         // The folder may belong to another user, so use only calls that do not follow symlinks.
         let path = checkpoint_request(&self.request.cwd);
         match if is_wanted { fs::File::create_new(path).map(drop) } else { fs::remove_file(path) } {

@@ -13,7 +13,7 @@
 use std::{
     io,
     os::fd::OwnedFd,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
     thread,
     time::Duration,
 };
@@ -83,15 +83,42 @@ impl LeaseWatch {
     }
 }
 
+type LeaseWrite = Box<dyn FnOnce(&mut FrozenList) + Send>;
+
+/// Writes files and log lines for the lease's thread, which must freeze runs in time even if the disk hangs.
+pub(super) struct LeaseWriter(mpsc::Sender<LeaseWrite>);
+
+impl LeaseWriter {
+    pub(super) fn start(mut frozen: FrozenList) -> io::Result<Self> {
+        let (sender, writes) = mpsc::channel::<LeaseWrite>();
+        let write_all = move || writes.into_iter().for_each(|write| write(&mut frozen));
+        thread::Builder::new().name("lease-files".to_owned()).spawn(write_all)?;
+        Ok(Self(sender))
+    }
+
+    fn queue(&self, write: impl FnOnce(&mut FrozenList) + Send + 'static) {
+        if self.0.send(Box::new(write)).is_err() {
+            tracing::error!("the thread for the files of the lease has panicked");
+        }
+    }
+}
+
 /// Freezes or ends each leased run in time; never returns.
-pub(super) fn watch(keeper: &KeeperState, mut frozen: FrozenList) -> ! {
+pub(super) fn watch(keeper: &KeeperState, writer: &LeaseWriter) -> ! {
     let LeaseWatch { timer, .. } = &keeper.lease;
+    let mut listed = None;
     loop {
         let held = keeper.lease.lock();
-        keeper.lease.wake_at(held.as_ref().and_then(|(lease, named)| enforce(keeper, *lease, named)));
+        keeper.lease.wake_at(held.as_ref().and_then(|(lease, named)| enforce(keeper, *lease, named, writer)));
         drop(held);
-        if let Err(error) = frozen.set(list_frozen_commands(keeper)) {
-            tracing::warn!(%error, "cannot record which runs are frozen");
+        let commands = list_frozen_commands(keeper);
+        if listed.as_ref() != Some(&commands) {
+            listed = Some(commands.clone());
+            writer.queue(move |frozen| {
+                if let Err(error) = frozen.set(commands) {
+                    tracing::warn!(%error, "cannot record which runs are frozen");
+                }
+            });
         }
         if let Err(error) = rustix::io::retry_on_intr(|| rustix::io::read(timer, &mut [0; 8])) {
             tracing::error!(%error, "cannot wait for the end of the lease");
@@ -107,33 +134,44 @@ fn list_frozen_commands(keeper: &KeeperState) -> Vec<i32> {
 
 /// Freezes or ends the leased runs for which that is due. Returns the boot clock time, in milliseconds, at which the
 /// next step is due, if any.
-fn enforce(keeper: &KeeperState, lease: Lease, named: &[u64]) -> Option<u64> {
+fn enforce(keeper: &KeeperState, lease: Lease, named: &[u64], writer: &LeaseWriter) -> Option<u64> {
     let leased = |run: &&Arc<RunProcess>| run.request.is_leased;
     let runs: Vec<Arc<RunProcess>> = keeper.live().values().filter(leased).cloned().collect();
     let next = |run: &Arc<RunProcess>| {
         if named.contains(&run.request.fence) {
-            freeze_if_due(keeper, run, lease)
+            freeze_if_due(keeper, run, lease, writer)
         } else if run.is_frozen() {
             orders::stop(keeper, run, 0, Cause::LeaseEnded);
             None
         } else {
-            Some(end_if_due(keeper, run, lease))
+            Some(end_if_due(keeper, run, lease, writer))
         }
     };
     runs.iter().filter_map(next).min()
 }
 
-fn freeze_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> Option<u64> {
+fn freeze_if_due(
+    keeper: &KeeperState,
+    run: &Arc<RunProcess>,
+    lease: Lease,
+    writer: &LeaseWriter,
+) -> Option<u64> {
     let now = boot_us() / 1000;
     let fence = run.request.fence;
     let request_ms = lease.stop_ms(u64::MAX);
     let freeze_ms = lease.freeze_ms();
-    orders::log_failure(fence, "ask for a checkpoint of", run.request_checkpoint(now >= request_ms));
+    let is_wanted = now >= request_ms;
+    if run.want_checkpoint(is_wanted) {
+        let run = run.clone();
+        writer.queue(move |_| {
+            orders::log_failure(fence, "ask for a checkpoint of", run.request_checkpoint(is_wanted))
+        });
+    }
     if run.is_frozen() {
         if now >= freeze_ms {
             return None;
         }
-        tracing::info!(fence, "a new lease names the run: thawing it");
+        writer.queue(move |_| tracing::info!(fence, "a new lease names the run: thawing it"));
         orders::log_failure(fence, "thaw", run.thaw());
         slot::arm_timeout(keeper, run, 0);
     }
@@ -142,19 +180,21 @@ fn freeze_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> Option
     }
     match run.freeze() {
         Ok(true) => {
-            tracing::warn!(
-                fence,
-                "the lease of this machine ends: the run is frozen until a leader is heard"
-            );
+            writer.queue(move |_| {
+                tracing::warn!(
+                    fence,
+                    "the lease of this machine ends: the run is frozen until a leader is heard"
+                )
+            });
             return None;
         }
         Ok(false) => {}
-        Err(error) => tracing::error!(fence, %error, "cannot freeze a run"),
+        Err(error) => writer.queue(move |_| tracing::error!(fence, %error, "cannot freeze a run")),
     }
-    Some(end_if_due(keeper, run, lease))
+    Some(end_if_due(keeper, run, lease, writer))
 }
 
-fn end_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> u64 {
+fn end_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease, writer: &LeaseWriter) -> u64 {
     let now = boot_us() / 1000;
     // Wait for half of the grace period, so that a live agent gets to stop the run first.
     let stop_ms = lease.stop_ms(run.request.grace_ms).midpoint(lease.end_ms);
@@ -163,10 +203,12 @@ fn end_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> u64 {
     }
     let fence = run.request.fence;
     if run.control().stop.is_none() {
-        tracing::warn!(
-            fence,
-            "the lease of this machine ends, and the agent has not stopped the run: stopping it"
-        );
+        writer.queue(move |_| {
+            tracing::warn!(
+                fence,
+                "the lease of this machine ends, and the agent has not stopped the run: stopping it"
+            )
+        });
     }
     orders::stop(keeper, run, lease.end_ms.saturating_sub(now), Cause::LeaseEnded);
     if now < lease.end_ms {

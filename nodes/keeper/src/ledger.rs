@@ -1,10 +1,10 @@
-//! The attempts of the node, rebuilt from the journal. A record is written before it takes effect in memory.
+//! The attempts of the node, rebuilt from the journal. An intent is written before it takes effect in memory.
 
 use std::{collections::BTreeMap, io, path::PathBuf};
 
 use super::{
     journal::{Journal, JournalRecord},
-    protocol::{AttemptStatus, Exit, KeeperPhase},
+    protocol::{AttemptStatus, KeeperPhase},
 };
 
 /// The maximum length of a stored error text. Longer ones are truncated.
@@ -17,10 +17,8 @@ pub(super) struct AttemptLedger {
     /// The first record of a compacted journal.
     opened: Option<JournalRecord>,
     attempts: BTreeMap<u64, LedgerAttempt>,
-    /// The records that could not be written to disk, in order. Their content is not reported until they are written.
+    /// The records that could not be written to disk, in order. They have already taken effect in memory.
     refused: Vec<JournalRecord>,
-    /// The attempts whose end could not be written at first, is now written, and is still to be reported.
-    late: Vec<AttemptStatus>,
 }
 
 #[derive(Debug)]
@@ -50,8 +48,7 @@ pub(super) struct DeadKeeperState {
 impl AttemptLedger {
     /// Rebuilds the ledger from a journal, and finds what the previous keeper left behind.
     pub(super) fn load(journal: Journal, records: Vec<JournalRecord>) -> (Self, DeadKeeperState) {
-        let mut ledger =
-            Self { journal, opened: None, attempts: BTreeMap::new(), refused: Vec::new(), late: Vec::new() };
+        let mut ledger = Self { journal, opened: None, attempts: BTreeMap::new(), refused: Vec::new() };
         let mut inheritance = DeadKeeperState::default();
         for record in &records {
             if let JournalRecord::Opened { boot_id, cgroup_roots } = record {
@@ -89,37 +86,20 @@ impl AttemptLedger {
     }
 
     /// Writes a record like [`AttemptLedger::write`], for an event that has already happened. If the write fails, the
-    /// record is kept in memory, and each later write and [`AttemptLedger::take_late`] retry it. Returns `true` if the
-    /// record was written.
-    pub(super) fn write_or_keep(&mut self, record: JournalRecord) -> bool {
-        match self.write(&record) {
-            Ok(()) => true,
-            Err(error) => {
-                tracing::error!(%error, "cannot write the keeper's journal; is the disk full? Trying again");
-                self.refused.push(record);
-                false
-            }
-        }
-    }
-
-    /// Tries to write refused records again. Returns the attempts whose end is written only now.
-    pub(super) fn take_late(&mut self) -> Vec<AttemptStatus> {
-        if let Err(error) = self.retry_refused() {
-            tracing::warn!(%error, "still cannot write the keeper's journal; is the disk full?");
-        }
-        std::mem::take(&mut self.late)
-    }
-
-    fn retry_refused(&mut self) -> io::Result<()> {
-        if self.refused.is_empty() {
-            return Ok(());
-        }
-        self.journal.append(&self.refused)?;
-        for record in std::mem::take(&mut self.refused) {
+    /// record takes effect anyway, so that a broken disk hides no exit, and each later write retries it.
+    pub(super) fn write_or_keep(&mut self, record: JournalRecord) {
+        if let Err(error) = self.write(&record) {
+            tracing::error!(%error, "cannot write the keeper's journal; is the disk full? Trying again");
             self.apply(&record);
-            if let JournalRecord::Ended(Exit { fence, .. }) | JournalRecord::Failed { fence, .. } = record {
-                self.late.extend(self.status(fence));
-            }
+            self.refused.push(record);
+        }
+    }
+
+    /// Writes the records that the disk has refused so far.
+    pub(super) fn retry_refused(&mut self) -> io::Result<()> {
+        if !self.refused.is_empty() {
+            self.journal.append(&self.refused)?;
+            self.refused.clear();
         }
         Ok(())
     }
@@ -212,7 +192,7 @@ pub(super) fn cut_error(mut error: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::{Cause, CommandOutcome};
+    use crate::protocol::{Cause, CommandOutcome, Exit};
 
     fn exit(fence: u64) -> Exit {
         Exit {
@@ -235,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_is_reported_only_after_it_is_written_to_the_journal() {
+    fn an_exit_is_known_without_the_disk_and_is_written_later() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("j");
         let (mut ledger, _) = load(&path);
@@ -243,15 +223,12 @@ mod tests {
         // Simulate a full disk with a file that is opened read-only.
         let good = ledger.journal.swap(std::fs::File::open(&path).unwrap());
         assert!(ledger.write(&JournalRecord::Intent { fence: 2 }).is_err());
-        assert!(!ledger.write_or_keep(JournalRecord::Ended(exit(1))));
-        assert_eq!(ledger.take_late(), []);
-        assert!(ledger.has_unwritten());
-        assert_eq!(ledger.status(1).unwrap().phase, KeeperPhase::Starting);
-        assert_eq!(ledger.status(2), None);
-        ledger.journal.swap(good);
+        ledger.write_or_keep(JournalRecord::Ended(exit(1)));
+        assert!(ledger.retry_refused().is_err() && ledger.has_unwritten());
         let ended = AttemptStatus { fence: 1, phase: KeeperPhase::Exited(exit(1)) };
-        assert_eq!(ledger.take_late(), std::slice::from_ref(&ended));
-        assert_eq!(ledger.take_late(), []);
+        assert_eq!(ledger.statuses(), std::slice::from_ref(&ended));
+        ledger.journal.swap(good);
+        ledger.retry_refused().unwrap();
         assert!(!ledger.has_unwritten());
         assert_eq!(load(&path).0.statuses(), [ended]);
     }

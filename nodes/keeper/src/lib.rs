@@ -54,6 +54,7 @@ mod program;
 pub mod protocol;
 mod reaper;
 mod recover;
+pub mod remains;
 mod run;
 mod slot;
 mod slots;

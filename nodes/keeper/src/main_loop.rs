@@ -64,10 +64,11 @@ pub fn run(config: KeeperConfig) -> Result<(), KeeperError> {
         .spawn(move || orders::watch_deadlines(&watcher))
         .map_err(KeeperError::cannot("start its thread for deadlines"))?;
     let watcher = keeper.clone();
-    let frozen = FrozenList::new(folder.path());
+    let writer = lease::LeaseWriter::start(FrozenList::new(folder.path()))
+        .map_err(KeeperError::cannot("start its thread for the files of the lease"))?;
     thread::Builder::new()
         .name("lease".to_owned())
-        .spawn(move || lease::watch(&watcher, frozen))
+        .spawn(move || lease::watch(&watcher, &writer))
         .map_err(KeeperError::cannot("start its thread for the lease"))?;
     tracing::info!(folder = %folder.path().display(), confinement = ?keeper.confinement, "the keeper is running");
     let served = serve(&config, &keeper, &listener, &signals);
@@ -244,8 +245,9 @@ fn do_chores(keeper: &Arc<KeeperState>, live: &[Arc<RunProcess>]) -> Duration {
     if let Err(error) = keeper.slots.clear_ended() {
         tracing::error!(%error, "cannot remove the cgroup of a slot");
     }
-    let late = keeper.ledger().take_late();
-    keeper.link.send(late.into_iter().filter_map(|status| status.into_message()));
+    if let Err(error) = keeper.ledger().retry_refused() {
+        tracing::warn!(%error, "still cannot write the keeper's journal; is the disk full?");
+    }
     let mut fast = false;
     for run in live {
         fast |= run.logs.enforce();

@@ -133,6 +133,8 @@ pub(super) fn watch_deadlines(keeper: &Arc<KeeperState>) -> ! {
         };
         match due {
             DeadlineKind::Timeout => match run.time_left_ms() {
+                // The command has ended in time, although a slow disk still keeps its slot from noticing.
+                Some(0) if run.has_exited_by_itself() => log_failure(fence, "kill", run.kill()),
                 Some(0) => stop(keeper, &run, run.request.grace_ms, Cause::TimedOut),
                 Some(left) => slot::arm_timeout(keeper, &run, left),
                 None => {}

@@ -67,7 +67,10 @@ pub(super) fn kill_leftovers(fence: u64, folder_id: &str, live: &Mutex<LiveRuns>
     let deadline = Instant::now() + KILL_TIMEOUT;
     while has_leftovers(fence, folder_id, live, true)? {
         if Instant::now() > deadline {
-            return Err(io::Error::other("processes of the run are still alive after SIGKILL"));
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "processes of the run are still alive after SIGKILL",
+            ));
         }
         thread::sleep(Duration::from_millis(1));
     }

@@ -10,7 +10,7 @@ use std::{
     time::{Instant, SystemTime},
 };
 
-use rustix::process::Pid;
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use tidegate_os::{clock::boot_us, env_vars, unix_user::RunUser};
 
 use super::{
@@ -143,6 +143,14 @@ impl RunProcess {
         control.pid = Some(pid);
         control.group = Some(group.clone());
         self.session.store(pid, Ordering::Relaxed);
+    }
+
+    /// Returns `true` if the command has exited without being stopped, and has not been reaped yet.
+    pub(super) fn has_exited_by_itself(&self) -> bool {
+        let control = self.control();
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+        let pid = control.pid.and_then(Pid::from_raw).filter(|_| control.stop.is_none());
+        pid.is_some_and(|pid| matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_))))
     }
 
     /// Kills all processes of the run, unless its command has been reaped. (Then its slot kills what is left.)

@@ -29,6 +29,8 @@ use super::{
 /// The interval for checking whether processes that a stopped command left behind are still running during its grace
 /// period.
 const GRACE_POLL: Duration = Duration::from_millis(10);
+/// The interval for checking whether processes that have survived SIGKILL are gone.
+const KILLED_POLL: Duration = Duration::from_secs(1);
 
 /// A running command and its output.
 struct StartedCommand {
@@ -154,6 +156,9 @@ fn wait_for_end(
     if let Err(error) = clear_leftovers(keeper, slot, run, &mut started.output) {
         tracing::error!(fence, %error, "cannot kill the processes that a run left behind: its slot is not used again");
         *usable = false;
+        if error.kind() == io::ErrorKind::TimedOut {
+            wait_for_killed(keeper, slot, fence);
+        }
     }
     // Take the end time only after the cleanup, because a shell's children may have used the grace period.
     let ended_unix_us = unix_us();
@@ -209,6 +214,21 @@ fn clear_leftovers(
     Ok(())
 }
 
+/// Waits for processes that SIGKILL has not ended. They still hold their memory and GPUs, so their run must not end.
+fn wait_for_killed(keeper: &KeeperState, slot: &KeeperSlot, fence: u64) {
+    let has_processes = || match slot.group.list_processes()? {
+        Some(processes) => Ok(!processes.is_empty()),
+        None => orphans::has_leftovers(fence, &keeper.id, &keeper.live, true),
+    };
+    loop {
+        match has_processes() {
+            Ok(true) => thread::sleep(KILLED_POLL),
+            Ok(false) => return,
+            Err(error) => return tracing::error!(fence, %error, "cannot list the processes of a run"),
+        }
+    }
+}
+
 /// The resources that a command used.
 struct CommandUsage {
     cpu_us: u64,
@@ -260,14 +280,12 @@ pub(super) fn finish(
             (record, FromKeeper::StartFailed { fence, error })
         }
     };
-    let written = keeper.ledger().write_or_keep(record);
+    keeper.ledger().write_or_keep(record);
     keeper.remove_live(run);
     if let Some(slot) = slot {
         keeper.slots.put_back(slot);
     }
-    if written {
-        keeper.link.send([message]);
-    }
+    keeper.link.send([message]);
     if keeper.is_shutting_down() {
         keeper.wake_main_thread();
     }

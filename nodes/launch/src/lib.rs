@@ -6,7 +6,7 @@
 //!   a `RanksPlan`, meets the launchers of the other instances, and starts and watches the ranks.
 //! - `enter` starts a person's command inside a running attempt, and has the SSH and SFTP servers that run there.
 //! - `layer` has the Python programs that put a private layer on an environment of the user.
-//! - `serve` supervises a model's server, and is the node's half of the endpoints' proxy.
+//! - `serve` supervises a model's server or a session's JupyterLab, and is the node's half of their proxies.
 //!
 //! The agent writes a plan for each of these processes and reads what it reports, so those types are here too. For
 //! `enter` they are messages on a socket.

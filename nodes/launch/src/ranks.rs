@@ -37,7 +37,7 @@ mod work;
 pub use cause::RankEnd;
 pub use output::line_label;
 pub use plan::{ClusterKind, RankStarter, RanksFiles, RanksPlan, RanksReport, RayOptions, RunClusterOptions};
-pub use slurm::{SlurmPlan, find_own_user_name, run_slurm_part};
+pub use slurm::{FailedStep, SlurmPlan, find_own_user_name, run_slurm_part};
 
 use stand_in::StandInRequest;
 
@@ -60,6 +60,7 @@ pub fn run_ranks(plan: &Path) -> Result<RankEnd, RanksError> {
         let ended = runtime.block_on(instance::run(plan, &files));
         // Do not wait for the runtime's threads, because one may be blocked writing output that nobody reads.
         runtime.shutdown_background();
+        slurm::report_failed_steps(&files);
         ended
     };
     run().map_err(RanksError)

@@ -9,6 +9,7 @@ mod http;
 mod model_name;
 mod model_server;
 mod progress;
+mod session;
 mod slots;
 
 use std::{io, os::fd::AsRawFd, sync::Arc, time::Duration};
@@ -25,6 +26,7 @@ use tokio::{
 
 pub use calls::{read_message, write_message};
 use model_server::{ModelServer, ProbeFailure};
+pub use session::{SessionFailure, run_session};
 use slots::RequestSlots;
 
 /// The time for which a retiring instance waits for its open requests, beyond their time limit. Only streams and

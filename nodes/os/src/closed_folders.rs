@@ -29,13 +29,22 @@ pub fn remove_folder(folder: &Path) -> io::Result<()> {
 /// Returns the mount points at and below `folder`, in the order in which they were mounted. The path `folder` must
 /// contain no symbolic links.
 pub fn list_mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    Ok(list_mounts()?.into_iter().map(|(point, _)| point).filter(|point| point.starts_with(folder)).collect())
+}
+
+/// Returns all mount points in the order in which they were mounted, each with the type of its file system.
+pub fn list_mounts() -> io::Result<Vec<(PathBuf, String)>> {
     let table = match fs::read("/proc/self/mountinfo") {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         table => table?,
     };
-    let points =
-        table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
-    Ok(points.map(unescape).filter(|point| point.starts_with(folder)).collect())
+    let parse = |line: &[u8]| {
+        let mut fields = line.split(|byte| *byte == b' ');
+        let point = unescape(fields.nth(4)?);
+        let kind = fields.skip_while(|field| *field != b"-").nth(1).unwrap_or_default();
+        Some((point, String::from_utf8_lossy(kind).into_owned()))
+    };
+    Ok(table.split(|byte| *byte == b'\n').filter_map(parse).collect())
 }
 
 /// Decodes a path from the mount table, in which the kernel writes white space and backslashes as a backslash and three

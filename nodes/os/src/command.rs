@@ -1,10 +1,11 @@
 //! Runs another program and captures its output, with a timeout and a size limit.
 
 use std::{
+    error, fmt,
     io::{self, Read, Write},
     os::unix::process::CommandExt,
     process::{Child, Command, ExitStatus, Output, Stdio},
-    sync::mpsc,
+    sync::{Arc, Weak, mpsc},
     thread,
     time::{Duration, Instant},
 };
@@ -20,6 +21,35 @@ pub struct CommandResponseBody {
     pub succeeded: bool,
     /// The command's standard output, or `None` if it could not be read as text.
     pub text: Option<String>,
+}
+
+/// The cause inside the [`io::Error`] of a command that was killed at its time limit.
+#[derive(Clone, Debug)]
+pub struct CommandTimeout {
+    pub limit: Duration,
+    /// A reference that dangles once the process has exited.
+    pub process: Weak<()>,
+}
+
+impl CommandTimeout {
+    /// Returns whether the killed process still exists, as one that is stuck in a driver does.
+    pub fn is_stuck(&self) -> bool {
+        self.process.strong_count() > 0
+    }
+}
+
+impl fmt::Display for CommandTimeout {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "it took more than {} s", self.limit.as_secs())
+    }
+}
+
+impl error::Error for CommandTimeout {}
+
+impl From<CommandTimeout> for io::Error {
+    fn from(timeout: CommandTimeout) -> Self {
+        Self::new(io::ErrorKind::TimedOut, timeout)
+    }
 }
 
 /// Runs `command` and returns its result. Kills the command and fails if it does not end within `limit`.
@@ -87,10 +117,15 @@ fn wait_or_kill(mut child: Child, deadline: Instant, limit: Duration) -> io::Res
     }
     // Ignore the error: the process may have just exited.
     let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+    let alive = Arc::new(());
+    let process = Arc::downgrade(&alive);
     // Reap the child on a background thread, because a process that is stuck in a driver does not exit even when
     // killed.
-    thread::spawn(move || child.wait());
-    Err(io::Error::new(io::ErrorKind::TimedOut, format!("it took more than {} s", limit.as_secs())))
+    thread::spawn(move || {
+        let _alive = alive;
+        child.wait()
+    });
+    Err(CommandTimeout { limit, process }.into())
 }
 
 fn wait_until(child: &mut Child, deadline: Instant) -> io::Result<Option<ExitStatus>> {

@@ -40,8 +40,10 @@ names! {
     /// Read by an agent: the Unix account for runs whose owner is not mapped to one.
     TIDEGATE_UNIX_USER;
 
-    /// Set for the Jupyter server of `tidegate run open`: the token that the server requires.
+    /// Set for the Jupyter server of `tidegate run open` or of a session: the token that the server requires.
     JUPYTER_TOKEN;
+    /// Set for the JupyterLab of a session: private directories for its sockets and its layout.
+    JUPYTER_RUNTIME_DIR, JUPYTERLAB_WORKSPACES_DIR;
     /// Set for a run: its name, its ID, and the ID of its node.
     TIDEGATE_RUN, TIDEGATE_RUN_ID, TIDEGATE_NODE;
     /// Set for a run: the attempt number, counted from 1, and the attempt's fencing token.
@@ -159,6 +161,8 @@ names! {
     MASTER_ADDR, MASTER_PORT, RANK, NODE_RANK, LOCAL_RANK, WORLD_SIZE, LOCAL_WORLD_SIZE;
     /// Set for a batch script on several machines: defaults for the options of `torchrun`.
     PET_LOCAL_ADDR, PET_RDZV_CONF;
+    /// Read from the processes of a distributed run, to warn if `torchrun` trains alone on each node.
+    PET_NNODES, GROUP_WORLD_SIZE;
     /// Set for a rank: the network interface by which it reaches the others.
     GLOO_SOCKET_IFNAME, NCCL_SOCKET_IFNAME, TP_SOCKET_IFNAME;
     /// Read: the NCCL configuration file to use instead of `~/.nccl.conf`.
@@ -175,6 +179,10 @@ names! {
     SLURM_SUBMIT_USER, SLURM_SUBMIT_HOME, SLURM_UMASK, SLURM_RLIMIT_STACK, SLURM_RLIMIT_NOFILE;
     /// The default `--format` of `squeue`, `sacct` and `sinfo`.
     SQUEUE_FORMAT, SACCT_FORMAT, SINFO_FORMAT;
-    /// If `1`, `sbatch`, `sacct` and `sinfo` use [Slurm's defaults](slurm.md#slurms-defaults) where Tidegate's differ.
+    /// Set by `sbatch` for a job with `--no-requeue`, and for one whose `--partition` names a class.
+    SLURM_NO_REQUEUE, SLURM_PARTITION_CLASS;
+    /// Set for a batch script with `TIDEGATE_SLURM_DEFAULTS=2`: its CPUs on the node, which `nproc` then reports.
+    OMP_THREAD_LIMIT;
+    /// If `1` or `2`, Slurm's commands use [Slurm's defaults](slurm.md#slurms-defaults) where Tidegate's differ.
     TIDEGATE_SLURM_DEFAULTS;
 }

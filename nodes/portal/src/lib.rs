@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::path::Path;
 
-static FILES: [(&str, &[u8]); 7] = [
+static FILES: [(&str, &[u8]); 10] = [
     ("index.html", include_bytes!("../dist/index.html")),
     ("portal.js", include_bytes!("../dist/portal.js")),
     ("chunk.js", include_bytes!("../dist/chunk.js")),
@@ -14,6 +14,9 @@ static FILES: [(&str, &[u8]); 7] = [
     ("portal.css", include_bytes!("../dist/portal.css")),
     ("icon.svg", include_bytes!("../dist/icon.svg")),
     ("inter.woff2", include_bytes!("../dist/inter.woff2")),
+    ("terminal.html", include_bytes!("../dist/terminal.html")),
+    ("terminal.js", include_bytes!("../dist/terminal.js")),
+    ("terminal.css", include_bytes!("../dist/terminal.css")),
 ];
 
 /// Returns the content of the portal's file `name`, or `None` if there is no such file. If `TIDEGATE_PORTAL_FILES` is

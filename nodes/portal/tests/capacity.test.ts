@@ -55,7 +55,7 @@ for (const hand of ["mouse", "keyboard"] as const) {
 
 test("see each person's share and limits", async () => {
   await cluster.sh("tidegate quota set runs 5 --for-each-user; tidegate quota set vcpus --for-team nlp --nominal 8");
-  const page = await openSignedIn(cluster);
+  const page = await openSignedIn(cluster, "/quota");
   await person(page)(page.getByRole("navigation").getByRole("link", { name: "Share" }));
   await page.getByRole("row", { name: /^ann 2 0 .*runs: 2 of 5$/ }).waitFor();
   await page.getByRole("row", { name: /^Team nlp 8 vcpus 2 1 / }).waitFor();

@@ -59,6 +59,7 @@ export async function startCluster(...options: string[]) {
     if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
     return response.json();
   };
+  const stopsOfOthers: (() => Promise<unknown>)[] = [];
   return {
     home,
     url,
@@ -68,7 +69,17 @@ export async function startCluster(...options: string[]) {
     request,
     write: (name: string, text: string) => writeFile(join(cwd, name), text),
     read: (path: string) => readFile(join(home, path), "utf8"),
+    /** Starts a program that runs until the cluster stops. */
+    startBeside(script: string) {
+      const child = spawn("bash", ["--norc", "-c", script], { cwd, env, stdio: "ignore" });
+      const ended = once(child, "exit");
+      stopsOfOthers.push(() => {
+        child.kill("SIGINT");
+        return ended;
+      });
+    },
     async stop() {
+      await Promise.all(stopsOfOthers.map((stop) => stop()));
       server.kill("SIGTERM");
       await exit;
       await sh('chmod -R u+w "$HOME"');

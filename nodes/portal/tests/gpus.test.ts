@@ -14,6 +14,7 @@ test("task: see who has which GPU, and put a drained one back", async () => {
   const page = await openSignedIn(cluster);
   const use = person(page);
   await use(page.getByRole("navigation").getByRole("link", { name: "GPUs" }));
+  await use(page.getByRole("link", { name: "List", exact: true }));
   await page.getByRole("row", { name: /0 big A100-80GB Busy train admin/ }).waitFor();
   const [{ node }] = (await cluster.request("/api/v1/gpus?pool=big")).items;
   await cluster.sh(`tidegate node drain ${node} --gpu 1 --reason 'ECC errors'`);

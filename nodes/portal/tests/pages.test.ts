@@ -33,7 +33,7 @@ test("every page of an empty cluster shows no error", async () => {
   assert.equal(new URL(page.url()).hash, "", "the code is gone from the address");
   await page.getByText("No runs yet").waitFor();
   assert.deepEqual(await findViolations(page), []);
-  assert.deepEqual(await tour(page, "empty", ["/submit"], { audit: false }), []);
+  assert.deepEqual(await tour(page, "empty", ["/submit", "/compare"], { audit: false }), []);
 });
 
 test("axe-core finds nothing on any page, and each fits 320 pixels", async () => {

@@ -11,12 +11,16 @@ const LOOKS = [
 ] as const;
 
 export async function tour(page: Page, title: string, more: string[], { audit = true } = {}): Promise<string[]> {
-  const listed = await page.locator(".side nav a").evaluateAll((links) => links.map((link) => link.getAttribute("href") ?? ""));
+  const listLinks = (selector: string) =>
+    page.locator(selector).evaluateAll((links) => links.map((link) => link.getAttribute("href") ?? ""));
+  const listed = await listLinks(".side nav a");
   // axe-core takes most of the test time, so it checks the other colour schemes and widths only in a soak test.
   const looks = LOOKS.filter(({ name }) => name !== "dark" || SOAK || process.env.PICTURES).toReversed();
   const wrong: string[] = [];
-  for (const path of [...listed, ...more]) {
+  const paths = new Set([...listed, ...more]);
+  for (const path of paths) {
     await visit(page, path);
+    if (listed.includes(path)) for (const tab of await listLinks('[aria-label="Related pages"] a')) paths.add(tab);
     const alerts = await page.getByRole("alert").filter({ hasNotText: "It failed:" }).allTextContents();
     wrong.push(...alerts.map((text) => `${path} says: ${text}`));
     if (await page.getByRole("heading", { name: "No such page" }).count()) wrong.push(`${path} is no page`);

@@ -4,6 +4,7 @@ import "./style/parts.css";
 import "./style/run.css";
 import "./style/experiment.css";
 import "./pages/cluster/cluster.css";
+import "./pages/lab/lab.css";
 import { render } from "preact";
 import { App } from "./frame/App";
 import { asError, sessionKey } from "./frame/api";

@@ -12,20 +12,25 @@ type Entry = {
   view: ComponentType<{ name: string }>;
   /** Its place in the navigation. `key` is the letter after `g`. */
   nav?: { title: string; group: "Work" | "Assets" | "Cluster"; icon: IconName; key?: string };
+  /** Makes the page a tab of the menu entry whose path is `of`. */
+  tab?: { title: string; of: string; key?: string };
 };
 
 export const PAGES: Entry[] = [
   // Work
   { path: "/", view: Now, nav: { title: "Overview", group: "Work", icon: "now", key: "h" } },
+  { path: "/start", view: lazyView("Start"), nav: { title: "Start work", group: "Work", icon: "plus" } },
   { path: "/runs", view: Runs, nav: { title: "Runs", group: "Work", icon: "runs", key: "r" } },
   { path: "/runs/:name", view: Run },
+  { path: "/runs/:name/open", view: lazyView("Open") },
+  { path: "/notifications", view: lazyView("Notifications") },
   {
     path: "/experiments",
     view: lazyView("Experiments"),
     nav: { title: "Experiments", group: "Work", icon: "experiment", key: "x" },
   },
   { path: "/experiments/:name", view: lazyView("Experiment") },
-  { path: "/compare", view: lazyView("Compare"), nav: { title: "Compare", group: "Work", icon: "compare" } },
+  { path: "/compare", view: lazyView("Compare") },
   { path: "/submit", view: lazyView("Submit") },
   { path: "/schedules", view: lazyView("Schedules"), nav: { title: "Schedules", group: "Work", icon: "wait", key: "s" } },
   { path: "/schedules/:name", view: lazyView("Schedule") },
@@ -38,15 +43,18 @@ export const PAGES: Entry[] = [
   { path: "/endpoints", view: lazyView("Endpoints"), nav: { title: "Endpoints", group: "Assets", icon: "endpoint", key: "e" } },
   { path: "/endpoints/:name", view: lazyView("Endpoint") },
   // Cluster
+  { path: "/gpus", view: lazyView("Gpus"), nav: { title: "GPUs", group: "Cluster", icon: "chip" } },
+  { path: "/gpu-list", view: lazyView("GpuList"), tab: { title: "List", of: "/gpus" } },
+  { path: "/bookings", view: lazyView("Bookings"), tab: { title: "Bookings", of: "/gpus" } },
+  { path: "/waste", view: lazyView("Waste"), tab: { title: "Waste", of: "/gpus" } },
   { path: "/pools", view: lazyView("Pools"), nav: { title: "Pools", group: "Cluster", icon: "pools", key: "p" } },
   { path: "/pools/:name", view: lazyView("PoolPage") },
-  { path: "/nodes", view: lazyView("Nodes"), nav: { title: "Nodes", group: "Cluster", icon: "nodes", key: "n" } },
+  { path: "/nodes", view: lazyView("Nodes"), tab: { title: "Nodes", of: "/pools", key: "n" } },
   { path: "/nodes/:name", view: lazyView("NodePage") },
-  { path: "/gpus", view: lazyView("Gpus"), nav: { title: "GPUs", group: "Cluster", icon: "chip" } },
+  { path: "/interruptions", view: lazyView("Interruptions"), tab: { title: "Interruptions", of: "/pools" } },
   { path: "/quota", view: lazyView("Quota"), nav: { title: "Quota", group: "Cluster", icon: "quota", key: "q" } },
-  { path: "/bookings", view: lazyView("Bookings"), nav: { title: "Bookings", group: "Cluster", icon: "calendar" } },
-  { path: "/share", view: lazyView("Share"), nav: { title: "Share", group: "Cluster", icon: "people" } },
-  { path: "/interruptions", view: lazyView("Interruptions"), nav: { title: "Interruptions", group: "Cluster", icon: "bolt" } },
+  { path: "/share", view: lazyView("Share"), tab: { title: "Share", of: "/quota" } },
+  { path: "/teams", view: lazyView("Teams"), tab: { title: "Teams", of: "/quota" } },
   { path: "/cost", view: lazyView("Cost"), nav: { title: "Cost", group: "Cluster", icon: "cost", key: "c" } },
-  { path: "/planner", view: lazyView("Planner"), nav: { title: "Planner", group: "Cluster", icon: "planner" } },
+  { path: "/planner", view: lazyView("Planner"), tab: { title: "Planner", of: "/cost" } },
 ];

@@ -98,9 +98,7 @@ impl AccessLog {
     /// Records that a token was accepted. `recorded` is the token's last use according to the state; if that is less
     /// than a period ago, nothing is recorded.
     pub fn record_use(&self, user: &str, token: ContentId, recorded: Option<WallMicros>) {
-        if recorded
-            .is_none_or(|recorded| Duration::from_micros(wall().0.saturating_sub(recorded.0)) >= PERIOD)
-        {
+        if recorded.is_none_or(|recorded| Duration::from_micros(wall().0.abs_diff(recorded.0)) >= PERIOD) {
             locked(&self.0).used.insert((user.to_owned(), token));
         }
     }

@@ -42,6 +42,7 @@ impl BookingDefinition {
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let mut rounds = ReconcileRounds::new(monitor);
     loop {
+        let started = wall();
         let state = rounds.attempt(None, Box::pin(app.read(|core| core.state().fork()))).await;
         for stored in state.iter().flat_map(|state| state.bookings()) {
             let Booking { workspace, name, .. } = &stored.booking;
@@ -55,7 +56,17 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
         // Drop the fork before sleeping, because it keeps old pages of the state in memory.
         drop(state);
         rounds.end_round();
-        tokio::time::sleep(PAUSE).await;
+        pause_unless_set_back(started).await;
+    }
+}
+
+/// Waits for the next round, which is due at once if the wall clock is set back to before `started`.
+async fn pause_unless_set_back(started: WallMicros) {
+    for _ in 0..PAUSE.as_secs() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if wall() < started {
+            return;
+        }
     }
 }
 
@@ -69,11 +80,22 @@ async fn extend(app: &Services, booking: &Booking, revision: u64) -> ReconcileRe
 
 /// Returns the windows that a booking should have, or `None` if none is missing.
 ///
-/// Stored windows are kept as they are, because an operator may have ended one early.
+/// Stored windows are kept as they are, because an operator may have ended one early. Windows that were dropped
+/// while the clock was ahead are restored.
 fn plan_extension(booking: &Booking, now: WallMicros) -> ReconcileResult<Option<Vec<BookingWindow>>> {
     let (definition, zone) = BookingDefinition::decode(booking)?;
     let last_end = booking.windows.last().map(|window| window.until).unwrap_or_default();
     let mut missing = definition.times.list_windows(&zone, now);
+    if let (Some(first), Some(last), Some(horizon)) =
+        (booking.windows.first(), booking.windows.last(), missing.last())
+    {
+        let dropped = missing.iter().filter(|window| window.until <= first.from);
+        // A missing window that has begun may have been ended early, unless the stored ones reach too far.
+        if dropped.clone().any(|window| window.from > now || last.from > horizon.from) {
+            let kept = booking.windows.iter().filter(|window| window.from <= horizon.from);
+            return Ok(Some(dropped.chain(kept).copied().collect()));
+        }
+    }
     missing.retain(|window| window.from >= last_end);
     Ok((!missing.is_empty()).then(|| [booking.list_windows_from(now), &missing].concat()))
 }
@@ -86,7 +108,7 @@ mod tests {
     const HOUR: u64 = 3_600_000_000;
 
     #[test]
-    fn a_weekly_booking_stays_a_year_ahead_and_keeps_a_window_that_was_ended_early() {
+    fn a_weekly_booking_stays_a_year_ahead_of_the_clock_and_keeps_a_window_that_was_ended_early() {
         let (start, zone) = (WallMicros(500_000 * HOUR), NamedZone::utc());
         let keys = BookingPut {
             start: "now".into(),
@@ -101,6 +123,13 @@ mod tests {
             serde_json::to_vec(&BookingDefinition { keys, time_zone: "UTC".into(), times }).unwrap();
         booking.windows = times.list_windows(&zone, start);
         assert_eq!(plan_extension(&booking, start).unwrap(), None);
+
+        for days in [6, 20, 4000] {
+            let mut disturbed = booking.clone();
+            disturbed.windows =
+                plan_extension(&booking, WallMicros(start.0 + days * 24 * HOUR)).unwrap().unwrap();
+            assert_eq!(plan_extension(&disturbed, start).unwrap().as_ref(), Some(&booking.windows), "{days}");
+        }
 
         let find_start = |week: u64| WallMicros(start.0 + week * 168 * HOUR);
         booking.windows[10].until = WallMicros(find_start(10).0 + HOUR);

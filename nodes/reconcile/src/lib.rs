@@ -17,6 +17,7 @@ pub mod assets;
 pub mod bookings;
 mod certificates;
 mod error;
+mod notifications;
 mod resumptions;
 pub mod rights;
 pub mod runs;
@@ -30,6 +31,7 @@ pub mod stored_job;
 mod submission;
 mod supervision;
 pub mod trees;
+pub mod waste;
 
 pub use access_log::AccessLog;
 pub use certificates::CertificateRenewal;

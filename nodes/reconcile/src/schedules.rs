@@ -42,6 +42,7 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     // For each schedule, its revision and the time until which that revision has nothing to do.
     let mut waits: BTreeMap<AssetKey, (u64, i64)> = BTreeMap::new();
     let mut failing: BTreeMap<AssetKey, Reconciliation<'_>> = BTreeMap::new();
+    let mut last_look = now();
     let mut busy = BTreeSet::new();
     let mut tasks = FuturesUnordered::new();
     let mut looks = tokio::time::interval(LOOK_EVERY);
@@ -50,6 +51,9 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
         tokio::select! {
             _ = looks.tick() => {
                 let Ok(all) = app.controller.read(revisions).await else { return };
+                if std::mem::replace(&mut last_look, now()) > last_look {
+                    waits.clear();
+                }
                 waits.retain(|key, (revision, until)| all.get(key) == Some(revision) && now() < *until);
                 failing.retain(|key, _| all.contains_key(key));
                 for (key, revision) in all {
@@ -93,7 +97,12 @@ async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
     let schedule = StoredSchedule::load(&app.controller, key).await?;
     let Some(schedule) = schedule.filter(|schedule| !schedule.is_paused()) else { return Ok(NEVER) };
     let time = |due, missed| TimeRecord { due, missed, ..TimeRecord::default() };
-    let record = match schedule.trigger.decide(schedule.facts()) {
+    let facts = schedule.facts();
+    if let Some(record) = stored::plan_rewind(facts.since, facts.now) {
+        write(app, &schedule, record).await?;
+        return Ok(AT_ONCE);
+    }
+    let record = match schedule.trigger.decide(facts) {
         ScheduleAction::Wait(until) => return Ok(until.unwrap_or(NEVER)),
         ScheduleAction::Skip { due, missed } => {
             let reason =
@@ -157,12 +166,14 @@ async fn admit(app: &Services, schedule: &StoredSchedule, due: i64) -> Reconcile
     if let Some(why) = schedule.unusable(&app.controller) {
         return Err(invalid(why));
     }
-    let request = stored::request(&schedule.key, &schedule.definition.create_job, due, None);
-    let workspace = schedule.key.workspace.clone();
-    let name = request.name.clone().unwrap_or_default();
-    if let Some(name) =
-        app.read(move |core| core.state().find_run(&workspace, &name).is_some().then_some(name)).await?
+    let build = |suffix| stored::request(&schedule.key, &schedule.definition.create_job, due, suffix);
+    let mut request = build(None);
+    if schedule.may_have_run_early(due)
+        && let Some(taken) = find_taken_name(app, &request).await?
     {
+        request = build(taken.rsplit('-').next().map(|time| format!("{time}-2")));
+    }
+    if let Some(name) = find_taken_name(app, &request).await? {
         return Err(invalid(format!("another run has the name {name}")));
     }
     let by = schedule.requester();
@@ -170,9 +181,20 @@ async fn admit(app: &Services, schedule: &StoredSchedule, due: i64) -> Reconcile
     Ok(admit_request(app, &by, &submissions, request, &String::new).await?.job)
 }
 
+async fn find_taken_name(
+    app: &Services,
+    request: &tidegate_api::SubmitRequest,
+) -> ReconcileResult<Option<String>> {
+    let workspace = request.workspace.clone().unwrap_or_default();
+    let name = request.name.clone().unwrap_or_default();
+    app.read(move |core| core.state().find_run(&workspace, &name).is_some().then_some(name)).await
+}
+
 /// Stores `record` in the schedule's label, in front of the records that were read. Returns `false` if the schedule is
 /// gone, or if `record` is a claim and the schedule has changed.
-async fn write(app: &Services, schedule: &StoredSchedule, record: TimeRecord) -> ReconcileResult<bool> {
+async fn write(app: &Services, schedule: &StoredSchedule, mut record: TimeRecord) -> ReconcileResult<bool> {
+    let inherited = schedule.records.first().and_then(|last| last.early_until);
+    record.early_until = record.early_until.max(inherited).filter(|until| *until >= record.due);
     let expected = record.is_claim.then_some(ExpectedAsset::Revision(schedule.asset.revision()));
     // Keep the record of the last run, however many later times were skipped because of it.
     let last_run = schedule

@@ -61,7 +61,8 @@ fn due(app: &Services, issuer: &OidcIssuer) -> Vec<DueSignIn> {
         };
         for (token_name, token) in user.tokens() {
             let Some(sign_in) = &token.sign_in else { continue };
-            let age = Millis(now.0.saturating_sub(sign_in.confirmed.0) / 1000);
+            // A confirmation in the future was dated by a wrong clock, and must not postpone the next one.
+            let age = Millis(now.0.abs_diff(sign_in.confirmed.0) / 1000);
             if age >= issuer.settings.renew_after() && now < sign_in.ends && !sign_in.refresh_token.is_empty()
             {
                 due.push(DueSignIn {

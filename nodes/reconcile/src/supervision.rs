@@ -8,7 +8,9 @@ mod tests;
 
 use crate::certificates::{self, CertificateRenewal};
 use crate::services::Services;
-use crate::{access_log, bookings, resumptions, sampler, schedules, serving, sign_ins, storage, trees};
+use crate::{
+    access_log, bookings, notifications, resumptions, sampler, schedules, serving, sign_ins, storage, trees,
+};
 use actix::Addr;
 use actor::ReconcilerActor;
 use futures_util::future::LocalBoxFuture;
@@ -31,13 +33,15 @@ const BACK_OFF: RestartPolicy = RestartPolicy {
 /// any time.
 type LoopBody = for<'a> fn(&'a Services, &'a LoopMonitor) -> LocalBoxFuture<'a, ()>;
 
-const ON_THE_LEADER: [(&str, LoopBody); 8] = [
+const ON_THE_LEADER: [(&str, LoopBody); 10] = [
     ("pipelines", |app, monitor| Box::pin(trees::lead(app, monitor))),
     ("output-checks", |app, monitor| Box::pin(trees::publishable::lead(app, monitor))),
     ("publishing", |app, monitor| Box::pin(trees::publish_outputs::lead(app, monitor))),
     ("schedules", |app, monitor| Box::pin(schedules::lead(app, monitor))),
     ("bookings", |app, monitor| Box::pin(bookings::lead(app, monitor))),
     ("resumptions", |app, monitor| Box::pin(resumptions::lead(app, monitor))),
+    ("notifications", |app, monitor| Box::pin(notifications::lead(app, monitor))),
+    ("reminders", |app, monitor| Box::pin(notifications::watch::lead(app, monitor))),
     ("storage", |app, monitor| Box::pin(storage::lead(app, monitor))),
     ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),
 ];

@@ -44,6 +44,7 @@ pub struct ServerConfig {
     /// The accounts from which pools [rent VMs](./clouds.md#accounts).
     pub providers: BTreeMap<String, AccountSettings>,
     pub webhooks: WebhookSettings,
+    pub notifications: tidegate_controller::NotificationSettings,
     /// The [hosts and directories](./data.md#allowed-hosts-and-directories) from which workspaces may use data, and the
     /// allowed mount commands.
     pub datastores: tidegate_gateway::DataRules,
@@ -169,6 +170,7 @@ impl ServerConfig {
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
         self.providers.iter().try_for_each(|(name, account)| account.check(name))?;
         self.sign_in.iter().try_for_each(SignInSettings::check)?;
+        self.notifications.check()?;
         self.retention.check().and(self.http.check()).and(self.check_preparation())
     }
 
@@ -205,6 +207,7 @@ impl ServerConfig {
             }
         }
         self.http.resolve(folder);
+        self.notifications.resolve(folder);
         if let Some(SignInSettings { client_secret_file: Some(path), .. }) = &mut self.sign_in {
             *path = folder.join(&*path);
         }

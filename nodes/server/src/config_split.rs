@@ -67,6 +67,7 @@ impl ServerConfig {
         let compared = collect_given([
             ("datastores", json!(Some(&self.datastores).filter(|rules| !rules.is_empty()))),
             ("mirrors", json!(self.mirrors)),
+            ("notifications", json!(self.notifications.select_compared())),
             ("outside", json!(self.outside.filter(|allowed| !allowed))),
             ("preparation.limit_mib", json!(self.preparation.limit_mib)),
             ("preparation.shared_folder", json!(self.preparation.shared_folder)),
@@ -78,6 +79,12 @@ impl ServerConfig {
             ("workers.pass_environment", json!(self.workers.pass_environment)),
         ]);
         let defaults = collect_given([("workers.local", json!(expects_local_nodes))]);
-        OwnFile { shared, defaults, compared, webhook_hosts: self.webhooks.allow.clone() }
+        OwnFile {
+            shared,
+            defaults,
+            compared,
+            webhook_hosts: self.webhooks.allow.clone(),
+            notifications: self.notifications.clone(),
+        }
     }
 }

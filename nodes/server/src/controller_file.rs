@@ -47,6 +47,9 @@ pub struct ControllerFile {
     /// A PEM file with the key of `http_certificate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     http_key: Option<PathBuf>,
+    /// The domain for notebooks and terminals in the portal, like `http.notebook_domain`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    http_notebook_domain: Option<String>,
     /// The file with the clients' token, which is the same for all controllers. Default: `token` in `data`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<PathBuf>,
@@ -73,6 +76,8 @@ pub struct ControllerFile {
     providers: BTreeMap<String, AccountSettings>,
     #[serde(default, skip_serializing_if = "WebhookSettings::is_empty")]
     webhooks: WebhookSettings,
+    #[serde(default, skip_serializing_if = "tidegate_controller::NotificationSettings::is_empty")]
+    notifications: tidegate_controller::NotificationSettings,
     #[serde(default, skip_serializing_if = "DataRules::is_empty")]
     datastores: DataRules,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -103,6 +108,7 @@ impl ControllerFile {
             preparation,
             providers,
             webhooks,
+            notifications,
             datastores,
             sign_in,
         } = config;
@@ -116,6 +122,7 @@ impl ControllerFile {
             http_tls: clients.tls,
             http_certificate: clients.certificate,
             http_key: clients.key,
+            http_notebook_domain: clients.notebook_domain,
             token: None,
             nodes: None,
             outside,
@@ -128,6 +135,7 @@ impl ControllerFile {
             sizes,
             providers,
             webhooks,
+            notifications,
             datastores,
             sign_in,
         }
@@ -149,6 +157,7 @@ impl ControllerFile {
         file.preparation = config.preparation;
         file.providers = config.providers;
         file.sign_in = config.sign_in;
+        file.notifications = config.notifications;
         file.http_certificate = config.http.certificate;
         file.http_key = config.http.key;
         Ok(file)
@@ -172,6 +181,7 @@ impl ControllerFile {
                 tls: self.http_tls,
                 certificate: self.http_certificate.clone(),
                 key: self.http_key.clone(),
+                notebook_domain: self.http_notebook_domain.clone(),
             },
             workers: self.workers.clone(),
             outside: self.outside,
@@ -179,6 +189,7 @@ impl ControllerFile {
             preparation: self.preparation.clone(),
             providers: self.providers.clone(),
             webhooks: self.webhooks.clone(),
+            notifications: self.notifications.clone(),
             datastores: self.datastores.clone(),
             sign_in: self.sign_in.clone(),
         }

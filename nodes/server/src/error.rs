@@ -119,6 +119,8 @@ pub enum InvalidSetting {
     Account(#[from] tidegate_cloud::InvalidAccount),
     #[error(transparent)]
     SignIn(#[from] tidegate_oidc::InvalidSignInSetting),
+    #[error(transparent)]
+    Notifications(#[from] tidegate_controller::InvalidNotificationSetting),
     #[error(
         "retention.outputs_days is {outputs}, but ended runs are removed with their outputs after {run} days; set \
          retention.days = {outputs} too"
@@ -128,6 +130,11 @@ pub enum InvalidSetting {
     NoKey,
     #[error("the key for HTTPS has no certificate: name its file too")]
     NoCertificate,
+    #[error(
+        "the notebook domain {0:?} must be a DNS name in lower case, without a scheme, a port or `*`, such as \
+         notebooks.example.org or notebooks.localhost"
+    )]
+    NotebookDomain(String),
     #[error(
         "preparation.limit_mib is 0, which leaves no space for any environment; remove the key for no limit of its own"
     )]

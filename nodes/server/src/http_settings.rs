@@ -22,10 +22,16 @@ pub struct HttpSettings {
     pub certificate: Option<PathBuf>,
     /// A PEM file with the key of `certificate`.
     pub key: Option<PathBuf>,
+    /// A domain whose subdomains all resolve to this server. It enables
+    /// [notebooks and terminals in the portal](./portal.md#notebooks-and-terminals). Default: none.
+    pub notebook_domain: Option<String>,
 }
 
 impl HttpSettings {
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
+        if let Some(domain) = self.notebook_domain.as_ref().filter(|domain| !is_domain(domain)) {
+            return Err(InvalidSetting::NotebookDomain(domain.clone()));
+        }
         match (&self.certificate, &self.key) {
             (Some(_), None) => Err(InvalidSetting::NoKey),
             (None, Some(_)) => Err(InvalidSetting::NoCertificate),
@@ -42,11 +48,20 @@ impl HttpSettings {
     /// Returns the gateway's HTTPS settings for a controller with the data directory `data`.
     pub(crate) fn https(&self, data: &Path) -> Result<HttpsConfig, ServerError> {
         let authority = load_stored_authority(data).map_err(ServerError::ClusterCertificates)?;
+        let notebooks = self.notebook_domain.as_ref().map(|domain| format!("*.{domain}"));
         Ok(HttpsConfig {
             on_loopback: self.tls,
             files: self.certificate.clone().zip(self.key.clone()),
-            names: self.names.clone(),
+            names: self.names.iter().cloned().chain(notebooks).collect(),
             authority: authority.map(Arc::new),
         })
     }
+}
+
+/// Returns `true` for a DNS name in lower case with at least two labels, which a wildcard certificate needs.
+fn is_domain(name: &str) -> bool {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    };
+    name.contains('.') && name.split('.').all(is_label) && name.parse::<std::net::IpAddr>().is_err()
 }

@@ -232,6 +232,7 @@ fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> Gate
         data: config.datastores,
         sign_in: config.sign_in,
         names: config.http.names,
+        notebook_domain: config.http.notebook_domain,
         program: find_served_program(&program),
         ..defaults
     }

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use tidegate_types::booking::BookingWindow;
-use tidegate_types::time::WallMicros;
+use tidegate_types::booking::{BookingWindow, PersonalBookingLimits};
+use tidegate_types::time::{Millis, WallMicros};
 
 use crate::diagnostics::error::SpecError;
 use crate::reader::fields::{Field, MapSchema};
@@ -28,10 +28,12 @@ const SCHEMA: MapSchema = MapSchema {
         "pool",
         "gpus",
         "gpu_model",
+        "gpus_per_user",
         "machines",
         "whole_pool",
         "team",
         "users",
+        "personal",
         "maintenance",
         "start",
         "end",
@@ -52,8 +54,13 @@ pub fn read_booking_file(path: &Path) -> Result<(String, Value), SpecError> {
     let source = read_source(path)?;
     let tree = parse_yaml(&source)?;
     let root = Field::root(&tree, &source);
+    let name = root.read_map(&SCHEMA)?.required("name")?.name("the name of the booking")?;
+    Ok((name, read_booking_keys(&root)?))
+}
+
+/// Reads the keys of a booking other than its name.
+pub(crate) fn read_booking_keys(root: &Field<'_>) -> Result<Value, SpecError> {
     let fields = root.read_map(&SCHEMA)?;
-    let name = fields.required("name")?.name("the name of the booking")?;
     fields.required("start")?;
     let mut keys = Map::new();
     for (key, field) in SCHEMA.known.iter().filter_map(|key| Some((*key, fields.get(key)?))) {
@@ -61,8 +68,8 @@ pub fn read_booking_file(path: &Path) -> Result<(String, Value), SpecError> {
             "type" if field.text()?.eq_ignore_ascii_case("booking") => continue,
             "type" => return Err(field.invalid("`booking`")),
             "name" => continue,
-            "gpus" => json!(field.integer(1, u32::MAX.into())?),
-            "whole_pool" | "maintenance" | "weekly" => json!(field.boolean()?),
+            "gpus" | "gpus_per_user" => json!(field.integer(1, u32::MAX.into())?),
+            "whole_pool" | "personal" | "maintenance" | "weekly" => json!(field.boolean()?),
             "machines" | "users" => {
                 json!(field.list()?.iter().map(Field::text).collect::<Result<Vec<_>, _>>()?)
             }
@@ -71,7 +78,19 @@ pub fn read_booking_file(path: &Path) -> Result<(String, Value), SpecError> {
         };
         keys.insert(key.to_owned(), value);
     }
-    Ok((name, keys.into()))
+    Ok(keys.into())
+}
+
+/// Reads the key `personal_bookings` of a pool.
+pub(crate) fn read_personal_limits(field: &Field<'_>) -> Result<PersonalBookingLimits, SpecError> {
+    const LIMITS: MapSchema = MapSchema { known: &["gpus", "duration", "ahead"], read_only: &[] };
+    let fields = field.read_map(&LIMITS)?;
+    let read_span = |key: &str| fields.required(key)?.duration(1).map(Millis::seconds);
+    Ok(PersonalBookingLimits::new(
+        fields.required("gpus")?.count(1)?,
+        read_span("duration")?,
+        read_span("ahead")?,
+    ))
 }
 
 /// The keys of a booking that specify its times, as they were written.
@@ -156,6 +175,18 @@ impl BookingTimes {
             keeps_local_end: keys.end.is_some(),
             is_weekly: keys.is_weekly,
             local_limit,
+        })
+    }
+
+    /// Formats the start and the end of the first window so that they mean the same whenever they are read in `zone`.
+    pub fn format_first_window(&self, zone: &NamedZone) -> [String; 2] {
+        [self.start, self.end].map(|time| {
+            let local = zone.to_local(time);
+            if zone.resolve(local).is_ok() {
+                format_clock(local)
+            } else {
+                format!("{}+00:00", format_clock(time))
+            }
         })
     }
 

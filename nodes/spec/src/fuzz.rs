@@ -18,6 +18,8 @@ pub fn fuzz_read(bytes: &[u8]) {
     {
         drop((rest_body(&document), document.findings()));
     }
+    drop(decode_source("fuzz.yml", bytes.to_vec()).map(|source| crate::policy::read_policy(&source)));
+    drop(crate::SlurmPolicy::from_texts(&[("slurm.conf", &*String::from_utf8_lossy(bytes))]));
     drop(crate::example_request(&|name| (name == "MLmodel").then(|| String::from_utf8_lossy(bytes).into())));
     drop(crate::select_table_files(bytes.to_vec(), &["a.csv", "b/ü.csv"]));
     if let Ok(json) = serde_json::from_slice::<serde_json::Value>(bytes) {

@@ -7,6 +7,7 @@ mod edit;
 mod elasticity;
 mod environment;
 mod extension;
+mod fork;
 mod identity;
 mod input;
 mod labels;
@@ -359,6 +360,11 @@ impl CommandJob {
         let timeout = self.limits.and_then(|limits| limits.timeout).unwrap_or(0);
         let limit = self.tidegate.prepare_timeout.unwrap_or(PREPARE_SECONDS.max(timeout));
         (self.tidegate.prepare.is_some() && limit > 0).then_some(limit)
+    }
+
+    /// Returns the time limit of a preparation in seconds, in a pool that allows it at most `max`.
+    pub fn bound_preparation(&self, max: Option<tidegate_types::time::Millis>) -> Option<u64> {
+        self.preparation_limit().into_iter().chain(max.map(|max| max.0.div_ceil(1000))).min()
     }
 
     /// Parses the command and checks its references against the job's inputs and outputs.

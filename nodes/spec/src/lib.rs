@@ -28,16 +28,20 @@ mod booking;
 mod datastore;
 mod diagnostics;
 mod fuzz;
+#[doc(hidden)]
+pub mod greedy_jobs;
 mod import;
 mod job;
 mod keys;
 mod pipeline;
 mod plan;
+mod policy;
 mod pool;
 mod reader;
 mod schedule;
 mod serving;
 pub mod shell;
+pub mod torchrun;
 mod values;
 
 pub use addresses::credentials::{has_hidden_password, hide_passwords, hide_passwords_in, passwords_of};
@@ -52,6 +56,7 @@ pub use azure_environments::{AzureEnvironment, azure_environment};
 pub use batch_deployment::BatchDeploymentFile;
 pub use booking::{BookingTimeError, BookingTimeKeys, BookingTimes, read_booking_file};
 pub use datastore::DatastoreSpec;
+pub use diagnostics::bare_durations::describe_bare_duration;
 pub use diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 pub use diagnostics::ignored::{find_ignored_in_pool, ignored};
 pub use diagnostics::suggestion::nearest;
@@ -66,8 +71,9 @@ pub use import::rest::{
 };
 pub use import::slurm::{
     GpuBinding, HostListError, LimitSignal, SPLIT_ARRAY_LIMIT, SbatchCall, SlurmDependency, SlurmOption,
-    SlurmOptionError, SlurmSettings, clock_time, compress_host_list, expand_host_list, format_slurm_now,
-    is_batch_script, parse_slurm_options, resolve_begin, split_exports,
+    SlurmOptionError, SlurmPolicy, SlurmSettings, clock_time, compress_host_list, expand_host_list,
+    format_slurm_now, is_batch_script, parse_slurm_options, resolve_begin, resolve_slurm_begin,
+    shorten_sacctmgr_names, split_exports, split_slurm_words,
 };
 pub use job::changes;
 pub use job::mltable::{TABLE_FILE, TableError, select_table_files};
@@ -94,6 +100,7 @@ pub use plan::{
     PlanMachines, PlanPool, PlanPrice, PlanQuota, PlanRunQuota, PlanRunTimes, PlanSize, PlanSpec,
     PlanStockOuts, PlanUser, PlanWorkload, read_plan, read_prices,
 };
+pub use policy::{POLICY_TYPE, read_policy_file};
 pub use pool::{
     Accelerator, DEFAULT_IDLE_TIME, DEFAULT_MAX_INSTANCES, DEFAULT_SIZE, MachineNodeSize, MachinePool,
     NetworkSettings, POOL_SETTINGS, PoolIdentity, PoolIdentityKind, PoolSpec, RentedPoolSpec, SshSettings,

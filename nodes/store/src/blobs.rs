@@ -160,6 +160,19 @@ impl BlobStore {
         self.make_space(bytes, Some(name))
     }
 
+    /// Checks for what keeps blobs from being stored although enough bytes are free.
+    ///
+    /// # Errors
+    /// The store has stopped after a write error, or its file system has no inodes left.
+    pub fn check_writable(&self) -> Result<(), StoreError> {
+        let folder = &self.inner.folder;
+        match self.inner.counters.stopped.get() {
+            Some(cause) => Err(StoreError::Stopped { folder: folder.clone(), cause: cause.clone() }),
+            None if error::lacks_inodes(folder) => Err(StoreError::disk_full(folder)),
+            None => Ok(()),
+        }
+    }
+
     fn make_space(&self, bytes: u64, kept_part: Option<Digest>) -> Result<(), StoreError> {
         let check = || error::check_free_space(&self.inner.folder, self.inner.options.keep_free, bytes);
         // In a cache, drop idle partial blobs immediately: most belong to canceled runs, and must not delay the next

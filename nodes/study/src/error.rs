@@ -48,6 +48,8 @@ pub enum PlanError {
     PolicyIsJob(PathBuf),
     #[error("--policy compares a pool file with the nodes of today; say how many there are, with --nodes N")]
     PolicyWithoutNodes,
+    #[error("--policy {}: {reason}", .path.display())]
+    UnusablePolicy { path: PathBuf, reason: String },
     #[error("{}: {error}", .path.display())]
     Policy { path: PathBuf, error: ScenarioError },
 

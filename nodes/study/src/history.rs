@@ -1,9 +1,10 @@
 //! Builds a workload and a scenario from a cluster's own history: its runs, and its current pools, quotas and prices.
 
+mod bookings;
 mod boots;
 mod machines;
 mod node_time;
-mod sharing;
+pub(crate) mod sharing;
 mod turnaround;
 
 use crate::error::PlanError;
@@ -14,7 +15,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidegate_api::{AttemptView, PoolView, QuotaView, RunDetails, RunState, Timestamp};
-use tidegate_client::{Client, ClientError, RunSelection};
+use tidegate_client::{Client, RunSelection};
 use tidegate_planner::back_test::RecordedNodes;
 use tidegate_planner::report::text::span;
 use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread};
@@ -73,8 +74,13 @@ impl History {
             stops_at_requested: false,
             ..Scenario::default()
         };
-        machines::add_machines(client, &pools.items, &mut scenario)?;
-        assumptions.extend(describe_bookings(client)?);
+        let bookings = bookings::fetch_bookings(
+            client,
+            workload.begins.unwrap_or_default(),
+            WallMicros(micros(server_now(client))),
+        )?;
+        machines::add_machines(client, &pools.items, &bookings, &mut scenario)?;
+        assumptions.extend(bookings::add_bookings(&bookings, &mut scenario));
         assumptions.extend(sharing::add_sharing(client, &pools.items, &quotas.items, &mut scenario)?);
         assumptions.push("Pools, quotas and policies are those of today.".to_owned());
         let sources = NodeTimeSources {
@@ -88,17 +94,6 @@ impl History {
         let recorded = sources.fetch_recorded(&mut assumptions)?;
         Ok(History { workload, scenario, assumptions, recorded })
     }
-}
-
-/// Returns a note that the cluster's bookings are not replayed, or `None` if it has none.
-fn describe_bookings(client: &Client) -> Result<Option<String>, PlanError> {
-    let bookings = match client.list_bookings() {
-        // A server of release 0.3.0 has no bookings.
-        Err(ClientError::Refused(problem)) if problem.status == 404 => Vec::new(),
-        listed => listed?.items,
-    };
-    let note = "The cluster's bookings and maintenance are not replayed; a scenario file can have some.";
-    Ok((!bookings.is_empty()).then(|| note.to_owned()))
 }
 
 /// Returns the current time since 1970, by the server's clock if it is known.

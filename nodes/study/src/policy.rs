@@ -1,4 +1,8 @@
-//! Applies a pool file to a scenario, as `tidegate pool apply` would to a cluster.
+//! Applies the files of a policy to a scenario, as `tidegate apply` would to a cluster.
+
+mod files;
+
+pub(crate) use files::PlannedPolicy;
 
 use crate::error::PlanError;
 use crate::file::tier;
@@ -8,28 +12,22 @@ use tidegate_api::read_region;
 use tidegate_planner::scenario::{PlannedPool, Scenario};
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::time::Millis;
-use tidegate_spec::{Document, PoolSpec, read_file};
+use tidegate_spec::PoolSpec;
 
-/// Returns a copy of `scenario` whose only pool shares its nodes as the pool `file` specifies. The file's name, size
-/// and node counts are ignored.
-pub(crate) fn with_sharing_of(scenario: &Scenario, file: &Path) -> Result<Scenario, PlanError> {
-    let Document::Pool(mut spec) = read_file(file)? else {
-        return Err(PlanError::PolicyIsJob(file.to_owned()));
-    };
-    let mut changed = scenario.clone();
-    let pool = &mut changed.pools[0];
+/// Lets the only pool of `scenario` share its nodes as `spec` specifies. Its name, size and node counts are ignored.
+fn apply_sharing(scenario: &mut Scenario, mut spec: PoolSpec) {
+    let pool = &mut scenario.pools[0];
     spec.fill_order(Some(pool.order), QueueOrder::People);
     (pool.order, pool.policy, pool.options) = (spec.order(), spec.policy().clone(), spec.options().clone());
-    changed.check().map_err(|error| PlanError::Policy { path: file.to_owned(), error })?;
-    Ok(changed)
 }
 
-/// Returns a copy of `scenario` in which the pool that `file` describes is added or updated.
-pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) -> Result<Scenario, PlanError> {
-    let Document::Pool(mut spec) = read_file(file)? else {
-        return Err(PlanError::PolicyIsJob(file.to_owned()));
-    };
-    let mut changed = scenario.clone();
+/// Adds or updates the pool that `spec` describes.
+fn apply_pool(
+    changed: &mut Scenario,
+    mut spec: PoolSpec,
+    file: &Path,
+    sizes: &Sizes,
+) -> Result<(), PlanError> {
     let known = changed.pools.iter().position(|pool| pool.name == spec.name);
     spec.fill_order(known.map(|at| changed.pools[at].order), QueueOrder::People);
     let pool = match known {
@@ -56,8 +54,7 @@ pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
         Some(at) => changed.pools[at] = pool,
         None => changed.pools.push(pool),
     }
-    changed.check().map_err(|error| PlanError::Policy { path: file.to_owned(), error })?;
-    Ok(changed)
+    Ok(())
 }
 
 /// Returns the region whose quotas limit a new pool.
@@ -101,7 +98,8 @@ mod tests {
             let text =
                 format!("type: amlcompute\nname: new\nsize: Standard_D4s_v5\nmax_instances: 2\n{line}\n");
             std::fs::write(&file, text).unwrap();
-            let scenario = with_pool_file(&Scenario::default(), &file, &sizes).unwrap();
+            let scenario =
+                PlannedPolicy::read(&file).unwrap().apply(&Scenario::default(), Some(&sizes)).unwrap();
             assert_eq!(scenario.pools[0].region, expected);
         }
     }

@@ -31,7 +31,7 @@ impl Study {
             return Ok(Vec::new());
         }
         let scenario = Scenario { seeds: settings.seeds(self.seeds), ..self.cases[0].scenario.clone() };
-        let offers = self.list_offers()?;
+        let (offers, servers) = (self.list_offers()?, self.sizes.list_priced_servers());
         let has_today = match &self.origin {
             StudyOrigin::Options(pool) => pool.nodes.is_some(),
             StudyOrigin::File(_) | StudyOrigin::Cluster { .. } => true,
@@ -44,6 +44,7 @@ impl Study {
             jobs: &self.cases[0].jobs,
             offers: &offers,
             new_server: None,
+            servers: &servers,
             is_new: !matches!(self.origin, StudyOrigin::Cluster { .. }),
             is_size_open,
             has_today,

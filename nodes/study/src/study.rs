@@ -4,7 +4,7 @@ use crate::error::PlanError;
 use crate::file::{ReadFile, read_scenario};
 use crate::history::History;
 use crate::one_pool::OnePool;
-use crate::policy::{with_pool_file, with_sharing_of};
+use crate::policy::PlannedPolicy;
 use crate::sizes::Sizes;
 use crate::{caution, trace};
 use std::path::Path;
@@ -98,20 +98,27 @@ impl Study {
         Ok(study)
     }
 
-    /// Adds a case that is the first case with the pool file `file` applied.
-    pub fn add_policy(&mut self, file: &Path) -> Result<(), PlanError> {
+    /// Adds a case that is the first case with the policy in `file` applied, which may be a directory.
+    /// Returns notes on what the plan leaves out of it.
+    pub fn add_policy(&mut self, file: &Path) -> Result<Vec<String>, PlanError> {
         let today = &self.cases[0];
-        let scenario = match &self.origin {
+        let sizes = match &self.origin {
             StudyOrigin::Options(pool) if pool.nodes.is_none() => return Err(PlanError::PolicyWithoutNodes),
-            StudyOrigin::Options(_) => with_sharing_of(&today.scenario, file)?,
-            StudyOrigin::File(_) | StudyOrigin::Cluster { .. } => {
-                with_pool_file(&today.scenario, file, &self.sizes)?
-            }
+            StudyOrigin::Options(_) => None,
+            StudyOrigin::File(_) | StudyOrigin::Cluster { .. } => Some(&self.sizes),
         };
-        self.cases.push(Case { name: file.display().to_string(), scenario, ..today.clone() });
+        let mut policy = PlannedPolicy::read(file)?;
+        let mut case = Case {
+            name: file.display().to_string(),
+            scenario: policy.apply(&today.scenario, sizes)?,
+            ..today.clone()
+        };
+        policy.assign_teams(&mut case.jobs.source);
+        self.cases.push(case);
         self.title = format!("{} against today's pools", file.display());
         self.assume_checkpoints();
-        Ok(())
+        self.assumptions.extend(policy.notes.iter().cloned());
+        Ok(policy.notes)
     }
 
     /// Lets recorded jobs save checkpoints if a policy or an elastic run depends on them. They then do so in every case, so that the cases can be
@@ -127,7 +134,11 @@ impl Study {
         };
         if !matches!(self.origin, StudyOrigin::File(_)) && self.cases.iter().any(needs_them) {
             self.cases.iter_mut().for_each(|case| case.scenario.checkpoints = Some(Checkpoints::ASSUMED));
-            self.assumptions.push(Checkpoints::ASSUMPTION.to_owned());
+            let note = match &self.cases[0].jobs.source {
+                StudyWorkload::Trace(trace) => trace.describe_saves(),
+                StudyWorkload::Drawn(_) => Checkpoints::ASSUMPTION,
+            };
+            self.assumptions.push(note.to_owned());
         }
     }
 

@@ -5,6 +5,7 @@ use crate::note::NoteKinds;
 use crate::usage::AttemptUsage;
 use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize};
+use tidegate_types::gpus::Devices;
 use tidegate_types::stored;
 
 /// The stored logs and outputs of one attempt.
@@ -41,6 +42,9 @@ pub struct Artifacts {
     /// The kinds of `Report::notes`. Encoded as a sixth value.
     #[serde(skip)]
     pub note_kinds: NoteKinds,
+    /// The GPUs that the attempt had on its node. Encoded as a seventh value.
+    #[serde(skip)]
+    pub devices: Devices,
 }
 
 /// The state in which a node found the files of an input. A result is reused only while those files are unchanged.
@@ -74,7 +78,8 @@ impl Artifacts {
     /// Encodes the value for `Report::artifacts`.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded");
-        let has_fifth = self.stacks.is_some() || !self.note_kinds.is_empty();
+        let has_sixth = !self.note_kinds.is_empty() || !self.devices.is_empty();
+        let has_fifth = self.stacks.is_some() || has_sixth;
         let has_fourth = !self.inputs.is_empty() || has_fifth;
         let has_third = self.disk_was_full || has_fourth;
         if self.order.is_some() || self.usage.is_some() || has_third {
@@ -89,8 +94,11 @@ impl Artifacts {
         if has_fifth {
             stored::append(&self.stacks, &mut bytes);
         }
-        if !self.note_kinds.is_empty() {
+        if has_sixth {
             stored::append(&self.note_kinds, &mut bytes);
+        }
+        if !self.devices.is_empty() {
+            stored::append(&self.devices, &mut bytes);
         }
         bytes
     }
@@ -105,7 +113,8 @@ impl Artifacts {
             (artifacts.disk_was_full, bytes) = stored::read_first(bytes).unwrap_or_default();
             (artifacts.inputs, bytes) = stored::read_first(bytes).unwrap_or_default();
             (artifacts.stacks, bytes) = stored::read_first(bytes).unwrap_or_default();
-            (artifacts.note_kinds, _) = stored::read_first(bytes).unwrap_or_default();
+            (artifacts.note_kinds, bytes) = stored::read_first(bytes).unwrap_or_default();
+            (artifacts.devices, _) = stored::read_first(bytes).unwrap_or_default();
         }
         Ok(artifacts)
     }
@@ -129,7 +138,8 @@ mod tests {
     fn earlier_releases_can_read_artifacts_with_a_log_order_field() {
         let log = Some(StoredLog { digest: Digest::of(b"4 4\n"), kept: 4, written: 4 });
         let earlier = Artifacts { stdout: log.clone(), ..Artifacts::default() };
-        let now = Artifacts { order: log, disk_was_full: true, ..earlier.clone() };
+        let now =
+            Artifacts { order: log, disk_was_full: true, devices: Devices::first(2), ..earlier.clone() };
         assert_eq!(Artifacts::decode(&now.encode()).unwrap(), now);
         assert_eq!(rmp_serde::from_slice::<Artifacts>(&now.encode()).unwrap(), earlier);
     }

@@ -60,11 +60,18 @@ pub const CONFIGURE_PROTOCOL: u32 = 6;
 /// and `ToWorker::Valid`.
 pub const ATTEMPT_SETTINGS_PROTOCOL: u32 = 6;
 
+/// The first protocol version of a link in which the agent understands `ToWorker::Kill`, and a pool's limits in
+/// `Assignment::settings`.
+pub const HELD_LIMITS_PROTOCOL: u32 = 9;
+
 /// The first protocol version of a link in which the agent understands jobs with data in datastores.
 pub const DATASTORES_PROTOCOL: u32 = 6;
 
 /// The first protocol version in which an agent understands `Assignment::resume`, and keeps checkpoints in datastores.
 pub const CHECKPOINTS_PROTOCOL: u32 = 7;
+
+/// The first protocol version in which both ends distinguish saves from other snapshots.
+pub const SAVES_PROTOCOL: u32 = 9;
 
 /// The first protocol version of a link in which both ends understand the messages about stalls.
 pub const STALLS_PROTOCOL: u32 = 7;
@@ -72,6 +79,10 @@ pub const STALLS_PROTOCOL: u32 = 7;
 /// The first protocol version of a link in which both ends understand `FromWorker::Gpus`, `Assignment::gpu_policy` and
 /// `GpuReading::device`.
 pub const GPU_RECORDS_PROTOCOL: u32 = 8;
+
+/// The first protocol version of a link in which the controller understands `GpuReading::sensors`,
+/// `GpuUsage::throttled` and `NodeSample::lone_trainers`.
+pub const GPU_SENSORS_PROTOCOL: u32 = 9;
 
 /// The prefix of a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but treat an
 /// entry with this prefix as a comment.

@@ -22,6 +22,10 @@ pub enum NoteKind {
     FirstFailure,
     /// A process outside Tidegate was using a GPU of the attempt, or the attempt used a GPU that it was not given.
     GpuConflict,
+    /// A GPU of the attempt lowered its clocks because of heat or a lack of power.
+    GpuThrottled,
+    /// The job probably cannot use what it has requested. Every element has the same note.
+    Misconfigured,
 }
 
 /// The keywords that determine the kind of a note from releases up to 0.3.0, which stored no kinds. The first match
@@ -49,8 +53,15 @@ impl NoteKind {
     /// Returns search strings for notes that concern the whole run. An encoded report with such a note contains at
     /// least one of them, so a search can skip the other reports without decoding them.
     pub fn search_patterns() -> impl Iterator<Item = &'static str> {
-        let names =
-            ["IncompleteResults", "ChangedInput", "PreparationTimeout", "FirstFailure", "GpuConflict"];
+        let names = [
+            "IncompleteResults",
+            "ChangedInput",
+            "PreparationTimeout",
+            "FirstFailure",
+            "GpuConflict",
+            "GpuThrottled",
+            "Misconfigured",
+        ];
         names.into_iter().chain(LEGACY_KEYWORDS.map(|(keyword, _)| keyword))
     }
 }

@@ -4,10 +4,21 @@
 //! release gets nothing. The node then sends a [`NodeSample`] on that stream whenever it has a new one. Samples are
 //! never written to the log.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::SystemTime,
+};
 
 use serde::{Deserialize, Serialize};
-use tidegate_types::time::WallMicros;
+use tidegate_types::time::{Millis, WallMicros};
+
+use crate::gpu_sensors::{GpuSensors, ThrottledTime};
+use crate::note::{Note, NoteKind};
+
+/// The warning for a run on several nodes whose `torchrun` does not know of the others.
+pub const LONE_TRAINING: &str = "`torchrun` is set up for one node, so each node that starts it trains alone; to train one \
+    model, give it `--nnodes $WORLD_SIZE --node-rank $NODE_RANK --master-addr $MASTER_ADDR --master-port $MASTER_PORT` (in a \
+    batch script, `--nnodes $SLURM_NNODES` and a rendezvous), without `--standalone`";
 
 /// The maximum number of attempts that a node measures, because a sample must fit into one frame.
 pub const MAX_ATTEMPTS: usize = 2048;
@@ -29,6 +40,10 @@ pub struct NodeSample {
     /// The node's clock, disk space and certificate expiry. `None` from agents of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vitals: Option<NodeVitals>,
+    /// The fencing numbers of the gang members in which `torchrun` trains alone. Fields are encoded by position, so this
+    /// must be empty without `vitals`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lone_trainers: BTreeSet<u64>,
 }
 
 /// Readings of the conditions that can keep a node from working. Times are seconds since 1970.
@@ -70,9 +85,42 @@ pub struct GpuReading {
     /// The GPU's number within its node, which is the position of its record. Earlier releases cannot decode it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<u8>,
+    /// Fields are encoded by position, so this must be `None` in a reading that is sent without `device`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sensors: Option<GpuSensors>,
 }
 
 impl NodeSample {
+    /// Returns what the owner of the attempt `fence` should know of these readings.
+    pub fn list_notes(&self, fence: u64) -> Vec<Note> {
+        let describe = |gpu: &GpuUsage| {
+            let ThrottledTime { millis, reasons } = gpu.throttled?;
+            let time = Millis::seconds(millis.div_ceil(1000));
+            Some(format!("GPU {} for {time} ({})", gpu.index, reasons.list_names().join(", ")))
+        };
+        let gpus = self.attempts.get(&fence).into_iter().flat_map(|usage| &usage.gpus);
+        let throttled: Vec<String> = gpus.filter_map(describe).collect();
+        let mut notes = Vec::new();
+        if !throttled.is_empty() {
+            let text = format!(
+                "the run's machine throttled {}, which slows the run; an operator should check its cooling and power supply",
+                throttled.join(", ")
+            );
+            notes.push(Note::new(NoteKind::GpuThrottled, text));
+        }
+        if self.lone_trainers.contains(&fence) {
+            notes.push(Note::new(NoteKind::Misconfigured, LONE_TRAINING));
+        }
+        notes
+    }
+
+    /// Removes what controllers before [`GPU_SENSORS_PROTOCOL`](crate::node::GPU_SENSORS_PROTOCOL) cannot decode.
+    pub fn remove_sensors(&mut self) {
+        self.lone_trainers.clear();
+        self.gpus.iter_mut().for_each(|gpu| gpu.sensors = None);
+        self.attempts.values_mut().flat_map(|usage| &mut usage.gpus).for_each(|gpu| gpu.throttled = None);
+    }
+
     /// Returns the reading of the GPU whose number within the node is `device`.
     pub fn find_gpu(&self, device: usize) -> Option<&GpuReading> {
         // Agents of release 0.3.0 send no device numbers, so fall back to the order of their readings.
@@ -102,6 +150,9 @@ pub struct SaveTimes {
     pub count: u64,
     /// The total time that the program has taken to write its checkpoints, in milliseconds.
     pub millis: u64,
+    /// The time from the start of the command until it began to make progress, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub startup_millis: Option<u64>,
 }
 
 /// An attempt's usage of one GPU.
@@ -116,6 +167,8 @@ pub struct GpuUsage {
     pub load_percent: Gauge,
     pub memory_mib: Gauge,
     pub total_memory_mib: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub throttled: Option<ThrottledTime>,
 }
 
 /// The latest, peak and time-weighted mean readings of one measured value.

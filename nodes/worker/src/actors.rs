@@ -4,6 +4,7 @@
 mod agent;
 mod copy_refusals;
 mod dial;
+mod gpu_review;
 mod health;
 mod keeper;
 mod leader_sender;
@@ -13,6 +14,7 @@ mod rejection;
 mod sampler;
 mod shutdown;
 mod watch;
+mod watchdog;
 mod work;
 
 pub(crate) use agent::{AgentActor, AgentParts, CloudNotice, Terminate};

@@ -38,6 +38,7 @@ mod shutdown;
 mod silence;
 mod stage;
 mod stalls;
+mod stuck;
 #[cfg(test)]
 mod tests;
 
@@ -223,6 +224,7 @@ impl Attempts {
         match message {
             ToWorker::Start(assignment) => self.on_start(assignment),
             ToWorker::Stop { fence, cause } => self.on_stop(fence, cause),
+            ToWorker::Kill { fence } => self.on_kill(fence),
             ToWorker::Evicted { notice } => self.on_evicted(notice),
             ToWorker::CheckpointKept { fence, content } => self.on_kept(fence, content),
             ToWorker::Acknowledge { fence } => self.on_acknowledged(fence),
@@ -312,6 +314,7 @@ impl Attempts {
                 attempt.set_stage(AttemptStage::Removing(None));
                 self.actions.push(Action::Remove(fence));
             }
+            _ if attempt.is_given_up => attempt.is_superseded = true,
             AttemptStage::Removing(_) => {}
             _ => {
                 tracing::warn!(parent: &attempt.span, "ignoring the acknowledgement of an attempt that has not ended")

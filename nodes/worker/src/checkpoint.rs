@@ -2,10 +2,11 @@
 //!
 //! ```text
 //! before the command   restore    chooses among the saves of all instances, and writes the files
+//!                      fork       finds the final save of the run that a job has waited for
 //!                      paths      gives the directory the path that all attempts have
 //! while it runs        saver      decides when a snapshot is due, and notes in the `ledger` what is stored
 //! and after its end    instant    takes a `snapshot` of the whole directory at one instant, if need be during a `freeze`
-//!                      writes     guesses from `open_files` and `formats` whether a save is in progress
+//!                      writes     guesses from `open_files`, `formats` and `streams` whether a save is in progress
 //!                      new_save   hashes what has changed
 //!                      upload     sends it to the controllers, or to a `datastore`
 //! after a failure      recovery   sends the run back by one checkpoint
@@ -14,6 +15,7 @@
 //! [`tidegate_store::checkpoint`] defines which saves are kept, and which one is used.
 
 mod datastore;
+mod fork;
 mod formats;
 mod freeze;
 mod idle_directories;
@@ -27,6 +29,7 @@ mod recovery;
 mod restore;
 mod saver;
 mod snapshot;
+mod streams;
 mod timing;
 mod upload;
 mod working_copy;
@@ -44,7 +47,7 @@ use tidegate_store::{StoreError, TreeError, checkpoint::DamagedCheckpoint};
 use tidegate_types::{
     ids::{ContentId, Fence},
     message::{Assignment, ToWorker},
-    time::WallMicros,
+    time::{Millis, WallMicros},
 };
 use tidegate_wire::usage::SaveTimes;
 use tokio::sync::watch;
@@ -61,6 +64,17 @@ pub(crate) use upload::{store_last, store_while_running, take_back};
 
 /// The key of the checkpoint directory in the map of an attempt's input paths. No input can have this name.
 pub(crate) const CHECKPOINT_PATH: &str = "checkpoint.";
+
+/// What the leader is told about the checkpoint of an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CheckpointNews {
+    /// A save of this age is about to be uploaded.
+    Captured(Millis),
+    /// A record with a new save is stored.
+    Save(ContentId),
+    /// A record without a new save is stored.
+    Snapshot(ContentId),
+}
 
 /// Why a checkpoint was not stored or not fetched.
 #[derive(Debug, thiserror::Error)]
@@ -79,6 +93,10 @@ enum CheckpointError {
     WrongContent(String),
     #[error("its files are in {0}; set `tidegate.checkpoint_store` to that address")]
     OtherStore(String),
+    #[error("save {0} is no longer kept; `tidegate run saves` lists the others")]
+    UnknownSave(u32),
+    #[error("it was to start from the final checkpoint of run {run:.200}, but {reason}")]
+    NoSource { run: String, reason: String },
     #[error(transparent)]
     Datastore(#[from] RemoteError),
     #[error(transparent)]
@@ -110,6 +128,8 @@ struct SavingAttempt {
     activity: Mutex<SaveActivity>,
     /// The command's start-up time: the milliseconds until it made steady progress.
     startup_millis: Arc<OnceLock<u64>>,
+    /// The milliseconds until the command began its first step, for its goodput.
+    lead_time: OnceLock<u64>,
     /// A checkpoint record that was stored during the preparation, and that is announced to the leader before the
     /// attempt's end.
     prepared_record: Mutex<Option<ContentId>>,
@@ -129,7 +149,18 @@ pub(crate) struct SaveActivity {
 
 impl NodeCheckpoints {
     pub(crate) fn activity(&self, fence: Fence) -> SaveActivity {
-        locked(&self.attempts).get(&fence).map(|attempt| *locked(&attempt.activity)).unwrap_or_default()
+        let Some(attempt) = self.find(fence) else { return SaveActivity::default() };
+        let mut activity = *locked(&attempt.activity);
+        if let Some(times) = &mut activity.times {
+            times.startup_millis = attempt.lead_time.get().copied();
+        }
+        activity
+    }
+
+    pub(crate) fn set_lead_time(&self, fence: Fence, millis: u64) {
+        if let Some(attempt) = self.find(fence) {
+            attempt.lead_time.get_or_init(|| millis);
+        }
     }
 
     /// Records a command's start-up time in milliseconds, so that the next save passes it on to later attempts.

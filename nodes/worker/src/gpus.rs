@@ -5,8 +5,14 @@
 //! numbers to its runs. A claim ends when the node's folder is deleted. In the same way a run's GPUs are noted in a
 //! register, for runs that name none and get those that are free.
 
+mod call_gate;
+#[cfg(test)]
+mod capture_tests;
 mod check;
 mod cuda;
+mod details;
+#[cfg(test)]
+mod fault_tests;
 mod foreign;
 mod identities;
 mod inventory;
@@ -16,6 +22,7 @@ mod mock_tests;
 mod probe;
 mod readings;
 pub(crate) mod smi_output;
+mod verdict;
 
 use std::{
     fs::{File, OpenOptions},
@@ -163,6 +170,7 @@ impl NodeGpus {
             probe: GpuProbe::default(),
             inventory: Arc::new(Mutex::new(NodeGpuInventory::new(offered))),
         };
+        gpus.load_faults();
         if let Some(warning) = gpus.warning() {
             tracing::warn!("{warning}");
         }

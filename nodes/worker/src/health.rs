@@ -19,6 +19,7 @@ use crate::{
     threads::run_detached,
 };
 use disk::DiskCheck;
+pub(crate) use disk::probe_disk;
 pub use operator::HealthCheckSettings;
 pub(crate) use operator::{CheckOccasion, OperatorCheck};
 
@@ -108,6 +109,9 @@ impl HealthChecks {
                 self.disk = disk;
                 problem
             }
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Some(
+                "it has reached its limit of processes and threads; `ps -eLf` there lists them".to_owned(),
+            ),
             Err(error) => Some(format!("its disk cannot be checked: {error}")),
         }
     }

@@ -65,6 +65,7 @@ mod shutdown;
 mod stalls;
 mod threads;
 mod usage;
+mod watchdog;
 
 pub use actors::{ExitReason, RenewCertificates};
 pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig};

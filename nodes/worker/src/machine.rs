@@ -220,6 +220,25 @@ mod tests {
     }
 
     #[test]
+    fn integrated_amd_graphics_is_not_offered_but_keeps_its_number() {
+        let files = [
+            (
+                "sys/class/kfd/kfd/topology/nodes/1/properties",
+                "simd_count 4\ngfx_target_version 100306\ndrm_render_minor 128",
+            ),
+            ("dev/dri/renderD128", ""),
+            (
+                "sys/class/kfd/kfd/topology/nodes/2/properties",
+                "simd_count 192\ngfx_target_version 110000\ndrm_render_minor 129",
+            ),
+            ("dev/dri/renderD129", ""),
+        ];
+        assert_eq!(GpuList::detect(None, root_with(&files).path()).format_each("{id}"), "1");
+        let alone = GpuList::detect(None, root_with(&files[..2]).path());
+        assert!(alone.count() == 0 && alone.is_nvidia(), "a missing NVIDIA driver must stay visible");
+    }
+
+    #[test]
     fn only_gpus_with_a_driver_and_a_device_file_count() {
         let driver = "sys/bus/pci/drivers/nvidia";
         let bound = ["0000:3b:00.0", "0000:d8:00.0", "bind"].map(|name| format!("{driver}/{name}"));

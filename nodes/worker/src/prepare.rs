@@ -99,6 +99,8 @@ impl Preparer {
             || assignment.gang.is_some()
             || job.spec.tidegate.data.is_some()
             || job.spec.tidegate.checkpoint_hidden.is_some()
+            || job.spec.tidegate.keep_saves.is_some()
+            || job.spec.find_fork_source(0).is_some()
             || job.spec.tidegate.checkpoint_shared.is_some()
         {
             return None;
@@ -217,7 +219,7 @@ impl Preparer {
             // Use exit code 124, like the `timeout` command.
             finish.ending.end = End::Exited { code: 124 };
             let note = "the preparation (`tidegate.prepare`) was stopped incomplete at its time limit, so the command was not \
-                        started; `tidegate.prepare_timeout` allows it more time";
+                        started; `tidegate.prepare_timeout` allows it more time, up to the pool's `limits.time`";
             finish.notes.push(Note::new(NoteKind::PreparationTimeout, note));
         }
     }
@@ -247,6 +249,9 @@ impl Preparer {
                 .note
                 .map(|text| Note { kind: report.note_kind.unwrap_or_else(|| NoteKind::infer(&text)), text }),
         );
+        finish
+            .notes
+            .extend(report.failed_steps.into_iter().map(|text| Note { kind: NoteKind::Detail, text }));
         if report.is_requeued {
             finish.ending.end = End::GivenBack { reason: "the script called `scontrol requeue`".to_owned() };
         }

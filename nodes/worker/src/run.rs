@@ -145,6 +145,7 @@ async fn run_agent(
     let mut attempts = Attempts::new(settings, clock.now());
     attempts.on_recovered(clock.now(), found);
     let threads = FileThreads::new(FILE_THREADS).map_err(WorkerError::doing("start its threads"))?;
+    let ordered_writes = FileThreads::new(1).map_err(WorkerError::doing("start its threads"))?;
     let program = find_own_program(&config)?;
     node.install_program(&program).map_err(WorkerError::doing("offer its own program to commands"))?;
     let keeper = keeper_location(&config, &program, &node);
@@ -155,7 +156,18 @@ async fn run_agent(
     let agent = AgentActor::create(|ctx| {
         use actix::AsyncContext;
         let link = ControllerLinksActor::new(dialing, ctx.address()).start();
-        AgentActor::new(AgentParts { attempts, clock, preparer, threads, keeper, link, is_vm, renew, exit })
+        AgentActor::new(AgentParts {
+            ordered_writes,
+            attempts,
+            clock,
+            preparer,
+            threads,
+            keeper,
+            link,
+            is_vm,
+            renew,
+            exit,
+        })
     });
     if let Some(vm) = vm {
         actix::spawn(pass_on_eviction(vm, agent.clone()));

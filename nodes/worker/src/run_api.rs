@@ -117,6 +117,11 @@ impl RunApi {
         self.access.as_ref().map(|access| access.hook.clone())
     }
 
+    /// Reads a route of the REST API with the rights of an attempt.
+    pub(crate) async fn get_json(&self, fence: Fence, path: String) -> serde_json::Value {
+        self.relay.get_json(fence, path).await
+    }
+
     pub(crate) fn last_calls(&self, fence: Fence) -> LastCalls {
         locked(&self.logs).get(&fence).map(|log| *locked(&log.last)).unwrap_or_default()
     }

@@ -27,7 +27,7 @@ use tidegate_wire::usage::AttemptUsage;
 use crate::{environments::PreparationLog, folder::AttemptFolder, prepare::Preparer, usage::NodeMeter};
 use files::OutputFileWatch;
 use pace::{CommandPace, PaceReading};
-pub(crate) use purpose::resolve_purpose;
+pub(crate) use purpose::resolve_watched_purpose;
 
 /// The maximum gap between two readings that counts towards a stall, in milliseconds. A longer gap means that the agent
 /// or the whole machine was paused.
@@ -179,6 +179,9 @@ impl CommandWatch {
         self.pace.add(reading, command.stall_after);
         if let Some(millis) = self.pace.startup {
             preparer.checkpoints.set_startup(command.fence, millis);
+        }
+        if let Some(millis) = self.pace.lead_time {
+            preparer.checkpoints.set_lead_time(command.fence, millis);
         }
         self.report_pace.instance = command.instance;
         self.report_pace.add(&PaceReading { has_printed: false, ..*reading }, command.stall_after);

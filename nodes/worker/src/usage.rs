@@ -1,5 +1,6 @@
 //! Measures what the node and its attempts use, and keeps the peak and mean of each attempt.
 
+mod lone_training;
 mod machine_load;
 
 use std::{
@@ -30,6 +31,8 @@ pub(crate) struct MeasuredCommand {
     pub(crate) gpus: Vec<usize>,
     /// Whether no other run has a share of the GPUs in `gpus`.
     pub(crate) has_whole_gpus: bool,
+    /// Whether the command is one of several members of a gang.
+    pub(crate) has_peers: bool,
 }
 
 #[derive(Debug)]
@@ -39,6 +42,8 @@ struct AttemptMeter {
     pids: Vec<i32>,
     /// The milliseconds since the attempt's GPUs were last read.
     gpu_millis: u64,
+    /// Whether `pids` changed at the last reading. A new process may not have started its program by then.
+    had_new_pids: bool,
 }
 
 /// All that is measured on a node.
@@ -79,6 +84,7 @@ impl NodeMeter {
                 counters: RunCounters::new(fence, command.pid, command.keeper),
                 pids: Vec::new(),
                 gpu_millis: 0,
+                had_new_pids: false,
                 command,
             });
             if let Some(reading) = meter.counters.read(&table) {
@@ -86,12 +92,20 @@ impl NodeMeter {
                 let millis = reading.millis.min(LONGEST_READING_MS);
                 usage.cpu_milli.add(Some(reading.cpu_milli), millis);
                 usage.memory_mib.add(Some(reading.memory_bytes.div_ceil(1 << 20)), millis);
+                let has_new_pids = meter.pids != reading.pids;
+                if (std::mem::replace(&mut meter.had_new_pids, has_new_pids) || has_new_pids)
+                    && meter.command.has_peers
+                    && reading.pids.iter().any(|pid| lone_training::trains_alone(*pid))
+                {
+                    self.sample.lone_trainers.insert(fence);
+                }
                 meter.pids = reading.pids;
                 meter.gpu_millis += millis;
             }
             self.attempts.insert(fence, meter);
         }
         self.sample.attempts.retain(|fence, _| self.attempts.contains_key(fence));
+        self.sample.lone_trainers.retain(|fence| self.attempts.contains_key(fence));
     }
 
     /// Returns the usage and the process ids of the attempt `fence` as of the last reading, or `None` if it is not
@@ -142,6 +156,12 @@ impl AttemptMeter {
             }
             let Some(usage) = all.iter_mut().find(|usage| usage.index == index) else { continue };
             usage.is_shared |= is_shared;
+            if let Some(reasons) = gpu.reading.sensors.and_then(|sensors| sensors.throttling?.find_abnormal())
+            {
+                let throttled = usage.throttled.get_or_insert_default();
+                throttled.millis += millis;
+                throttled.reasons.0 |= reasons.0;
+            }
             // Ignore the load of a GPU that other programs also use, because the driver does not report load per
             // process.
             usage.load_percent.add(gpu.reading.load_percent.filter(|_| !gpu.is_foreign), millis);

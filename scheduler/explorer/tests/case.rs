@@ -106,6 +106,8 @@ pub(crate) enum CaseAction {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BookedTarget {
+    /// This many GPUs, in a personal booking of the first user of the team.
+    Personal(u32),
     Node(usize),
     /// A number of GPUs in the first pool.
     Gpus(u32),
@@ -182,6 +184,7 @@ impl ExploredCase {
             min_run_time: words.take_number("min-run-time").unwrap_or(0),
             yield_after: words.take_number("yield-after").filter(|turn| *turn > 0),
             defragments: words.take_flag("defragment"),
+            short_first: words.take_flag("short-first"),
             fallback_after: words.take_number("fallback-after").unwrap_or(0),
         });
     }
@@ -231,6 +234,7 @@ impl ExploredCase {
                 holder: (verb == "book").then_some(team),
                 target: node
                     .map(BookedTarget::Node)
+                    .or_else(|| words.take_number("personal").map(BookedTarget::Personal))
                     .or_else(|| words.take_number("gpus").map(BookedTarget::Gpus))?,
                 after: words.take_number("in").unwrap_or(0),
                 length: words.take_number("for").unwrap_or(7200),

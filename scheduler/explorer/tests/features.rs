@@ -24,7 +24,7 @@ pub(crate) const FEATURES: [(&str, u64, DraftFeature); 34] = [
     ("times", 35, add_times),
     ("one user", 15, |draft| draft.mark_all_runs(&["team=a"], &["team=b"])),
     ("priorities", 10, |draft| {
-        draft.mark_pool(&["", "order=strict"], &["order=fair"]);
+        draft.mark_pool(&["", "order=strict"], &["order=fair", "short-first"]);
         add_priorities(draft);
     }),
     ("preemption", 45, |draft| {

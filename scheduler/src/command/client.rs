@@ -265,6 +265,8 @@ pub enum ClientCommand {
     ConfirmProgress {
         fence: Fence,
     },
+    /// Cancels like [`ClientCommand::Cancel`], but without a grace period. It needs the role of an operator.
+    Kill(RunSelector),
 }
 
 /// A drain of the whole cluster that is stored in the replicated state, unlike the drain of a server that is shutting
@@ -333,6 +335,7 @@ impl ClientCommand {
             | ClientCommand::Booking(_)
             | ClientCommand::ConfirmProgress { .. }
             | ClientCommand::Lend(_)
+            | ClientCommand::Kill(_)
             | ClientCommand::Keep { .. }
             | ClientCommand::Hold { .. }
             | ClientCommand::SetRun { .. }

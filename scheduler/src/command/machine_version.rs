@@ -1,10 +1,12 @@
 //! Determines the machine version that each command requires, so that all controllers can read it.
 
-use super::{ClientCommand, PoolSettings, QueueOrder, RentalCommand, TreeCommand};
+use super::{ClientCommand, ClientCommand as Cmd, PoolSettings, QueueOrder, RentalCommand, TreeCommand};
 use crate::access::{Act, UserChange};
-use crate::job::{Job, JobSettings, RunSetting, StatedSettings};
+use crate::booking::BookingCommand;
+use crate::job::{Job, JobSettings, ResumeFrom, RunSetting, StatedSettings};
 use crate::machine::Admits;
-use crate::policy::Backfill;
+use crate::policy::{Backfill, PoolOptions};
+use crate::run_quota::{QuotaUnit, TeamChange};
 use crate::version;
 
 impl ClientCommand {
@@ -50,78 +52,107 @@ impl ClientCommand {
 
     fn find_version_of_variant(&self) -> u32 {
         match self {
-            ClientCommand::SetRunQuota(_) | ClientCommand::ChangeTeam(_) => version::SHARED_POOLS,
-            ClientCommand::SetGpuDrain { .. } => version::GPU_RECORDS,
-            ClientCommand::Booking(_) => version::BOOKINGS,
-            ClientCommand::ConfirmProgress { .. } => version::YIELDING,
-            ClientCommand::Submit(_)
-            | ClientCommand::Cancel(_)
-            | ClientCommand::Retry(_)
-            | ClientCommand::ApplyPool(_)
-            | ClientCommand::DeletePool { .. }
-            | ClientCommand::AddController { .. }
-            | ClientCommand::RemoveController { .. }
-            | ClientCommand::SetWorkspace { .. }
-            | ClientCommand::EvictNode { .. }
-            | ClientCommand::SetQuota { .. } => version::FIRST,
-            ClientCommand::SubmitJob(job) => job_since(&job.settings),
-            ClientCommand::SetStallRules { .. } => version::STALLS,
-            ClientCommand::SetPoolOptions { .. } => version::POOL_OPTIONS,
-            ClientCommand::Tree(command) => find_tree_version(command),
-            ClientCommand::Lend(_) => version::LOANS,
-            ClientCommand::SetRun { settings, .. } => {
+            Cmd::SetRunQuota(change) => find_quota_version(&change.key.scope.unit),
+            Cmd::ChangeTeam(change) => find_team_version(change),
+            Cmd::SetGpuDrain { .. } => version::GPU_RECORDS,
+            Cmd::Booking(command) => find_booking_version(command),
+            Cmd::ConfirmProgress { .. } => version::YIELDING,
+            Cmd::Submit(_)
+            | Cmd::Cancel(_)
+            | Cmd::Retry(_)
+            | Cmd::ApplyPool(_)
+            | Cmd::DeletePool { .. }
+            | Cmd::AddController { .. }
+            | Cmd::RemoveController { .. }
+            | Cmd::SetWorkspace { .. }
+            | Cmd::EvictNode { .. }
+            | Cmd::SetQuota { .. } => version::FIRST,
+            Cmd::SubmitJob(job) => job_since(&job.settings),
+            Cmd::SetStallRules { .. } => version::STALLS,
+            Cmd::SetPoolOptions { options, .. } => find_options_version(options),
+            Cmd::Tree(command) => find_tree_version(command),
+            Cmd::Lend(_) => version::LOANS,
+            Cmd::Kill(_) => version::HELD_LIMITS,
+            Cmd::SetRun { settings, .. } => {
                 settings.iter().map(setting_min_version).fold(version::HOLD_AND_DRAIN, u32::max)
             }
-            ClientCommand::Keep { .. } => version::JOB_SETTINGS,
-            ClientCommand::Hold { .. }
-            | ClientCommand::DeleteRun { .. }
-            | ClientCommand::DrainNode { .. }
-            | ClientCommand::ResumeNode { .. }
-            | ClientCommand::DrainPool { .. }
-            | ClientCommand::ResumePool { .. } => version::HOLD_AND_DRAIN,
-            ClientCommand::SetSecret { .. } | ClientCommand::DeleteSecret { .. } => version::SECRETS,
-            ClientCommand::AddEnvironment { .. } | ClientCommand::DeleteEnvironment { .. } => {
-                version::ENVIRONMENTS
-            }
-            ClientCommand::Asset(command) => command.key.kind.since.max(version::ASSETS),
-            ClientCommand::Rental(command) if command.sets_cap() => version::SPENDING_CAPS,
-            ClientCommand::Rental(_) | ClientCommand::Act(Act::DeleteVms { .. }) => version::RENTALS,
-            ClientCommand::DrainNodeWithin { .. } => version::DRAIN_DEADLINES,
-            ClientCommand::ApplyMachinePool(settings) if !settings.has_size() => version::UNEQUAL_MACHINES,
-            ClientCommand::SetPoolOrigin { .. } => version::POOL_ORIGINS,
-            ClientCommand::SetDrain(_) => version::STORED_DRAINS,
-            ClientCommand::Configure(_) => version::CONFIGURATION,
-            ClientCommand::Webhook(_) => version::WEBHOOKS,
-            ClientCommand::ReportAccess(_) => version::ACCESS_REPORTS,
-            ClientCommand::LimitStorage { .. } | ClientCommand::ReportStorage { .. } => {
-                version::STORAGE_LIMITS
-            }
-            ClientCommand::Track(_) => version::TRACKING,
-            ClientCommand::AddJoinToken { token, .. } if matches!(token.admits, Admits::Successor { .. }) => {
+            Cmd::Keep { .. } => version::JOB_SETTINGS,
+            Cmd::Hold { .. }
+            | Cmd::DeleteRun { .. }
+            | Cmd::DrainNode { .. }
+            | Cmd::ResumeNode { .. }
+            | Cmd::DrainPool { .. }
+            | Cmd::ResumePool { .. } => version::HOLD_AND_DRAIN,
+            Cmd::SetSecret { .. } | Cmd::DeleteSecret { .. } => version::SECRETS,
+            Cmd::AddEnvironment { .. } | Cmd::DeleteEnvironment { .. } => version::ENVIRONMENTS,
+            Cmd::Asset(command) => command.key.kind.since.max(version::ASSETS),
+            Cmd::Rental(command) if command.sets_cap() => version::SPENDING_CAPS,
+            Cmd::Rental(_) | Cmd::Act(Act::DeleteVms { .. }) => version::RENTALS,
+            Cmd::DrainNodeWithin { .. } => version::DRAIN_DEADLINES,
+            Cmd::ApplyMachinePool(settings) if !settings.has_size() => version::UNEQUAL_MACHINES,
+            Cmd::SetPoolOrigin { .. } => version::POOL_ORIGINS,
+            Cmd::SetDrain(_) => version::STORED_DRAINS,
+            Cmd::Configure(_) => version::CONFIGURATION,
+            Cmd::Webhook(command) => command.find_version(),
+            Cmd::ReportAccess(_) => version::ACCESS_REPORTS,
+            Cmd::LimitStorage { .. } | Cmd::ReportStorage { .. } => version::STORAGE_LIMITS,
+            Cmd::Track(_) => version::TRACKING,
+            Cmd::AddJoinToken { token, .. } if matches!(token.admits, Admits::Successor { .. }) => {
                 version::SUCCESSOR_TOKENS
             }
-            ClientCommand::ApplyMachinePool(_)
-            | ClientCommand::AddJoinToken { .. }
-            | ClientCommand::RemoveJoinToken { .. }
-            | ClientCommand::JoinMachine(_)
-            | ClientCommand::JoinController { .. }
-            | ClientCommand::RevokeMachine { .. } => version::MACHINES,
-            ClientCommand::MachineStopped { .. } => version::STOPPED_MACHINES,
-            ClientCommand::TakeOver | ClientCommand::Act(Act::CreateBackup) => version::BACKUPS,
+            Cmd::ApplyMachinePool(_)
+            | Cmd::AddJoinToken { .. }
+            | Cmd::RemoveJoinToken { .. }
+            | Cmd::JoinMachine(_)
+            | Cmd::JoinController { .. }
+            | Cmd::RevokeMachine { .. } => version::MACHINES,
+            Cmd::MachineStopped { .. } => version::STOPPED_MACHINES,
+            Cmd::TakeOver | Cmd::Act(Act::CreateBackup) => version::BACKUPS,
             // All controllers must also be able to read the wrapped command.
-            ClientCommand::Requested(request) => request.command.since().max(version::USERS),
-            ClientCommand::ChangeUser(change) => user_change_since(change),
-            ClientCommand::Act(_) => version::USERS,
-            ClientCommand::RenewAuthority(_) | ClientCommand::EndAuthorityRenewal { .. } => {
-                version::AUTHORITY_RENEWAL
-            }
+            Cmd::Requested(request) => request.command.since().max(version::USERS),
+            Cmd::ChangeUser(change) => user_change_since(change),
+            Cmd::Act(_) => version::USERS,
+            Cmd::RenewAuthority(_) | Cmd::EndAuthorityRenewal { .. } => version::AUTHORITY_RENEWAL,
         }
+    }
+}
+
+fn find_quota_version(unit: &QuotaUnit) -> u32 {
+    if *unit == QuotaUnit::MemoryGib { version::HELD_LIMITS } else { version::SHARED_POOLS }
+}
+
+fn find_team_version(change: &TeamChange) -> u32 {
+    let keeps_defaults = change.default_for.is_empty() && change.not_default_for.is_empty();
+    if keeps_defaults { version::SHARED_POOLS } else { version::HELD_LIMITS }
+}
+
+fn find_booking_version(command: &BookingCommand) -> u32 {
+    match command {
+        BookingCommand::Put(booking) if booking.gpus_per_user.is_some() => version::HELD_LIMITS,
+        BookingCommand::Put(booking) if booking.is_personal => version::PERSONAL_BOOKINGS,
+        _ => version::BOOKINGS,
+    }
+}
+
+fn find_options_version(options: &PoolOptions) -> u32 {
+    if options.needs_held_limits() {
+        version::HELD_LIMITS
+    } else if options.personal_bookings.is_some() {
+        version::PERSONAL_BOOKINGS
+    } else if options.slurm != Default::default() {
+        version::SLURM_LABS
+    } else if options.short_first {
+        version::SHORT_FIRST
+    } else {
+        version::POOL_OPTIONS
     }
 }
 
 fn find_tree_version(command: &TreeCommand) -> u32 {
     let TreeCommand::Step { job, .. } = command else { return version::TREES };
-    if job.settings.elasticity.is_some() {
+    if job.settings.starts_once {
+        version::SLURM_LABS
+    } else if job.settings.elasticity.is_some() {
         version::ELASTIC_RUNS
     } else if job.settings.machines.is_empty() {
         version::TREES
@@ -136,6 +167,8 @@ fn job_since(settings: &JobSettings) -> u32 {
         (has_hints || settings.class.is_some(), version::SHARED_POOLS),
         (!settings.gpus.is_empty(), version::GPU_RECORDS),
         (settings.begin.is_some() || settings.crosses_bookings.is_some(), version::BOOKINGS),
+        (settings.starts_once, version::SLURM_LABS),
+        (settings.notifications.is_some(), version::NOTIFICATIONS),
         (settings.is_service, version::YIELDING),
         (settings.elasticity.is_some(), version::ELASTIC_RUNS),
         (!settings.machines.is_empty() || !settings.milestones.is_empty(), version::MACHINE_CHOICES),
@@ -181,6 +214,8 @@ fn setting_min_version(setting: &RunSetting) -> u32 {
         | RunSetting::ExpectedTime(_)
         | RunSetting::MaxConcurrent(_) => version::HOLD_AND_DRAIN,
         RunSetting::TimeLimit(_) => version::ATTEMPT_SETTINGS,
+        RunSetting::Repair(_) => version::SLURM_LABS,
+        RunSetting::Resume { from: ResumeFrom::Save(_), .. } => version::SAVES,
         RunSetting::Resume { .. } => version::LASTING_CHECKPOINTS,
     }
 }

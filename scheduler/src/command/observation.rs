@@ -56,6 +56,16 @@ pub enum Observation {
         fence: Fence,
         content: ContentId,
     },
+    /// A checkpoint without a new save is in the store.
+    SnapshotStored {
+        fence: Fence,
+        content: ContentId,
+    },
+    /// A node has begun to upload a save that its program finished `age` ago.
+    SaveCaptured {
+        fence: Fence,
+        age: Millis,
+    },
     /// The VM could not be created, or broke.
     NodeFailed {
         node: NodeId,

@@ -135,6 +135,11 @@ pub enum PlanCommand {
         pool: PoolId,
         run: Option<RunId>,
     },
+    /// Records that an attempt has exceeded its expected time, so that its owner's runs are backfilled by their time
+    /// limits for a while.
+    RecordOverrun {
+        fence: Fence,
+    },
 }
 
 /// The node and the GPUs for a member of a gang.

@@ -1,20 +1,23 @@
 //! The events that are sent to webhooks, and the leader's reports about their delivery.
 
 use crate::asset::AssetKey;
+use crate::ids::RunId;
+use crate::time::{Millis, WallMicros};
+use crate::version;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An event in a workspace that is sent to webhooks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebhookEvent {
-    /// The kind of event, which is one of [`WebhookEvent::KINDS`].
+    /// The kind of event, such as one of [`WebhookEvent::KINDS`] or of [`EVENTS`](crate::notification::EVENTS).
     pub kind: String,
     /// The details of the event, under keys such as `run`, `pool` and `reason`.
     pub data: BTreeMap<String, String>,
 }
 
 impl WebhookEvent {
-    /// All kinds of events. They are stored and sent by these names.
+    /// The kinds of events that a webhook gets without naming them. They are stored and sent by these names.
     pub const KINDS: [&str; 7] = [
         "run.completed",
         "run.failed",
@@ -55,4 +58,94 @@ pub enum WebhookCommand {
         /// The number of the message whose delivery failed, with the reason. A test message has the number 0.
         failure: Option<(u64, String)>,
     },
+    Notification(NotificationCommand),
+}
+
+impl WebhookCommand {
+    pub(crate) fn find_version(&self) -> u32 {
+        if matches!(self, WebhookCommand::Notification(_)) {
+            version::NOTIFICATIONS
+        } else {
+            version::WEBHOOKS
+        }
+    }
+
+    /// Returns the user whose settings the command replaces, if it does.
+    pub(crate) fn find_subscriber(&self) -> Option<&str> {
+        let WebhookCommand::Notification(NotificationCommand::Subscribe { user, .. }) = self else {
+            return None;
+        };
+        Some(user)
+    }
+
+    pub(crate) fn name_action(&self) -> &'static str {
+        if self.find_subscriber().is_some() { "notifications.set" } else { "webhook.report" }
+    }
+}
+
+/// A change to a person's notification settings, or a report of the leader about notifications.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NotificationCommand {
+    /// Replaces a user's settings. `None` removes them, along with the pending messages.
+    Subscribe {
+        user: String,
+        subscription: Option<Subscription>,
+        /// The wrapped key that encrypts the webhook, if the webhook is new.
+        secrets_key: Option<Vec<u8>>,
+    },
+    /// Queues a test message for each of a user's addresses, and ends their back-off.
+    Test { user: String },
+    /// Reports events that follow from the passing of time or from measurements, and so from no log entry.
+    Announce { runs: Vec<RunAnnouncement>, reminders: Vec<Reminder> },
+    /// Reports deliveries, as [`WebhookCommand::Tried`] does. Messages that are done but not delivered count as dropped.
+    Tried {
+        user: String,
+        channel: PersonalChannel,
+        done: Vec<u64>,
+        delivered: u64,
+        failure: Option<(u64, String)>,
+    },
+}
+
+/// A way to reach a person. Each has its own queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum PersonalChannel {
+    Email,
+    Webhook,
+}
+
+/// A person's addresses, and what is sent to them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Subscription {
+    pub email: Option<String>,
+    /// The encrypted definition of the person's webhook.
+    pub webhook: Option<Vec<u8>>,
+    /// The full names of the chosen events, or `None` for [the defaults](crate::notification::DEFAULT_EVENTS).
+    pub events: Option<BTreeSet<String>>,
+    pub has_weekly_report: bool,
+    /// Whether the report also covers other people's runs, in the workspaces that the person operates.
+    pub reports_on_others: bool,
+}
+
+/// An event of a run that has not ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunAnnouncement {
+    pub run: RunId,
+    pub kind: String,
+    pub reason: String,
+    /// The event is ignored if one of its kind was sent at or after this time.
+    pub unless_since: Millis,
+}
+
+/// An event that is sent to one recipient once, although its cause lasts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reminder {
+    /// Identifies the cause and the recipient.
+    pub key: String,
+    /// The time at which the cause is over, and the key can be forgotten.
+    pub until: WallMicros,
+    /// The recipient, or `None` for the webhooks of the workspace that the event names.
+    pub user: Option<String>,
+    pub event: WebhookEvent,
 }

@@ -33,12 +33,13 @@ pub struct PeerMessage {
     /// The minimum index of a snapshot that the sender requests, or 0 if it needs none.
     pub request_snapshot: u64,
     pub reject: bool,
-    /// In a rejection, an index at which the two logs may match.
+    /// In a rejection, an index at which the two logs may match. In a response to a heartbeat, where Raft and earlier
+    /// releases ignore the field, the sender's wall clock in microseconds.
     pub reject_hint: u64,
     /// Opaque bytes that are returned unchanged in the response.
     #[serde(with = "serde_bytes")]
     pub context: Vec<u8>,
-    /// Whether the sender's disk has space for new runs. The flag is not passed to the Raft library, and elections
+    /// Whether the sender can store new runs and results. The flag is not passed to the Raft library, and elections
     /// ignore it.
     pub has_room: bool,
 }

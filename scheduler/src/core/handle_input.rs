@@ -51,7 +51,8 @@ impl Core {
                 }
             }
             Input::Surveyed { survey: scan } => self.file_scan = *scan,
-            Input::ProbeDisk => self.disk_space.needs_probe = self.in_flight.is_empty(),
+            Input::Fitness { problem } => self.driver_problem = problem,
+            Input::ProbeDisk => self.fitness.needs_probe = self.in_flight.is_empty(),
         }
     }
 
@@ -97,7 +98,9 @@ impl Core {
                     self.observe(Observation::NodeReachable { node, address });
                 }
             }
-            FromWorker::Checkpoint { fence, content } => self.on_checkpoint(node, fence, content),
+            FromWorker::Checkpoint { fence, content } => self.on_checkpoint(node, fence, content, true),
+            FromWorker::Snapshot { fence, content } => self.on_checkpoint(node, fence, content, false),
+            FromWorker::SaveCaptured { fence, age } => self.on_save_captured(node, fence, age),
             FromWorker::Progress { fence, progress } => self.on_progress(node, fence, progress),
             FromWorker::Phase { fence, phase, at } => self.on_phase(node, fence, phase, at),
             FromWorker::Ended(report) => {
@@ -132,13 +135,23 @@ impl Core {
 
     /// Logs a checkpoint that an agent reports. A checkpoint of a superseded attempt is useless, so it is only
     /// acknowledged, which lets the agent discard it.
-    fn on_checkpoint(&mut self, node: NodeId, fence: Fence, content: ContentId) {
+    fn on_checkpoint(&mut self, node: NodeId, fence: Fence, content: ContentId, is_save: bool) {
         match self.state.attempt(fence).filter(|attempt| attempt.node == node) {
+            Some(_) if !is_save && self.state.version() >= version::SAVES => {
+                self.observe(Observation::SnapshotStored { fence, content });
+            }
             Some(_) => self.observe(Observation::Checkpointed { fence, content }),
             None => {
                 let message = ToWorker::CheckpointKept { fence, content };
                 self.effects.push_back(Effect::SendWorker { node, message });
             }
+        }
+    }
+
+    fn on_save_captured(&mut self, node: NodeId, fence: Fence, age: Millis) {
+        let is_current = self.state.attempt(fence).is_some_and(|attempt| attempt.node == node);
+        if is_current && self.state.version() >= version::SAVES {
+            self.observe(Observation::SaveCaptured { fence, age });
         }
     }
 
@@ -171,15 +184,27 @@ impl Core {
         // Resend the assignments that the agent is missing. Skip this for a recreated node, whose lost attempts
         // `NodeReady` requeues.
         for fence in expected.into_iter().filter(|fence| is_same_incarnation && !known.contains(fence)) {
-            if let Some(assignment) = self.state.assignment(fence) {
+            if self.has_executed(fence) {
+                self.observe(Observation::AttemptLost { fence });
+            } else if let Some(assignment) = self.state.assignment(fence) {
                 let message = ToWorker::Start(Box::new(assignment));
                 self.effects.push_back(Effect::SendWorker { node: id, message });
             }
         }
     }
 
+    /// Returns `true` if the command of an attempt is known to have started. A node can forget that in a power loss.
+    fn has_executed(&self, fence: Fence) -> bool {
+        self.watch.seen(fence).is_some_and(|seen| seen.phase >= Phase::Running)
+            || self.state.attempt(fence).is_some_and(|attempt| attempt.saved > attempt.placed)
+    }
+
     fn on_phase(&mut self, node: NodeId, fence: Fence, phase: Phase, at: WallMicros) {
-        let stop = match self.state.attempt(fence).filter(|attempt| attempt.node == node) {
+        let own = self.state.attempt(fence).filter(|attempt| attempt.node == node);
+        if phase == Phase::Finalizing && own.is_some_and(|attempt| attempt.stopping.is_some()) {
+            self.stop_watch.note_exit(fence);
+        }
+        let stop = match own {
             Some(attempt) => attempt.stopping,
             None => Some(StopCause::Superseded),
         };
@@ -189,6 +214,9 @@ impl Core {
                 self.effects.push_back(Effect::SendWorker { node, message });
             }
             None => self.watch.set_phase(fence, ObservedPhase { phase, at }),
+        }
+        if self.state.attempt(fence).is_some_and(|attempt| attempt.is_killed) {
+            self.effects.push_back(Effect::SendWorker { node, message: ToWorker::Kill { fence } });
         }
         let running = self.state.attempt(fence).filter(|_| phase == Phase::Running && stop.is_none());
         let Some(run) = running.map(|attempt| attempt.slot.run) else { return };

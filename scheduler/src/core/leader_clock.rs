@@ -81,14 +81,20 @@ impl Core {
         }
     }
 
-    /// Returns `true` if an entry must be proposed even without a command, to store the current cluster time.
+    /// Returns `true` if an entry must be proposed even without a command, to store the current times.
     pub(super) fn must_store_time(&self) -> bool {
-        self.cluster_now().since(self.state.now()) >= LONGEST_QUIET && self.is_counting()
+        let was_set_back =
+            self.state.wall() > self.moment.wall.after(LONGEST_QUIET) && !self.state.is_standby();
+        was_set_back || (self.cluster_now().since(self.state.now()) >= LONGEST_QUIET && self.is_counting())
     }
 
     fn is_counting(&self) -> bool {
         let state = &self.state;
         let uses_budget = || state.nodes().next().is_some() && state.quota().has_budget();
-        !state.is_standby() && (state.attempts().next().is_some() || state.is_billing() || uses_budget())
+        !state.is_standby()
+            && (state.attempts().next().is_some()
+                || state.is_billing()
+                || uses_budget()
+                || state.is_counting_bookings(self.moment.wall))
     }
 }

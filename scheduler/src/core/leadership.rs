@@ -1,7 +1,7 @@
 //! Starts and ends this controller's leadership, and detects silent nodes.
 
 use super::Core;
-use super::disk_space::DiskSpaceReports;
+use super::fitness::FitnessReports;
 use super::leader_clock::LeaderClock;
 use crate::command::{ClientCommand, Command, Observation};
 use crate::effect::{Effect, Outcome};
@@ -39,7 +39,9 @@ impl Core {
         self.leading = Some(LeaderClock { term, elapsed, cluster: self.resumed_time(), next_watch: elapsed });
         self.followed = None;
         self.watch = NodeMonitor::begin(&self.state, elapsed);
-        self.disk_space = DiskSpaceReports::default();
+        self.fitness = FitnessReports::default();
+        self.clocks = Default::default();
+        self.stop_watch = Default::default();
         self.effects.push_back(Effect::Lead { term });
         self.mark_all_pools();
         for (id, node) in self.state.nodes().filter(|_| !self.state.is_standby()) {
@@ -133,6 +135,7 @@ impl Core {
         self.watch.forget_gone(&self.state);
         if !was_paused {
             self.propose_stall_stops();
+            self.review_stops();
         }
         for node in expired.silent {
             // Replan the pool, because waiting runs may need a replacement for the silent node.

@@ -135,7 +135,7 @@ impl Core {
     /// `on_snapshot_arrived`.
     pub(crate) fn handle_peer_message(&mut self, message: crate::consensus::PeerMessage) {
         if message.kind != PeerMessageKind::Snapshot {
-            self.note_disk_space(&message);
+            self.note_fitness(&message);
             self.note_last_leader(&message);
             self.consensus.step(message);
         }

@@ -3,6 +3,7 @@
 use super::Core;
 use crate::command::{ClientCommand, Command, Entry, Observation};
 use crate::effect::{Effect, Outcome};
+use crate::forecast::Fork;
 use crate::ids::{ClientToken, NodeId, PoolId, RequestKey};
 use crate::mutants::{self, Mutant};
 use crate::plan::{self, PlanInput};
@@ -33,6 +34,7 @@ impl Core {
         };
         let command = command.and_then(|command| self.check_joining(command));
         let command = command.and_then(|command| self.check_end_of_renewal(command));
+        let command = command.and_then(|command| self.check_extension(command));
         match command {
             Ok(command) => self.waiting.push_back((Command::Client { key, command }, Some(token))),
             Err(refusal) => self.effects.push_back(Effect::Reply { token, result: Err(refusal) }),
@@ -57,6 +59,20 @@ impl Core {
         } else {
             Ok(command)
         }
+    }
+
+    /// Refuses a user's command that gives a running run time which it may not have. The check is made here because
+    /// reservations are not in the state.
+    fn check_extension(&self, command: ClientCommand) -> Result<ClientCommand, Refusal> {
+        if let ClientCommand::Requested(request) = &command
+            && let ClientCommand::SetRun { workspace, run, settings } = &request.command
+            && let Some((id, _)) = self.state.find_run(workspace, run).filter(|_| self.state.has_run_limits())
+            && crate::access::principal::covers(&request.by.user, self.state.owner(id))
+            && let Some(reason) = Fork::of(self).refuse_extension(id, settings, &request.by.user)
+        {
+            return Err(Refusal::BadRun { run: run.clone(), reason });
+        }
+        Ok(command)
     }
 
     pub(crate) fn observe(&mut self, observation: Observation) {
@@ -88,7 +104,7 @@ impl Core {
         } else {
             commands.extend(self.plan());
         }
-        let is_probe = std::mem::take(&mut self.disk_space.needs_probe);
+        let is_probe = std::mem::take(&mut self.fitness.needs_probe);
         if commands.is_empty() && !is_clock_step && !is_probe && !self.must_store_time() {
             return false;
         }

@@ -84,7 +84,7 @@ impl Core {
 
     /// Emits the effect that sends a Raft message: `Effect::SendSnapshot` for a snapshot, otherwise `Effect::SendPeer`.
     pub(super) fn send_peer(&mut self, mut message: PeerMessage) {
-        self.report_disk_space(&mut message);
+        self.report_fitness(&mut message);
         self.report_last_leader(&mut message);
         let to = message.to;
         let message = Box::new(message);

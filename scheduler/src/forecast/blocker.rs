@@ -540,6 +540,11 @@ pub enum Blocker {
     Milestones {
         awaited: Vec<AfterMilestone>,
     },
+    /// A limit of a pool or a booking restricts the run, as the sentence `rule` says.
+    #[non_exhaustive]
+    LimitRule {
+        rule: String,
+    },
     /// The run would take quota that the same user's earlier `run` waits for.
     #[non_exhaustive]
     OwnRunFirst {
@@ -562,5 +567,10 @@ pub enum Blocker {
         team: String,
         /// Whether the pool has `defragment` set.
         defragments: bool,
+    },
+    /// The pool has `short_first`, so later runs with a shorter predicted time can be ahead.
+    ShortFirst {
+        /// The run's own predicted time, or `None` if nothing is known about it.
+        predicted_ms: Option<u64>,
     },
 }

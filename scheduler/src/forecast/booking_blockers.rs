@@ -59,7 +59,10 @@ pub(super) fn find_bookings_in_the_way(
     };
     let bookings = capacity.list_bookings().iter();
     let excluding = bookings.filter(|booking| booking.excludes(input.state, &capacity.who, input.now));
-    excluding.filter_map(describe).take(NAMED).collect()
+    // A holder is excluded only by the limit for each user, which `find_own_booking` reports.
+    let of_others =
+        excluding.filter(|booking| !input.state.is_booking_holder(capacity.who.run, &booking.stored.booking));
+    of_others.filter_map(describe).take(NAMED).collect()
 }
 
 /// Returns a blocker for the next booking on any of `nodes` that the run is a holder of, if there is one.
@@ -69,6 +72,13 @@ pub(super) fn find_own_booking(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) 
         state.is_booking_holder(capacity.who.run, &booking.stored.booking)
             && nodes.iter().any(|node| booking.parts.contains_key(node))
     })?;
+    if booking.exceeds_user_limit(state, &capacity.who, input.now) {
+        let (name, max) =
+            (&booking.stored.booking.name, count(booking.stored.booking.gpus_per_user?.into(), "GPU"));
+        let rule =
+            format!("its booking {name} allows each user {max}, and with it, its user would hold more");
+        return Some(Blocker::LimitRule { rule });
+    }
     let attempts = booking.parts.keys().flat_map(|node| state.attempts_on(*node));
     let leaving = attempts.filter(|(_, attempt)| attempt.stopping == Some(StopCause::Booked));
     let leaving: BTreeSet<RunId> = leaving.map(|(_, attempt)| attempt.slot.run).collect();

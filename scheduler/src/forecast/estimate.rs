@@ -1,6 +1,8 @@
 //! Estimates when a run should start, by simulating several futures from the current state and taking percentiles of
 //! the run's start times.
 
+pub(super) mod schedule;
+
 use super::duration_model::DurationModel;
 use super::expected_durations::{AllEnds, LikelyDurations};
 use super::fork::IndexedFork;
@@ -181,7 +183,7 @@ pub(super) fn reaches<O: DurationModel>(
 ) -> Option<bool> {
     let mut left = steps;
     while left > 0 && simulation.elapsed() <= HORIZON {
-        let Some(events) = simulation.step() else { return Some(false) };
+        let Some(events) = simulation.step() else { return (!simulation.is_exhausted()).then_some(false) };
         if events.iter().any(|event| starts(event, run)) {
             return Some(true);
         }

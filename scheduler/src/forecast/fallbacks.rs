@@ -11,10 +11,16 @@ use std::fmt;
 /// Returns the reasons why `run` stays in its current pool. Pools that have the same obstacle share one blocker.
 pub(super) fn find_reasons(present: &IndexedFork, run: RunId) -> Vec<Blocker> {
     let found = find_fallback_obstacles(&present.fork.plan_input(), &present.index, run);
+    let state = present.state();
+    let limiting = found.blocked.iter().filter(|(obstacle, _)| *obstacle == MoveObstacle::Limits);
+    let rules = Vec::from_iter(limiting.filter_map(|(_, name)| {
+        let (pool, _) = state.find_pool(state.run(run)?.workspace, name)?;
+        Some(Blocker::LimitRule { rule: state.describe_move_violation(run, pool)? })
+    }));
     let delayed = group(found.delayed)
         .map(|(due, pools)| Blocker::FallbackNotDue { pools, left_ms: due.since(present.now()).0 });
     let blocked = group(found.blocked).map(|(obstacle, pools)| Blocker::CannotMove { pools, obstacle });
-    delayed.chain(blocked).collect()
+    delayed.chain(blocked).chain(rules).collect()
 }
 
 fn group<K: Ord>(pools: Vec<(K, String)>) -> impl Iterator<Item = (K, Vec<String>)> {

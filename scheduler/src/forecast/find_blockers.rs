@@ -8,7 +8,7 @@ use super::gpu_blockers::{describe_mixed_models, find_gpu_outages};
 use super::misfits::{describe_named_machines, find_misfits, list_required_labels};
 use super::quota_blockers::{find_quota_blockers, list_suitable_nodes};
 use super::sharing_blockers::{
-    find_gpu_reserve, find_order_blockers, find_own_run_first, find_stop_blockers,
+    find_gpu_reserve, find_order_blockers, find_overrun_rule, find_own_run_first, find_stop_blockers,
 };
 use super::shortage::{ClosestNode, count_missing_machines, list_busiest_runs, to_resources};
 use super::usable_capacity::{UsableCapacity, count_places};
@@ -72,12 +72,14 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     let ahead = position.ahead;
     if ahead > 0 {
         reasons.push(Blocker::Queue { pool: pool.settings.name.clone(), ahead });
+        reasons.extend(super::overtaking::find_short_first(found));
     }
     if position.by_share {
         reasons.push(team_shares(present, found, pool));
     }
     reasons.extend(find_order_blockers(present, (run, found), pool, position));
     reasons.extend(find_own_run_first(present, run, found, pool));
+    reasons.extend(find_overrun_rule(found));
     let may_not_start = limited || found.pending > 0;
     if !misfits.is_empty() {
         reasons.extend(misfits);

@@ -54,7 +54,7 @@ pub(super) fn describe_named_machines(state: &State, id: RunId, leaves_none: boo
 }
 
 /// Writes a [`Blocker::NamedMachines`] as a sentence.
-pub(super) fn write_named_machines(
+pub(super) fn write_named(
     f: &mut fmt::Formatter<'_>,
     only: &[String],
     except: &[String],

@@ -3,6 +3,7 @@
 //! A forecast knows neither when a program saves its next checkpoint, nor which predictions are wrong, nor what the
 //! holder of a booking will submit.
 
+use super::Blocker;
 use super::estimate::{Estimate, UnknownStart};
 use super::fork::IndexedFork;
 use super::start_range::StartRange;
@@ -52,7 +53,7 @@ fn find_first_chance(present: &IndexedFork, run: &Run) -> Millis {
 fn may_be_overtaken(present: &IndexedFork, id: RunId, run: &Run, wait: Millis) -> bool {
     let (state, wall) = (present.state(), present.fork.wall);
     let options = state.pool_options.get(&run.pool);
-    let reorders = state.predicts_run_times(run.pool)
+    let reorders = state.learns_run_times(run.pool)
         || options.is_some_and(|options| options.yield_after.is_some() || options.defragments);
     let has_rivals = present.index.queue(run.pool).map_or(0, Queue::runs) > u64::from(run.startable() > 0);
     // Runs of a booking's holder and of borrowers keep running after the window ends, so they can delay this run. No
@@ -63,4 +64,21 @@ fn may_be_overtaken(present: &IndexedFork, id: RunId, run: &Run, wait: Millis) -
         || bookings.any(|booking| {
             !booking.is_maintenance() && !state.is_booking_holder(id, booking) && booking.overlaps(span)
         })
+}
+
+/// Returns the reason for the run's position, if its pool puts short runs first.
+pub(super) fn find_short_first(run: &Run) -> Option<Blocker> {
+    let time = run.find_ranking_time()?;
+    Some(Blocker::ShortFirst { predicted_ms: (time != Millis::NEVER).then_some(time.0) })
+}
+
+pub(super) fn write_short_first(
+    f: &mut std::fmt::Formatter<'_>,
+    predicted_ms: Option<u64>,
+) -> std::fmt::Result {
+    f.write_str("its pool starts short runs first (`short_first`), and ")?;
+    match predicted_ms {
+        Some(time) => write!(f, "predicts {} for this one", Millis(time)),
+        None => f.write_str("has no prediction for this one; `expected_time` gives one"),
+    }
 }

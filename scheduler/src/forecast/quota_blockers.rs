@@ -155,6 +155,7 @@ fn name_budget_unit(unit: &QuotaUnit) -> &'static str {
     match unit {
         QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) => "GPU-hour",
         QuotaUnit::Vcpus => "vCPU-hour",
+        QuotaUnit::MemoryGib => "GiB-hour",
         QuotaUnit::RunningRuns | QuotaUnit::QueuedRuns | QuotaUnit::Sessions => "hour",
         _ => unreachable_variant(),
     }

@@ -54,6 +54,15 @@ pub(super) fn find_own_run_first(
     Some(Blocker::OwnRunFirst { run: state.run(first)?.name.to_string() })
 }
 
+/// Returns a blocker if `run` is backfilled by its time limit instead of its expected time.
+pub(super) fn find_overrun_rule(run: &Run) -> Option<Blocker> {
+    let limit = format_span(run.backfill_time()?.0);
+    let rule = format!(
+        "it is backfilled by its time limit of {limit}, because a run of its user exceeded its `expected_time`"
+    );
+    Some(Blocker::LimitRule { rule })
+}
+
 fn compare_people(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Blocker {
     let (team, own) = (run.team(), principal::user_of(present.state().owner(id)));
     let mut first_runs: BTreeMap<&str, Rank> = BTreeMap::new();
@@ -78,7 +87,7 @@ fn compare_people(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> B
     Blocker::PersonalShare { pool, team: team.to_owned(), user: own.to_owned(), shares: shares.collect() }
 }
 
-/// Returns a `Blocker::KeptForGpus` if `run` uses no GPUs and would fit, except for the CPUs and memory that the pool
+/// Returns a `Blocker::KeptForGpus` or a rule if `run` would fit, except for the CPUs and memory that the pool
 /// reserves for its GPUs.
 pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
     let (state, input) = (present.state(), present.fork.plan_input());
@@ -89,11 +98,18 @@ pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool
     let (mut allowed, mut restricted) = (0, Vec::new());
     let hosts = present.index.pool_nodes(run.pool)?.hosts(&run.need);
     for (node, fitting) in hosts.into_iter().filter(|(node, _)| state.fulfils(*node, id)) {
-        let left = spare.get(&node).filter(|left| left.times(&need) < fitting.into());
-        allowed += left.map_or(fitting.into(), |left| left.times(&need));
-        restricted.extend(left.copied());
+        let left = spare.get(&node).filter(|left| left.count_fits(&need) < fitting);
+        allowed += u64::from(left.map_or(fitting, |left| left.count_fits(&need)));
+        restricted.extend(left.map(|left| left.find_left()));
     }
-    let best = restricted.iter().max().filter(|_| allowed < run.members().into())?;
+    let best = restricted.iter().max().filter(|_| allowed < u64::from(run.members()))?;
+    if need.gpu_milli > 0 {
+        let (pool, share) = (&pool.settings.name, amount(&share));
+        let rule = format!(
+            "it asks for more than its fraction of the {share} that pool {pool} keeps for each GPU, and what is free is kept for other GPUs"
+        );
+        return Some(Blocker::LimitRule { rule });
+    }
     Some(Blocker::KeptForGpus {
         pool: pool.settings.name.clone(),
         need: amount(&need),
@@ -171,10 +187,7 @@ pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
             "it would borrow in pool {pool}, so it comes after run {run}, which is within the guarantee of team {team}"
         ),
         Blocker::Reclaims { pool, team, borrowers, left_ms } => {
-            let name = |team: &String| {
-                if team.is_empty() { "runs without a team".to_owned() } else { format!("team {team}") }
-            };
-            let borrowers = borrowers.iter().map(name).collect::<Vec<_>>().join(" and ");
+            let borrowers = borrowers.iter().map(|team| name_team(team)).collect::<Vec<_>>().join(" and ");
             write!(
                 f,
                 "it is within the guarantee of team {team}, which takes back what pool {pool} has lent to {borrowers}"
@@ -188,6 +201,7 @@ pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
             let verb = if runs.len() == 1 { "has" } else { "have" };
             write!(f, "it cannot preempt {}, which {verb} `preemptible: false`", format_runs(runs, *others))
         }
+        Blocker::LimitRule { rule } => f.write_str(rule),
         Blocker::OwnRunFirst { run } => {
             write!(f, "its user's quota is kept for run {run}, which is ahead of it")
         }
@@ -221,4 +235,8 @@ pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
         ),
         _ => Ok(()),
     }
+}
+
+fn name_team(team: &str) -> String {
+    if team.is_empty() { "runs without a team".to_owned() } else { format!("team {team}") }
 }

@@ -24,6 +24,10 @@ const REFUSAL_TIME: Millis = Millis(100);
 /// The number of consecutive planning passes without a decision after which a step gives up.
 const MAX_IDLE_PASSES: usize = 1000;
 
+/// The work that a forecast may spend on passes that decide nothing. Each window of a booking causes such passes, and each
+/// of them compares all bookings with each other.
+const MAX_IDLE_WORK: u64 = 400_000;
+
 /// How far a forecast looks ahead. Every budget is renewed by then.
 pub(super) const HORIZON: Millis = Millis::seconds(32 * 24 * 3600);
 
@@ -53,6 +57,7 @@ pub struct Simulation<O> {
     /// The domains of the nodes that have been requested but are not ready yet.
     domains: BTreeMap<NodeId, String>,
     look_again: Option<Millis>,
+    idle_work: u64,
 }
 
 impl<O: DurationModel> Simulation<O> {
@@ -67,6 +72,7 @@ impl<O: DurationModel> Simulation<O> {
             upcoming: BTreeSet::new(),
             domains: BTreeMap::new(),
             look_again: None,
+            idle_work: 0,
         };
         simulation.schedule_pending();
         simulation
@@ -126,12 +132,17 @@ impl<O: DurationModel> Simulation<O> {
     /// Advances the simulation until the next decision or external event, and returns the resulting events. Returns
     /// `None` once nothing more happens without further input.
     pub fn step(&mut self) -> Option<Vec<Event>> {
-        self.step_before(Millis::NEVER)
+        self.step_before(Millis::NEVER, true)
+    }
+
+    /// Returns `true` if [`step`](Simulation::step) has given up because there are too many bookings to look further.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.idle_work > MAX_IDLE_WORK
     }
 
     /// Runs the simulation until the time `end`.
     pub fn advance_to(&mut self, end: Millis) {
-        while self.step_before(end).is_some() {}
+        while self.step_before(end, false).is_some() {}
         self.present.fork.now = self.now().max(end);
     }
 
@@ -142,7 +153,7 @@ impl<O: DurationModel> Simulation<O> {
     /// row.
     pub fn step_until(&mut self, end: Millis) -> Option<Vec<Event>> {
         loop {
-            if let Some(events) = self.step_before(end) {
+            if let Some(events) = self.step_before(end, false) {
                 return Some(events);
             }
             let next = self.upcoming.first().map(|(at, _)| *at);
@@ -177,7 +188,7 @@ impl<O: DurationModel> Simulation<O> {
         self.apply(vec![Command::Plan(PlanCommand::Forget { runs })]);
     }
 
-    fn step_before(&mut self, end: Millis) -> Option<Vec<Event>> {
+    fn step_before(&mut self, end: Millis, is_bounded: bool) -> Option<Vec<Event>> {
         let horizon = self.now().after(HORIZON);
         for _ in 0..MAX_IDLE_PASSES {
             if let Some(events) = self.decide() {
@@ -195,6 +206,12 @@ impl<O: DurationModel> Simulation<O> {
             let commands = self.due_reports();
             if !commands.is_empty() {
                 return Some(self.apply(commands).events);
+            }
+            if is_bounded {
+                self.idle_work += (self.state().bookings().count() as u64).pow(2).min(MAX_IDLE_WORK / 4);
+                if self.is_exhausted() {
+                    return None;
+                }
             }
         }
         None

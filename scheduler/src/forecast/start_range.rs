@@ -42,6 +42,9 @@ pub struct StartRange {
     /// go first.
     #[serde(default)]
     pub may_be_overtaken: bool,
+    /// Whether the start follows from the time limits or expected times of other runs, and not from earlier runs.
+    #[serde(default)]
+    pub follows_stated_time: bool,
 }
 
 impl StartRange {
@@ -64,7 +67,11 @@ impl StartRange {
                 format!("{estimate}, unless other runs go first")
             } else if self.is_open() && self.depends_on_domains {
                 format!("{estimate}: the provider decides whether its nodes are near each other")
-            } else if estimate.futures > 1 && estimate.p90_ms.is_some() && !self.depends_on_domains {
+            } else if estimate.futures > 1
+                && estimate.p90_ms.is_some()
+                && !self.depends_on_domains
+                && !self.follows_stated_time
+            {
                 // The durations were sampled from the pool's history, which may not resemble the current runs.
                 format!("{estimate}, if the runs before it take as long as earlier ones on their pool")
             } else {
@@ -133,7 +140,23 @@ pub(super) fn estimate_range(
         estimate.p90_ms = None;
     }
     let range = range.or_else(|| StartRange::from_estimate(&estimate));
-    (estimate, range.map(|range| search.allow_for_grace(range)))
+    let follows_stated_time = follows_stated_time(present, run, &estimate);
+    (estimate, range.map(|range| StartRange { follows_stated_time, ..search.allow_for_grace(range) }))
+}
+
+/// Returns `true` if no future starts `run` before an attempt in its pool reaches its stated end, and chance plays no part.
+fn follows_stated_time(present: &IndexedFork, run: RunId, estimate: &Estimate) -> bool {
+    let state = present.state();
+    let find_pool = |run| state.run(run).map(|run| run.pool);
+    let Some(start) = estimate.p90_ms.filter(|_| estimate.earliest_ms == estimate.p90_ms) else {
+        return false;
+    };
+    let before_start = present.now()..=present.now().after(Millis(start));
+    state.attempts().any(|(_, attempt)| {
+        attempt.stopping.is_none()
+            && before_start.contains(&attempt.stated_end())
+            && find_pool(attempt.slot.run) == find_pool(run)
+    })
 }
 
 /// A search for the bounds of a `StartRange`. It simulates futures that differ only in when runs of unknown duration
@@ -189,6 +212,7 @@ impl RangeSearch<'_> {
             depends_on_domains: self.durations.guessed_domain,
             depends_on_grace: false,
             may_be_overtaken: false,
+            follows_stated_time: false,
         })
     }
 

@@ -3,6 +3,7 @@
 use super::blocker::{Blocker, TeamShare};
 use super::booking_blockers::{build_booking_hint, write_booking_reason};
 use super::gpu_blockers::{build_gpu_hint, write_gpu_reason};
+use super::misfits::write_named;
 use super::quota_blockers::{build_raise_hint, write_quota_reason};
 use super::sharing_blockers::write_sharing_reason;
 use super::shortage::format_shortage;
@@ -104,71 +105,70 @@ impl Blocker {
 
     fn write_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Blocker::Dependency { .. }
-            | Blocker::Concurrency { .. }
-            | Blocker::WorkspaceLimit { .. }
-            | Blocker::WorkspaceKept { .. }
-            | Blocker::Interrupted { .. }
-            | Blocker::Moved { .. }
-            | Blocker::InTime { .. }
-            | Blocker::Queue { .. }
-            | Blocker::Share { .. }
-            | Blocker::Held { .. } => self.write_run_reason(f),
-            Blocker::Capacity { .. }
-            | Blocker::Gang { .. }
-            | Blocker::Domain { .. }
-            | Blocker::TooLarge { .. } => self.write_capacity_reason(f),
-            Blocker::Kept { .. }
-            | Blocker::Grows { .. }
-            | Blocker::Booting { .. }
-            | Blocker::Silent { .. }
-            | Blocker::NodesDrained { .. }
-            | Blocker::Unfit { .. } => self.write_later_nodes_reason(f),
-            Blocker::PoolMax { .. }
-            | Blocker::Machines { .. }
-            | Blocker::Labels { .. }
-            | Blocker::Quota { .. }
-            | Blocker::QuotaLent { .. }
-            | Blocker::Reclaiming { .. }
-            | Blocker::GivingWay { .. }
-            | Blocker::Budget { .. }
-            | Blocker::Spending { .. }
-            | Blocker::BootFailed { .. }
-            | Blocker::Scarce { .. }
-            | Blocker::PoolDeleting { .. }
-            | Blocker::PoolDrained { .. }
-            | Blocker::Stopping => self.write_growth_reason(f),
-            Blocker::RunQuota { .. } | Blocker::RunBudget { .. } | Blocker::QuotaWithheld { .. } => {
+            Self::Dependency { .. }
+            | Self::Concurrency { .. }
+            | Self::WorkspaceLimit { .. }
+            | Self::WorkspaceKept { .. }
+            | Self::Interrupted { .. }
+            | Self::Moved { .. }
+            | Self::InTime { .. }
+            | Self::Queue { .. }
+            | Self::Share { .. }
+            | Self::Held { .. } => self.write_run_reason(f),
+            Self::Capacity { .. } | Self::Gang { .. } | Self::Domain { .. } | Self::TooLarge { .. } => {
+                self.write_capacity_reason(f)
+            }
+            Self::Kept { .. }
+            | Self::Grows { .. }
+            | Self::Booting { .. }
+            | Self::Silent { .. }
+            | Self::NodesDrained { .. }
+            | Self::Unfit { .. } => self.write_later_nodes_reason(f),
+            Self::PoolMax { .. }
+            | Self::Machines { .. }
+            | Self::Labels { .. }
+            | Self::Quota { .. }
+            | Self::QuotaLent { .. }
+            | Self::Reclaiming { .. }
+            | Self::GivingWay { .. }
+            | Self::Budget { .. }
+            | Self::Spending { .. }
+            | Self::BootFailed { .. }
+            | Self::Scarce { .. }
+            | Self::PoolDeleting { .. }
+            | Self::PoolDrained { .. }
+            | Self::Stopping => self.write_growth_reason(f),
+            Self::RunQuota { .. } | Self::RunBudget { .. } | Self::QuotaWithheld { .. } => {
                 write_quota_reason(f, self)
             }
-            Blocker::PersonalShare { .. }
-            | Blocker::OwnerFirst { .. }
-            | Blocker::Reclaims { .. }
-            | Blocker::Protected { .. }
-            | Blocker::Preempting { .. }
-            | Blocker::Yielded { .. }
-            | Blocker::AwaitsYield { .. }
-            | Blocker::AwaitsShrink { .. }
-            | Blocker::OwnRunFirst { .. }
-            | Blocker::KeptForGpus { .. } => write_sharing_reason(f, self),
-            Blocker::GpuOutOfService { .. } | Blocker::NoSuchGpus { .. } | Blocker::MixedGpuModels { .. } => {
+            Self::PersonalShare { .. }
+            | Self::OwnerFirst { .. }
+            | Self::Reclaims { .. }
+            | Self::Protected { .. }
+            | Self::Preempting { .. }
+            | Self::Yielded { .. }
+            | Self::AwaitsYield { .. }
+            | Self::AwaitsShrink { .. }
+            | Self::OwnRunFirst { .. }
+            | Self::LimitRule { .. }
+            | Self::KeptForGpus { .. } => write_sharing_reason(f, self),
+            Self::GpuOutOfService { .. } | Self::NoSuchGpus { .. } | Self::MixedGpuModels { .. } => {
                 write_gpu_reason(f, self)
             }
-            Blocker::Booked { .. } | Blocker::OwnBooking { .. } | Blocker::Deferred { .. } => {
+            Self::Booked { .. } | Self::OwnBooking { .. } | Self::Deferred { .. } => {
                 write_booking_reason(f, self)
             }
-            Blocker::Shortage { node, machine, gang, missing, .. } => {
+            Self::Shortage { node, machine, gang, missing, .. } => {
                 f.write_str(&format_shortage(node, machine.as_deref(), *gang, missing))
             }
-            Blocker::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
-            Blocker::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
-            Blocker::NamedMachines { only, except, leaves_none } => {
-                super::misfits::write_named_machines(f, only, except, *leaves_none)
-            }
-            Blocker::Milestones { awaited } => write!(f, "it starts once {}", format_milestones(awaited)),
-            Blocker::Scattered { pool, team, .. } => super::scattered_runs::write_reason(f, pool, team),
-            Blocker::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
-            Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
+            Self::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
+            Self::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
+            Self::NamedMachines { only, except, leaves_none } => write_named(f, only, except, *leaves_none),
+            Self::Milestones { awaited } => write!(f, "it starts once {}", format_milestones(awaited)),
+            Self::ShortFirst { predicted_ms } => super::overtaking::write_short_first(f, *predicted_ms),
+            Self::Scattered { pool, team, .. } => super::scattered_runs::write_reason(f, pool, team),
+            Self::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
+            Self::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
         }
     }
 

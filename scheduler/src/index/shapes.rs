@@ -12,6 +12,27 @@ use std::cmp::{Ordering, Reverse};
 /// The waiting time that one point of priority is worth in the queue order.
 const PRIORITY_POINT: Millis = Millis::seconds(360);
 
+/// With `short_first`, no run is passed by one that was queued this much later.
+const MAX_HANDICAP: Millis = Millis::seconds(96 * 3600);
+
+/// The run time that gets half of [`MAX_HANDICAP`]. It is also assumed for a run of which nothing is known.
+const MIDDLE_RUN_TIME: Millis = Millis::seconds(1200);
+
+/// With `short_first`, the points of one band together outweigh any handicap.
+const SHORT_FIRST_POINT: Millis = Millis(MAX_HANDICAP.0 / 24);
+
+/// In strict order, one point outweighs any waiting time.
+const STRICT_POINT: Millis = Millis(1 << 52);
+
+/// Returns by how many milliseconds `short_first` ranks a run as if it had been queued later, or `None` in other pools.
+///
+/// A fixed handicap puts short runs first and bounds the wait of long ones, without ranks that change over time.
+fn find_handicap(run: &Run) -> Option<i64> {
+    let time = run.find_ranking_time()?;
+    let time = u128::from(if time == Millis::NEVER { MIDDLE_RUN_TIME } else { time }.0);
+    Some((u128::from(MAX_HANDICAP.0) * time / (time + u128::from(MIDDLE_RUN_TIME.0))) as i64)
+}
+
 /// The sort key of a run among all runs of its team that wait for its pool. The smallest rank is first. A rank does not
 /// change with time, because all runs age at the same rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,18 +48,17 @@ impl Rank {
     /// Returns the rank of `run` in a queue with the given `order`.
     pub fn of(id: RunId, run: &Run, order: QueueOrder) -> Rank {
         let (priority, priority_band) = (i64::from(run.priority), Band::of(run.priority));
-        match order {
-            QueueOrder::Fair | QueueOrder::People => {
-                let queued = i64::try_from(run.queued.0).unwrap_or(i64::MAX / 2);
-                Rank {
-                    band: Reverse(run.band),
-                    key: queued - priority * PRIORITY_POINT.0 as i64,
-                    run: id,
-                    priority_band,
-                }
+        let queued = i64::try_from(run.queued.0).unwrap_or(i64::MAX / 2);
+        let is_strict = order == QueueOrder::Strict;
+        let key = match find_handicap(run) {
+            None if is_strict => -priority,
+            None => queued - priority * PRIORITY_POINT.0 as i64,
+            Some(handicap) => {
+                queued + handicap
+                    - priority * if is_strict { STRICT_POINT } else { SHORT_FIRST_POINT }.0 as i64
             }
-            QueueOrder::Strict => Rank { band: Reverse(Band::High), key: -priority, run: id, priority_band },
-        }
+        };
+        Rank { band: Reverse(if is_strict { Band::High } else { run.band }), key, run: id, priority_band }
     }
 
     /// Returns the id of the run that has this rank.

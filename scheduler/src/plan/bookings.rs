@@ -6,6 +6,7 @@
 
 mod assignment;
 mod intruders;
+mod user_limit;
 
 use super::pass::{Plan, PlanInput};
 use super::placement::eligibility::Eligibility;
@@ -35,6 +36,8 @@ pub(crate) struct PlannedBooking {
     pub(crate) is_recalled: bool,
     /// Whether the pass has chosen other GPUs than those in the state.
     is_reassigned: bool,
+    /// What each user holds, if the booking limits that.
+    holdings: BTreeMap<String, Vec<user_limit::BookedHolding>>,
 }
 
 /// Lists the bookings of `pool` that have current or future windows, ordered by the start of the next window.
@@ -52,11 +55,24 @@ pub(crate) fn list_planned(input: &PlanInput<'_>, pool: PoolId) -> Vec<PlannedBo
                     attempt.stopping == Some(StopCause::Booked) && part.overlaps(attempt.devices)
                 })
             });
-        Some((key, PlannedBooking { stored, periods, parts, is_recalled, is_reassigned: false }))
+        Some((
+            key,
+            PlannedBooking {
+                stored,
+                periods,
+                parts,
+                is_recalled,
+                is_reassigned: false,
+                holdings: BTreeMap::new(),
+            },
+        ))
     };
     let sorted: BTreeMap<_, _> = input.state.list_pool_bookings(pool).filter_map(plan_booking).collect();
     let mut bookings: Vec<PlannedBooking> = sorted.into_values().collect();
     assignment::assign_gpus(input, &mut bookings);
+    for booking in bookings.iter_mut().filter(|booking| booking.stored.booking.gpus_per_user.is_some()) {
+        booking.load_holdings(input);
+    }
     bookings
 }
 
@@ -90,6 +106,7 @@ impl PlannedBooking {
                 start < period.end && (self.is_recalled || !who.may_cross)
             }
         };
-        self.periods.iter().any(is_excluded_by) && !state.is_booking_holder(who.run, booking)
+        (self.periods.iter().any(is_excluded_by) && !state.is_booking_holder(who.run, booking))
+            || self.exceeds_user_limit(state, who, start)
     }
 }

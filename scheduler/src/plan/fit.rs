@@ -25,7 +25,8 @@ struct FittingHost {
 impl PoolScenario<'_> {
     /// Returns a place on `nodes` for each member of `demand`, or `None` if they do not all fit. A holder's run goes into
     /// its booking if it can.
-    pub(crate) fn fit(&self, who: Eligibility, demand: &Demand, nodes: &[NodeId]) -> Option<Vec<Place>> {
+    pub(crate) fn fit(&self, mut who: Eligibility, demand: &Demand, nodes: &[NodeId]) -> Option<Vec<Place>> {
+        who.members = demand.members;
         self.list_scopes(who).find_map(|who| self.fit_in_scope(who, demand, nodes))
     }
 
@@ -64,7 +65,7 @@ impl PoolScenario<'_> {
     /// Returns whether quota may allow `demand` on some node.
     pub(super) fn has_quota(&self, who: &Eligibility, demand: &Demand) -> bool {
         let (state, pool) = (self.view.input.state, self.view.pool);
-        who.is_within_booking
+        self.is_exempt_from_quota(who)
             || self.quota.is_empty()
             || self.admits(
                 who,
@@ -75,9 +76,14 @@ impl PoolScenario<'_> {
 
     pub(super) fn has_quota_at(&self, who: &Eligibility, demand: &Demand, places: &[Place]) -> bool {
         let (state, pool) = (self.view.input.state, self.view.pool);
-        who.is_within_booking
+        self.is_exempt_from_quota(who)
             || self.quota.is_empty()
             || self.admits(who, demand, &mut state.list_holdings_at(who.run, pool, demand.need, places))
+    }
+
+    fn is_exempt_from_quota(&self, who: &Eligibility) -> bool {
+        let mut own = self.timeline.list_own_bookings(self.view.input.state, who.run, self.at);
+        who.is_within_booking && !own.any(|booking| booking.stored.booking.is_personal)
     }
 
     fn admits(&self, who: &Eligibility, demand: &Demand, holdings: &mut [Holding<'_>]) -> bool {

@@ -142,7 +142,7 @@ pub(super) fn has_just_saved(run: &Run, members: &[&Attempt], now: Millis) -> bo
 ///
 /// A member that has missed two of the others' saves does not count. It may only have written a file when it started.
 fn find_last_save(members: &[&Attempt], save_interval: Millis) -> Option<Millis> {
-    let saves = || members.iter().filter(|member| member.saved > member.placed).map(|member| member.saved);
+    let saves = || members.iter().filter_map(|member| member.find_last_save());
     let oldest_regular = saves().max()?.since(save_interval).since(save_interval);
     saves().filter(|saved| *saved >= oldest_regular).min()
 }

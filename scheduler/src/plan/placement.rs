@@ -12,6 +12,7 @@ pub(super) mod probe;
 pub(super) mod reservation;
 pub(super) mod running_limit;
 mod scarcity;
+mod spare;
 pub(super) mod timeline;
 pub(super) mod topology;
 pub(super) mod unplaced;

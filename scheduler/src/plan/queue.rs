@@ -2,5 +2,6 @@
 
 pub(super) mod band_promotion;
 pub(super) mod deferred;
+pub(super) mod overruns;
 pub(super) mod queue_walk;
 pub(super) mod shares;

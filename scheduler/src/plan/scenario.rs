@@ -144,7 +144,7 @@ impl<'a> PoolScenario<'a> {
         }
         let find_end = |fence, attempt: &Attempt| {
             let has_ended = self.has_ended(fence, attempt) || leaving.contains(&fence);
-            if has_ended { now } else { predict_end(attempt.until, now).max(self.at.after(Millis(1))) }
+            if has_ended { now } else { self.timeline.find_end(attempt, now).max(self.at.after(Millis(1))) }
         };
         Some(self.timeline.build_node(view, node, &find_end)?.find_window(
             &holds,
@@ -164,8 +164,11 @@ pub(super) struct FutureScenario<'a> {
 impl<'a> FutureScenario<'a> {
     pub(super) fn new(scenario: PoolScenario<'a>) -> FutureScenario<'a> {
         let input = scenario.view.input;
-        let timed = input.state.attempts().filter(|(_, attempt)| attempt.until != Millis::NEVER);
-        let ends = timed.map(|(fence, attempt)| (predict_end(attempt.until, input.now), fence)).collect();
+        let timed = input
+            .state
+            .attempts()
+            .map(|(fence, attempt)| (scenario.timeline.find_end(attempt, input.now), fence));
+        let ends = timed.filter(|(end, _)| *end != Millis::NEVER).collect();
         FutureScenario { scenario: PoolScenario { keeps_promises: false, ..scenario }, ends }
     }
 

@@ -102,11 +102,8 @@ impl StopStage<'_> {
     fn to_scenario(&self) -> PoolScenario<'_> {
         let (input, mut scenario) = (self.view.input, self.unplaced.to_scenario(self.view));
         scenario.quota.clone_from(self.quota);
-        for (id, run) in self.arrivals.iter().filter_map(|id| Some((*id, input.state.run(*id)?))) {
-            if let Some(pool) = input.state.pool(run.pool).filter(|_| run.pool != self.view.id) {
-                let holding = input.state.find_holding(id, pool, run.need, run.members(), None);
-                scenario.quota.charge(&input.state.find_subject(id, pool), &[holding], input.moment());
-            }
+        for (subject, holding) in super::moves::fallback::list_charges(input, self.arrivals, self.view.id) {
+            scenario.quota.charge(&subject, &[holding], input.moment());
         }
         scenario.finish_stops()
     }
@@ -225,6 +222,35 @@ impl StopStage<'_> {
             return None;
         }
         let mut base = base.clone();
+        base.overridden = self.list_overridden(&base, challenger, is_for_holders);
+        let nodes = list_nodes(&base, challenger);
+        // Placement has left these places to a reservation, and only a stop can create the claim that overrides it.
+        if is_waiting
+            && base.stops_end.is_none()
+            && !base.overridden.is_empty()
+            && base.fit(who, demand, &nodes).is_some()
+        {
+            base.overridden.retain(|position| reservations[*position].run == id);
+        }
+        let own = if is_waiting { 0 } else { challenger.run.elements.count() };
+        let missing_slots = self.count_missing_slots(id, demand.members - own)?;
+        let problem = StopProblem { base, challenger, who, nodes: &nodes, missing_slots };
+        let decision = problem.solve(&concessions)?;
+        Some(if decision.concessions.is_empty() {
+            ChallengeResult::Fits(decision.places)
+        } else {
+            ChallengeResult::Needs(decision.into_rearrangement(&problem, plan))
+        })
+    }
+
+    /// Lists the positions of the reservations that `challenger` may delay.
+    fn list_overridden(
+        &self,
+        base: &PoolScenario<'_>,
+        challenger: &Challenger<'_>,
+        is_for_holders: bool,
+    ) -> std::collections::BTreeSet<usize> {
+        let (state, id, reservations) = (self.view.input.state, challenger.id, base.timeline.reservations());
         let is_honoured = |other: &Reservation| match other.kind {
             ReservationKind::Claim => true,
             _ if other.run == id => false,
@@ -235,19 +261,7 @@ impl StopStage<'_> {
                     && !challenger.outranks(other.run, other.is_owner)
             }
         };
-        let overridden =
-            (0..reservations.len()).filter(|position| !is_honoured(&reservations[*position])).collect();
-        base.overridden = overridden;
-        let nodes = list_nodes(&base, challenger);
-        let own = if is_waiting { 0 } else { challenger.run.elements.count() };
-        let missing_slots = self.count_missing_slots(id, demand.members - own)?;
-        let problem = StopProblem { base, challenger, who, nodes: &nodes, missing_slots };
-        let decision = problem.solve(&concessions)?;
-        Some(if decision.concessions.is_empty() {
-            ChallengeResult::Fits(decision.places)
-        } else {
-            ChallengeResult::Needs(decision.into_rearrangement(&problem, plan))
-        })
+        (0..reservations.len()).filter(|position| !is_honoured(&reservations[*position])).collect()
     }
 
     /// Returns the number of nodes that the pool can get, if a gang would start on those and its victims' places together.
@@ -264,6 +278,11 @@ impl StopStage<'_> {
         let on_new_nodes = u32::try_from(nodes)
             .ok()?
             .checked_mul(elements_per_node(self.view.pool.capacity(), &run.need))?;
+        if let Some(members) =
+            count_members_without_room(base, challenger, units).filter(|members| *members <= on_new_nodes)
+        {
+            return Some(members.div_ceil(elements_per_node(self.view.pool.capacity(), &run.need)).into());
+        }
         challenger.demand.members =
             demand.members.checked_sub(on_new_nodes).filter(|members| *members > 0)?;
         let mut base = base.clone();
@@ -353,6 +372,36 @@ impl StopStage<'_> {
             Some(decision)
         })
     }
+}
+
+/// Returns how many members of a run at its limit lack room, if its own team's runs can give it the quota. Their
+/// nodes are rented first, so that no run is stopped for its place alone.
+fn count_members_without_room(
+    base: &PoolScenario<'_>,
+    challenger: &Challenger<'_>,
+    units: &[StopUnit<'_>],
+) -> Option<u32> {
+    let (state, demand) = (base.view.input.state, &challenger.demand);
+    let who = Eligibility::new(challenger.id, demand);
+    if base.has_quota(&who, demand)
+        || demand.topology == Topology::Required
+        || challenger.run.gang_at() > base.at
+    {
+        return None;
+    }
+    let (mut refunded, mut concessions) = (base.clone(), Vec::new());
+    for unit in units.iter().filter(|unit| state.charged_team(unit.id) == state.charged_team(challenger.id)) {
+        challenger.add_concessions(unit, &mut concessions);
+    }
+    for concession in concessions.iter().filter(|concession| concession.from <= base.at) {
+        if let rights::Conceded::Unit(unit, size) = concession.what {
+            unit.members[size..].iter().for_each(|(fence, attempt)| refunded.stop(*fence, attempt));
+        }
+    }
+    // Free places count even if the run may not use them, since it could not use those of further nodes either.
+    let hosts = base.view.nodes.pool(base.view.id)?.hosts(&demand.need);
+    let missing = hosts.iter().fold(demand.members, |missing, (_, count)| missing.saturating_sub(*count));
+    (missing > 0 && refunded.has_quota(&who, demand)).then_some(missing)
 }
 
 /// Lists the nodes on which a challenger may start. An owner has its rights only where its team's guarantee applies.

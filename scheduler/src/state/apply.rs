@@ -19,6 +19,7 @@ mod evictions;
 mod failing_nodes;
 mod gangs;
 mod gpus;
+mod guest_terms;
 mod job_defaults;
 mod loans;
 mod machine_health;
@@ -26,6 +27,7 @@ mod machines;
 mod moves;
 mod observations;
 mod outcome;
+mod overruns;
 mod passing_down;
 mod plan;
 mod pool_options;
@@ -149,7 +151,7 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Changes {
         debug_assert_eq!(index, self.applied + 1, "entries are applied in order, each once");
         self.applied = index;
-        self.count_booking_use(entry.wall);
+        self.count_time_until(entry.now, entry.wall);
         self.set_clocks(entry.now, entry.wall);
         let keyed = |command: &&Command| matches!(command, Command::Client { key: Some(_), .. });
         self.keys.expire(self.now, entry.commands.iter().filter(keyed).count());
@@ -171,6 +173,7 @@ impl State {
             }
             self.settle_milestones(events_before, &mut context);
             self.settle_dependents(&mut context);
+            self.announce_events(&changes.events[events_before..]);
             self.count_queue_changes(&changes.touched[touched_before..]);
         }
         changes

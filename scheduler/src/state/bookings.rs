@@ -1,5 +1,6 @@
 //! The stored [bookings](crate::booking), and the part of each node that they reserve.
 
+mod personal;
 mod usage;
 
 pub use usage::{BookingUsage, BookingUsageKey, BookingUse};
@@ -117,12 +118,16 @@ impl State {
         self.bookings().any(|stored| !stored.booking.list_windows_from(wall).is_empty())
     }
 
-    /// Returns whether a booking is for the team or the owner of a run.
+    /// Returns whether a booking is for the team of a run, for its owner, or for any team of its owner.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub fn is_booking_holder(&self, run: RunId, booking: &Booking) -> bool {
         match &booking.holder {
             BookingHolder::Nobody => false,
-            BookingHolder::Team(team) => self.charged_team(run) == team,
+            BookingHolder::Team(team) => {
+                self.charged_team(run) == team
+                    || (self.version >= crate::version::HELD_LIMITS
+                        && self.is_member(self.owner(run), &booking.workspace, team))
+            }
             BookingHolder::Users(users) => users.contains(principal::user_of(self.owner(run))),
             _ => unreachable_variant(),
         }
@@ -171,7 +176,7 @@ impl State {
     pub fn is_within_booking(&self, run: RunId, node: NodeId, devices: Devices, wall: WallMicros) -> bool {
         let mut own = self
             .list_active_bookings(node, wall)
-            .filter(|(stored, _)| self.is_booking_holder(run, &stored.booking));
+            .filter(|(stored, _)| self.is_covered_by(run, &stored.booking));
         let mut rest = devices;
         own.any(|(_, part)| {
             let is_covered = part.covers(rest);
@@ -199,6 +204,19 @@ impl State {
         });
         let parts = of_others.filter_map(|stored| self.find_booked_part(stored, lender.node));
         let booked = parts.filter(|part| !part.is_whole).map(|part| part.devices);
+        booked.fold(Devices::NONE, Devices::union).difference(lender.granted_devices())
+    }
+
+    /// Returns the GPUs beside `lender` on which a booking limits each user before `run` would end. Only the planner counts
+    /// that limit, so a loan takes none of them.
+    pub(super) fn find_gpus_limited_by_bookings(&self, run: RunId, lender: &Attempt) -> Devices {
+        let Some(run) = self.run(run) else { return Devices::NONE };
+        let stay =
+            crate::booking::BookingWindow { from: self.wall, until: self.wall.after(run.assumed_time()) };
+        let of_pool = self.list_pool_bookings(run.pool);
+        let limited =
+            of_pool.filter(|stored| stored.booking.gpus_per_user.is_some() && stored.booking.overlaps(stay));
+        let booked = limited.filter_map(|stored| Some(self.find_booked_part(stored, lender.node)?.devices));
         booked.fold(Devices::NONE, Devices::union).difference(lender.granted_devices())
     }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A record of a run's ended attempts. It stays empty while no attempt fails or is cancelled.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct PastAttempts {
     /// The nodes on which the run has failed and not succeeded since.
     pub(crate) failed_on: BTreeSet<NodeId>,
@@ -23,6 +23,9 @@ pub struct PastAttempts {
     /// The attempt counts of ended elements, where they differ from the default count for the ending. A gang has one
     /// entry.
     pub(crate) counts: BTreeMap<u32, u32>,
+    /// The number of times that each element was requeued because a GPU broke under it. A gang has one entry.
+    #[serde(default)]
+    pub(crate) gpu_failures: BTreeMap<u32, u8>,
 }
 
 /// The attempts that have failed on a node since its last success.

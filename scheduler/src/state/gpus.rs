@@ -27,6 +27,8 @@ pub(crate) struct GpuNames<'a> {
     /// The machine's `gpu` label. It describes all its GPUs, and an operator may have chosen it freely.
     label: Option<&'a str>,
     records: &'a [GpuRecord],
+    /// Whether the machine version precedes [`version::GPU_VARIANTS`].
+    is_literal: bool,
 }
 
 impl<'a> GpuNames<'a> {
@@ -46,6 +48,18 @@ impl<'a> GpuNames<'a> {
         (self.label, self.records.first().map(|record| (record.model.as_str(), record.memory_mib)))
     }
 
+    /// Returns whether `name`, which is the model in `record` or the machine's label, matches the model `wanted`.
+    fn matches(&self, name: &str, record: &GpuRecord, wanted: &str) -> bool {
+        match gpu_model::split_slice(&record.model) {
+            _ if self.is_literal => gpu_model::matches_literally(name, record.memory_mib, wanted),
+            // The label describes the whole GPU, of which this device is only a slice.
+            Some((_, profile)) if name != record.model && !name.contains(profile) => {
+                gpu_model::matches(&gpu_model::name_slice(name, profile), record.memory_mib, wanted)
+            }
+            _ => gpu_model::matches(name, record.memory_mib, wanted),
+        }
+    }
+
     /// Returns the devices that match the model `wanted` and have at least `min_memory_mib` of memory. If all devices
     /// do, the result is [`Devices::ALL`].
     pub(crate) fn select(&self, wanted: Option<&str>, min_memory_mib: u64) -> Devices {
@@ -53,7 +67,7 @@ impl<'a> GpuNames<'a> {
             let reported = Some(record.model.as_str()).filter(|model| !model.is_empty());
             let mut names = reported.into_iter().chain(self.label.filter(|label| Some(*label) != reported));
             let name = reported.or(self.label).unwrap_or_default();
-            wanted.is_none_or(|wanted| names.any(|name| gpu_model::matches(name, record.memory_mib, wanted)))
+            wanted.is_none_or(|wanted| names.any(|name| self.matches(name, record, wanted)))
                 && gpu_model::has_memory(name, record.memory_mib, min_memory_mib)
         };
         if self.is_mixed() {
@@ -116,7 +130,11 @@ impl State {
 
     pub(crate) fn find_gpu_names(&self, node: NodeId) -> GpuNames<'_> {
         let label = self.machines.node(node).and_then(|machine| machine.labels.get(GPU_LABEL));
-        GpuNames { label: label.map(String::as_str), records: self.gpu_records(node) }
+        GpuNames {
+            label: label.map(String::as_str),
+            records: self.gpu_records(node),
+            is_literal: self.version < version::GPU_VARIANTS,
+        }
     }
 
     /// Returns the model of one GPU, as its record or else its machine's label names it.

@@ -2,6 +2,8 @@
 
 use super::State;
 use crate::ids::{PoolId, RunId};
+use crate::resources::Need;
+use crate::stall::StallRules;
 use crate::time::Millis;
 use crate::version;
 use serde::{Deserialize, Serialize};
@@ -15,9 +17,31 @@ pub(crate) struct Guest {
     /// The team of the home pool, if the run has inherited it because the run names no team. Without it, the run would
     /// share one fair share with the runs of its current pool that name no team.
     inherited_team: Option<Box<str>>,
+    /// The run's settings at home, if the rules of its current pool have changed any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) home_terms: Option<Box<RuledTerms>>,
+}
+
+/// The settings of a run that the defaults and bounds of a pool can change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RuledTerms {
+    pub need: Need,
+    pub priority: u8,
+    pub is_protected: bool,
+    pub grace: Millis,
+    pub expected_time: Option<Millis>,
+    pub time_limit: Option<Millis>,
+    pub class: Option<String>,
+    pub stall_rules: Option<Box<StallRules>>,
 }
 
 impl State {
+    /// Returns the settings that a guest gets back at home, or `None` if its current pool has changed none.
+    pub fn find_home_terms(&self, run: RunId) -> Option<&RuledTerms> {
+        self.guests.get(&run)?.home_terms.as_deref()
+    }
+
     /// Returns the pool that `run` was submitted to, or `None` if the run is still in that pool. The returned pool may
     /// have been deleted.
     pub fn home_pool(&self, run: RunId) -> Option<PoolId> {
@@ -42,7 +66,7 @@ impl State {
     }
 
     /// Records that a run has just moved from the pool `from`. None of its elements is placed, so its team may change.
-    pub(super) fn record_move(&mut self, id: RunId, from: PoolId) {
+    pub(super) fn record_move(&mut self, id: RunId, from: PoolId, home_terms: Option<Box<RuledTerms>>) {
         if self.version < version::HOME_POOLS {
             return;
         }
@@ -58,7 +82,7 @@ impl State {
             team.clone_from(&inherited_team);
         }
         if is_away {
-            self.guests.insert(id, Guest { home, moved: self.now, inherited_team });
+            self.guests.insert(id, Guest { home, moved: self.now, inherited_team, home_terms });
         } else {
             self.guests.remove(&id);
         }

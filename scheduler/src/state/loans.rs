@@ -6,7 +6,7 @@
 
 use super::State;
 use super::runs::Attempt;
-use crate::command::LoanOffer;
+use crate::command::{LoanOffer, Place};
 use crate::gpus::{Devices, Gpus};
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::Resources;
@@ -26,6 +26,15 @@ pub struct Loan {
     /// The total resources that the borrower may use.
     pub resources: Resources,
     pub devices: Devices,
+}
+
+/// A loan, with the most that its borrower may take from the free capacity of the node.
+pub(crate) struct PlannedLoan {
+    pub(super) loan: Loan,
+    /// The CPUs and memory that may be taken.
+    pub(super) max_taken: Resources,
+    /// The GPUs of which nothing may be taken, because the borrower uses the lenders' part of them.
+    pub(super) shared: Devices,
 }
 
 impl State {
@@ -51,7 +60,7 @@ impl State {
     }
 
     /// Returns the loan with which one more element of the child in `offer` can start now, or `None` if none can.
-    pub(crate) fn loan_for(&self, offer: &LoanOffer) -> Option<Loan> {
+    pub(crate) fn loan_for(&self, offer: &LoanOffer) -> Option<PlannedLoan> {
         let lender = self.attempt(offer.lender).filter(|lender| lender.stopping.is_none())?;
         let child = self.run(offer.child).filter(|run| run.gang().is_none() && run.startable() > 0)?;
         let node = self.node(lender.node)?;
@@ -91,13 +100,40 @@ impl State {
         if !is_allowed || !unused.fits(&need) || !has_quota() {
             return None;
         }
-        let devices = self.devices_for(offer, lender, &need)?;
-        Some(Loan { lender: offer.lender, waiting: offer.waiting.clone(), resources: need, devices })
+        let (devices, shared) = self.devices_for(offer, lender, &need)?;
+        // What a borrower takes from the node counts towards its quota. At a limit, it takes only what is not lent.
+        let bound = |taken: Resources, unlent: Resources| {
+            [taken, unlent].into_iter().find(|part| self.may_take(offer, *part, Devices::NONE))
+        };
+        let cpus = |vcpu| Resources { vcpu, ..Resources::default() };
+        let memory = |memory_mib| Resources { memory_mib, ..Resources::default() };
+        let (free, slack) = (node.free, unused.minus(&need)?);
+        let max_cpus = bound(cpus(need.vcpu.min(free.vcpu)), cpus(free.vcpu.saturating_sub(slack.vcpu)))?;
+        let max_memory = bound(
+            memory(need.memory_mib.min(free.memory_mib)),
+            memory(free.memory_mib.saturating_sub(slack.memory_mib)),
+        )?;
+        let loan = Loan { lender: offer.lender, waiting: offer.waiting.clone(), resources: need, devices };
+        Some(PlannedLoan { loan, max_taken: max_cpus.plus(&max_memory), shared })
     }
 
-    /// Chooses the GPUs for a borrower that has `need`. Free GPUs come first, then the lender's. GPUs of another user
-    /// are never lent.
-    fn devices_for(&self, offer: &LoanOffer, lender: &Attempt, need: &Resources) -> Option<Devices> {
+    /// Returns whether quota lets the child of `offer` take `part` of the free capacity, on top of what its lenders hold.
+    fn may_take(&self, offer: &LoanOffer, part: Resources, devices: Devices) -> bool {
+        self.version() < version::HELD_LIMITS
+            || self.attempt(offer.lender).is_some_and(|lender| {
+                self.allows_holding_after(offer.child, part, Place { node: lender.node, devices }, &|_| false)
+            })
+    }
+
+    /// Chooses the GPUs for a borrower that has `need`, and returns them with the [shared](PlannedLoan::shared) ones.
+    ///
+    /// Free GPUs come first if quota allows them, and otherwise the lender's. GPUs of another user are never lent.
+    fn devices_for(
+        &self,
+        offer: &LoanOffer,
+        lender: &Attempt,
+        need: &Resources,
+    ) -> Option<(Devices, Devices)> {
         let (count, each) = need.gpus()?.parts();
         let free = self.node(lender.node)?.gpus.free();
         let mut unused = vec![Gpus::WHOLE; free.len()];
@@ -113,15 +149,32 @@ impl State {
             }
         }
         let booked = self.find_gpus_booked_for_others(offer.child, lender);
+        let booked = booked.union(self.find_gpus_limited_by_bookings(offer.child, lender));
         let usable = self.find_usable_gpus(lender.node, offer.child).difference(booked);
         let mut devices: Vec<usize> =
             (0..free.len()).filter(|device| unused[*device] >= each && usable.contains(*device)).collect();
         let own = lender.granted_devices();
         devices.compact_sort_by_key(|device| (Reverse(free[*device]), !own.contains(*device), *device));
-        let chosen = devices.get(..count)?;
+        let is_within_quota = |chosen: &[usize], shared: Devices| {
+            let taken: Devices = chosen.iter().copied().filter(|device| free[*device] >= each).collect();
+            let taken = taken.difference(shared);
+            let gpu_milli = u32::from(each) * taken.count() as u32;
+            self.may_take(offer, Resources { gpu_milli, ..Resources::default() }, taken)
+        };
+        let mut shared = Devices::NONE;
+        if !is_within_quota(devices.get(..count)?, shared) {
+            shared = devices
+                .iter()
+                .copied()
+                .filter(|device| unused[*device].saturating_sub(free[*device]) >= each)
+                .collect();
+            devices
+                .compact_sort_by_key(|device| (!shared.contains(*device), !own.contains(*device), *device));
+        }
+        let chosen = devices.get(..count).filter(|chosen| is_within_quota(chosen, shared))?;
         let names = self.find_gpu_names(lender.node);
         let is_mixed = chosen.windows(2).any(|pair| names.find_model(pair[0]) != names.find_model(pair[1]));
         let must_be_uniform = self.settings(offer.child).is_some_and(|settings| settings.gpus.is_uniform);
-        (!is_mixed || !must_be_uniform).then(|| chosen.iter().copied().collect())
+        (!is_mixed || !must_be_uniform).then(|| (chosen.iter().copied().collect(), shared))
     }
 }

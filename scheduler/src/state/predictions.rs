@@ -49,15 +49,49 @@ fn hash_request(run: &Run) -> u64 {
     fnv1a(FNV_OFFSET, parts.map(u64::to_le_bytes).as_flattened())
 }
 
+impl Run {
+    /// Returns the time that the job states, or its time limit if its owner has recently understated a run.
+    pub(crate) fn find_stated_time(&self) -> Millis {
+        self.backfill_time().unwrap_or(self.expected_time())
+    }
+
+    /// Returns the duration by which a pool with `short_first` ranks the run, or `None` in other pools. It is
+    /// `Millis::NEVER` if nothing is known.
+    pub(crate) fn find_ranking_time(&self) -> Option<Millis> {
+        let (time, served) =
+            (self.terms.as_ref()?.ranking_time?.min(self.find_stated_time()), self.service().served);
+        Some(if time == Millis::NEVER && served.0 > 0 { served } else { time.max(served) })
+    }
+}
+
 impl State {
     /// Returns whether a pool backfills by predicted run times.
     pub(crate) fn predicts_run_times(&self, pool: PoolId) -> bool {
         self.pool(pool).is_some_and(|pool| pool.settings.policy.backfill == Backfill::Predicted)
     }
 
+    /// Returns whether a pool ranks its runs by predicted run times.
+    pub(crate) fn puts_short_first(&self, pool: PoolId) -> bool {
+        self.pool_options.get(&pool).is_some_and(|options| options.short_first)
+    }
+
+    /// Returns whether a pool keeps the run times of its users.
+    pub(crate) fn learns_run_times(&self, pool: PoolId) -> bool {
+        self.predicts_run_times(pool) || self.puts_short_first(pool)
+    }
+
+    /// Sets the time by which a run is ranked in its pool. The caller must update the index.
+    pub(super) fn set_ranking_time(&mut self, id: RunId) {
+        let is_ranked = self.run(id).is_some_and(|run| self.puts_short_first(run.pool));
+        let time = is_ranked.then(|| self.predict_run_time(id).unwrap_or(Millis::NEVER));
+        if let Some(run) = self.runs.get_mut(id).filter(|run| is_ranked || run.terms.is_some()) {
+            run.terms.get_or_insert_default().ranking_time = time;
+        }
+    }
+
     /// Returns the run `id` with the key of its owner's run times, or `None` if its pool makes no predictions.
     fn find_predicted_run(&self, id: RunId) -> Option<(&Run, (PoolId, u64))> {
-        let run = self.run(id).filter(|run| self.predicts_run_times(run.pool))?;
+        let run = self.run(id).filter(|run| self.learns_run_times(run.pool))?;
         Some((run, (run.pool, fnv1a(FNV_OFFSET, principal::user_of(self.owner(id)).as_bytes()))))
     }
 

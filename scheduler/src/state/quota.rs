@@ -22,6 +22,7 @@ use crate::limits::agreed;
 use crate::refusal::Refusal;
 use crate::resources::Tier;
 use crate::time::Millis;
+use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -146,6 +147,10 @@ pub struct Quota {
 }
 
 impl Quota {
+    pub(super) fn follow_clock_step(&mut self, before: Now, wall: WallMicros) {
+        self.trees.values_mut().for_each(|tree| Arc::make_mut(tree).follow_clock_step(before, wall));
+    }
+
     /// Sets the allowance of `key`, or removes it if `allowance` is `None`.
     pub fn set(&mut self, key: &QuotaKey, allowance: Option<Allowance>, now: Now) {
         let (tree, scope) = parts(key);

@@ -18,6 +18,7 @@ use crate::page_map::PageMap;
 use crate::run_quota::{QuotaScope, QuotaUnit, RunQuotaChange, RunQuotaKey};
 use crate::state::quota::{Now, Spending};
 use crate::time::Millis;
+use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -81,6 +82,10 @@ pub enum QuotaCause {
 }
 
 impl RunQuotas {
+    pub(super) fn follow_clock_step(&mut self, before: Now, wall: WallMicros) {
+        self.meters.iter_mut().for_each(|meter| Arc::make_mut(meter).follow_clock_step(before, wall));
+    }
+
     /// Returns whether no allowance is set.
     pub fn is_empty(&self) -> bool {
         self.meters.is_empty()
@@ -229,6 +234,40 @@ impl RunQuotas {
     /// Removes `holdings` from the usage of `subject`.
     pub(crate) fn refund(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], now: Now) {
         self.count(subject, holdings, -1, now);
+    }
+
+    /// Charges the budgets of `subject` as if it had held `holding` for `span`.
+    pub(in crate::state) fn spend(
+        &mut self,
+        subject: &QuotaSubject<'_>,
+        holding: &Holding<'_>,
+        span: Millis,
+        now: Now,
+    ) {
+        for meter in self.meters.iter_mut().filter(|meter| meter.has_budget()) {
+            if let amount @ 1.. = meter.measure(subject, &[*holding]).saturating_mul(span.0) {
+                Arc::make_mut(meter).spend(subject, amount, now);
+            }
+        }
+    }
+
+    /// Records that `user` was deleted. The user's quotas stay in force for the runs that remain.
+    pub(in crate::state) fn retire_user(&mut self, user: &str) {
+        self.meters.iter_mut().for_each(|meter| Arc::make_mut(meter).retire_user(user));
+    }
+
+    /// Removes the allowances and the spending that a deleted user has left under the name `user`. Returns whether there
+    /// were any, in which case the caller must recount the usage.
+    pub(in crate::state) fn forget_user(&mut self, user: &str) -> bool {
+        let mut has_changed = false;
+        self.meters.iter_mut().for_each(|meter| has_changed |= Arc::make_mut(meter).forget_user(user));
+        self.meters.retain(|meter| meter.has_allowances());
+        has_changed
+    }
+
+    /// Returns whether the allowance of `key` was left behind by a deleted user.
+    pub fn is_left_behind(&self, key: &RunQuotaKey) -> bool {
+        self.locate(&key.scope).is_ok_and(|at| self.meters[at].is_left_behind(&key.holder))
     }
 
     /// Sets the usage of all accounts to zero.

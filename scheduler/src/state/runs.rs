@@ -1,13 +1,16 @@
 //! Runs, and the attempts of their elements.
 
+mod prerequisites;
+
 /// An alias for the name that `RunExtras` had at release 0037fe1.
 #[doc(hidden)]
 pub use self::RunExtras as Terms;
+pub use super::saves::Checkpoint;
 use crate::command::{DependsOn, OnDisconnect, QueueOrder};
 use crate::demand::{Demand, rounded};
 use crate::event::Ending;
 use crate::gpus::Devices;
-use crate::ids::{ContentId, FNV_OFFSET, Fence, NodeId, PoolId, RunId, Slot, WorkspaceId, fnv1a};
+use crate::ids::{ContentId, FNV_OFFSET, NodeId, PoolId, RunId, Slot, WorkspaceId, fnv1a};
 use crate::job::ResumeFrom;
 use crate::limits::agreed;
 use crate::message::{ResumeOrder, StopCause};
@@ -115,6 +118,13 @@ pub struct RunExtras {
     /// The range of an elastic gang, or `None` if the run has a fixed size.
     #[serde(default)]
     pub elastic: Option<Box<ElasticRun>>,
+    /// The time limit, if backfill plans with it because the owner has recently exceeded an expected time.
+    #[serde(default)]
+    pub backfill_time: Option<Millis>,
+    /// In a pool with `short_first`, the predicted duration by which the run is ranked. It is `Millis::NEVER` if the
+    /// owner has no history there.
+    #[serde(default)]
+    pub ranking_time: Option<Millis>,
 }
 
 /// The execution time that a run has had in attempts that were interrupted. It is counted only in pools that yield or
@@ -162,17 +172,6 @@ impl RunExtras {
             }
         }
     }
-}
-
-/// The newest checkpoint of an element.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checkpoint {
-    /// The attempt that saved the checkpoint. Attempts with lower fencing numbers cannot replace it.
-    pub fence: Fence,
-    pub content: ContentId,
-    /// The checkpoint to resume from. `content` also includes the previous checkpoint, which a client can choose.
-    #[serde(default, skip_serializing_if = "ResumeFrom::is_latest")]
-    pub resume: ResumeFrom,
 }
 
 /// Returns the time that a run waits before it is promoted to the next band.
@@ -285,7 +284,12 @@ impl Run {
     /// Returns the time with which backfill plans an element: the predicted one, unless the expected one is shorter.
     pub fn planned_time(&self) -> Millis {
         let predicted = self.terms.as_ref().and_then(|extras| extras.predicted_time);
-        self.expected_time().min(predicted.unwrap_or(Millis::NEVER))
+        self.backfill_time().unwrap_or_else(|| self.expected_time().min(predicted.unwrap_or(Millis::NEVER)))
+    }
+
+    /// Returns the time that overrides the expected and the predicted time in backfill, if any.
+    pub fn backfill_time(&self) -> Option<Millis> {
+        self.terms.as_ref()?.backfill_time
     }
 
     /// Returns the run's earliest start time, or `None` if it has none or that time has been reached.
@@ -400,6 +404,12 @@ pub struct Attempt {
     /// The end that follows from the run's expected time, if `until` is only a prediction.
     #[serde(default)]
     pub stated_until: Option<Millis>,
+    /// The time of a save that the node is still uploading.
+    #[serde(default)]
+    pub captured: Option<Millis>,
+    /// Whether an operator has ended the grace period.
+    #[serde(default)]
+    pub is_killed: bool,
 }
 
 impl Attempt {

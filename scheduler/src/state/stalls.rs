@@ -62,6 +62,8 @@ struct StallCheck {
     /// Whether the rule is the job's own, rather than the pool's.
     is_of_job: bool,
     since: Option<Millis>,
+    /// The time until which the run may have waited for its children, or `None` if it may still be waiting.
+    excused_until: Option<Millis>,
 }
 
 /// The time that an attempt has spent stalled.
@@ -180,6 +182,7 @@ impl State {
             rule: rules.no_progress,
             is_of_job: own.no_progress.is_some(),
             since: stalls.confirmed.no_progress,
+            excused_until: self.children_ended_at(attempt.slot.run),
         };
         let on_idle_gpus = StallCheck {
             key: "on_idle_gpus",
@@ -187,6 +190,7 @@ impl State {
             rule: rules.idle_gpus,
             is_of_job: own.idle_gpus.is_some(),
             since: stalls.confirmed.idle_gpus,
+            excused_until: self.find_end_of_idle_excuse(attempt.slot.run),
         };
         [on_stall, on_idle_gpus].iter().find_map(|check| self.stop_by_rule(check, attempt, now))
     }
@@ -194,7 +198,7 @@ impl State {
     fn stop_by_rule(&self, check: &StallCheck, attempt: &Attempt, now: Millis) -> Option<StallStop> {
         let rule = check.rule.filter(|rule| rule.action != StallAction::Report)?;
         // Time that a parent may have spent waiting for its children does not count towards the stall.
-        let since = check.since?.max(self.children_ended_at(attempt.slot.run)?);
+        let since = check.since?.max(check.excused_until?);
         let lasted = now.since(since);
         if lasted < rule.after && !mutants::is(Mutant::StopStalledEarly) {
             return None;
@@ -211,6 +215,26 @@ impl State {
             if wants_restart && !has_restarts_left { ", and `max_restarts` is reached" } else { "" },
         );
         Some(StallStop { restarts: wants_restart && has_restarts_left, reason })
+    }
+
+    /// Returns [`State::children_ended_at`] for idle GPUs. Under a pool's limit, only descendants that use GPUs, or are
+    /// ready to, excuse a parent. Any run could otherwise avoid the limit with a child that never starts.
+    fn find_end_of_idle_excuse(&self, parent: RunId) -> Option<Millis> {
+        if self.find_limits_of(parent).is_none_or(|limits| limits.on_idle_gpus.is_none()) {
+            return self.children_ended_at(parent);
+        }
+        let mut end = Millis(0);
+        for (id, run) in self.descendants(parent).into_iter().filter_map(|id| Some((id, self.run(id)?))) {
+            if self.pool(run.pool).is_none_or(|pool| run.need.on(pool.capacity()).gpu_milli == 0) {
+                continue;
+            }
+            let counts = run.elements.counts();
+            if counts.placed > 0 || (run.startable() > 0 && self.allows_start_after(id, None, &|_| false)) {
+                return None;
+            }
+            end = end.max(run.ended.filter(|_| counts.completed + counts.failed > 0).unwrap_or_default());
+        }
+        Some(end)
     }
 
     /// Returns the time at which the last child of `run` ended, or 0 if the run has no children. Returns `None` while a

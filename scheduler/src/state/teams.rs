@@ -19,6 +19,9 @@ pub struct DeclaredTeam {
     pub members: BTreeSet<String>,
     /// Whether only members and operators may submit runs for the team.
     pub is_closed: bool,
+    /// The members for whom this team was chosen as the default.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub default_for: BTreeSet<String>,
 }
 
 /// The declared teams, keyed by workspace and then by team name. Forks of the state share the map, because it seldom
@@ -26,21 +29,38 @@ pub struct DeclaredTeam {
 pub(crate) type DeclaredTeams = Arc<BTreeMap<String, BTreeMap<String, DeclaredTeam>>>;
 
 impl State {
+    /// Lists the workspaces that have declared teams. A team can be declared before its workspace is first used.
+    pub fn list_workspaces_with_teams(&self) -> impl Iterator<Item = &str> {
+        self.teams.keys().map(String::as_str)
+    }
+
     /// Lists the declared teams of a workspace, ordered by name.
     pub fn list_teams(&self, workspace: &str) -> impl Iterator<Item = (&str, &DeclaredTeam)> {
         self.teams.get(workspace).into_iter().flatten().map(|(name, team)| (name.as_str(), team))
     }
 
-    /// Lists the teams of a [`principal`] in a workspace: first the teams from sign-in, then the declared ones. The
-    /// first team in the list is the default.
+    /// Lists the teams of a [`principal`] in a workspace: first the one that was chosen as the default, then the teams
+    /// from sign-in, then the declared ones. The first team in the list is the default.
     pub fn list_teams_of(&self, principal: &str, workspace: &str) -> Vec<&str> {
         let mut own: Vec<&str> = self.users.teams(principal, workspace).iter().map(String::as_str).collect();
         for (name, team) in self.list_teams(workspace) {
             if team.members.contains(principal::user_of(principal)) && !own.contains(&name) {
                 own.push(name);
             }
+            if team.default_for.contains(principal::user_of(principal))
+                && let Some(at) = own.iter().position(|known| *known == name)
+            {
+                own[..=at].rotate_right(1);
+            }
         }
         own
+    }
+
+    /// Returns whether a [`principal`] is a member of `team`, by declaration or from sign-in.
+    pub(crate) fn is_member(&self, principal: &str, workspace: &str, team: &str) -> bool {
+        let declared = self.teams.get(workspace).and_then(|teams| teams.get(team));
+        declared.is_some_and(|team| team.members.contains(principal::user_of(principal)))
+            || self.users.teams(principal, workspace).iter().any(|own| own == team)
     }
 
     /// Checks that a [`principal`] may submit runs for `team`, or without a team if `team` is `None`. Operators may
@@ -73,18 +93,43 @@ impl State {
     }
 
     pub(super) fn change_team(&mut self, change: &TeamChange) -> Result<Outcome, Refusal> {
-        let TeamChange { workspace, team: name, add, remove, is_closed, deletes, .. } = change;
+        let TeamChange {
+            workspace,
+            team: name,
+            add,
+            remove,
+            is_closed,
+            deletes,
+            default_for,
+            not_default_for,
+            ..
+        } = change;
         check_name("workspace", workspace)?;
         check_name("team", name)?;
         if let Some(unknown) = add.iter().find(|user| *user != SERVER_USER && self.users.get(user).is_none())
         {
             return Err(Refusal::UnknownUser(unknown.chars().take(300).collect()));
         }
+        if let Some(user) =
+            default_for.iter().find(|user| !add.contains(user) && !self.is_member(user, workspace, name))
+        {
+            return Err(Refusal::NotInTeam { user: user.chars().take(300).collect(), team: name.clone() });
+        }
         let others = self.list_teams(workspace).filter(|(known, _)| known != name).count();
         check_limit("the number of teams", others as u64 + 1, agreed::TEAMS)?;
         let teams = Arc::make_mut(&mut self.teams);
         let of_workspace = teams.entry(workspace.clone()).or_default();
-        let team = of_workspace.entry(name.clone()).or_default();
+        of_workspace
+            .values_mut()
+            .for_each(|team| team.default_for.retain(|user| !default_for.contains(user)));
+        // Choosing a team from sign-in as a default declares it, which must not open it to others.
+        let stays_closed =
+            add.is_empty() && !default_for.is_empty() && of_workspace.values().any(|team| team.is_closed);
+        let team = of_workspace
+            .entry(name.clone())
+            .or_insert_with(|| DeclaredTeam { is_closed: stays_closed, ..DeclaredTeam::default() });
+        team.default_for.extend(default_for.iter().cloned());
+        team.default_for.retain(|user| !remove.contains(user) && !not_default_for.contains(user));
         team.members.extend(add.iter().cloned());
         team.members.retain(|user| !remove.contains(user));
         team.is_closed = is_closed.unwrap_or(team.is_closed);
@@ -99,6 +144,7 @@ impl State {
     pub(super) fn remove_from_teams(&mut self, user: &str) {
         for team in Arc::make_mut(&mut self.teams).values_mut().flat_map(BTreeMap::values_mut) {
             team.members.remove(user);
+            team.default_for.remove(user);
         }
     }
 }

@@ -1,5 +1,11 @@
-//! The queues of undelivered webhook messages. A message is queued by the log entry that causes it, so a change of
-//! leader cannot lose it.
+//! The queues of undelivered messages to webhooks and people. A message is queued by the log entry that causes it, so
+//! a change of leader cannot lose it.
+
+mod announce;
+mod people;
+mod reminders;
+
+pub use people::Subscriber;
 
 use super::State;
 use crate::asset::{AssetKey, AssetKind};
@@ -7,8 +13,11 @@ use crate::command::{AssetChange, AssetCommand, Outcome, TroubleKey, WebhookComm
 use crate::event::{Ending, Event, What};
 use crate::ids::{NodeId, RunId};
 use crate::limits::agreed;
+use crate::message::End;
 use crate::page_map::PageMap;
+use crate::refusal::Refusal;
 use crate::time::{Millis, WallMicros};
+use people::NotificationState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +30,8 @@ pub struct Webhooks {
     queues: PageMap<AssetKey, WebhookQueue>,
     /// The ongoing problems, each with the time when it was reported.
     told: Arc<BTreeMap<TroubleKey, Millis>>,
+    #[serde(default, skip_serializing_if = "NotificationState::is_empty")]
+    notifications: NotificationState,
 }
 
 /// An event that is queued for delivery to one webhook.
@@ -63,6 +74,33 @@ impl WebhookQueue {
         later.chain(earlier)
     }
 
+    fn record_deliveries(
+        &mut self,
+        done: &[u64],
+        delivered: u64,
+        failure: Option<&(u64, String)>,
+        (now, wall): (Millis, WallMicros),
+    ) {
+        for number in done {
+            self.messages.remove(number);
+        }
+        if delivered > 0 {
+            self.delivered += delivered;
+            self.failures = 0;
+            self.retry_at = Millis(0);
+            self.last_success = Some(wall);
+        }
+        if let Some((number, reason)) = failure {
+            let pause = Millis::seconds(1 << self.failures.min(16)).min(agreed::WEBHOOK_PAUSE_MAX);
+            self.failed = *number;
+            self.retry_at = now.after(pause);
+            self.failures = self.failures.saturating_add(1);
+            self.last_failure = Some((wall, reason.chars().take(agreed::REASON).collect()));
+            let kept_from = wall.0.saturating_sub(agreed::WEBHOOK_KEPT.0 * 1000);
+            self.drop_oldest_while(|_, oldest| oldest.happened.0 < kept_from);
+        }
+    }
+
     fn drop_oldest_while(&mut self, is_due: impl Fn(usize, &WebhookMessage) -> bool) {
         loop {
             let oldest =
@@ -100,8 +138,13 @@ impl Webhooks {
     }
 
     fn enqueue(&mut self, workspace: &str, event: WebhookEvent, happened: WallMicros) {
+        let keys = self.workspace_keys(workspace).cloned().collect();
+        self.enqueue_for(keys, event, happened);
+    }
+
+    fn enqueue_for(&mut self, keys: Vec<AssetKey>, event: WebhookEvent, happened: WallMicros) {
         let message = WebhookMessage { happened, event: Arc::new(event) };
-        for key in self.workspace_keys(workspace).cloned().collect::<Vec<_>>() {
+        for key in keys {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
             self.last += 1;
             queue.messages.insert(self.last, message.clone());
@@ -132,8 +175,9 @@ impl State {
     /// Queues the webhook messages for the end of a run. `events` are the events of the current log entry, which are
     /// searched for the reason for a failure.
     pub(super) fn notify_run_ended(&mut self, id: RunId, ending: Ending, events: &[Event]) {
+        self.webhooks.notifications.runs.remove(&id);
         // Steps are not reported, because the end of their parent is.
-        if self.webhooks.is_empty() || self.trees.step(id).is_some() {
+        if (self.webhooks.is_empty() && !self.has_listeners()) || self.trees.step(id).is_some() {
             return;
         }
         let Some(run) = self.runs.get(id) else { return };
@@ -155,16 +199,32 @@ impl State {
             Ending::Canceled => "run.canceled",
         };
         self.notify_of_run(id, kind, &reason);
+        if self.has_listeners() {
+            let detail = events.iter().rev().take(8).find_map(|event| match &event.what {
+                What::Ended { slot, report, .. } if slot.run == id && report.end == End::TimedOut => {
+                    Some("run.timed_out")
+                }
+                What::PrerequisiteNotMet { run, .. } if *run == id => Some("run.dependency_failed"),
+                _ => None,
+            });
+            self.send_run_event(id, &Vec::from_iter([kind].into_iter().chain(detail)), &reason);
+        }
     }
 
     /// Queues an event about a run for the webhooks of its workspace.
     pub(super) fn notify_of_run(&mut self, id: RunId, kind: &str, reason: &str) {
-        let Some(run) = self.runs.get(id) else { return };
+        if let Some((workspace, event)) = self.describe_run_event(id, kind, reason) {
+            self.webhooks.enqueue(&workspace, event, self.wall);
+        }
+    }
+
+    /// Returns the workspace of a run, and an event about it.
+    fn describe_run_event(&self, id: RunId, kind: &str, reason: &str) -> Option<(String, WebhookEvent)> {
+        let run = self.runs.get(id)?;
         let workspace = self.workspace_name(run.workspace).to_owned();
         let pool = self.pools.get(&run.pool).map_or("", |pool| &pool.settings.name);
         let data = [("run", &*run.name), ("owner", self.owner(id)), ("pool", pool), ("reason", reason)];
-        let event = WebhookEvent::new(kind, &data);
-        self.webhooks.enqueue(&workspace, event, self.wall);
+        Some((workspace, WebhookEvent::new(kind, &data)))
     }
 
     /// Returns the subject and the webhook event that report a node being taken out of use.
@@ -181,46 +241,31 @@ impl State {
         let pool = &self.pool(self.node(node)?.pool)?.settings;
         self.webhooks.workspace_keys(&pool.workspace).next()?;
         let (subject, event) = self.node_trouble(node, &pool.name, reason);
-        let started = vec![(TroubleKey { workspace: pool.workspace.clone(), subject }, event)];
-        self.apply_webhook(&WebhookCommand::Troubles { begun: started, ended: Vec::new() });
+        let key = TroubleKey { workspace: pool.workspace.clone(), subject };
+        self.report_trouble(&key, &event);
         Some(())
     }
 
-    pub(super) fn apply_webhook(&mut self, command: &WebhookCommand) -> Outcome {
-        let now = self.now;
-        let wall = self.wall;
+    fn report_trouble(&mut self, key: &TroubleKey, event: &WebhookEvent) {
+        if !self.webhooks.told.contains_key(key) {
+            Arc::make_mut(&mut self.webhooks.told).insert(key.clone(), self.now);
+            self.webhooks.enqueue(&key.workspace, event.clone(), self.wall);
+        }
+    }
+
+    pub(super) fn apply_webhook(&mut self, command: &WebhookCommand) -> Result<Outcome, Refusal> {
         match command {
-            WebhookCommand::Troubles { begun: started, ended } => {
+            WebhookCommand::Troubles { begun, ended } => {
                 Arc::make_mut(&mut self.webhooks.told).retain(|key, _| !ended.contains(key));
-                for (key, event) in started {
-                    if !self.webhooks.told.contains_key(key) {
-                        Arc::make_mut(&mut self.webhooks.told).insert(key.clone(), now);
-                        self.webhooks.enqueue(&key.workspace, event.clone(), wall);
-                    }
-                }
+                begun.iter().for_each(|(key, event)| self.report_trouble(key, event));
             }
             WebhookCommand::Tried { webhook, done, delivered, failure } => {
-                let Some(queue) = self.webhooks.queues.get_mut(webhook) else { return Outcome::Done };
-                for number in done {
-                    queue.messages.remove(number);
-                }
-                if *delivered > 0 {
-                    queue.delivered += delivered;
-                    queue.failures = 0;
-                    queue.retry_at = Millis(0);
-                    queue.last_success = Some(wall);
-                }
-                if let Some((number, reason)) = failure {
-                    let pause = Millis::seconds(1 << queue.failures.min(16)).min(agreed::WEBHOOK_PAUSE_MAX);
-                    queue.failed = *number;
-                    queue.retry_at = now.after(pause);
-                    queue.failures = queue.failures.saturating_add(1);
-                    queue.last_failure = Some((wall, reason.chars().take(agreed::REASON).collect()));
-                    let kept_from = wall.0.saturating_sub(agreed::WEBHOOK_KEPT.0 * 1000);
-                    queue.drop_oldest_while(|_, oldest| oldest.happened.0 < kept_from);
+                if let Some(queue) = self.webhooks.queues.get_mut(webhook) {
+                    queue.record_deliveries(done, *delivered, failure.as_ref(), (self.now, self.wall));
                 }
             }
+            WebhookCommand::Notification(command) => return self.apply_notification(command),
         }
-        Outcome::Done
+        Ok(Outcome::Done)
     }
 }

@@ -1,13 +1,14 @@
 //! Serializes the structs of the state without their trailing empty fields, so that releases of machine version 1 can
 //! read them.
 
+use crate::booking::Booking;
 use crate::state::State;
 use crate::state::claims::PreemptionClaim;
 use crate::state::elements::{Elements, Tries};
 use crate::state::failures::PastAttempts;
 use crate::state::nodes::Node;
 use crate::state::pools::Pool;
-use crate::state::runs::{Attempt, RunExtras};
+use crate::state::runs::{Attempt, Checkpoint, RunExtras};
 use tidegate_types::layout;
 
 layout!(State always {
@@ -43,6 +44,7 @@ layout!(State always {
     bookings if !bookings.is_empty(),
     deferred if !deferred.is_empty(),
     run_times if !run_times.is_empty(),
+    overruns if !overruns.is_empty(),
 });
 
 layout!(Pool always {
@@ -57,9 +59,18 @@ layout!(Pool always {
     pinned_run if pinned_run.is_some(),
 });
 
+layout!(Booking always { workspace, name, pool, holder, resources, windows, definition } then {
+    is_personal if *is_personal,
+    gpus_per_user if gpus_per_user.is_some(),
+});
+
 layout!(PreemptionClaim always { pool, since, nodes } then {
     places if !places.is_empty(),
     is_restart if *is_restart,
+});
+
+layout!(PastAttempts always { failed_on, works_elsewhere, own_failures, counts } then {
+    gpu_failures if !gpu_failures.is_empty(),
 });
 
 layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain, address, attempts, incarnation } then {
@@ -79,11 +90,21 @@ layout!(RunExtras always {
     predicted_time if predicted_time.is_some(),
     service if *service != Default::default(),
     elastic if elastic.is_some(),
+    backfill_time if backfill_time.is_some(),
+    ranking_time if ranking_time.is_some(),
 });
 
 layout!(Attempt always { slot, node, resources, devices, tries, placed, until, saved, stopping } then {
     loan if loan.is_some(),
     stated_until if stated_until.is_some(),
+    captured if captured.is_some(),
+    is_killed if *is_killed,
+});
+
+layout!(Checkpoint always { fence, content } then {
+    resume if !resume.is_latest(),
+    is_snapshot if *is_snapshot,
+    lacks_save if *lacks_save,
 });
 
 layout!(Elements always { count, next, cut, returned, placed, ended, completed, failed, canceled } then {

@@ -1,4 +1,4 @@
-//! Three controllers in one thread with a reliable network: a leader whose disk is full gives leadership to one with disk space.
+//! Three controllers in one thread with a reliable network: a leader that is unfit gives leadership to a fit one.
 
 use std::collections::VecDeque;
 use tidegate_scheduler::consensus::{PeerMessage, Restored};
@@ -13,6 +13,8 @@ struct ThreeControllers {
     messages: VecDeque<PeerMessage>,
     /// The terms that had a leader.
     terms: Vec<u64>,
+    /// The number of seconds by which each wall clock is ahead.
+    ahead: [u64; 3],
 }
 
 impl ThreeControllers {
@@ -27,7 +29,7 @@ impl ThreeControllers {
         };
         let cores = IDS.into_iter().map(core).collect();
         let mut controllers =
-            ThreeControllers { cores, moment, messages: VecDeque::new(), terms: Vec::new() };
+            ThreeControllers { cores, moment, messages: VecDeque::new(), terms: Vec::new(), ahead: [0; 3] };
         controllers.advance(Millis::seconds(2));
         assert_eq!(controllers.terms.len(), 1, "the first leader stays");
         controllers
@@ -35,6 +37,7 @@ impl ThreeControllers {
 
     fn step(&mut self, id: u64, input: Input) {
         let at = (id - 1) as usize;
+        self.moment.wall = WallMicros(0).after(self.moment.elapsed).after(Millis::seconds(self.ahead[at]));
         self.cores[at].step(self.moment, input);
         while let Some(effect) = self.cores[at].poll_effect() {
             match effect {
@@ -99,4 +102,46 @@ fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() {
     controllers.set_disk_full(third, false);
     controllers.advance(Millis::seconds(60));
     assert_eq!(controllers.terms.len(), 3, "a leader with disk space stays");
+}
+
+#[test]
+fn a_leader_hands_over_once_if_the_majority_contradicts_its_clock() {
+    // The errors of the leader and of the next two controllers, and the positions of those that may lead afterwards.
+    let cases: [([u64; 3], &[u64]); 5] = [
+        ([30, 0, 0], &[1, 2]),
+        ([0, 30, 30], &[1, 2]),
+        ([0, 30, 0], &[0]),
+        ([3, 0, 0], &[0]),
+        ([0, 600, 300], &[2]),
+    ];
+    for (errors, fit) in cases {
+        let mut controllers = ThreeControllers::new();
+        let first = controllers.leader();
+        controllers.ahead = errors;
+        controllers.ahead.rotate_right(first as usize - 1);
+        controllers.advance(Millis::seconds(20));
+        assert!(fit.contains(&((controllers.leader() + 3 - first) % 3)), "{errors:?}");
+        assert_eq!(controllers.terms.len(), 1 + usize::from(fit != [0]), "{errors:?}");
+    }
+}
+
+#[test]
+fn an_unfit_leader_goes_on_until_a_fit_voter_exists() {
+    let mut controllers = ThreeControllers::new();
+    let first = controllers.leader();
+    let [second, third] = [first % 3 + 1, (first + 1) % 3 + 1];
+    controllers.ahead[third as usize - 1] = 60;
+    for id in [second, first] {
+        controllers.step(id, Input::Fitness { problem: Some("no inodes".into()) });
+        controllers.advance(Millis::seconds(6));
+    }
+    let core = &controllers.cores[first as usize - 1];
+    assert!(core.is_leading() && core.pressure().is_none());
+    assert_eq!(
+        (core.describe_unfitness().as_deref(), core.list_unfit_peers()),
+        (Some("no inodes"), vec![second])
+    );
+    controllers.step(second, Input::Fitness { problem: None });
+    controllers.advance(Millis::seconds(1));
+    assert_eq!(controllers.leader(), second);
 }

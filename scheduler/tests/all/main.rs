@@ -36,6 +36,7 @@ mod shared_servers;
 mod sharing;
 mod stalls;
 mod stored_types;
+mod stuck_attempts;
 mod unequal_machines;
 mod users;
 mod version;

@@ -256,6 +256,7 @@ impl ManualCluster {
             ToWorker::Evicted { .. }
             | ToWorker::CheckpointKept { .. }
             | ToWorker::TimeLimit { .. }
+            | ToWorker::Kill { .. }
             | ToWorker::StallTimes { .. }
             | ToWorker::Stalled { .. }
             | ToWorker::Valid { .. } => {}

@@ -195,3 +195,25 @@ fn a_run_with_an_unknown_start_reserves_only_needed_gpus_after_an_hour() {
     assert_eq!(count_starts(&cluster, "first"), 1);
     cluster.check();
 }
+
+#[test]
+fn the_expected_schedule_agrees_with_the_estimate_of_each_run() {
+    let mut cluster = create_lab(1, 4, Preemption::Bands);
+    for (name, gpus, time) in [("short", 2, 10), ("long", 2, 60), ("next", 2, 20), ("wide", 4, 30)] {
+        cluster.submit(build_job(name, MEDIUM, gpus * 1000, Some(time)));
+    }
+    let state = cluster.core.state();
+    let [short, next, wide] =
+        ["short", "next", "wide"].map(|name| state.find_run("default", name).unwrap().0);
+    let present = IndexedFork::of(Fork::of_state(state, Limits::default()));
+    let schedule = forecast::forecast_schedule(&present, &[next, wide].into(), 1000);
+    for (run, expected) in [(next, 10), (wide, 60)] {
+        let estimate = forecast::estimate(&present, run, forecast::EstimateEffort::for_people(&present));
+        assert_eq!(Some(schedule.starts_in[&run].0), estimate.p50_ms);
+        assert_eq!((schedule.starts_in[&run].0 + 30_000) / 60_000, expected);
+    }
+    let find = |run| schedule.attempts.values().find(|attempt| attempt.run == run).unwrap();
+    assert_eq!((find(next).devices, Some(find(next).from)), (find(short).devices, find(short).until));
+    assert_eq!((find(wide).devices.count(), schedule.is_cut_short), (4, false));
+    assert!(forecast::forecast_schedule(&present, &[wide].into(), 1).is_cut_short);
+}

@@ -16,7 +16,8 @@ use std::fmt;
 pub const SUBMIT: &str = "tidegate submit FILE";
 
 /// Prefixes of the commands that act within one workspace.
-const SCOPED: [&str; 9] = [
+const SCOPED: [&str; 10] = [
+    "team set ",
     "run ",
     "pool ",
     "secret ",
@@ -265,6 +266,7 @@ fn format_run_quota(RunQuotaKey { scope, holder }: &RunQuotaKey, allowance: &All
         QuotaUnit::Gpus => "gpus",
         QuotaUnit::GpusOfModel(model) => &format!("gpus:{model}"),
         QuotaUnit::Vcpus => "vcpus",
+        QuotaUnit::MemoryGib => "memory",
         QuotaUnit::RunningRuns => "runs",
         QuotaUnit::QueuedRuns => "queued",
         QuotaUnit::Sessions => "sessions",

@@ -1,6 +1,6 @@
-//! The holder and the windows of a booking.
+//! The holder and the windows of a booking, and the limits on personal bookings.
 
-use crate::time::WallMicros;
+use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -21,4 +21,23 @@ pub enum BookingHolder {
     Team(String),
     /// The runs of these users.
     Users(BTreeSet<String>),
+}
+
+/// The limits within which people can book GPUs of a pool for themselves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PersonalBookingLimits {
+    /// The maximum number of GPUs that a person has booked at one time.
+    pub gpus: u32,
+    /// The maximum total length of a person's bookings that have not ended.
+    pub duration: Millis,
+    /// The maximum time from now until a booking starts.
+    pub ahead: Millis,
+}
+
+impl PersonalBookingLimits {
+    /// Creates the limits.
+    pub fn new(gpus: u32, duration: Millis, ahead: Millis) -> PersonalBookingLimits {
+        PersonalBookingLimits { gpus, duration, ahead }
+    }
 }

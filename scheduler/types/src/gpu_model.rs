@@ -25,6 +25,18 @@ const BRANDS: [&str; 6] = ["NVIDIA", "TESLA", "GEFORCE", "QUADRO", "AMD", "INSTI
 const FORMS: [&str; 4] = ["SXM", "PCIE", "NVL", "HBM"];
 /// Tokens after a chip's number that make it a variant of that chip, as in `L40S`.
 const VARIANTS: [&str; 7] = ["A", "G", "S", "X", "TI", "SUPER", "ADA"];
+/// The names under which cards are sold, for the driver's names that omit the form or state the memory of the CPU.
+const SALES_NAMES: [(&str, &str); 7] = [
+    ("NVIDIA H100 80GB HBM3", "H100 SXM5 80GB HBM3"),
+    ("NVIDIA H800", "H800 SXM5"),
+    ("NVIDIA H20", "H20 SXM5"),
+    ("NVIDIA H200", "H200 SXM5"),
+    ("NVIDIA B200", "B200 SXM6"),
+    ("NVIDIA GH200 120GB", "GH200 96GB"),
+    ("NVIDIA GH200 480GB", "GH200 96GB"),
+];
+/// The text between the model of a GPU and the profile in the name of a MIG slice, as CUDA writes it.
+const SLICE_INFIX: &str = " MIG ";
 /// The maximum length of a model name, in characters. Longer names are truncated, since reports quote them.
 const MAX_NAME_CHARS: usize = 32;
 /// The percentage by which a GPU's reported memory may fall short of its nominal memory. Error correction takes a
@@ -143,8 +155,47 @@ fn to_mebibytes(gigabytes: u16) -> u64 {
 ///
 /// `wanted` may list alternatives, separated by `,` or `|`. A known chip matches only as a whole, so `A10` does not
 /// match `A100`, but it does match its variants, such as `A10G`. Any other text matches as a substring of the name,
-/// ignoring case.
+/// ignoring case. A [MIG slice](name_slice) matches its profile and its GPU's model, but not its GPU's memory.
 pub fn matches(reported: &str, memory_mib: u64, wanted: &str) -> bool {
+    let Some((gpu, profile)) = split_slice(reported).filter(|_| !wanted.is_empty()) else {
+        return matches_card(reported, memory_mib, wanted);
+    };
+    let mut alternatives = wanted.split([',', '|']).map(str::trim).filter(|name| !name.is_empty());
+    alternatives.any(|wanted| matches_slice(gpu, profile, wanted))
+}
+
+/// Returns the model name of a MIG slice, such as `NVIDIA H200 MIG 1g.18gb`.
+pub fn name_slice(gpu: &str, profile: &str) -> String {
+    [gpu, profile].join(SLICE_INFIX)
+}
+
+/// Splits the name of a MIG slice into its GPU's model and its profile. Returns `None` for a whole GPU.
+pub fn split_slice(name: &str) -> Option<(&str, &str)> {
+    name.rsplit_once(SLICE_INFIX)
+}
+
+fn matches_card(reported: &str, memory_mib: u64, wanted: &str) -> bool {
+    let sold_as = SALES_NAMES.iter().find(|(name, _)| *name == reported);
+    matches_literally(reported, memory_mib, wanted)
+        || sold_as.is_some_and(|(_, name)| matches_literally(name, memory_mib, wanted))
+}
+
+fn matches_slice(gpu: &str, profile: &str, wanted: &str) -> bool {
+    let wanted = wanted.to_lowercase();
+    let without_profile = wanted.strip_suffix(profile).map(|rest| rest.trim_end_matches([' ', '-', '_']));
+    if let Some(card) = without_profile.unwrap_or(&wanted).strip_suffix("mig").or(without_profile) {
+        return matches_card(gpu, 0, card.trim_end_matches([' ', '-', '_']));
+    }
+    let name = GpuName::parse(&wanted);
+    let before_unit = || parse_gigabytes(&name.tokens.windows(2).find(|pair| pair[1] == "GB")?[0]);
+    let memory = name.find_stated_memory().or_else(before_unit);
+    matches_card(gpu, 0, &wanted) && memory.is_none_or(|memory| profile.contains(&format!(".{memory}gb")))
+}
+
+/// Matches like [`matches()`], but only by the words of `reported`. Machine versions before
+/// [`GPU_VARIANTS`](crate::version::GPU_VARIANTS) use this rule.
+#[doc(hidden)]
+pub fn matches_literally(reported: &str, memory_mib: u64, wanted: &str) -> bool {
     let (name, lowercase) = (GpuName::parse(reported), reported.to_lowercase());
     let is_match = |wanted: &str| {
         let is_part = lowercase.contains(&wanted.to_lowercase());
@@ -218,6 +269,18 @@ mod tests {
             ("NVIDIA H100 PCIe", 81_559, "H100-80GB h100pcie A100|H100", "H100-94GB H200"),
             ("NVIDIA L40S", 46_068, "L40S L40", "L4"),
             ("NVIDIA GH200 480GB", 0, "GH200", "H200"),
+            ("NVIDIA GH200 480GB", 97_871, "GH200-96GB GH200-480GB", "GH200-144GB"),
+            ("NVIDIA H100 80GB HBM3", 81_559, "H100-SXM H100-SXM5 H100-SXM5-80GB", "H100-PCIe H100-SXM4"),
+            ("NVIDIA H200", 143_771, "H200-SXM H200-SXM-141GB", "H200-NVL"),
+            ("NVIDIA H200 NVL", 143_771, "H200-NVL", "H200-SXM"),
+            (
+                "NVIDIA H100 80GB HBM3 MIG 3g.40gb",
+                40_960,
+                "H100 3g.40gb h100_3g.40gb H100-80GB-MIG-3g.40gb MIG 1g.10gb,3g.40gb",
+                "H100-80GB 80GB 1g.10gb 4g.40gb a100_3g.40gb h100_1g.10gb",
+            ),
+            ("NVIDIA A100-SXM4-40GB MIG 1g.5gb", 5120, "1g.5gb A100", "A100-40GB"),
+            ("NVIDIA A100-SXM4-40GB MIG 7g.40gb", 40_960, "A100-40GB", "A100-80GB"),
             ("A10G", 0, "A10 A10G A10-24GB", "A100"),
             ("myA100", 0, "A100 my", "A10"),
         ] {

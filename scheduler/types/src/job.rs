@@ -121,6 +121,13 @@ pub struct JobSettings {
     /// What must happen in other runs before this one starts, beside the ends in [`Scheduling::after`].
     #[serde(default)]
     pub milestones: Vec<AfterMilestone>,
+    /// Whether an element fails if it is interrupted, instead of being queued again. Such a run never yields, is never
+    /// moved to another node, and never crosses a booking.
+    #[serde(default)]
+    pub starts_once: bool,
+    /// What the run overrides of its owner's notification settings.
+    #[serde(default)]
+    pub notifications: Option<Box<crate::notification::RunNotifications>>,
 }
 
 /// A dependency that can be met while the other run goes on.
@@ -255,7 +262,7 @@ impl TreeSettings {
 
 /// Settings of attempts that are not part of the specification, and so do not affect whether two submissions are the
 /// same run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct AttemptSettings {
     /// The blob with the modification times of the run's code.
@@ -267,6 +274,13 @@ pub struct AttemptSettings {
     /// A time limit that replaces the one in the specification. 0 means no limit.
     #[serde(default)]
     pub time_limit: Option<Millis>,
+    /// The longest time that the pool allows for the job's preparation. The core sets it in each assignment.
+    #[serde(default)]
+    pub preparation_limit: Option<Millis>,
+    /// Whether the pool limits idle GPUs, so that a declared purpose cannot exempt the run. The core sets it in each
+    /// assignment.
+    #[serde(default)]
+    pub limits_idle_gpus: bool,
 }
 
 impl AttemptSettings {
@@ -293,6 +307,22 @@ pub enum RunSetting {
     /// Chooses the checkpoint from which one element, or every element, resumes until it saves a new one. It may be set on
     /// an ended run before a retry.
     Resume { element: Option<u32>, from: ResumeFrom },
+    /// Changes where and when a run starts. None of its elements may be on a node.
+    Repair(Box<RunRepair>),
+}
+
+/// Corrections to the submission of a queued run. `None` leaves a setting unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunRepair {
+    /// The pool that becomes the run's home.
+    pub pool: Option<String>,
+    /// The run's class. An empty name selects the pool's default.
+    pub class: Option<String>,
+    /// The earliest start. A time in the past lets the run start now.
+    pub begin: Option<WallMicros>,
+    /// Replaces all dependencies and milestones. They may also be set on an ended run before a retry.
+    pub after: Option<Vec<After>>,
 }
 
 /// The stored checkpoint from which an element resumes.
@@ -303,6 +333,8 @@ pub enum ResumeFrom {
     Previous,
     /// The element starts with an empty checkpoint directory.
     Nothing,
+    /// The kept save with this number.
+    Save(u32),
 }
 
 impl ResumeFrom {

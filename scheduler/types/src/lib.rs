@@ -27,6 +27,7 @@ pub mod machine;
 pub mod message;
 #[doc(hidden)]
 pub mod names;
+pub mod notification;
 pub mod policy;
 pub mod refusal;
 pub mod resources;

@@ -6,6 +6,9 @@ pub mod agreed {
 
     /// The number of system failures at which an element fails.
     pub const SYSTEM_TRIES: u16 = 10;
+    /// The number of times that an element is requeued because a GPU broke under it. After that, its program is the
+    /// likely cause.
+    pub const GPU_FAILURES: u8 = 2;
     /// The number of evictions of one element that do not count as system failures.
     pub const EVICTIONS: u16 = 1000;
     /// The number of preemptions and unconfirmed yields after which an element is no longer stopped for another run.

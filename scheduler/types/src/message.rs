@@ -46,6 +46,8 @@ pub enum ToWorker {
     StallTimes { fence: Fence, no_progress: Option<Millis>, idle_gpus: Option<Millis> },
     /// The attempt and the rest of its gang have just become stalled: capture its stack traces.
     Stalled { fence: Fence },
+    /// End an attempt that is being stopped at once, without the rest of its grace period.
+    Kill { fence: Fence },
 }
 
 /// Everything that an agent needs to start one attempt of an element.
@@ -185,10 +187,21 @@ pub enum FromWorker {
         /// A host name or an IP address.
         address: String,
     },
-    /// A checkpoint is in the store. Sent again on each connection until it is acknowledged.
+    /// A checkpoint with a new save is in the store. Sent again on each connection until it is acknowledged.
     Checkpoint {
         fence: Fence,
         content: ContentId,
+    },
+    /// Like `Checkpoint`, but without a new save: for example, only logs have changed.
+    Snapshot {
+        fence: Fence,
+        content: ContentId,
+    },
+    /// The node has captured a save, and uploads it even if the command is stopped now.
+    SaveCaptured {
+        fence: Fence,
+        /// For how long the save had been waiting, as it does behind a slow upload.
+        age: Millis,
     },
     /// The progress of an attempt, as its program reports it.
     Progress {
@@ -291,6 +304,18 @@ pub enum End {
 }
 
 impl End {
+    /// Returns whether this is a failure of the command that a broken GPU could explain.
+    #[inline]
+    pub fn may_be_caused_by_gpu(&self) -> bool {
+        matches!(
+            self,
+            End::Exited { .. }
+                | End::Signaled { out_of_memory: false, .. }
+                | End::TimedOut
+                | End::CannotStart { .. }
+        )
+    }
+
     /// Returns `true` if the system caused the end, and not the run's program.
     #[inline]
     pub fn is_system(&self) -> bool {

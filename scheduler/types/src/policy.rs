@@ -1,11 +1,12 @@
 //! Scheduling settings of pools and runs, as clients set them.
 
+use crate::booking::PersonalBookingLimits;
 use crate::gpu_record::GpuPolicy;
 use crate::limits::agreed;
 use crate::names::check_name;
 use crate::refusal::{Refusal, check_limit};
 use crate::resources::{Tier, VmSize};
-use crate::run_rules::RunRules;
+use crate::run_rules::{ClassAccess, RunRules, RunValues};
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ pub struct PoolPolicy {
 
 /// The settings of a pool that `PoolSettings` has no field for. Start from the default,
 /// since later releases add fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct PoolOptions {
     /// The time that a run waits before it may move to one of the pool's [fallbacks](PoolPolicy::fallbacks).
@@ -47,6 +48,20 @@ pub struct PoolOptions {
     /// Whether runs that have a checkpoint are moved to other nodes if that lets a waiting run start.
     #[serde(default)]
     pub defragments: bool,
+    /// The limits on personal bookings. If this is `None`, only operators can book.
+    #[serde(default)]
+    pub personal_bookings: Option<PersonalBookingLimits>,
+    #[serde(default)]
+    pub slurm: SlurmPoolOptions,
+    /// The class of the jobs that name none.
+    #[serde(default)]
+    pub default_class: Option<String>,
+    /// Who may use each class. A class without an entry is open to everyone.
+    #[serde(default)]
+    pub class_access: BTreeMap<String, ClassAccess>,
+    /// Whether runs with a short predicted time go first, within their priority band and share.
+    #[serde(default)]
+    pub short_first: bool,
 }
 
 impl PoolOptions {
@@ -55,6 +70,16 @@ impl PoolOptions {
     pub fn is_empty(&self) -> bool {
         *self == PoolOptions::default()
     }
+}
+
+/// How Slurm's commands treat the cluster. The core only stores these options.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SlurmPoolOptions {
+    /// The value of `TIDEGATE_SLURM_DEFAULTS` for users who have not set it.
+    pub defaults: u8,
+    /// The name by which `--clusters` selects the cluster.
+    pub cluster_name: Option<String>,
 }
 
 /// The policy for which runs may start before an earlier run that waits for nodes.
@@ -160,6 +185,23 @@ impl Band {
 }
 
 impl PoolOptions {
+    /// Returns whether any option needs the machine version [`HELD_LIMITS`](crate::version::HELD_LIMITS).
+    #[doc(hidden)]
+    pub fn needs_held_limits(&self) -> bool {
+        let is_new = |values: &RunValues| {
+            values.memory_mib_per_cpu.is_some()
+                || values.gpus.or(values.nodes).is_some()
+                || values.grace.is_some()
+        };
+        self.default_class.is_some()
+            || !self.class_access.is_empty()
+            || self
+                .classes
+                .values()
+                .chain([&self.rules])
+                .any(|rules| is_new(&rules.defaults) || is_new(&rules.limits))
+    }
+
     /// Refuses options of the pool `pool` that contradict each other.
     ///
     /// # Errors
@@ -168,6 +210,11 @@ impl PoolOptions {
         check_limit("the number of classes", self.classes.len() as u64, agreed::CLASSES)?;
         self.classes.keys().try_for_each(|class| check_name("class", class))?;
         self.gpus.variable.iter().try_for_each(|variable| check_name("name of a variable", variable))?;
+        let mut named = self.default_class.iter().chain(self.class_access.keys());
+        if let Some(class) = named.find(|class| !self.classes.contains_key(*class)) {
+            let reason = format!("it has no class {class:.300}; add it to `classes`, or name another one");
+            return Err(Refusal::BadPool { pool: pool.to_owned(), reason });
+        }
         if self.yield_after == Some(Millis(0)) {
             let reason = "`yield_after` is 0; give a longer time, or leave it out".to_owned();
             return Err(Refusal::BadPool { pool: pool.to_owned(), reason });

@@ -29,6 +29,8 @@ pub enum QuotaUnit {
     QueuedRuns,
     /// Running [interactive sessions](crate::job::JobSettings::is_session).
     Sessions,
+    /// The memory that runs reserve, in GiB.
+    MemoryGib,
 }
 
 impl QuotaUnit {
@@ -38,11 +40,17 @@ impl QuotaUnit {
         matches!(self, QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_))
     }
 
-    /// Returns the number of the ledger's steps in one unit: 1000 for GPUs, which are counted in thousandths, and
-    /// otherwise 1.
+    /// Returns the number of the ledger's steps in one unit: 1000 for GPUs, which are counted in thousandths, 1024
+    /// for memory, which is counted in MiB, and otherwise 1.
     #[inline]
     pub fn scale(&self) -> u64 {
-        if self.is_gpus() { 1000 } else { 1 }
+        if self.is_gpus() {
+            1000
+        } else if matches!(self, QuotaUnit::MemoryGib) {
+            1024
+        } else {
+            1
+        }
     }
 }
 
@@ -52,6 +60,7 @@ impl fmt::Display for QuotaUnit {
             QuotaUnit::Gpus => f.write_str("GPUs"),
             QuotaUnit::GpusOfModel(model) => write!(f, "{model} GPUs"),
             QuotaUnit::Vcpus => f.write_str("vCPUs"),
+            QuotaUnit::MemoryGib => f.write_str("GiB of memory"),
             QuotaUnit::RunningRuns => f.write_str("running runs"),
             QuotaUnit::QueuedRuns => f.write_str("queued runs"),
             QuotaUnit::Sessions => f.write_str("interactive sessions"),
@@ -177,7 +186,7 @@ impl RunQuotaChange {
 }
 
 /// A command that changes the members of a team, or whether others may use it. A team that does not exist is created.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct TeamChange {
     pub workspace: String,
@@ -190,6 +199,12 @@ pub struct TeamChange {
     pub is_closed: Option<bool>,
     /// Whether to remove the team with all its members. The other changes are then ignored.
     pub deletes: bool,
+    /// The members whose runs belong to this team unless they name another.
+    #[serde(default)]
+    pub default_for: Vec<String>,
+    /// The members whose choice of this team as their default is withdrawn.
+    #[serde(default)]
+    pub not_default_for: Vec<String>,
 }
 
 impl TeamChange {

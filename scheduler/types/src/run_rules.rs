@@ -5,9 +5,10 @@ use crate::resources::{Need, Resources};
 use crate::stall::{StallAction, StallRule};
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Values for the settings of a run, as defaults or as limits. `None` means no default, or no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct RunValues {
     /// The time limit of an attempt.
@@ -23,6 +24,18 @@ pub struct RunValues {
     /// The stall rule for a run whose GPUs are idle. As a limit, a job may only choose a rule that acts as early or
     /// earlier.
     pub on_idle_gpus: Option<StallRule>,
+    /// The memory for each vCPU of a run. As a default, `memory_mib_per_gpu` takes precedence.
+    #[serde(default)]
+    pub memory_mib_per_cpu: Option<u64>,
+    /// The GPUs of all members of a gang together, or of one element. This is only a limit.
+    #[serde(default)]
+    pub gpus: Option<u32>,
+    /// The members of a gang. This is only a limit.
+    #[serde(default)]
+    pub nodes: Option<u32>,
+    /// The grace period. This is only a limit, and a longer period is shortened instead of refused.
+    #[serde(default)]
+    pub grace: Option<Millis>,
 }
 
 impl RunValues {
@@ -36,6 +49,10 @@ impl RunValues {
             cpus_per_gpu: self.cpus_per_gpu.or(other.cpus_per_gpu),
             memory_mib_per_gpu: self.memory_mib_per_gpu.or(other.memory_mib_per_gpu),
             on_idle_gpus: self.on_idle_gpus.or(other.on_idle_gpus),
+            memory_mib_per_cpu: self.memory_mib_per_cpu.or(other.memory_mib_per_cpu),
+            gpus: self.gpus.or(other.gpus),
+            nodes: self.nodes.or(other.nodes),
+            grace: self.grace.or(other.grace),
         }
     }
 
@@ -53,6 +70,10 @@ impl RunValues {
             on_idle_gpus: self
                 .on_idle_gpus
                 .filter(|rule| limits.on_idle_gpus.is_some_and(|max| is_laxer(rule, &max))),
+            memory_mib_per_cpu: exceeds(self.memory_mib_per_cpu, limits.memory_mib_per_cpu),
+            gpus: exceeds(self.gpus, limits.gpus),
+            nodes: exceeds(self.nodes, limits.nodes),
+            grace: exceeds(self.grace, limits.grace),
         }
     }
 
@@ -67,6 +88,10 @@ impl RunValues {
             cpus_per_gpu: excess.cpus_per_gpu.and(limits.cpus_per_gpu),
             memory_mib_per_gpu: excess.memory_mib_per_gpu.and(limits.memory_mib_per_gpu),
             on_idle_gpus: excess.on_idle_gpus.and(limits.on_idle_gpus),
+            memory_mib_per_cpu: excess.memory_mib_per_cpu.and(limits.memory_mib_per_cpu),
+            gpus: excess.gpus.and(limits.gpus),
+            nodes: excess.nodes.and(limits.nodes),
+            grace: excess.grace.and(limits.grace),
         };
         lowered.or(self)
     }
@@ -90,6 +115,19 @@ impl RunValues {
         } else if let Some((memory, max)) = excess.memory_mib_per_gpu.zip(self.memory_mib_per_gpu) {
             Some(format!(
                 "allows at most {max} MiB of memory for each GPU, and it asks for {memory} MiB; lower `memory`"
+            ))
+        } else if let Some((memory, max)) = excess.memory_mib_per_cpu.zip(self.memory_mib_per_cpu) {
+            Some(format!(
+                "allows at most {max} MiB of memory for each CPU, and it asks for {memory} MiB; lower `memory`, or \
+                 raise `cpus`"
+            ))
+        } else if let Some((nodes, max)) = excess.nodes.zip(self.nodes) {
+            Some(format!(
+                "limits the nodes of one run to {max}, and it asks for {nodes}; lower `instance_count`"
+            ))
+        } else if let Some((gpus, max)) = excess.gpus.zip(self.gpus) {
+            Some(format!(
+                "limits the GPUs of one run to {max}, and it may get {gpus}; ask for fewer with `gpus`"
             ))
         } else {
             let max = format_exact(excess.on_idle_gpus.and(self.on_idle_gpus)?.after.0);
@@ -115,7 +153,8 @@ impl RunValues {
             preemptible: Some(!is_protected),
             cpus_per_gpu: per_gpu(part.vcpu.into()).map(|cpus| u32::try_from(cpus).unwrap_or(u32::MAX)),
             memory_mib_per_gpu: per_gpu(part.memory_mib),
-            on_idle_gpus: None,
+            memory_mib_per_cpu: Some(part.memory_mib.div_ceil(part.vcpu.max(1).into())),
+            ..RunValues::default()
         }
     }
 }
@@ -128,6 +167,15 @@ fn is_laxer(rule: &StallRule, limit: &StallRule) -> bool {
         StallAction::Report => u32::MAX,
     };
     rule.after > limit.after || restarts(rule) > restarts(limit)
+}
+
+/// The people who may use a class, besides operators.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClassAccess {
+    /// The teams whose members may use the class.
+    pub teams: BTreeSet<String>,
+    pub users: BTreeSet<String>,
 }
 
 /// The defaults and limits of a pool or a class. Operators get the defaults, but are exempt from the limits.

@@ -286,8 +286,40 @@ pub const MACHINE_CHOICES: u32 = 5;
 /// their notice together, history records the reason for a stop, and a pool can pin a run.
 pub const REARRANGEMENTS: u32 = 6;
 
+/// Adds bookings that people make for themselves.
+pub const PERSONAL_BOOKINGS: u32 = 6;
+
+/// The first machine version in which a new user does not inherit the run quotas of a deleted user of the same name.
+pub const FORMER_USERS_QUOTAS: u32 = 6;
+
+/// The first machine version with runs that start only once, repairs of queued runs, and the Slurm options of pools.
+pub const SLURM_LABS: u32 = 6;
+
+/// The first machine version that distinguishes saves from other snapshots, and resumes from a save by its number.
+pub const SAVES: u32 = 6;
+
+/// The first machine version in which a failure on an unhealthy GPU uses up no retry.
+pub const GPU_FAILURES: u32 = 6;
+
+/// The first machine version in which GPU models match MIG slices by their profile, and SXM cards by their form.
+pub const GPU_VARIANTS: u32 = 6;
+
+/// The first machine version in which people get notifications, and webhooks can ask for events by name.
+pub const NOTIFICATIONS: u32 = 6;
+
 /// The first machine version in which a change of a run's expected time also applies to its running attempts.
 pub const UPDATED_ENDS: u32 = 6;
+
+/// The first machine version in which limits also bound loans, preparations and grace periods, a fallback's defaults
+/// apply, and any membership opens a booking. It adds default teams and classes, quotas of memory, and kills.
+pub const HELD_LIMITS: u32 = 6;
+
+/// The first machine version in which budgets follow a step of the wall clock, and bookings do not count the time that
+/// it skips.
+pub const CLOCK_STEPS: u32 = 6;
+
+/// The first machine version in which a pool can order its queue by predicted run times.
+pub const SHORT_FIRST: u32 = 6;
 
 /// The highest machine version that this build supports. The build also supports all earlier versions.
 pub const NEWEST: u32 = 6;

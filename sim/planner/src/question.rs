@@ -57,6 +57,7 @@ mod target;
 mod text;
 
 pub use answer::policies::{PolicyEffect, WorseOff};
+pub use answer::servers::RankedServer;
 pub use answer::{Answer, Choice, CurvePoint};
 pub use baseline::NeverStart;
 pub use commands::{QuotaRequest, SuggestedFile};

@@ -198,7 +198,10 @@ impl Scenario {
     pub(crate) fn needs_owners(&self) -> bool {
         self.has_rules_for_users()
             || !self.bookings.is_empty()
-            || self.pools.iter().any(|pool| pool.policy.backfill == Backfill::Predicted)
+            || self
+                .pools
+                .iter()
+                .any(|pool| pool.policy.backfill == Backfill::Predicted || pool.options.short_first)
     }
 
     /// Returns whether any policy depends on when jobs save. The growth of an elastic job does in any case.

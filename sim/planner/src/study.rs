@@ -3,6 +3,7 @@
 //! All plans are simulated with one seed before the next seed starts, so that a study that is stopped early still
 //! compares like with like.
 
+use crate::summary::QueueTimes;
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::ControlFlow;
@@ -96,6 +97,8 @@ pub struct Simulated {
     pub seeds: Vec<u64>,
     /// The figures of each simulation, in the order of `seeds`.
     pub figures: Vec<SimulationFigures>,
+    /// The queue times of short and of long runs in each simulation. They are `None` for reference policies.
+    pub by_length: Vec<[Option<QueueTimes>; 2]>,
     /// The nodes and demand of each pool over time, with the first seed. Empty for reference policies, which have no
     /// pools.
     pub supply: Vec<PoolSupply>,
@@ -118,6 +121,7 @@ pub enum StudyError {
 pub type StudyWatch<'a> = &'a (dyn Fn(f64) -> ControlFlow<()> + Sync);
 
 struct OneSimulation {
+    by_length: [Option<QueueTimes>; 2],
     figures: SimulationFigures,
     supply: Vec<PoolSupply>,
     window: Option<CostWindow>,
@@ -194,6 +198,7 @@ fn gather(cases: usize, seeds: &[u64], simulations: Vec<(usize, OneSimulation)>)
     let none = Simulated {
         seeds: kept.iter().map(|at| seeds[*at]).collect(),
         figures: Vec::new(),
+        by_length: Vec::new(),
         supply: Vec::new(),
         window: None,
         is_complete,
@@ -207,6 +212,7 @@ fn gather(cases: usize, seeds: &[u64], simulations: Vec<(usize, OneSimulation)>)
         }
         if kept.binary_search(&(number / cases)).is_ok() {
             case.figures.push(simulation.figures);
+            case.by_length.push(simulation.by_length);
         }
     }
     simulated
@@ -222,12 +228,25 @@ impl Case {
         let workload = self.jobs.for_seed(seed)?;
         let SimulatedBy::Tidegate = self.by else {
             let figures = reference::simulate(self, &workload, seed);
-            return Ok(OneSimulation { figures, supply: Vec::new(), window: None, is_complete: true });
+            return Ok(OneSimulation {
+                by_length: [None; 2],
+                figures,
+                supply: Vec::new(),
+                window: None,
+                is_complete: true,
+            });
         };
         let outcome: ClusterOutcome = simulate(&workload, &self.scenario, seed, watch)
             .map_err(|error| StudyError::ClusterSimulation { case: self.name.clone(), error })?;
         let supply = if with_supply { supply::collect_supply(&self.scenario, &outcome) } else { Vec::new() };
         let figures = summarize_cluster(&workload, &self.scenario, &outcome);
-        Ok(OneSimulation { figures, supply, window: Some(outcome.window), is_complete: outcome.is_complete })
+        let by_length = QueueTimes::measure_by_length(&workload, &self.scenario, &outcome);
+        Ok(OneSimulation {
+            figures,
+            supply,
+            by_length,
+            window: Some(outcome.window),
+            is_complete: outcome.is_complete,
+        })
     }
 }

@@ -2,6 +2,7 @@
 //! band, never a single number.
 
 mod band;
+mod by_length;
 mod change;
 mod figure;
 mod group;
@@ -12,6 +13,7 @@ pub(crate) mod rate;
 pub mod text;
 
 pub use band::SeedBand;
+pub use by_length::QueueTimes;
 pub use change::FigureChange;
 pub use figure::{Figure, Unit};
 pub use group::Group;

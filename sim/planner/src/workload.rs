@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::time::WallMicros;
 
+use crate::scenario::Checkpoints;
 use crate::scenario::ElasticRange;
 use tidegate_sim_base::Micros;
 
@@ -62,6 +64,11 @@ pub struct WorkloadJob {
     /// The model of the job's GPUs, if known, in the [spelling of the
     /// catalogue](tidegate_scheduler::gpu_model::canonical).
     pub gpu_model: Option<Arc<str>>,
+    /// Whether the job asked for any GPU, and only happened to get `gpu_model`. That model still guides which VMs are
+    /// rented, but does not tie the job to one of a pool's machines.
+    pub accepts_any_gpu: bool,
+    /// The number of checkpoints that the job really saved, if the trace records it.
+    pub saves: Option<u32>,
     /// The memory that each of the job's GPUs must have, or 0 if any amount will do. Only a pool of machines enforces
     /// it.
     pub gpu_memory_mib: u64,
@@ -87,7 +94,37 @@ pub struct WorkloadJob {
     pub waited: Option<Micros>,
 }
 
+impl Workload {
+    /// Says when the jobs save in a scenario with the [assumed checkpoints](Checkpoints::ASSUMED).
+    pub fn describe_saves(&self) -> &'static str {
+        match self.jobs.iter().filter(|job| job.saves.is_some()).count() {
+            0 => Checkpoints::ASSUMPTION,
+            count if count == self.jobs.len() => {
+                "Each run saves as many checkpoints as it really did, at even intervals."
+            }
+            _ => {
+                "Runs save as many checkpoints as they really did, at even intervals, or every 30 minutes where that is unknown."
+            }
+        }
+    }
+}
+
 impl WorkloadJob {
+    /// Returns the GPU model that the job must have.
+    pub(crate) fn find_requested_model(&self) -> Option<&str> {
+        self.gpu_model.as_deref().filter(|_| !self.accepts_any_gpu)
+    }
+
+    /// Returns how the job saves. Its recorded saves replace an assumption, but not what a scenario states.
+    pub(crate) fn find_checkpoints(&self, given: &Checkpoints) -> Checkpoints {
+        let Some(saves) = self.saves.filter(|_| *given == Checkpoints::ASSUMED) else { return given.clone() };
+        // The recorded run time already includes loading.
+        Checkpoints {
+            interval: (self.runs.0 / 1000).checked_div(saves.into()).map(|time| Millis(time + 1)),
+            ..Checkpoints::default()
+        }
+    }
+
     /// Returns the total number of processors that the job's instances need, ignoring all other resources. An instance
     /// that takes a whole node counts as one processor.
     pub fn cpus(&self) -> u32 {

@@ -12,12 +12,20 @@ use crate::naive::bookings::list_upcoming;
 use tidegate_scheduler::command::Place;
 
 /// Lists the elements and gangs that the plan of an entry starts. Those that start within their own booking are left out,
-/// because no rule of sharing holds for them.
+/// because no rule of sharing holds for them, unless their owner has an active personal booking.
 fn list_planned_starts(at: &AppliedEntry<'_>) -> Vec<StartStep> {
     let bookings = list_upcoming(at.before, at.after.wall(), at.commands);
     let is_sheltered =
         |run, place: &Place| bookings.iter().any(|booking| booking.shelters(run, place.node, place.devices));
     let mut steps = list_start_steps(at);
-    steps.retain(|step| !step.places.iter().all(|place| is_sheltered(step.run, place)));
+    let needs_quota = |run| {
+        let pool = at.before.run(run).map(|found| found.pool);
+        bookings.iter().any(|one| {
+            one.booking.is_personal && one.is_active && Some(one.pool) == pool && one.is_held_by(run)
+        })
+    };
+    steps.retain(|step| {
+        needs_quota(step.run) || !step.places.iter().all(|place| is_sheltered(step.run, place))
+    });
     steps
 }

@@ -169,6 +169,12 @@ kinds! {
     ListFails = "cloud.list-fails", Always, 0;
     /// The syncs of a disk do not return.
     HungDisk = "disk.hangs", AtMoments, 60;
+    /// The next command that a node must stop survives for minutes, and its agent reports nothing.
+    Unkillable = "worker.unkillable", AtMoments, 1;
+    /// The disk of a node hangs, so that no results are stored. Its agent reports that, and gives up the attempts.
+    NodeDiskHangs = "worker.disk-hangs", AtMoments, 1;
+    /// A controller cannot store results, as without inodes or file descriptors.
+    StoreFails = "disk.store-fails", AtMoments, 120;
 }
 
 impl std::fmt::Display for FaultKind {

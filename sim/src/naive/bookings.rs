@@ -53,7 +53,13 @@ impl<'a> NaiveBooking<'a> {
 
     pub(crate) fn is_held_by(&self, run: RunId) -> bool {
         match &self.booking.holder {
-            BookingHolder::Team(team) => self.state.charged_team(run) == team,
+            BookingHolder::Team(team) => {
+                let mut teams = self.state.list_teams(&self.booking.workspace);
+                let is_member =
+                    teams.any(|(name, known)| name == team && known.members.contains(self.state.owner(run)));
+                self.state.charged_team(run) == team
+                    || (is_member && self.state.version() >= tidegate_scheduler::version::HELD_LIMITS)
+            }
             BookingHolder::Users(users) => users.contains(self.state.owner(run)),
             _ => false,
         }

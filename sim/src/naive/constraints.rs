@@ -5,11 +5,11 @@ use super::capacity::{NodeCounts, count_fitting};
 use super::demand::NaiveDemand;
 use super::gpus::is_mixed;
 use super::run_quota::{NaiveRunQuota, find_part};
-use super::run_rules::{find_share_of_gpu, find_spare, is_without_gpus};
+use super::run_rules::{find_share_of_gpu, find_spare, is_oversized_fraction, is_without_gpus};
 use std::collections::BTreeMap;
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
-use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_scheduler::state::pools::Pool;
 
@@ -106,18 +106,35 @@ impl<'a> NaiveConstraints<'a> {
         let size = id
             .and_then(|id| self.state.node(id))
             .map_or(self.pool.capacity(), |node| node.capacity(self.pool));
-        let Some(share) = self.share_of_gpu.filter(|_| is_without_gpus(&need) && size.gpu_milli > 0) else {
+        let part = need.on(size);
+        let applies = |share: &(u32, u64)| is_without_gpus(&need) || is_oversized_fraction(&part, *share);
+        let Some(share) = self.share_of_gpu.filter(|share| applies(share) && size.gpu_milli > 0) else {
             return u32::MAX;
         };
-        let running = self.state.attempts().map(|(_, attempt)| (attempt.node, attempt.resources));
-        let mut spare = find_spare(size, share);
-        for (node, held) in running {
-            if Some(node) == id && held.gpu_milli == 0 {
-                spare.vcpu = spare.vcpu.saturating_sub(held.vcpu);
-                spare.memory_mib = spare.memory_mib.saturating_sub(held.memory_mib);
+        let (mut spare, mut fractions) = (find_spare(size, share), Resources::default());
+        let mut take = |held: Resources| {
+            spare.vcpu = spare.vcpu.saturating_sub(held.vcpu);
+            spare.memory_mib = spare.memory_mib.saturating_sub(held.memory_mib);
+        };
+        for (_, attempt) in self.state.attempts().filter(|(_, attempt)| Some(attempt.node) == id) {
+            if attempt.resources.gpu_milli == 0 {
+                take(attempt.resources);
+            } else if is_oversized_fraction(&attempt.resources, share) {
+                fractions = fractions.plus(&attempt.resources);
             }
         }
-        count_fitting(&spare, &need)
+        // Fractions have the share of the GPUs that they add up to, and take the rest from the spare capacity.
+        let find_excess =
+            |sum: Resources| find_spare(&Resources { gpu_milli: sum.gpu_milli + 999, ..sum }, share);
+        if part.gpu_milli == 0 {
+            take(find_excess(fractions));
+            return count_fitting(&spare, &need);
+        }
+        let fits = |_: &u32| {
+            fractions = fractions.plus(&part);
+            fractions == part || spare.fits(&find_excess(fractions))
+        };
+        (0..size.gpu_milli / part.gpu_milli).take_while(fits).count() as u32
     }
 
     /// Caps the count of each node in `places` at what fits beside the resources that are kept for its GPUs.

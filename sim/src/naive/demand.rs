@@ -47,7 +47,9 @@ impl NaiveDemand {
             need: run.need,
             members: if gang.is_some() { run.elements.count() } else { 1 },
             topology: gang.map_or(Topology::Any, |gang| gang.topology),
-            time: round_up(expected.into_iter().chain(predicted).min().unwrap_or(Millis::NEVER)),
+            time: round_up(
+                run.backfill_time().or(expected.into_iter().chain(predicted).min()).unwrap_or(Millis::NEVER),
+            ),
             lead: if may_cross { lead.min(round_up(run.grace.after(Millis::seconds(1)))) } else { lead },
             may_cross,
             kind: settings.map_or((0, 0), |settings| (settings.require, settings.service.level)),

@@ -4,10 +4,11 @@
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::Submit;
-use tidegate_scheduler::ids::PoolId;
+use tidegate_scheduler::ids::{PoolId, RunId};
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_rules::RunValues;
+use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 
 /// The default and the limit of one setting.
@@ -140,4 +141,23 @@ pub(crate) fn find_spare(size: &Resources, (cpus, memory): (u32, u64)) -> Resour
 /// Returns whether a need is for a part of a node without any GPU.
 pub(crate) fn is_without_gpus(need: &Need) -> bool {
     matches!(need, Need::Part(part) if part.gpu_milli == 0)
+}
+
+/// Returns whether `part` is a fraction of a GPU with more than its part of the GPU's `cpus` or `memory`.
+pub(crate) fn is_oversized_fraction(part: &Resources, (cpus, memory): (u32, u64)) -> bool {
+    let exceeds = |amount: u64, each: u64| {
+        let own = if each * u64::from(part.gpu_milli) < 1000 { 0 } else { scale_to_gpus(each, part) };
+        each > 0 && amount > own
+    };
+    (1..1000).contains(&part.gpu_milli)
+        && (exceeds(part.vcpu.into(), cpus.into()) || exceeds(part.memory_mib, memory))
+}
+
+/// Returns a guest as it would be at home, or `None` if that makes no difference.
+pub(crate) fn restore_guest(state: &State, id: RunId) -> Option<Run> {
+    let (home, mut run) = (state.find_home_terms(id)?, state.run(id)?.clone());
+    (run.need, run.priority, run.grace) = (home.need, home.priority, home.grace);
+    let extras = run.terms.get_or_insert_default();
+    (extras.protected, extras.expected_time) = (home.is_protected, home.expected_time);
+    Some(run)
 }

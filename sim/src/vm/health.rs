@@ -28,6 +28,11 @@ impl VmHealth {
         self.until = self.until.max(Some(until));
     }
 
+    /// Makes the agent report its health with each heartbeat from now on.
+    pub(crate) fn report_regularly(&mut self) {
+        self.until.get_or_insert_default();
+    }
+
     pub(crate) fn repair(&mut self) {
         self.until = self.until.map(|_| Micros(0));
     }

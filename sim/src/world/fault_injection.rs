@@ -21,7 +21,7 @@ const NUMBERS: u64 = 64;
 fn takes_effect_at_once(kind: FaultKind) -> bool {
     use FaultKind::*;
     match kind {
-        Crash | CrashLeader | CrashAll | Pause | PauseLeader | Speed | WallJump => true,
+        Crash | CrashLeader | CrashAll | Pause | PauseLeader | Speed | WallJump | StoreFails => true,
         Vanish | AgentRestart | Reboot | FolderRemade | MachinePause | Repeat | Replay | Poison => true,
         Loss | Duplicate | Reorder | SmallQueues | Clog | SwizzleClog | SlowLink => false,
         Partition | OneWay | Isolate | IsolateLeader | HalfOpenClient | Zombie | LoseLeaderLink => false,
@@ -29,7 +29,7 @@ fn takes_effect_at_once(kind: FaultKind) -> bool {
         SnapshotTruncated | SnapshotFlipped | SnapshotMissing | HungDisk => false,
         CrashInside | MixedVersions | Drift | Transfer | Replace => false,
         Evict | EvictPool | FalseNotice | RackOut => true,
-        QuotaError | Throttled | Partial | Rejects => false,
+        QuotaError | Throttled | Partial | Rejects | Unkillable | NodeDiskHangs => false,
         StockOut | ZoneOut | ListFails | Condemned | CreateTimesOut | CreatesTwice | NeverBoots
         | DeleteIgnored | StaleList => false,
     }
@@ -191,6 +191,10 @@ impl SimulatedWorld {
             FaultKind::HungDisk => {
                 let id = self.leader().filter(|_| random.flip()).unwrap_or(id);
                 self.hang_disk(id);
+                return Some(format!("controller {id}"));
+            }
+            FaultKind::StoreFails => {
+                self.step(id, Input::Fitness { problem: Some("no inodes are left".into()) });
                 return Some(format!("controller {id}"));
             }
             FaultKind::SyncFails => {
@@ -356,6 +360,7 @@ impl SimulatedWorld {
                 self.engine.after(fault.span, ClusterEvent::Vm { vm: id, what: ToVm::Resume });
             }
             FaultKind::Rejects => self.vms.get_mut(&id)?.health.reject_until(now.after(fault.span)),
+            FaultKind::Unkillable | FaultKind::NodeDiskHangs => return self.hang_node(fault.kind, random),
             FaultKind::Repeat => {
                 let actions = self.vms.get(&id)?.agent.repeat();
                 if actions.is_empty() {
@@ -421,6 +426,7 @@ impl SimulatedWorld {
                 self.controllers.values_mut().for_each(|controller| controller.disk.slow(1))
             }
             FaultKind::FullDisk => self.free_disks(),
+            FaultKind::StoreFails => self.repair_stores(),
             FaultKind::HungDisk => self.resume_disks(),
             FaultKind::Speed => {
                 let all: Vec<u64> = self.controllers.keys().copied().collect();

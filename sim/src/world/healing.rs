@@ -78,6 +78,7 @@ impl SimulatedWorld {
             }
         }
         self.free_disks();
+        self.repair_stores();
         self.restore_vms();
         if self.swarm.lifts_limits {
             self.lift_limits();

@@ -183,7 +183,12 @@ impl SimulatedWorld {
     fn report_health_before(&mut self, id: u64, link: u64, message: &FromWorker) {
         let now = self.now();
         let Some(vm) = self.vms.get_mut(&id) else { return };
-        let Some(health) = vm.health.report_before(message, now, vm.agent.has_rejection()) else { return };
+        let Some(mut health) = vm.health.report_before(message, now, vm.agent.has_rejection()) else {
+            return;
+        };
+        if let FromWorker::Health { problem: problem @ None, .. } = &mut health {
+            *problem = vm.agent.describe_hung_disk(now);
+        }
         if matches!(message, FromWorker::Ended(report) if is_rejection(&report.end)) {
             self.note_fault(FaultKind::Rejects);
         }

@@ -164,3 +164,15 @@ fn rejection_mutants_are_caught() {
         assert!(verdict.to_string().contains("rejections are free"), "{mutant}: {verdict}");
     }
 }
+
+#[test]
+fn a_leader_that_trusts_heartbeats_is_caught() {
+    use tidegate_sim::FaultKind;
+    // Other faults would replace the leader or the node before the bound is reached.
+    let without = FaultKind::ALL.iter().copied().filter(|kind| *kind != FaultKind::Unkillable).collect();
+    let options = SimulationOptions { without, ..with(Mutant::TrustHeartbeats) };
+    let has_fault = |seed: &u64| Swarm::draw(*seed, &options.without).kinds.contains(&FaultKind::Unkillable);
+    let mut verdicts = (1..200).filter(has_fault).map(|seed| simulate(seed, &options).verdict);
+    let verdict = verdicts.find(|verdict| !verdict.is_kept()).expect("a seed that finds the bug");
+    assert!(verdict.to_string().contains("attempts end or are reported"), "{verdict}");
+}

@@ -253,3 +253,42 @@ fn the_checkpoints_of_a_pool_go_to_its_datastore() -> Result<()> {
     let log = || Ok(cluster.tidegate(["run", "logs", "cut"])?.to_string());
     wait::until_value("the warning", log, |log| log.contains("the newest checkpoint is not stored")).map(drop)
 }
+
+#[test]
+fn a_kept_save_can_be_listed_downloaded_forked_and_retried() -> Result<()> {
+    let script = r#"
+if [ -e weights ]; then cat weights; exit; fi
+for step in 10 20 30 40; do
+  tidegate metric --step $step loss 1; echo $step > weights; echo $step > moments; tidegate checkpoint
+done
+exit 1"#;
+    let cluster = TestCluster::up()?;
+    let job = json!({"command": format!("{PRELUDE}{script}"), "tidegate": {"keep_saves": 3}});
+    cluster.home().write("train.yml", job.to_string())?;
+    run_stdout(&cluster, "submit train.yml --name train --set tidegate.hold=true")?;
+    run_stdout(&cluster, "submit train.yml --name next --after train:ended --from-checkpoint train")?;
+    run_stdout(&cluster, "run release train")?;
+    assert_eq!(cluster.wait_for_end_of("next")?, "Completed");
+    assert_eq!(run_stdout(&cluster, "run logs next")?, "40\n");
+    assert!(cluster.run("next")?["notes"].to_string().contains("its directory has moved"));
+
+    let saves: Value = serde_json::from_str(&run_stdout(&cluster, "run saves train -o json")?)?;
+    let saves =
+        saves["items"].as_array().context("a list")?.iter().map(|save| json!([save["number"], save["step"]]));
+    assert_eq!(Value::from_iter(saves), json!([[4, 40], [3, 30], [2, 20]]));
+    let refused = cluster.tidegate(["run", "retry", "train", "--save", "1"])?;
+    assert!(refused.stderr.contains("has no save 1; it keeps 4, 3, 2"), "{refused}");
+
+    let folder = cluster.home().path().join("train/checkpoint");
+    for (save, weights) in [(2, "20\n"), (3, "30\n")] {
+        run_stdout(&cluster, &format!("download train --save {save} --file weights --refresh"))?;
+        assert_eq!(fs::read_to_string(folder.join("weights"))?, weights);
+        assert_eq!(names_below(&folder)?, ["weights"]);
+    }
+    run_stdout(&cluster, "submit train.yml --name fork --from-checkpoint train@3 --wait")?;
+    assert_eq!(run_stdout(&cluster, "run logs fork")?, "30\n");
+    run_stdout(&cluster, "run retry train --save 2")?;
+    assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
+    assert_eq!(run_stdout(&cluster, "run logs train")?, "20\n");
+    Ok(())
+}

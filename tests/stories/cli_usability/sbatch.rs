@@ -6,7 +6,8 @@ use tidegate_tests::TestCluster;
 use super::{assert_contains, run_stdout, sh};
 
 const LINKS: &str = r#"mkdir -p ../bin; PATH=$PWD/../bin:$PATH
-    for name in sbatch squeue sacct scancel sinfo scontrol srun salloc; do ln -sf "$(command -v tidegate)" ../bin/$name; done"#;
+    for name in sbatch squeue sacct scancel sinfo scontrol srun salloc sshare sacctmgr; do ln -sf "$(command -v tidegate)" ../bin/$name; done"#;
+const EXAMPLES: &str = concat!("EXAMPLES=", env!("CARGO_MANIFEST_DIR"), "/../examples/slurm");
 
 #[test]
 fn sbatch_runs_in_place_with_a_shell_environment_private_to_its_owner() -> Result<()> {
@@ -136,10 +137,10 @@ fn slurm_command_symlinks_support_submitit_and_snakemake_and_refuse_the_rest() -
     assert_contains(&output.stderr, &["other is no batch script", "$SBATCH_QOS has no effect"]);
     for (line, named) in [
         ("squeue --yaml", "`--yaml`"),
-        ("squeue -o %W", "`%W`"),
-        ("sacct -o AveRSS", "`AveRSS`"),
+        ("squeue -O Colour", "`Colour`"),
+        ("sacct -o Colour", "`Colour`"),
         ("scancel 1 --wckey a", "`--wckey`"),
-        ("scontrol show config", "`show config`"),
+        ("scontrol show topology", "`show topology`"),
     ] {
         assert_contains(&sh(&cluster, &format!("{LINKS}\n{line}"))?.ended_with(2)?.stderr, &[named]);
     }
@@ -151,7 +152,8 @@ const ASKS_AND_RESUBMITS: &str = r#"#!/bin/bash -e
 #SBATCH --time=10 --output=out --open-mode=append
 [ -z "$1" ] || exec echo "round 2 in ${PWD##*/}"
 scontrol show job $SLURM_JOB_ID | grep -o 'Command=.*' | sed "s|$PWD||"
-squeue -h -j $SLURM_JOB_ID -o '%T %l'; sinfo -h -o %R; sacct -o AveRSS 2>/dev/null
+squeue -h -j $SLURM_JOB_ID -o '%T %l'; sinfo -h -o %R; sacct -o Colour 2>/dev/null
+export XDG_CONFIG_HOME=$PWD/no-login
 scancel notebook 2>/dev/null || echo "not a notebook"
 scancel $THEIRS 2>/dev/null || echo "not the job of another"
 TIDEGATE_SERVER=$TIDEGATE_RUN_API TIDEGATE_TOKEN=$TIDEGATE_RUN_TOKEN tidegate submit -- true 2>/dev/null || echo "only scripts"
@@ -188,8 +190,7 @@ fn srun_creates_a_job_and_scancel_signals_an_array_task_by_its_job_id() -> Resul
         tidegate run wait $array >&2 || true; cat out"#;
     let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
     assert_eq!(output.stdout, "0: input\ncode 7\nFAILED|7:0\n4 RUNNING\nsignal\n");
-    // The hint about following the log is printed only for the array, not for `srun`.
-    assert_eq!(output.stderr.matches("for its output").count(), 1, "{output}");
+    assert!(!output.stderr.contains("for its output"), "{output}");
     Ok(())
 }
 
@@ -260,5 +261,67 @@ fn defaults_that_differ_from_slurm_are_reported_and_can_be_switched_to_slurms() 
         sh(&cluster, &format!("{LINKS}\nexport TIDEGATE_SLURM_DEFAULTS=1\n{lines}"))?.succeeded()?;
     assert_eq!(of_slurm.stdout, "code 1\n1\n7\n6\n");
     assert!(!of_slurm.stderr.contains("TIDEGATE_SLURM_DEFAULTS"), "{of_slurm}");
+    Ok(())
+}
+
+#[test]
+fn slurms_names_select_the_teams_classes_and_bookings_of_a_converted_policy() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"tidegate convert $EXAMPLES/cluster/* --into ../policy; tidegate apply ../policy >&2
+        tidegate booking apply --name night --pool main --whole-pool --for-users ann --at now+2h --for 1h >&2
+        export TIDEGATE_TOKEN=$(tidegate user token ann)
+        list() { squeue -h -j $job -o '%a %P %q %v %r'; }
+        job=$(sbatch --parsable -H -A vision -p short --wrap true); list
+        scontrol update JobId=$job Partition=main QOS=debug Account=nlp; list
+        job=$(sbatch --parsable --reservation=night --wrap true); list
+        sbatch -p main -A seg --wrap true || echo "code $?"
+        TIDEGATE_SLURM_DEFAULTS=1 sbatch -H -p main -A seg --wrap true > ../joined 2>&1
+        job=$(awk 'NR == 1 { print $4 }' ../joined); list; test $job = $(awk 'END { print $NF }' ../joined)
+        sacctmgr -nP show account vision format=GrpTRES; sshare -nPU -o Account"#;
+    let expected = "vision short short (null) JobHeldUser\nnlp main debug (null) JobHeldUser\n\
+                    nlp main normal night Reservation\ncode 1\nnlp main normal (null) JobHeldUser\ngres/gpu=6\nnlp\nvision\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{EXAMPLES}\n{lines}"))?, expected);
+    Ok(())
+}
+
+#[test]
+fn a_script_falls_back_only_to_the_saved_login_of_an_unrestricted_owner() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"try() {
+          tidegate submit -n $1 --set tidegate.hold=true -- true >&2
+          sbatch -Q --wait -o out --wrap "XDG_CONFIG_HOME=$XDG_CONFIG_HOME scancel $1 2>/dev/null; echo $1 \$?"; cat out
+        }
+        try own
+        ann=$(tidegate user create ann --role operator); TIDEGATE_TOKEN=$ann try another"#;
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, "own 0\nanother 3\n");
+    Ok(())
+}
+
+#[test]
+fn a_running_job_is_requeued_from_outside_and_its_failed_step_is_listed() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"export TIDEGATE_SLURM_DEFAULTS=2; mkfifo started; exec 3<>started
+        job=$(sbatch --parsable -o out --wrap '[ -n "$SLURM_RESTART_COUNT" ] || { echo > started; sleep 600; }; srun false; nproc')
+        read -u 3; until scontrol requeue $job; do sleep 0.2; done; tidegate run wait $job >&2
+        tail -n 1 out; sacct -DnP -j $job -o JobID,State,AveRSS | sed "s/$job/J/""#;
+    let expected = "1\nJ|REQUEUED|\nJ|COMPLETED|\nJ.batch|COMPLETED|\nJ.0|FAILED|\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    Ok(())
+}
+
+#[test]
+fn a_worker_in_an_allocation_offers_only_that_and_hands_back_its_run() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"tidegate token create --for worker --pool trial 2>&1 | grep -o 'tdg1[.][^ ]*' | sed -n 1p > ../token
+        mkfifo ../said; exec 3<>../said
+        SLURMD_NODENAME=n SLURM_JOB_ID=7 SLURM_CPUS_ON_NODE=2 SLURM_MEM_PER_CPU=500 bash $EXAMPLES/worker.sbatch ../token >&2 &
+        until tidegate node list | grep n-7 >&2; do kill -0 $!; sleep 0.2; done
+        tidegate submit -n lent --pool trial -- "exec >$PWD/../said; trap 'echo notice; exit 1' TERM; echo up; sleep 600 & wait" >&2
+        read -u 3; sinfo -h -p trial -o '%n %c %m %G'; kill -USR1 $!; wait $!
+        read -u 3 said; echo $said; squeue -h -j lent -o %T"#;
+    assert_eq!(
+        run_stdout(&cluster, &format!("{LINKS}\n{EXAMPLES}\n{lines}"))?,
+        "n-7 2 1000 (null)\nnotice\nPENDING\n"
+    );
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use tidegate_tests::{CommandResult, TestCluster, TestHome, wait};
+use tidegate_tests::{CommandResult, FolderMachine, TestCluster, TestHome, wait};
 
 use super::accelerators::MachineWithDevices;
 
@@ -115,5 +115,38 @@ fn an_unhealthy_gpu_gets_no_run_and_use_of_an_unassigned_gpu_is_reported() -> Re
     ensure!(notes.contains(&format!("GPU 0 of the node was in use by process {foreign_pid} (")), "{notes}");
     ensure!(notes.contains("used GPU 1 of its machine, which it was not given"), "{notes}");
     assert_eq!(cluster.tidegate(["run", "logs", "train"])?.stdout, "0\n");
+    Ok(())
+}
+
+#[test]
+fn an_array_of_fifty_completes_although_one_of_eight_gpus_is_lost() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let _machine = FolderMachine::join_with_eight_gpus(&cluster, "dgx")?;
+    let lost = cluster.home().path().join("dgx-bin/lost-2");
+    let script = format!("case $CUDA_VISIBLE_DEVICES in *2) touch {}; exit 1; esac", lost.display());
+    submit(&cluster, "many", &["--gpus", "1", "--count", "50", "--wait"], &script)?;
+    let unhealthy = cluster.json(["gpu", "list", "--state", "unhealthy"])?;
+    ensure!(unhealthy["items"][0]["device"] == 2 && unhealthy["items"][1].is_null(), "{unhealthy}");
+    Ok(())
+}
+
+#[test]
+fn a_run_says_that_its_gpu_is_throttled_and_that_torchrun_trains_alone() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("dgx-bin/hot-5", "")?;
+    let _machine = FolderMachine::join_with_eight_gpus(&cluster, "dgx")?;
+    let end = cluster.home().path().join("end");
+    let script = format!("GROUP_WORLD_SIZE=1 sh -c 'until [ -e {} ]; do sleep 0.1; done'", end.display());
+    submit(&cluster, "train", &["--gpus", "4", "--nodes", "2"], &script)?;
+    let notes = || Ok(cluster.run("train")?["notes"].to_string());
+    let has_both = |notes: &String| notes.contains("throttled GPU 5 for") && notes.contains("trains alone");
+    wait::until_value("the notes of the running run", notes, has_both)?;
+    fs::write(end, "")?;
+    cluster.wait_for_end_of("train")?;
+    wait::until_value("the notes of the ended run", notes, has_both)?;
+    let line =
+        ["submit", "--pool", "lab", "--cpus", "1", "--nodes", "2", "--dry-run", "--", "torchrun", "train.py"];
+    let tried = cluster.tidegate(line)?.to_string();
+    ensure!(tried.contains("trains alone"), "{tried}");
     Ok(())
 }

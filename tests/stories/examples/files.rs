@@ -15,7 +15,11 @@ pub(crate) fn folder() -> PathBuf {
 pub(crate) fn all() -> Vec<PathBuf> {
     let found = below(folder());
     assert!(found.len() > 10, "found only {} examples", found.len());
-    found.into_iter().filter(|path| !path.starts_with(folder().join("plans"))).collect()
+    // The guides to the lab and its policy apply the files in `lab`.
+    found
+        .into_iter()
+        .filter(|path| ["plans", "lab"].iter().all(|name| !path.starts_with(folder().join(name))))
+        .collect()
 }
 
 /// The scenario files of the capacity planner.
@@ -67,7 +71,7 @@ fn every_example_can_be_run() {
 
 #[test]
 fn every_example_begins_with_a_comment_that_shows_a_command() {
-    for path in all().into_iter().chain(plans()) {
+    for path in all().into_iter().chain(plans()).chain(below(folder().join("lab"))) {
         let text = fs::read_to_string(&path).expect("the example can be read");
         let first: String = text.lines().take_while(|line| line.starts_with('#')).collect();
         assert!(

@@ -9,7 +9,9 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tidegate_tests::{Replicas, TestCaller, has_programs, reserve_port, wait};
+use tidegate_tests::{
+    FolderMachine, Replicas, TestCaller, TestCluster, TestHome, has_programs, reserve_port, wait,
+};
 
 use super::{BROKEN_PROVIDER, silence_a_node};
 
@@ -24,24 +26,19 @@ fn read_shipped(path: &str) -> Result<String> {
 
 impl Prometheus {
     /// Starts Prometheus with the shipped rules, without their `for:` delays, so that alerts fire at once.
-    fn start(cluster: &Replicas, token: &str) -> Result<Prometheus> {
+    fn start(home: &TestHome, targets: &[String], token: &str) -> Result<Prometheus> {
         let rules = read_shipped("packaging/monitoring/alerts.yml")?;
         let rules: Vec<&str> = rules.lines().filter(|line| !line.trim_start().starts_with("for:")).collect();
-        let targets: Vec<String> =
-            cluster.callers().iter().map(|caller| caller.address().to_string()).collect();
         let settings = json!({
             "global": {"scrape_interval": "3s", "scrape_timeout": "3s", "evaluation_interval": "1s"},
-            "rule_files": [cluster.home().write("alerts.yml", rules.join("\n"))?],
+            "rule_files": [home.write("alerts.yml", rules.join("\n"))?],
             "scrape_configs": [{"job_name": "lab", "authorization": {"credentials": token}, "static_configs": [{"targets": targets}]}],
         });
         let address = SocketAddr::from(([127, 0, 0, 1], reserve_port()?));
-        cluster.home().write("prometheus.yml", settings.to_string())?;
+        home.write("prometheus.yml", settings.to_string())?;
         let mut command = Command::new("prometheus");
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--log.level=error"]);
-        command
-            .arg(format!("--web.listen-address={address}"))
-            .current_dir(cluster.home().path())
-            .stdin(Stdio::null());
+        command.arg(format!("--web.listen-address={address}")).current_dir(home.path()).stdin(Stdio::null());
         Ok(Prometheus { process: command.spawn()?, address })
     }
 
@@ -57,6 +54,17 @@ impl Prometheus {
                 .unwrap_or_else(|error| error.to_string().into()))
         };
         wait::until_value(query, fetch, |response| response["data"]["result"][0].is_object()).map(drop)
+    }
+
+    /// Waits until each query of the dashboard in `file` has a result.
+    fn wait_for_panels(&self, file: &str) -> Result<()> {
+        let dashboard: Value = serde_json::from_str(&read_shipped(file)?)?;
+        for panel in dashboard["panels"].as_array().context("panels")? {
+            for target in panel["targets"].as_array().context("queries")? {
+                self.wait_for(&target["expr"].as_str().context("a query")?.replace("$job", "lab"))?;
+            }
+        }
+        Ok(())
     }
 
     fn wait_for_alert(&self, name: &str) -> Result<()> {
@@ -89,20 +97,15 @@ fn prometheus_serves_the_dashboard_queries_and_fires_alerts() -> Result<()> {
         .succeeded()?
         .json()?;
     cluster.tidegate(0, &["quota", "set", "standardDSv5Family", "8"])?.succeeded()?;
-    let prometheus = Prometheus::start(&cluster, user["token"].as_str().context("a token")?)?;
+    let targets: Vec<String> = cluster.callers().iter().map(|caller| caller.address().to_string()).collect();
+    let prometheus = Prometheus::start(cluster.home(), &targets, user["token"].as_str().context("a token")?)?;
     let frozen = silence_a_node(&cluster)?;
     prometheus.wait_for_alert("TidegateNodeSilent")?;
     drop(frozen);
     prometheus.wait_for_alert("TidegateProviderFails")?;
     prometheus.wait_for("count(tidegate_events_total{kind='run_failed'} == 0) == 3")?;
 
-    let dashboard = read_shipped("packaging/monitoring/dashboard.json")?;
-    let panels: Value = serde_json::from_str(&dashboard)?;
-    for panel in panels["panels"].as_array().context("panels")? {
-        for target in panel["targets"].as_array().context("queries")? {
-            prometheus.wait_for(&target["expr"].as_str().context("a query")?.replace("$job", "lab"))?;
-        }
-    }
+    prometheus.wait_for_panels("packaging/monitoring/dashboard.json")?;
     let served = cluster.caller(0).send("GET /metrics", b"")?.body;
     let manual = read_shipped("docs/reference/monitoring.md")?;
     let names: Vec<&str> =
@@ -121,4 +124,34 @@ fn prometheus_serves_the_dashboard_queries_and_fires_alerts() -> Result<()> {
     prometheus.wait_for_alert("TidegateScrapeFails")?;
     cluster.kill(1)?;
     prometheus.wait_for_alert("TidegateNoLeader")
+}
+
+#[test]
+fn prometheus_serves_the_gpu_dashboard_and_fires_gpu_alerts() -> Result<()> {
+    if !has_programs(
+        "prometheus_serves_the_gpu_dashboard_and_fires_gpu_alerts",
+        &["prometheus"],
+        "prometheus",
+    )? {
+        return Ok(());
+    }
+    let cluster = TestCluster::up()?;
+    let user = cluster.json(["user", "create", "prometheus", "--role", "reader"])?;
+    let token = user["token"].as_str().context("a token")?;
+    let prometheus = Prometheus::start(cluster.home(), &[cluster.address().to_string()], token)?;
+    cluster.home().write("dgx-bin/hot-5", "")?;
+    cluster.home().write("dgx-bin/details-2", "    GPU Recovery Action : Reset")?;
+    let _machine = FolderMachine::join_with_eight_gpus(&cluster, "dgx")?;
+    cluster
+        .tidegate(["submit", "--pool", "lab", "--name", "idle", "--gpus", "3", "--", "sleep", "600"])?
+        .succeeded()?;
+    prometheus.wait_for("sum(tidegate_gpu_held_ratio{user='admin'}) == 3")?;
+    prometheus.wait_for("sum(tidegate_gpu_state{state='free'}) == 4")?;
+    prometheus.wait_for("tidegate_gpu_power_watts{machine='dgx',gpu='5'} == 410")?;
+    for alert in ["Unhealthy", "Throttled", "Hot", "HeldButIdle"] {
+        prometheus.wait_for_alert(&format!("TidegateGpu{alert}"))?;
+    }
+    prometheus.wait_for_panels("packaging/monitoring/gpu-dashboard.json")?;
+    cluster.tidegate(["run", "cancel", "idle"])?.succeeded()?;
+    cluster.wait_for_end_of("idle").map(drop)
 }

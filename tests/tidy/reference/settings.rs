@@ -44,7 +44,13 @@ fn rows(source: &str, above: &str, field: &SettingField<'_>) -> String {
 #[test]
 fn the_reference_documents_every_setting() {
     const HEAD: &str = "| key | default | meaning |\n|---|---|---|\n";
-    let folders = ["nodes/server/src", "nodes/cloud/src", "nodes/oidc/src", "nodes/admission/src/data"];
+    let folders = [
+        "nodes/server/src",
+        "nodes/cloud/src",
+        "nodes/oidc/src",
+        "nodes/admission/src/data",
+        "nodes/controller/src/webhooks",
+    ];
     let files = tree::files(".rs")
         .into_iter()
         .filter(|file| folders.iter().any(|folder| file.path.starts_with(folder)));

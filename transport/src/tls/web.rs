@@ -78,7 +78,7 @@ impl ClusterCa {
             params.subject_alt_names.push(match name.parse::<IpAddr>() {
                 Ok(address) => SanType::IpAddress(address),
                 Err(_) => {
-                    check_name(name)?;
+                    check_name(name.strip_prefix("*.").unwrap_or(name))?;
                     SanType::DnsName(name.as_str().try_into()?)
                 }
             });

@@ -12,6 +12,8 @@ pub(super) struct PoolFeatures<'a> {
     pub(super) state: &'a State,
     pub(super) pool: &'a str,
     pub(super) machines: &'a [(NodeId, &'a MachineNode)],
+    /// Whether a feature that no machine has is refused instead of ignored.
+    pub(super) is_strict: bool,
 }
 
 /// Returns the label that gives a machine a feature: `NAME=VALUE`, a value alone, or the name of a label that is `true`.
@@ -53,6 +55,9 @@ impl PoolFeatures<'_> {
                 |feature: &&str| self.machines.iter().any(|machine| self.has_feature(*machine, feature));
             let (known, unknown): (Vec<&str>, Vec<&str>) =
                 term.trim_matches(['[', ']']).split('|').partition(is_known);
+            if known.is_empty() && self.is_strict {
+                return None;
+            }
             if !unknown.is_empty() {
                 warnings.push(format!(
                     "--constraint={:.100} has no effect here: no machine of pool {} has such a label or GPU model",

@@ -23,6 +23,8 @@ use tidegate_spec::{CommandJob, compress_host_list};
 #[derive(Clone, Debug)]
 pub(crate) struct RequestedMachines {
     is_script: bool,
+    /// Whether unknown machines and features are refused, as in Slurm.
+    is_strict: bool,
     constraint: Option<String>,
     /// Whether the job has several instances that are to be on distinct machines.
     is_distinct: bool,
@@ -38,6 +40,11 @@ impl RequestedMachines {
         let keys = &mut job.tidegate;
         let request = RequestedMachines {
             is_script: keys.slurm.is_some(),
+            is_strict: keys.slurm.is_some()
+                && job
+                    .environment_variables
+                    .get(tidegate_os::env_vars::TIDEGATE_SLURM_DEFAULTS)
+                    .is_some_and(|level| level.to_text() == "2"),
             constraint: keys.slurm.as_mut().and_then(|slurm| slurm.constraint.take()),
             is_distinct: is_gang && keys.distinct_machines.unwrap_or(keys.slurm.is_some()),
             is_default: keys.distinct_machines.is_none(),
@@ -72,6 +79,8 @@ pub(crate) async fn choose_machines(
     let (is_possible, chooser) = controller.read(read).await?;
     if !is_possible {
         let reason = "no machine that it may use has all features of its --constraint; `tidegate node list` shows the labels";
+        let unknown_name = chooser.warnings.first().filter(|_| chooser.request.is_strict);
+        let reason = unknown_name.map_or(reason, String::as_str);
         return Err(Refusal::BadRun { run, reason: reason.to_owned() }.into());
     }
     *settings = chooser.settings;
@@ -105,6 +114,9 @@ impl MachineChooser {
         // A run in a VM pool can exclude machines of a fallback pool, but cannot require them.
         let choices = if is_on_machines { machines.as_slice() } else { &[] };
         self.check_names(pool_name, choices, &machines);
+        if self.request.is_strict && !self.warnings.is_empty() {
+            return None;
+        }
         // If `--nodelist` has fewer names than the job has nodes, the job must include those machines, but its other
         // nodes are unrestricted.
         let is_short = self.request.is_script && self.settings.machines.only.len() < self.members;
@@ -112,7 +124,8 @@ impl MachineChooser {
             if is_short { std::mem::take(&mut self.settings.machines.only) } else { BTreeSet::new() };
         if let Some(constraint) = self.request.constraint.take() {
             let has_gpus = !matches!(self.need, Need::Part(part) if part.gpu_milli == 0);
-            let features = PoolFeatures { state, pool: pool_name, machines: choices };
+            let features =
+                PoolFeatures { state, pool: pool_name, machines: choices, is_strict: self.request.is_strict };
             self.warnings.extend(features.require(&constraint, has_gpus, &mut self.settings)?);
         }
         if let Some(pool) = pool.filter(|_| !listed.is_empty()) {

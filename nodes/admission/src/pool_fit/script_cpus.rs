@@ -22,7 +22,10 @@ pub(crate) async fn apply_default_cpus(
     let (workspace, pool, class) = (submit.workspace.clone(), submit.pool.clone(), settings.class.clone());
     let find_default = move |core: &Core| {
         let (id, _) = target_pool(core.state(), &workspace, pool.as_deref())?;
-        core.state().find_run_rules(id, class.as_deref()).defaults.cpus_per_gpu
+        core.state()
+            .find_run_rules(id, core.state().resolve_class(id, class.as_deref()))
+            .defaults
+            .cpus_per_gpu
     };
     let Some(per_gpu) = controller.read(find_default).await? else { return Ok(()) };
     let vcpu = per_gpu.saturating_mul(part.gpu_milli).div_ceil(1000).max(part.vcpu);

@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 use tidegate_types::run_quota::QuotaUnit;
 use utoipa::ToSchema;
 
-const UNITS: [(&str, QuotaUnit); 5] = [
+const UNITS: [(&str, QuotaUnit); 6] = [
     ("gpus", QuotaUnit::Gpus),
     ("vcpus", QuotaUnit::Vcpus),
+    ("memory", QuotaUnit::MemoryGib),
     ("runs", QuotaUnit::RunningRuns),
     ("queued", QuotaUnit::QueuedRuns),
     ("sessions", QuotaUnit::Sessions),
@@ -34,7 +35,7 @@ pub fn format_quota_unit(unit: &QuotaUnit) -> String {
 /// all runs together.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RunQuotaView {
-    /// The unit that the quota counts: `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions`.
+    /// The unit that the quota counts: `gpus`, `gpus:MODEL`, `vcpus`, `memory` (in GiB), `runs`, `queued` or `sessions`.
     pub unit: String,
     /// The workspace of the runs.
     pub workspace: String,
@@ -127,7 +128,7 @@ impl From<RunAllowance> for QuotaAllowance {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunQuotaPut {
-    /// The unit that the quota counts: `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions`.
+    /// The unit that the quota counts: `gpus`, `gpus:MODEL`, `vcpus`, `memory` (in GiB), `runs`, `queued` or `sessions`.
     pub unit: String,
     /// The team whose runs the quota counts. At most one of `team`, `user` and `each_user` may be given.
     #[serde(default, skip_serializing_if = "Option::is_none")]

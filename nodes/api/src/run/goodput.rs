@@ -16,7 +16,8 @@ pub struct GoodputView {
     pub queue_seconds: f64,
     /// The time from the placement on a node until the command started.
     pub start_seconds: f64,
-    /// The time spent on work after the last checkpoint of attempts that failed or were interrupted.
+    /// The time spent on work after the last save of attempts that failed or were interrupted, and on starting the
+    /// program up again.
     pub lost_seconds: f64,
     /// Time spent stalled, counted from the last progress before each stall.
     pub stalled_seconds: f64,

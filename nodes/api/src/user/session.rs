@@ -58,3 +58,37 @@ pub struct TicketView {
     /// The time before which the download must start.
     pub expires_at: Timestamp,
 }
+
+/// The optional features of the portal on one controller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PortalFeatures {
+    /// Whether notebooks and terminals can be opened in a browser, which needs `http.notebook_domain`.
+    pub notebooks: bool,
+}
+
+/// A program of a run that its owner can use in a browser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BrowserTool {
+    /// The JupyterLab of a run whose command is `tidegate inside session --jupyter`.
+    Jupyter,
+    /// A shell, which every run has.
+    Terminal,
+}
+
+/// A request for a link to a notebook or a terminal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BrowserLinkCreate {
+    /// The program to open.
+    pub tool: BrowserTool,
+}
+
+/// A link to a notebook or a terminal. Its scheme and port are those at which the client reaches the API.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BrowserLink {
+    /// A new host name, which serves only this program of this run.
+    pub host: String,
+    /// The path to open within a minute. It contains a secret.
+    pub path: String,
+}

@@ -17,6 +17,9 @@ pub struct TeamView {
     /// Warnings about the change that was just made. Absent in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The members for whom this team was chosen as the default.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub default_for: Vec<String>,
 }
 
 /// A request to create or change a team. Absent fields are left unchanged.
@@ -32,4 +35,7 @@ pub struct TeamPut {
     /// Whether only members and operators may submit runs for the team. A new team is open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<bool>,
+    /// The members whose runs belong to this team from now on unless they name another, at most 1,000.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub default_for: Vec<String>,
 }

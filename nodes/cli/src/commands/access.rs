@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod azureml;
 pub(crate) mod context;
 pub(crate) mod login;
+pub(crate) mod notify;
 pub(crate) mod secret;
 pub(crate) mod sign_in;
 pub(crate) mod team;

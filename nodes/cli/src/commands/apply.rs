@@ -1,9 +1,10 @@
-//! `tidegate apply` brings files of quotas, pools, assets and jobs to the server. It checks all before it changes anything.
+//! `tidegate apply` brings files of policy, pools, assets and jobs to the server. It checks all before it changes anything.
 
 mod files;
 mod item;
 mod missing;
 mod order;
+mod policy;
 mod quota;
 
 use crate::error::CliError;
@@ -12,8 +13,10 @@ use crate::output::{OutputFormat, note};
 use clap::Args;
 use files::Skipped;
 use item::{ApplyItem, ItemReport, ItemResult};
+use policy::PolicyFiles;
 use serde::Serialize;
 use std::path::PathBuf;
+use tidegate_api::PolicyApplied;
 use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 
@@ -32,9 +35,12 @@ pub(crate) struct ApplyArgs {
     /// Include subdirectories, except hidden ones
     #[arg(short = 'R', long, short_alias = 'r')]
     recursive: bool,
-    /// Show what would change, without changing anything
+    /// Show what would change, and the runs that would be stopped or could no longer start
     #[arg(long)]
     dry_run: bool,
+    /// Delete the teams, quotas, bookings and other policy that the files do not name
+    #[arg(long)]
+    prune: bool,
 }
 
 /// The machine-readable output of `tidegate apply`.
@@ -43,16 +49,20 @@ struct Applied {
     dry_run: bool,
     items: Vec<ItemReport>,
     skipped: Vec<Skipped>,
+    /// The differences in the policy, and in a dry run the runs that they affect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<PolicyApplied>,
 }
 
 impl ApplyArgs {
     pub(crate) fn run(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let mut items = Vec::new();
+        let mut policy = PolicyFiles::new(self.prune);
         let mut skipped = Vec::new();
         let mut errors = Vec::new();
         for found in files::find(self.paths.iter().chain(&self.file), self.recursive)? {
-            match files::read(&found) {
-                Ok(Ok(item)) => items.push(item),
+            match files::read(&found, &mut policy) {
+                Ok(Ok(item)) => items.extend(item),
                 Ok(Err(other)) => skipped.push(other),
                 Err(error) => errors.push(item::in_file(error, &found.path)),
             }
@@ -61,11 +71,11 @@ impl ApplyArgs {
             note(format_args!("skipped {file}: {reason}"));
         }
         fail_on(errors, NOTHING_CHANGED, global)?;
-        if items.is_empty() {
+        if items.is_empty() && !policy.has_files() {
             let text = "no file of a pool, an environment or a job was found; `--recursive` also looks into directories within";
             return Err(CliError::Usage(text.to_owned()));
         }
-        let items = order::sort_by_dependencies(items)?;
+        let mut items = order::sort_by_dependencies(items)?;
         let client = global.client()?;
         let coming: Vec<(AssetKind, &str)> = items.iter().filter_map(ApplyItem::asset).collect();
         let mut changes = NOTHING_CHANGED;
@@ -74,13 +84,56 @@ impl ApplyArgs {
                 changes = NEEDS_STORED;
             }
         }
-        let previews = check(&items, self.dry_run, changes, &client, global)?;
-        let mut applied = Applied { dry_run: self.dry_run, items: Vec::new(), skipped };
-        let done = items.iter().zip(previews).try_for_each(|(item, preview)| {
+        policy.take_items(&mut items);
+        let checked = policy.is_whole().then(|| policy.send(&client, true)).transpose();
+        let checked =
+            checked.inspect_err(|_| note(format_args!("{changes}, because not all files can be applied")))?;
+        let earlier = checked.iter().flat_map(|checked| policy.list_reports(checked)).collect();
+        let previews = check(&items, earlier, self.dry_run, changes, &client, global)?;
+        let mut applied = Applied { dry_run: self.dry_run, items: Vec::new(), skipped, policy: checked };
+        let done =
+            self.apply_all(items.iter().zip(previews).collect(), &policy, &mut applied, format, &client);
+        // Print the report even after a failure, so that a calling program learns what was changed.
+        format.print(&applied, |_| String::new())?;
+        done
+    }
+
+    fn apply_all(
+        &self,
+        mut items: Vec<(&ApplyItem, ItemReport)>,
+        policy: &PolicyFiles,
+        applied: &mut Applied,
+        format: OutputFormat,
+        client: &Client,
+    ) -> Result<(), CliError> {
+        let checked = applied.policy.take();
+        let later = items.split_off(items.partition_point(|(item, _)| order::precedes_pools(item)));
+        self.apply_items(items, applied, format, client)?;
+        if let Some(checked) = checked {
+            let result = if self.dry_run { checked } else { policy.send(client, false)? };
+            policy.print(&result, self.dry_run, format, client)?;
+            applied.items.extend(policy.list_reports(&result));
+            applied.policy = Some(result);
+        }
+        self.apply_items(later, applied, format, client)?;
+        if self.dry_run && !policy.is_whole() {
+            applied.policy = policy.print_differences(&applied.items, client)?;
+        }
+        Ok(())
+    }
+
+    fn apply_items(
+        &self,
+        items: Vec<(&ApplyItem, ItemReport)>,
+        applied: &mut Applied,
+        format: OutputFormat,
+        client: &Client,
+    ) -> Result<(), CliError> {
+        for (item, preview) in items {
             let is_needed = !self.dry_run && preview.result != ItemResult::Unchanged;
-            let report = if is_needed { item.apply(preview, &client)? } else { preview };
+            let report = if is_needed { item.apply(preview, client)? } else { preview };
             if !is_needed && !self.dry_run {
-                item.renew_secrets(&client)?;
+                item.renew_secrets(client)?;
             }
             if format == OutputFormat::Table {
                 format.print(&report, |report| {
@@ -88,23 +141,21 @@ impl ApplyArgs {
                 })?;
             }
             applied.items.push(report);
-            Ok(())
-        });
-        // Print the report even after a failure, so that a calling program learns what was changed.
-        format.print(&applied, |_| String::new())?;
-        done
+        }
+        Ok(())
     }
 }
 
-/// Sends a dry run of each item to the server, and returns what each would do.
+/// Sends a dry run of each item to the server, and returns what each would do. `earlier` is what the policy does.
 fn check(
     items: &[ApplyItem],
+    earlier: Vec<ItemReport>,
     is_dry_run: bool,
     changes: &str,
     client: &Client,
     global: &GlobalOptions,
 ) -> Result<Vec<ItemReport>, CliError> {
-    let mut previews = Vec::new();
+    let (first, mut previews) = (earlier.len(), earlier);
     let mut errors = Vec::new();
     for item in items {
         match item.dry_run(&previews, is_dry_run, client) {
@@ -115,7 +166,7 @@ fn check(
             Err(error) => return Err(error),
         }
     }
-    fail_on(errors, changes, global).map(|()| previews)
+    fail_on(errors, changes, global).map(|()| previews.split_off(first))
 }
 
 /// Reports all `errors` at once, and returns the last one, which decides the exit code. `changes` describes what was

@@ -4,6 +4,7 @@ pub(crate) mod booking;
 pub(crate) mod cost;
 pub(crate) mod gpu;
 pub(crate) mod node;
+pub(crate) mod policy;
 pub(crate) mod pool;
 pub(crate) mod provider;
 pub(crate) mod quota;

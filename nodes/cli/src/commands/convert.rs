@@ -4,14 +4,20 @@ use super::assets::kind_of_file;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat, note};
 use crate::printable;
+use anyhow::Context;
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tidegate_spec::{Converted, SpecError, detect_file_kind, read_file, read_keys};
+use tidegate_spec::{Converted, SlurmPolicy, SpecError, detect_file_kind, read_file, read_keys};
 
 #[derive(Debug, Args)]
 pub(crate) struct ConvertArgs {
-    /// Slurm script, Batch AI file or Azure ML file
+    /// Slurm script, `slurm.conf`, Batch AI file or Azure ML file
     file: PathBuf,
+    /// More files of a Slurm cluster: `gres.conf`, and the output of `sacctmgr dump` and `sacctmgr -P show qos`
+    more: Vec<PathBuf>,
+    /// Write the policy of a Slurm cluster to this new directory instead of printing it
+    #[arg(long, value_name = "DIR")]
+    into: Option<PathBuf>,
 }
 
 impl ConvertArgs {
@@ -24,7 +30,58 @@ impl ConvertArgs {
         }
     }
 
+    fn convert_cluster(&self, format: OutputFormat) -> Result<(), CliError> {
+        let files: Vec<PathBuf> = [&self.file].into_iter().chain(&self.more).cloned().collect();
+        let SlurmPolicy { keys, machines, losses } = SlurmPolicy::from_files(&files)?;
+        if !files.iter().any(|file| SlurmPolicy::recognizes(file)) {
+            return Err(CliError::Usage(
+                "several files and --into are only for a Slurm cluster; convert other files one by one"
+                    .to_owned(),
+            ));
+        }
+        losses.iter().for_each(note);
+        if keys["pools"].is_null() {
+            note(
+                "warning: these files have no partition, so the policy has no pool or class; add slurm.conf",
+            );
+        } else {
+            note(
+                "Slurm's files do not say which directories all machines share; add `shared_directories` to each pool",
+            );
+        }
+        let Some(directory) = &self.into else {
+            if format == OutputFormat::Json {
+                return format.print(&keys, |_| String::new());
+            }
+            let comments = [machines, losses].concat().join("\n");
+            printable::lines(&comments)
+                .lines()
+                .try_for_each(|line| output::print_line(&format!("# {line}")))?;
+            return OutputFormat::Yaml.print(&keys, |_| String::new());
+        };
+        let policy = serde_saphyr::to_string(&keys).map_err(anyhow::Error::from)?;
+        // The directory must be new, so that no policy that was edited by hand is overwritten.
+        std::fs::create_dir(directory)
+            .with_context(|| format!("cannot create the new directory {}", directory.display()))?;
+        for (name, text) in [
+            ("policy.yml", policy),
+            ("machines.txt", machines.join("\n") + "\n"),
+            ("not-converted.txt", losses.join("\n") + "\n"),
+        ] {
+            let path = directory.join(name);
+            std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+            note(format_args!("wrote {}", path.display()));
+        }
+        Ok(())
+    }
+
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
+        if !self.more.is_empty()
+            || self.into.is_some()
+            || (self.file.is_file() && SlurmPolicy::recognizes(&self.file))
+        {
+            return self.convert_cluster(format);
+        }
         let name = self.file.display().to_string();
         let converted = Converted::from_file(&self.file)?;
         let found = self.collect_findings(converted.as_ref())?;

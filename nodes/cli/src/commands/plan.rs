@@ -43,7 +43,7 @@ pub(crate) struct PlanArgs {
     /// Simulate this much of the cluster's history, such as `30d`, with its current pools, quotas and policies
     #[arg(long, value_name = "TIME", value_parser = parse_duration_arg, conflicts_with_all = ["trace", "nodes", "against"])]
     from_cluster: Option<Duration>,
-    /// Pool file to evaluate before you apply it, against a history, a trace or a scenario; compares waits, cost and
+    /// File or directory of policy to evaluate before you apply it, against a history, a trace or a scenario; compares waits, cost and
     /// interruptions by team
     #[arg(long, value_name = "FILE", requires = "workload")]
     policy: Option<PathBuf>,
@@ -80,7 +80,7 @@ impl PlanArgs {
         self.write.iter().try_for_each(|folder| result_files::check(folder, questions.len()))?;
         let mut study = self.study(scenario.as_deref(), &questions, global)?;
         if let Some(file) = &self.policy {
-            study.add_policy(file)?;
+            study.add_policy(file)?.into_iter().for_each(crate::output::note);
         }
         for policy in &self.compare_with {
             study.compare_with(*policy);

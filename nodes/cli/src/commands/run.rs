@@ -16,6 +16,7 @@ mod metrics;
 pub(super) mod names;
 mod open;
 mod retry;
+mod saves;
 pub(crate) mod show;
 mod stacks;
 pub(super) mod tracked;
@@ -37,6 +38,7 @@ use self::metrics::RunMetricsArgs;
 use self::names::{NameUse, resolve_name, resolve_tracked_name};
 use self::open::RunOpenArgs;
 use self::retry::RunRetryArgs;
+use self::saves::RunSavesArgs;
 use self::show::RunShowArgs;
 use self::stacks::RunStacksArgs;
 use self::trials::{RunBestArgs, RunTrialsArgs};
@@ -66,6 +68,9 @@ pub(crate) enum RunCommand {
     Logs(RunLogsArgs),
     /// Print the Python stacks of all ranks, to find where a run hangs
     Stacks(RunStacksArgs),
+    /// List the kept saves of a run's checkpoint directory
+    #[command(alias = "checkpoints")]
+    Saves(RunSavesArgs),
     /// Start a command or a shell inside a running run
     Exec(RunExecArgs),
     /// Copy files to or from an active run
@@ -109,6 +114,7 @@ impl RunCommand {
             | RunCommand::Trials(RunTrialsArgs { name })
             | RunCommand::Best(RunBestArgs { name, .. })
             | RunCommand::Logs(RunLogsArgs { name, .. })
+            | RunCommand::Saves(RunSavesArgs { name, .. })
             | RunCommand::Stacks(RunStacksArgs { name, .. })
             | RunCommand::Explain(RunExplainArgs { name, .. })
             | RunCommand::Download(RunDownloadArgs { name, .. })
@@ -151,6 +157,7 @@ impl RunCommand {
             RunCommand::Best(best) => best.run(format, client),
             RunCommand::Move(runs) => runs.run(format, client),
             RunCommand::Logs(logs) => logs.run(format, client),
+            RunCommand::Saves(saves) => saves.run(format, client),
             RunCommand::Stacks(stacks) => stacks.run(format, client),
             RunCommand::Exec(exec) => exec.run(format, client),
             RunCommand::Cp(copy) => copy.run(format, client),

@@ -1,36 +1,52 @@
-//! What the program does under the names `squeue`, `sacct`, `sinfo`, `scancel`, `scontrol`, `srun` and `salloc`.
+//! What the program does under the names of Slurm's commands other than `sbatch`.
 //!
-//! All of them describe a run by one record, [`record::SlurmJob`]. An option or a field that they lack is refused by name.
+//! All of them describe a run by one record, [`record::SlurmJob`], and translate names through [`policy`]. A field that
+//! only Slurm knows is empty, and an option that they lack is refused by name.
 
+mod accounts;
 mod columns;
+mod efficiency;
 mod jobs;
 mod json;
 mod machines;
+mod policy;
 mod record;
+mod reservations;
 mod sacct;
+mod saved_login;
 mod scancel;
 mod scontrol;
+mod shares;
 mod sinfo;
 mod squeue;
 mod srun;
 mod times;
+mod update;
 
 use crate::error::CliError;
 use crate::global_options::{GlobalOptions, is_in_batch_script};
 use crate::output::{note, print_line};
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Args, Parser};
+use clap::{Args, CommandFactory, FromArgMatches, Parser};
 pub(crate) use jobs::{JobReference, find_job_references};
-use machines::SlurmCluster;
+pub(crate) use machines::SlurmCluster;
+pub(crate) use policy::{apply_nice, find_class};
 use std::ffi::OsString;
 use std::path::Path;
+use std::sync::OnceLock;
 use tidegate_launch::ranks::run_slurm_part;
 use tidegate_os::env_vars::{TIDEGATE_RUN, TIDEGATE_SLURM_DEFAULTS};
 
 /// The job property that holds the script's path, as it was given to `sbatch`.
 pub(crate) const SCRIPT_PROPERTY: &str = "slurm.script";
 /// The name of each emulated Slurm command, and the more capable Tidegate command that corresponds to it.
-const TOOLS: [(&str, &str); 7] = [
+const TOOLS: [(&str, &str); 13] = [
+    ("sshare", "share"),
+    ("sprio", "explain"),
+    ("sacctmgr", "quota"),
+    ("sreport", "usage"),
+    ("seff", "show"),
+    ("sstat", "top"),
     ("squeue", "list"),
     ("sacct", "list"),
     ("scancel", "cancel"),
@@ -60,6 +76,18 @@ enum SlurmTool {
     Sinfo(sinfo::SinfoArgs),
     /// Show and change Tidegate runs
     Scontrol(scontrol::ScontrolArgs),
+    /// List the fair shares of Tidegate teams and users
+    Sshare(shares::SshareArgs),
+    /// List the priorities of queued Tidegate runs
+    Sprio(shares::SprioArgs),
+    /// List Tidegate teams, users and classes, with their limits
+    Sacctmgr(accounts::SacctmgrArgs),
+    /// Report the usage of Tidegate teams and users
+    Sreport(shares::SreportArgs),
+    /// Show how well a Tidegate run has used its CPUs and memory
+    Seff(efficiency::SeffArgs),
+    /// Show what running Tidegate runs use
+    Sstat(efficiency::SstatArgs),
 }
 
 impl SlurmToolArgs {
@@ -78,7 +106,18 @@ impl SlurmToolArgs {
         let (name, args) = (self.words[0].as_str(), &self.words[1..]);
         match name {
             _ if args == ["--version"] || args == ["-V"] => {
-                print_line(concat!("tidegate ", env!("BUILD_VERSION")))
+                // Without a server there is still a version to print.
+                drop(
+                    global
+                        .for_slurm_command()
+                        .client()
+                        .and_then(|client| SlurmCluster::open(&client.without_retries())),
+                );
+                print_line(if is_strict() {
+                    "slurm 22.05.8"
+                } else {
+                    concat!("tidegate ", env!("BUILD_VERSION"))
+                })
             }
             // Inside a batch script, delegate to the job's own `srun`. The script may have put this symlink first in
             // its `PATH`.
@@ -86,6 +125,10 @@ impl SlurmToolArgs {
             "srun" | "salloc" => srun::run(name, args, global),
             _ => match self.run_tool(global) {
                 // Batch scripts often end with a report command, and must not fail because Tidegate lacks that report.
+                Err(error) if ["seff", "sstat"].contains(&name) && is_in_batch_script() => {
+                    note(format_args!("{name}: there is no report here: {error}"));
+                    Ok(())
+                }
                 Err(CliError::Usage(text)) if self.is_report() && is_in_batch_script() => {
                     let run = std::env::var(TIDEGATE_RUN).unwrap_or_default();
                     note(format_args!("{text}\n{name}: there is no report here; see `tidegate show {run}`"));
@@ -103,7 +146,7 @@ impl SlurmToolArgs {
 
     fn run_tool(&self, global: &GlobalOptions) -> Result<(), CliError> {
         let name = self.words[0].as_str();
-        let tool = SlurmTool::try_parse_from(&self.words).map_err(|error| {
+        let explain = |error: clap::Error| {
             let own = TOOLS.iter().find(|(known, _)| *known == name);
             match (error.kind(), error.get(ContextKind::InvalidArg), own) {
                 (ErrorKind::UnknownArgument, Some(arg), Some((_, own))) => CliError::Usage(format!(
@@ -115,9 +158,24 @@ impl SlurmToolArgs {
                 )),
                 _ => error.exit(),
             }
-        })?;
+        };
+        let matches = SlurmTool::command().try_get_matches_from(&self.words).map_err(explain)?;
         let connect = || SlurmCluster::connect(global);
-        match tool {
+        if let Some((_, options)) = matches.subcommand()
+            && let Ok(Some(cluster)) = options.try_get_one::<String>("clusters")
+            && !connect()?.has_name(cluster)
+        {
+            return Err(CliError::Usage(format!(
+                "{name}: there is no cluster {cluster}; choose one with TIDEGATE_CONTEXT"
+            )));
+        }
+        match SlurmTool::from_arg_matches(&matches).map_err(explain)? {
+            SlurmTool::Sshare(sshare) => sshare.run(&connect()?),
+            SlurmTool::Sprio(sprio) => sprio.run(&connect()?),
+            SlurmTool::Sacctmgr(sacctmgr) => sacctmgr.run(&connect()?),
+            SlurmTool::Sreport(sreport) => sreport.run(&connect()?),
+            SlurmTool::Seff(seff) => seff.run(&connect()?),
+            SlurmTool::Sstat(sstat) => sstat.run(&connect()?),
             SlurmTool::Squeue(squeue) => squeue.run(&connect()?),
             SlurmTool::Sacct(sacct) => sacct.run(&connect()?),
             SlurmTool::Scancel(scancel) => scancel.run(&connect()?),
@@ -127,9 +185,23 @@ impl SlurmToolArgs {
     }
 }
 
-/// Returns whether the user has chosen Slurm's defaults where those of Tidegate differ.
+/// The level of Slurm's defaults that an operator has chosen. It is known once a [`SlurmCluster`] has been opened.
+static CLUSTER_DEFAULTS: OnceLock<u64> = OnceLock::new();
+
+/// Returns how closely Slurm is followed, from 0 to 2. The user's choice overrides the operator's.
+pub(crate) fn find_defaults_level() -> u64 {
+    let own = std::env::var(TIDEGATE_SLURM_DEFAULTS).ok().and_then(|level| level.parse::<u64>().ok());
+    own.filter(|level| *level <= 2).or(CLUSTER_DEFAULTS.get().copied()).unwrap_or(0)
+}
+
+/// Returns whether Slurm's exit codes, limit on open files and default columns apply.
 pub(crate) fn wants_slurm_defaults() -> bool {
-    std::env::var_os(TIDEGATE_SLURM_DEFAULTS).is_some_and(|value| value == "1")
+    find_defaults_level() >= 1
+}
+
+/// Returns whether commands behave as in Slurm even where scripts for earlier releases would notice.
+pub(crate) fn is_strict() -> bool {
+    find_defaults_level() == 2
 }
 
 /// Expands lists of hosts or of job IDs, such as `gpu[1-2]` and `7_[3-4]`.

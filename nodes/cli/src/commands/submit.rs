@@ -92,7 +92,7 @@ pub(crate) struct SubmitArgs {
     /// Submit the job of this run again, with the same code and inputs
     #[arg(long, value_name = "RUN", conflicts_with_all = ["file", "file_option"])]
     like: Option<String>,
-    /// Resume from the last checkpoint of this run
+    /// Resume from the last checkpoint of this run, or with `RUN@N` from its save N
     #[arg(long, value_name = "RUN")]
     from_checkpoint: Option<String>,
     /// Name of the run [default: a random name]
@@ -158,6 +158,9 @@ pub(crate) struct SubmitArgs {
     /// The text to print before the run's name.
     #[arg(skip)]
     before_name: &'static str,
+    /// The text to print after the run's name.
+    #[arg(skip)]
+    after_name: String,
     /// Whether this process exits with the exit code of a failed run's command.
     #[arg(skip)]
     repeats_exit_code: bool,
@@ -187,9 +190,15 @@ impl SubmitArgs {
                 let options = self.keys.take_for_script();
                 let mut call = SbatchCall { options, arguments: self.words.clone(), ..SbatchCall::default() };
                 let as_written = call.convert_file(file)?;
-                sbatch::fetch_classes(&mut call, &as_written, self.keys.pool.as_deref(), global)?;
+                let names = sbatch::resolve_names_for_submit(
+                    &mut call,
+                    &as_written,
+                    self.keys.pool.as_deref(),
+                    global,
+                )?;
                 let dependencies = sbatch::resolve_dependencies(&mut call, &as_written, global)?;
                 let mut script = call.convert_file(file)?;
+                names.add_to(&mut script);
                 self.counterparts = dependencies.add_to(&mut script);
                 Some(script)
             }
@@ -245,6 +254,9 @@ impl SubmitArgs {
         };
         let client = connected.map_or_else(|| build_client(&job, global), Ok)?;
         let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
+        for after in job.tidegate.after.iter_mut().rev().take(self.after.len()) {
+            resolve_name(&client, &mut after.run, NameUse::Change)?;
+        }
         if let Some(run) = &self.from_checkpoint {
             crate::checkpoint::begin_from(&client, run, &mut job, count)?;
         }
@@ -263,9 +275,6 @@ impl SubmitArgs {
         let is_array = count.is_some() || job.tidegate.array.is_some();
         let warnings = command_warnings::command_warnings(&job, folder, args, is_array);
         warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-        for after in job.tidegate.after.iter_mut().rev().take(self.after.len()) {
-            resolve_name(&client, &mut after.run, NameUse::Change)?;
-        }
         let earlier_job = self.upload_code(&client, &mut job, source, unused_environment)?;
         if let Some(array) = sbatch::SplitArray::find(&job, &self.counterparts)? {
             return array.submit(self, format, &client);
@@ -372,7 +381,8 @@ impl SubmitArgs {
 
     /// Programs and batch scripts that call `sbatch` expect nothing but the job's ID.
     fn shows_hints(&self) -> bool {
-        !self.repeats_exit_code || (!self.is_quiet && std::io::stderr().is_terminal())
+        !self.repeats_exit_code
+            || (!self.is_quiet && !self.before_name.is_empty() && std::io::stderr().is_terminal())
     }
 
     fn warn(&self, client: &Client, response: &SubmitAnswer, job: &CommandJob) {
@@ -381,14 +391,16 @@ impl SubmitArgs {
             !self.has_pool_without_rules || job.max_instance_count() > 1 || job.tidegate.begin.is_some();
         if may_have_notes && let Ok(run) = client.clone().without_retries().run(&response.name, None) {
             run_warnings::note_imitated_nodes(&run, job);
-            run_warnings::note_defaults(&run);
-            run_warnings::note_deferral(&run);
+            if self.shows_hints() {
+                run_warnings::note_defaults(&run);
+                run_warnings::note_deferral(&run);
+            }
         }
         // With `--wait` or `--stream`, the wait reasons are printed as they change, so no warning is needed.
         if !self.wait && !self.stream {
             run_warnings::warn_about_gang(client, &response.name, job);
         }
-        if job.tidegate.hold == Some(true) && !response.known && !self.is_quiet {
+        if job.tidegate.hold == Some(true) && !response.known && self.shows_hints() {
             let name = &response.name;
             let workspace = client.workspace_option();
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
@@ -398,10 +410,11 @@ impl SubmitArgs {
         // A job from `srun` has no output of its own, because its step prints to the caller.
         let has_output =
             job.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.output.as_deref() != Some("/dev/null"));
-        if has_output && !self.stream && !self.is_quiet && !is_in_script {
+        if has_output && !self.stream && self.shows_hints() && !is_in_script {
             let logs = format!("tidegate logs -f {}{}", response.name, client.workspace_option());
             note(format_args!("for its output: `{logs}`"));
         }
+        sbatch::warn_about_quota(client, &response.name, job);
         if let Some(team) = &job.tidegate.team {
             let run = client.run(&response.name, None).ok();
             ClusterNames::warn(client, |known| {
@@ -423,16 +436,12 @@ impl SubmitArgs {
         response: &SubmitAnswer,
         job: &CommandJob,
     ) -> Result<(), CliError> {
-        // For `sbatch`, print warnings first: PSI/J merges stdout and stderr, and takes the last word as the job ID.
-        if self.repeats_exit_code {
-            self.warn(client, response, job);
-        }
         if !self.is_quiet {
-            format.print(response, |_| format!("{}{}", self.before_name, response.name))?;
+            format
+                .print(response, |_| format!("{}{}{}", self.before_name, response.name, self.after_name))?;
         }
-        if !self.repeats_exit_code {
-            self.warn(client, response, job);
-        }
+        self.warn(client, response, job);
+        sbatch::print_held_notes(&response.name);
         Ok(())
     }
 
@@ -455,9 +464,10 @@ impl SubmitArgs {
             return self.announce(format, client, response, job);
         }
         if !self.stream && !self.is_quiet && format == OutputFormat::Table {
-            output::print_line(&format!("{}{name}", self.before_name))?;
+            output::print_line(&format!("{}{name}{}", self.before_name, self.after_name))?;
         }
         self.warn(client, response, job);
+        output::release_notes();
         interrupt::detach_with(format!(
             "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \
              `tidegate run cancel {name}{workspace_option}`"

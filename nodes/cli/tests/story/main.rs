@@ -8,6 +8,7 @@ mod embedded;
 mod harness;
 mod life;
 mod members;
+mod policy;
 mod reconcilers;
 mod renewed_authority;
 mod runs;

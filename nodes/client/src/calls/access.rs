@@ -145,6 +145,11 @@ impl Client {
         self.put(&format!("/teams/{}", segment(name)), &[], body)
     }
 
+    /// Makes one of the caller's teams the default for the caller's runs.
+    pub fn choose_default_team(&self, name: &str) -> Result<TeamView, ClientError> {
+        self.post(&format!("/teams/{}/default", segment(name)), &[], &serde_json::json!({}))
+    }
+
     pub fn delete_team(&self, name: &str) -> Result<(), ClientError> {
         self.delete(&format!("/teams/{}", segment(name)), &[])
     }

@@ -6,9 +6,9 @@ use crate::request::{present, segment};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tidegate_api::{
-    ChildView, ElementView, Explanation, JobCopy, JobNumbers, KeepAnswer, KeepRequest, OutputList, Page,
-    Preview, RunChange, RunCounts, RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, SweepView,
-    Touched, TrialsQuery,
+    ChildView, ElementView, Explanation, JobCopy, JobNumbers, KeepAnswer, KeepRequest, OutputList,
+    OutputView, Page, Preview, RunChange, RunCounts, RunDetails, RunState, RunSummary, SaveList,
+    SubmitAnswer, SubmitRequest, SweepView, Touched, TrialsQuery,
 };
 use tidegate_spec::{JOB_KEYS, PipelineDocument};
 
@@ -273,9 +273,26 @@ impl Client {
         self.get(&format!("/runs/{}/outputs", segment(name)), &query)
     }
 
+    /// Lists the kept saves of a run, the newest first.
+    pub fn list_saves(&self, name: &str, element: Option<u32>) -> Result<SaveList, ClientError> {
+        self.get(&format!("/runs/{}/saves", segment(name)), &of_element(element))
+    }
+
+    /// Returns the tree of the save `number`.
+    pub fn get_save(&self, name: &str, element: Option<u32>, number: u32) -> Result<OutputView, ClientError> {
+        self.get(&format!("/runs/{}/saves/{number}", segment(name)), &of_element(element))
+    }
+
     /// Cancels one element, or the whole run.
     pub fn cancel_run(&self, name: &str, element: Option<u32>) -> Result<Touched, ClientError> {
         self.post(&format!("/runs/{}/cancel", segment(name)), &of_element(element), &json!({}))
+    }
+
+    /// Cancels like `cancel_run`, but without a grace period. Only operators may.
+    pub fn kill_run(&self, name: &str, element: Option<u32>) -> Result<Touched, ClientError> {
+        let mut query = of_element(element);
+        query.push(("now", "true".to_owned()));
+        self.post(&format!("/runs/{}/cancel", segment(name)), &query, &json!({}))
     }
 
     /// Queues one element again, or all that have failed or were cancelled.
@@ -283,7 +300,7 @@ impl Client {
         self.retry_run_from(name, element, None)
     }
 
-    /// Retries like `retry_run`, resuming from `checkpoint`, which is `latest`, `previous` or `none`.
+    /// Retries like `retry_run`, resuming from `checkpoint`, which is `latest`, `previous`, `none` or a save's number.
     pub fn retry_run_from(
         &self,
         name: &str,

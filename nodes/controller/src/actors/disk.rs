@@ -5,16 +5,21 @@ use crate::handles::Handles;
 use crate::messages::{CompactLog, WriteLog};
 use crate::stop_signals::PanicGuard;
 use actix::{Actor, AsyncContext, Context, Handler, Message};
+use rustix::event::{EventfdFlags, eventfd};
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use tidegate_scheduler::Input;
 use tidegate_scheduler::consensus::Persist;
 use tidegate_store::Digest;
 
 /// How often the disk is checked.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// The time for which a controller stays unfit to lead after a failed check. Leading may have caused the shortage.
+const UNFIT_FOR: Duration = Duration::from_secs(20);
+/// The number of file descriptors that storing one result needs.
+const SPARE_DESCRIPTORS: usize = 4;
 
 pub(crate) struct DiskActor {
     log: DurableLog,
@@ -23,6 +28,8 @@ pub(crate) struct DiskActor {
     waiting: Vec<Persist>,
     /// The last reported reason why new runs are refused, or `None` if they are accepted.
     pressure: Option<String>,
+    /// The time of the latest failed check, while this controller counts as unfit to lead.
+    unfit_at: Option<Instant>,
     /// The folder of the log.
     folder: PathBuf,
     /// Whether a write has been synced since the last check.
@@ -40,6 +47,7 @@ impl DiskActor {
             handles,
             waiting: Vec::new(),
             pressure: None,
+            unfit_at: None,
             folder,
             has_synced: false,
             quarantined: Vec::new(),
@@ -75,6 +83,7 @@ impl DiskActor {
             }
         }
         self.report_pressure();
+        self.report_fitness();
         // If the quarantined blobs cannot be listed, the next repair reports the error.
         if let Ok(quarantined) = self.handles.blobs.local().all_quarantined()
             && quarantined != self.quarantined
@@ -82,6 +91,25 @@ impl DiskActor {
             self.quarantined = quarantined;
             self.handles.damage.request_repair();
         }
+    }
+
+    fn report_fitness(&mut self) {
+        let spare: Result<Vec<_>, _> =
+            (0..SPARE_DESCRIPTORS).map(|_| eventfd(0, EventfdFlags::CLOEXEC)).collect();
+        let problem = match spare {
+            Ok(_) => self.handles.blobs.local().check_writable().err().map(|error| error.to_string()),
+            Err(error) => Some(format!(
+                "it has run out of file descriptors: {error}; raise its `LimitNOFILE` or `ulimit -n`"
+            )),
+        };
+        if let Some(problem) = &problem {
+            if self.unfit_at.replace(Instant::now()).is_none() {
+                tracing::warn!("this controller is not fit to lead: {problem}");
+            }
+        } else if self.unfit_at.take_if(|at| at.elapsed() >= UNFIT_FOR).is_none() {
+            return;
+        }
+        self.handles.core.input(Input::Fitness { problem });
     }
 
     fn report_pressure(&mut self) {

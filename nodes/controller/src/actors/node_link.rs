@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use tidegate_scheduler::gpu_record::GpuPolicy;
 use tidegate_scheduler::ids::{ContentId, Fence, NodeId};
-use tidegate_scheduler::job::AttemptSettings;
+use tidegate_scheduler::job::{AttemptSettings, ResumeFrom};
 use tidegate_scheduler::message::{End, FromWorker, Report, ResumeOrder, StopCause, ToWorker};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Core, Input, version};
@@ -22,7 +22,7 @@ use tidegate_wire::Digest;
 use tidegate_wire::gpu_faults::GpuFaultFallback;
 use tidegate_wire::node::{
     ATTEMPT_SETTINGS_PROTOCOL, CHECKPOINTS_PROTOCOL, DATASTORES_PROTOCOL, FromNode, GPU_RECORDS_PROTOCOL,
-    STALLS_PROTOCOL, ToNode,
+    HELD_LIMITS_PROTOCOL, SAVES_PROTOCOL, STALLS_PROTOCOL, ToNode,
 };
 use tokio::sync::oneshot;
 
@@ -130,6 +130,13 @@ impl Handler<SendToNode> for NodeLinkActor {
                 _ => {}
             }
         }
+        if self.link.protocol() < HELD_LIMITS_PROTOCOL {
+            if let ToWorker::Kill { fence } = &message {
+                return tracing::warn!(node = %self.node, %fence, "the agent is too old to end a grace period");
+            } else if let ToWorker::Start(assignment) = &mut message {
+                (assignment.settings.preparation_limit, assignment.settings.limits_idle_gpus) = (None, false);
+            }
+        }
         if self.link.protocol() < STALLS_PROTOCOL {
             match &mut message {
                 ToWorker::StallTimes { fence, .. } | ToWorker::Stalled { fence } => {
@@ -157,6 +164,12 @@ impl Handler<SendToNode> for NodeLinkActor {
                 return self.fail_for_old_agent(assignment.fence, "the pool's `gpu_variable`");
             }
             assignment.gpu_policy = GpuPolicy::default();
+        }
+        if let ToWorker::Start(assignment) = &message
+            && self.link.protocol() < SAVES_PROTOCOL
+            && matches!(assignment.resume.from, ResumeFrom::Save(_))
+        {
+            return self.fail_for_old_agent(assignment.fence, "the choice of a save");
         }
         if let ToWorker::Start(assignment) = &message
             && !self.sent.contains(&assignment.body)

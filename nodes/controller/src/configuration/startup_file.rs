@@ -25,6 +25,7 @@ pub struct OwnFile {
     pub compared: BTreeMap<String, Value>,
     /// The hosts that webhooks may call.
     pub webhook_hosts: HostList,
+    pub notifications: crate::NotificationSettings,
 }
 
 impl OwnFile {

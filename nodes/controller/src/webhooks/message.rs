@@ -7,8 +7,7 @@ use tidegate_api::{WebhookFormat, format_wall};
 use tidegate_scheduler::command::WebhookEvent;
 use tidegate_scheduler::state::webhooks::WebhookMessage;
 
-pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMessage) -> Value {
-    let text = sentence(workspace, &message.event);
+pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMessage, text: String) -> Value {
     match format {
         WebhookFormat::Json => {
             let mut data = json!(message.event.data);
@@ -27,8 +26,10 @@ pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMess
         }
         WebhookFormat::Teams => {
             // Unlike a `TextBlock`, a `TextRun` is not rendered as Markdown.
-            let block = json!({"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": text}]});
-            let card = json!({"type": "AdaptiveCard", "version": "1.2", "body": [block]});
+            let to_block =
+                |line| json!({"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]});
+            let blocks: Vec<Value> = text.lines().filter(|line| !line.is_empty()).map(to_block).collect();
+            let card = json!({"type": "AdaptiveCard", "version": "1.2", "body": blocks});
             let attachment =
                 json!({"contentType": "application/vnd.microsoft.card.adaptive", "content": card});
             json!({"type": "message", "attachments": [attachment]})
@@ -37,17 +38,41 @@ pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMess
 }
 
 /// Returns a one-line, human-readable description of `event`.
-fn sentence(workspace: &str, event: &WebhookEvent) -> String {
+pub(super) fn sentence(workspace: &str, event: &WebhookEvent) -> String {
+    let reason = event.data.get("reason").map(|reason| format!(": {reason}")).unwrap_or_default();
+    format!("Tidegate, workspace {workspace}: {}{reason}", summarize_event(event))
+        .replace(char::is_control, " ")
+}
+
+/// Returns a phrase that says what has happened, without the reason.
+pub fn summarize_event(event: &WebhookEvent) -> String {
     let of = |key: &str| event.data.get(key).map_or("", String::as_str);
     let with = |before: &str, key: &str| {
         if of(key).is_empty() { String::new() } else { format!("{before}{}", of(key)) }
     };
-    let run = |ended: &str| format!("run {} of {} {ended}", of("run"), of("owner"));
-    let what = match event.kind.as_str() {
+    let run =
+        |ended: &str| format!("run {} of {} {ended}{}", of("run"), of("owner"), with(", in step ", "step"));
+    match event.kind.as_str() {
         "run.completed" => run("completed"),
         "run.failed" => run("failed"),
         "run.canceled" => run("was cancelled"),
         "run.stalled" => run("is stalled"),
+        "run.started" | "run.started_late" => run("started"),
+        "run.timed_out" => run("reached its time limit"),
+        "run.dependency_failed" => run("was cancelled because its dependency cannot be met"),
+        "run.time_limit_50" => run("has used 50% of its time limit"),
+        "run.time_limit_80" => run("has used 80% of its time limit"),
+        "run.time_limit_90" => run("has used 90% of its time limit"),
+        "run.preempted" => run("was preempted"),
+        "run.evicted" => run("lost its node"),
+        "run.resized" => run("was resized"),
+        "run.saved" => run("saved a checkpoint"),
+        "run.idle_gpus" => run("leaves its GPUs idle"),
+        "booking.upcoming" => format!("booking {} of pool {} is about to begin", of("booking"), of("pool")),
+        "budget.nearly_used" => "a budget is nearly used".to_owned(),
+        "usage.weekly" => "weekly report of reserved and used resources".to_owned(),
+        "notifications.test" => "this is a test of your notifications".to_owned(),
+        "notifications.limited" => "too many messages, so some are discarded for up to an hour".to_owned(),
         "pool.cannot_grow" => format!("pool {} cannot grow", of("pool")),
         "node.set_aside" => {
             format!("node {}{} of pool {} takes no runs", of("node"), with(" on ", "machine"), of("pool"))
@@ -55,8 +80,7 @@ fn sentence(workspace: &str, event: &WebhookEvent) -> String {
         "budget.reached" => "a budget is reached".to_owned(),
         "webhook.test" => format!("this is a test of webhook {}", of("webhook")),
         other => other.to_owned(),
-    };
-    format!("Tidegate, workspace {workspace}: {what}{}", with(": ", "reason")).replace(char::is_control, " ")
+    }
 }
 
 /// Parses a signing key. Text after the prefix `whsec_` is decoded as base64; any other text is used as the key itself.

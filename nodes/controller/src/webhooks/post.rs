@@ -45,7 +45,7 @@ pub(super) struct WebhookTarget {
     format: WebhookFormat,
 }
 
-fn web_url(text: &str) -> Option<Uri> {
+pub(super) fn web_url(text: &str) -> Option<Uri> {
     text.parse().ok().filter(|url: &Uri| matches!(url.scheme_str(), Some("http" | "https")))
 }
 
@@ -74,7 +74,17 @@ impl WebhookTarget {
 
     /// Posts `message` with the webhook id `id`, and blocks until the receiver has responded.
     pub(super) fn post(&self, id: &str, message: &WebhookMessage) -> Result<(), DeliveryError> {
-        let body = message::body(self.format, &self.workspace, message).to_string();
+        self.post_text(id, message, message::sentence(&self.workspace, &message.event))
+    }
+
+    /// Posts like [`WebhookTarget::post`], with `text` in place of the one-line description.
+    pub(super) fn post_text(
+        &self,
+        id: &str,
+        message: &WebhookMessage,
+        text: String,
+    ) -> Result<(), DeliveryError> {
+        let body = message::body(self.format, &self.workspace, message, text).to_string();
         let seconds = crate::wall().0 / 1_000_000;
         let mut url = self.url.clone();
         for redirects in 0..=REDIRECTS {

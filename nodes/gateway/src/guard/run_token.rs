@@ -1,6 +1,6 @@
 //! What the token of a run may do beside MLflow's API: submit children of that run, and follow, cancel and retry them.
 //!
-//! The token of a batch script also serves Slurm's commands. It lists the runs, pools and nodes of its workspace, submits
+//! The token of a batch script also serves Slurm's commands. It lists the runs, machines and policy of its workspace, submits
 //! independent batch scripts, and cancels, holds and limits the batch scripts of its owner.
 
 use crate::app::App;
@@ -14,7 +14,13 @@ use tidegate_scheduler::access::principal;
 use tidegate_scheduler::ids::RunId;
 
 /// The routes that only the token of a batch script may call.
-const FOR_BATCH_SCRIPTS: [(&str, &str); 11] = [
+const FOR_BATCH_SCRIPTS: [(&str, &str); 17] = [
+    ("GET", "/api/v1/teams"),
+    ("GET", "/api/v1/bookings"),
+    ("GET", "/api/v1/shares"),
+    ("GET", "/api/v1/run-quotas"),
+    ("GET", "/api/v1/usage"),
+    ("GET", "/api/v1/gpus"),
     ("GET", "/api/v1/runs"),
     ("GET", "/api/v1/pools"),
     ("GET", "/api/v1/pools/{name}"),

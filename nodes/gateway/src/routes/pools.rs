@@ -6,11 +6,13 @@ pub(crate) mod bookings;
 pub(crate) mod costs;
 pub(crate) mod default_sizes;
 pub(crate) mod gpu_models;
+pub(crate) mod gpu_timeline;
 pub(crate) mod gpus;
 pub(crate) mod machine_pools;
 pub(crate) mod nodes;
 mod options;
 pub(crate) mod overview;
+pub(crate) mod policy;
 pub(crate) mod providers;
 pub(crate) mod quotas;
 mod rented_pools;
@@ -401,12 +403,21 @@ fn variant_name(choice: &impl serde::Serialize) -> String {
 }
 
 pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
+    let nodes = core.state().nodes().filter(|(_, node)| node.pool == id);
+    PoolView {
+        nodes: vocabulary::node_counts(core, nodes),
+        queued_elements: core.index().queue(id).map_or(0, |queue| queue.waiting()),
+        ..view_settings(core.state(), id, pool)
+    }
+}
+
+/// Describes a pool without its nodes and its queue, which the state alone does not tell.
+fn view_settings(state: &State, id: PoolId, pool: &Pool) -> PoolView {
     let settings = &pool.settings;
     let capacity = if pool.is_unequal() && pool.nodes == 0 { Resources::default() } else { *pool.capacity() };
-    let nodes = core.state().nodes().filter(|(_, node)| node.pool == id);
-    let has_machines = core.state().machines().has_pool(id);
-    let rented = core.state().rentals().pool(id);
-    let of_provider = match ProviderSettings::of(core.state(), id) {
+    let has_machines = state.machines().has_pool(id);
+    let rented = state.rentals().pool(id);
+    let of_provider = match ProviderSettings::of(state, id) {
         Ok(ProviderSettings::Machines(machines)) => machine_pools::file_settings(machines),
         Ok(ProviderSettings::Rented(rented_settings)) => rented.map_or(Value::Null, |rented| {
             rented_pools::file_settings(&settings.region, &rented_settings, &rented.terms)
@@ -420,9 +431,9 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         provider: rented
             .map_or(if has_machines { "static" } else { "local" }, |_| &settings.region)
             .to_owned(),
-        rental: rented.map(|rented| rented_pools::view(core.state(), settings, rented)),
+        rental: rented.map(|rented| rented_pools::view(state, settings, rented)),
         name: settings.name.clone(),
-        is_default: core.state().default_pool(pool.workspace).is_some_and(|(default, _)| default == id),
+        is_default: state.default_pool(pool.workspace).is_some_and(|(default, _)| default == id),
         workspace: settings.workspace.clone(),
         team: settings.team.clone(),
         order: variant_name(&settings.order),
@@ -442,18 +453,18 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         min_instances: settings.min_instances,
         max_instances: settings.max_instances,
         idle_time_before_scale_down: settings.idle_time_before_scale_down.0 as f64 / 1000.0,
-        nodes: vocabulary::node_counts(core, nodes),
+        nodes: tidegate_api::NodeCounts::default(),
         open_runs: pool.open_runs,
-        queued_elements: core.index().queue(id).map_or(0, |queue| queue.waiting()),
+        queued_elements: 0,
         evictions: pool.evictions,
         boot_seconds: (pool.boot_time.0 > 0).then(|| pool.boot_time.0 as f64 / 1000.0),
         deleting: pool.deleting,
-        drained: core.state().pool_drain(id).map(str::to_owned),
+        drained: state.pool_drain(id).map(str::to_owned),
         boot_failures: pool.boot_failures,
         last_failure: pool.last_failure.clone(),
         tidegate: options::add_to_settings(
             stall_rules::add_to_settings(of_provider, pool.stall_rules),
-            &core.state().pool_options(id),
+            &state.pool_options(id),
         ),
     }
 }

@@ -2,6 +2,7 @@
 //! a page.
 
 pub(crate) mod files;
+pub(crate) mod links;
 pub(crate) mod plan;
 pub(crate) mod sessions;
 

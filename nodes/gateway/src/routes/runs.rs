@@ -21,6 +21,7 @@ pub(crate) mod outputs;
 mod pipeline_preview;
 pub(crate) mod resubmit;
 mod retry;
+pub(crate) mod saves;
 pub(crate) mod show;
 pub(crate) mod stacks;
 pub(crate) mod stored_job;

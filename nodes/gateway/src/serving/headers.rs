@@ -42,7 +42,7 @@ fn items<'a>(request: &'a HttpRequest, name: &'static str) -> impl Iterator<Item
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }
 
-pub(super) fn is_websocket(request: &HttpRequest) -> bool {
+pub(crate) fn is_websocket(request: &HttpRequest) -> bool {
     items(request, "upgrade").any(|protocol| protocol.eq_ignore_ascii_case("websocket"))
 }
 

@@ -167,3 +167,21 @@ fn gpu_and_queueing_settings_of_a_pool_round_trip_and_are_validated() {
         plain
     );
 }
+
+#[test]
+fn the_timeline_shows_maintenance_only_in_its_period_and_workspace() {
+    let server = start_lab();
+    let keys =
+        json!({"pool": "lab", "whole_pool": true, "maintenance": true, "start": "now+2d", "duration": "1h"});
+    assert_eq!(server.put("/bookings/patches", &keys).status / 100, 2);
+    assert_eq!(server.get("/gpu-timeline").json()["spans"], json!([]));
+    let timeline = server.get("/gpu-timeline?future_hours=72").json();
+    assert_eq!(timeline["gpus"], server.get("/gpus").json()["items"]);
+    let span = &timeline["spans"][1];
+    assert_eq!(json!([span["kind"], span["node"], span["devices"]]), json!(["maintenance", "n2", [0]]));
+    assert_eq!(server.get("/gpu-timeline?past_hours=769").status, 400);
+
+    let stranger = create(&server, "stranger", "operator", &["other"]);
+    let (status, text) = send(&server, &stranger, "GET", "/gpu-timeline?future_hours=72", &Value::Null);
+    assert!(status == 200 && !text.contains("patches") && !text.contains("gpu-box"), "{text}");
+}

@@ -186,3 +186,40 @@ fn the_quota_of_a_static_pool_is_listed_with_the_vm_quotas() {
     assert_eq!(server.get("/quotas").json()["items"], json!([set]));
     assert_eq!(server.get("/run-quotas").json()["items"], json!([]));
 }
+
+#[test]
+fn a_submission_warns_of_bounds_and_of_its_budget() {
+    let (server, ann) = start_lab();
+    let quota =
+        json!({"unit": "gpus", "each_user": true, "allowance": {"budget": {"hours": 3, "period": "month"}}});
+    assert_eq!(server.put("/run-quotas", &quota).status, 200);
+    let own = json!({"grace_period": "1d", "prepare": "true", "prepare_timeout": "30d"});
+    let (_, text) = submit(
+        &server,
+        &ann,
+        "greedy",
+        json!({"command": "true", "resources": {"gpus": 4}, "tidegate": own}),
+    );
+    for expected in
+        ["grace period of at most 15m", "stops `prepare` after 2d", "may use 4.0 hours of the budget"]
+    {
+        assert!(text.contains(expected), "{text}");
+    }
+    let (status, text) =
+        submit(&server, &ann, "modest", json!({"command": "true", "resources": {"gpus": 3}}));
+    assert!(status == 201 && !text.contains("budget"), "{text}");
+}
+
+#[test]
+fn a_chosen_default_team_outlasts_new_memberships() {
+    let (server, ann) = start_lab();
+    let join =
+        |team: &str| server.put(&format!("/teams/{team}"), &json!({"add": ["ann"]})).json().to_string();
+    let choose = |team: &str| send(&server, &ann, "POST", &format!("/teams/{team}/default"), &json!({})).0;
+    join("nlp");
+    assert!(join("ml101").contains("`tidegate team set nlp --default-for ann`"));
+    assert_eq!([choose("vision"), choose("nlp")], [400, 200]);
+    assert!(!join("algebra").contains("--default-for"));
+    assert_eq!(submit(&server, &ann, "research", json!({"command": "true"})).0, 201);
+    assert_eq!(server.get("/runs/research").json()["team"], "nlp");
+}

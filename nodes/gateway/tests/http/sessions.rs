@@ -110,3 +110,11 @@ fn a_download_ticket_grants_read_access_to_a_single_permitted_path() {
     assert_eq!(server.delete("/users/ann").status, 204);
     assert_eq!(fetch("GET", &url).0, 401);
 }
+
+#[test]
+fn notebooks_are_off_by_default() {
+    let server = TestGateway::with_pool();
+    assert_eq!(server.post("/runs", &json!({"name": "r", "job": job()})).status, 201);
+    assert_eq!(server.get("/portal").json(), json!({"notebooks": false}));
+    assert_eq!(server.post("/runs/r/browser-links", &json!({"tool": "terminal"})).problem(), "notebooks-off");
+}

@@ -102,6 +102,9 @@ pub struct RanksReport {
     /// Whether the run has requested to be queued again, however its command ends.
     #[serde(default)]
     pub is_requeued: bool,
+    /// A note about each step of a batch script that has failed or was killed.
+    #[serde(default)]
+    pub failed_steps: Vec<String>,
 }
 
 impl RanksPlan {

@@ -6,8 +6,10 @@
 
 mod allocation;
 mod environment;
+mod failed_steps;
 mod files;
 mod last_line;
+mod multi_prog;
 mod node_names;
 mod script;
 mod session;
@@ -26,6 +28,8 @@ use tidegate_spec::{SlurmOptionError, SlurmSettings};
 
 use super::RankEnd;
 pub(super) use allocation::{FOLDER, SlurmAllocation};
+pub use failed_steps::FailedStep;
+pub(super) use failed_steps::report_failed_steps;
 pub(super) use script::start_script;
 pub use submitter::find_own_user_name;
 pub(super) use time_limit::LimitAlarm;
@@ -45,6 +49,9 @@ pub struct SlurmPlan {
     /// The time limit at the start, or 0 for none.
     #[serde(default)]
     pub time_limit_ms: u64,
+    /// The memory that each instance has reserved, or 0 for none.
+    #[serde(default)]
+    pub memory_mib: u64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -55,6 +62,10 @@ enum SlurmError {
     Option(#[from] SlurmOptionError),
     #[error("--{0} has no counterpart in Tidegate; remove it")]
     Unsupported(&'static str),
+    #[error("Requested operation is presently disabled: the job has --no-requeue")]
+    NoRequeue,
+    #[error("the file of --multi-prog has no line for task {0}; add one such as `{0} ./program`")]
+    NoProgram(usize),
     #[error("no command is given")]
     NoCommand,
     #[error("a run can requeue only itself, with `scontrol requeue {0}`")]

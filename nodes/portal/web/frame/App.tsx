@@ -15,6 +15,10 @@ const theme = createStoredSignal("theme");
 theme.subscribe((name) => document.documentElement.setAttribute("data-theme", name));
 
 const LISTED = PAGES.flatMap(({ path, nav }) => (nav ? [{ path, ...nav }] : []));
+const TABS = PAGES.flatMap(({ path, tab }) => (tab ? [{ path, ...tab }] : []));
+
+/** Returns the path of the menu entry under which a page is. */
+const findSection = (path: string) => TABS.find((tab) => tab.path === path)?.of ?? path;
 
 export function App({ refusal }: { refusal?: string }) {
   return sessionKey.value ? <SignedIn key={sessionKey.value} /> : <SignIn refusal={refusal} />;
@@ -72,9 +76,23 @@ function SignedIn() {
             </button>
           </div>
         )}
+        <SectionTabs path={path} />
         <Show of={me}>{() => !home && <Routed key={`${path} ${workspace.value}`} path={path} />}</Show>
       </main>
     </div>
+  );
+}
+
+function SectionTabs({ path }: { path: string }) {
+  const pages = [...LISTED, ...TABS].filter((page) => findSection(page.path) === findSection(path));
+  return pages.length < 2 ? null : (
+    <nav class="tabs" aria-label="Related pages">
+      {pages.map((page) => (
+        <a key={page.path} href={link(page.path)} aria-current={page.path === path ? "page" : undefined}>
+          {page.title}
+        </a>
+      ))}
+    </nav>
   );
 }
 
@@ -105,7 +123,7 @@ function Navigation({ path }: { path: string }) {
   const names = [...new Set([...workspaces.map(({ name }) => name), ...(workspace.value ? [workspace.value] : [])])];
   const top = `/${path.split("/")[1]}`;
   // The current item may not exist in another workspace, so switching opens its list page, or else the overview.
-  const list = LISTED.some((page) => page.path === top) ? top : "/";
+  const list = [...LISTED, ...TABS].some((page) => page.path === top) ? top : "/";
   return (
     <nav aria-label="Pages">
       {(names.length > 1 || workspace.value) && (
@@ -124,7 +142,7 @@ function Navigation({ path }: { path: string }) {
         <div key={group}>
           <p class="group">{group}</p>
           {LISTED.filter((page) => page.group === group).map((page) => (
-            <a key={page.path} href={link(page.path)} aria-current={page.path === top ? "page" : undefined}>
+            <a key={page.path} href={link(page.path)} aria-current={page.path === findSection(top) ? "page" : undefined}>
               <Icon name={page.icon} />
               {page.title}
             </a>
@@ -137,7 +155,7 @@ function Navigation({ path }: { path: string }) {
 
 function Settings() {
   const [isHelpOpen, setHelpOpen] = useState(false);
-  const withShortcut = LISTED.filter((page) => page.key);
+  const withShortcut = [...LISTED, ...TABS].filter((page) => page.key);
   useKeys({
     ...Object.fromEntries(withShortcut.map((page) => [`g ${page.key}`, () => go(link(page.path))])),
     "/": () => document.querySelector<HTMLElement>("main [type=search]")?.focus(),
@@ -155,6 +173,12 @@ function Settings() {
   ];
   return (
     <div class="settings">
+      <nav aria-label="Account">
+        <a href={link("/notifications")} aria-current={address.value.pathname === "/notifications" ? "page" : undefined}>
+          <Icon name="bell" />
+          Notifications
+        </a>
+      </nav>
       <p class="who">
         <span class="clip">{user.value?.name}</span>
         {readOnly.value && <span class="tag">read-only</span>}

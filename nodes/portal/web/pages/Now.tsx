@@ -1,4 +1,5 @@
 // The overview page, which shows running, queued and failed runs.
+import { lazyView } from "../frame/later";
 import {
   Card,
   Chart,
@@ -32,6 +33,7 @@ import {
   type RunRow,
   runKey,
   secondsBetween,
+  WaitReason,
 } from "./run/cells";
 
 /** A controller that is more log entries behind the leader gets a warning. */
@@ -42,7 +44,10 @@ const FIRST_STEPS = [
   "tidegate submit --array 1-8 -- 'sleep 20'",
 ];
 
+const LabOverview = lazyView("LabOverview");
+
 export function Now() {
+  const gpus = useGet<Paged<Schema<"GpuView">>>("/gpus", { workspace: workspace.value, limit: 1 }, { live: 10 });
   const status = useGet<Schema<"StatusView">>("/status", {}, { every: 10 });
   return (
     <Page title="Overview" about="What is running, what is queued and why, and what has failed">
@@ -50,6 +55,7 @@ export function Now() {
         {(cluster) => (
           <>
             <Troubles status={cluster} />
+            <Show of={gpus}>{({ items }) => items.length > 0 && <LabOverview />}</Show>
             <Figures status={cluster} />
             {cluster.open_runs + cluster.ended_runs > 0 ? (
               <Activity />
@@ -161,7 +167,7 @@ function Activity() {
                 rowKey={runKey}
                 columns={[
                   nameColumn,
-                  { title: "Reason", kind: "text", cell: (run) => <Sentence text={run.wait_reason ?? ""} /> },
+                  { title: "Reason", kind: "text", cell: (run) => <WaitReason run={run} /> },
                   { title: "Pool", minor: true, cell: (run) => run.pool },
                   {
                     title: "Queued for",

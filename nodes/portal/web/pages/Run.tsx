@@ -31,6 +31,7 @@ import { Delete } from "./run/Manage";
 import { Outputs } from "./run/Outputs";
 import { Overview } from "./run/Overview";
 import { Register } from "./run/Register";
+import { OpenLinks, SESSION_COMMAND } from "./start/OpenLinks";
 
 type Details = Schema<"RunDetails">;
 
@@ -107,6 +108,7 @@ function JobPage({ run }: { run: Details }) {
 /** What most people do next. While a run is queued or running, that is to wait. */
 function chooseMainAction(run: Details) {
   if (!hasEnded(run.state)) return run.held ? "release" : undefined;
+  if (flatten(run.job).command?.includes(SESSION_COMMAND)) return undefined;
   if (run.state === "Completed") return run.outputs.length > 0 ? "register" : "again";
   // Suggest a retry if some parts have completed, because a retry keeps them.
   const { completed, failed, canceled } = run.children ?? run.elements;
@@ -136,6 +138,7 @@ function Actions({ run }: { run: Details }) {
   const lookOf = (verb: typeof main) => (verb === main ? "primary" : undefined);
   return (
     <>
+      <OpenLinks run={run} command={flatten(run.job).command} />
       {isOpen && run.held && action("release", "Release", `Release ${run.name}`, lookOf("release"))}
       {isOpen && !run.held && (run.elements.queued > 0 || !!run.children) && action("hold", "Hold", `Hold ${run.name}`)}
       {broken > 0 &&

@@ -23,7 +23,6 @@ import {
   route,
   type Schema,
   Search,
-  Sentence,
   Show,
   Switch,
   Table,
@@ -44,6 +43,7 @@ import {
   type RunRow,
   runKey,
   stateColumn,
+  WaitReason,
 } from "./run/cells";
 import { groupRows } from "./run/groups";
 import { Selection } from "./run/Selection";
@@ -89,9 +89,9 @@ function useDetails(rows: RunRow[]) {
   const known = new Map(details.data?.items.map((run) => [runKey(run), run]));
   const errors = useLastErrors(rows);
   const detailed = rows.map((run): RunRow => {
-    const { command, command_inputs, steps, wait_reason, total_cost } = known.get(runKey(run)) ?? {};
+    const { command, command_inputs, steps, wait_reason, starts_in_ms, total_cost } = known.get(runKey(run)) ?? {};
     const last_error = errors.data?.items.find((other) => runKey(other) === runKey(run))?.last_error;
-    return { ...run, command, command_inputs, steps, wait_reason, total_cost, last_error };
+    return { ...run, command, command_inputs, steps, wait_reason, starts_in_ms, total_cost, last_error };
   });
   return [detailed, details.error ? details : errors] as const;
 }
@@ -255,7 +255,7 @@ function RunTable({ runs, selection }: { runs: RunRow[]; selection: { keys: Set<
   const name = (run: RunRow) => (isNested(run) ? <span class="nested">{nameColumn.cell(run)}</span> : nameColumn.cell(run));
   const states = param("state")?.toLowerCase().split(",");
   const detail = (run: RunRow) => {
-    if (run.state === "Queued" && run.wait_reason) return <Sentence text={run.wait_reason} />;
+    if (run.state === "Queued" && run.wait_reason) return <WaitReason run={run} />;
     return run.state === "Failed" && run.count === 1 && !run.children ? <Cause run={run} /> : <Progress run={run} />;
   };
   const summary = (run: RunRow) => (
@@ -289,6 +289,7 @@ function RunTable({ runs, selection }: { runs: RunRow[]; selection: { keys: Set<
             ),
           },
           { title: "Pool", minor: true, cell: (run) => run.pool },
+          rows.some((run) => run.gpus) && { title: "GPUs", kind: "number", cell: (run) => run.gpus },
           new Set(rows.map((run) => run.owner)).size > 1 && { title: "Owner", minor: true, cell: (run) => run.owner },
           { title: "Submitted", sort: "submitted", minor: true, cell: (run) => <Time at={run.submitted_at} /> },
           { title: "Duration", sort: "took", kind: "number", minor: true, cell: formatRunDuration },

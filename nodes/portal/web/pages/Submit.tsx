@@ -4,11 +4,11 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import {
   type ApiError,
   asError,
+  bytes,
   Card,
   Command,
   command,
   duration,
-  Empty,
   Facts,
   Failure,
   Field,
@@ -22,6 +22,7 @@ import {
   Page,
   type Paged,
   param,
+  Redirect,
   route,
   type Schema,
   Show,
@@ -29,11 +30,11 @@ import {
   Table,
   toText,
   useGet,
-  useLoad,
+  usePreview,
   Warnings,
   workspace,
 } from "../parts";
-import { flattenSettings, formatChange } from "./run/changes";
+import { flattenSettings, formatChanges, formatTime } from "./run/changes";
 import { Advice, Runs } from "./run/Why";
 
 const COMMAND_FIELDS = {
@@ -43,7 +44,7 @@ const COMMAND_FIELDS = {
   "resources.cpus": "vCPU",
   "resources.memory": "Memory",
   "resources.gpus": "GPUs",
-  "limits.timeout": "Time limit, in seconds",
+  "limits.timeout": "Time limit",
   "tidegate.priority": "Priority, 0 to 100",
 };
 const PIPELINE_FIELDS = { experiment_name: "Experiment", "settings.default_compute": "Default pool" };
@@ -59,17 +60,7 @@ const MAX_OTHER_FIELDS = 300;
 export function Submit() {
   const like = param("like");
   const copy = useGet<Schema<"JobCopy">>(like && route`/runs/${like}/job`, { workspace: workspace.value }, { live: false });
-  if (!like) {
-    return (
-      <Page title="Submit">
-        <Card>
-          <Empty title="A new job needs files from your disk" commands={["tidegate submit -- python3 train.py"]}>
-            Submit it from the command line. To repeat a run, open it and choose "Run again".
-          </Empty>
-        </Card>
-      </Page>
-    );
-  }
+  if (!like) return <Redirect to={link("/start", { tool: "command" })} />;
   return (
     <Page
       title={`Run ${like} again`}
@@ -94,24 +85,10 @@ function chooseLayout(job: Schema<"JobCopy">["job"]): { titles: Record<string, s
   return { titles: PIPELINE_FIELDS, rerun: "settings.force_rerun=true" };
 }
 
-/** The value, once it has stayed the same for half a second. */
-function useDebounced(value: string): string {
-  const [settled, settle] = useState(value);
-  useEffect(() => {
-    const timer = setTimeout(() => settle(value), 500);
-    return () => clearTimeout(timer);
-  }, [value]);
-  return settled;
-}
-
-function useResubmission(original: string, request: Schema<"ResubmitRequest">) {
-  const path = route`/runs/${original}/resubmit`;
+export function useSubmission(path: string, previewPath: string | undefined, request: unknown) {
   const scope = { workspace: workspace.value };
   const current = JSON.stringify(request);
-  const settled = useDebounced(current);
-  const preview = useLoad(settled, () => send<Schema<"Preview">>("POST", `${path}/dry-run`, JSON.parse(settled), scope), {
-    live: 15,
-  });
+  const preview = usePreview<Schema<"Preview">>(previewPath, request, scope);
   const [isBusy, setBusy] = useState(false);
   const [refused, setRefused] = useState<{ request: string; error: ApiError }>();
   const submit = async (event: Event) => {
@@ -138,13 +115,18 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
   const [typed, setTyped] = useState<Record<string, string>>({});
   const [more, setMore] = useState("");
   const [forcesRerun, setForcesRerun] = useState(false);
-  const before = (key: string) => toText(settings.get(key) ?? "");
+  const run = useGet<Schema<"RunDetails">>(route`/runs/${original}`, { workspace: workspace.value }, { live: false }).data;
+  const before = (key: string) => {
+    const text = toText(settings.get(key) ?? "");
+    return key === "limits.timeout" && /^\d+$/.test(text) ? formatTime(Number(text)) : text;
+  };
   const changes = [
-    ...Object.entries(typed).flatMap(([key, text]) => (text === before(key) ? [] : [formatChange(key, settings.get(key), text)])),
+    ...Object.entries(typed).flatMap(([key, text]) => (text === before(key) ? [] : formatChanges(key, settings.get(key), text))),
     ...(rerun && forcesRerun ? [rerun] : []),
     ...more.split("\n").filter((line) => line.trim()),
   ];
-  const { preview, submit, isBusy, refusal } = useResubmission(original, { name: name || undefined, changes });
+  const path = route`/runs/${original}/resubmit`;
+  const { preview, submit, isBusy, refusal } = useSubmission(path, `${path}/dry-run`, { name: name || undefined, changes });
   const error = refusal ?? preview.error;
   useEffect(() => refusal && document.querySelector<HTMLElement>("[aria-invalid=true]")?.focus(), [refusal]);
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value ?? "default" }, { live: false });
@@ -154,6 +136,7 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
       label={label}
       value={typed[key] ?? before(key)}
       onChange={(text) => setTyped({ ...typed, [key]: text })}
+      placeholder={before(key) ? undefined : describeDefault(key, run)}
       rows={key.endsWith("command") || before(key).includes("\n") ? 2 : undefined}
       suggestions={key.endsWith("compute") ? (pools.data?.items ?? []).map((pool) => `azureml:${pool.name}`) : undefined}
       problem={problemAt(key, error)}
@@ -217,12 +200,27 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
   );
 }
 
-function problemAt(key: string, error?: ApiError): string | undefined {
+/** Describes what the original run got for a key that its job leaves out. */
+function describeDefault(key: string, run?: Schema<"RunDetails">) {
+  const value =
+    run &&
+    {
+      compute: run.pool,
+      experiment_name: run.experiment,
+      "resources.cpus": run.need.vcpu,
+      "resources.memory": run.need.memory_mib && bytes(run.need.memory_mib * 2 ** 20),
+      "limits.timeout": run.defaults?.time,
+      "tidegate.priority": run.priority,
+    }[key];
+  return value ? `Default: ${value}` : { "resources.gpus": "Such as 2 or A100:1", "limits.timeout": "Such as 90m or 4h" }[key];
+}
+
+export function problemAt(key: string, error?: ApiError): string | undefined {
   const findings = [...(error?.problem?.findings ?? []), error?.problem];
   return findings.find((finding) => finding?.key?.replace(/^job\./, "") === key)?.detail;
 }
 
-function Forecast({ preview }: { preview: Schema<"Preview"> }) {
+export function Forecast({ preview }: { preview: Schema<"Preview"> }) {
   const { price, steps = [] } = preview;
   const dollars = (amount?: number | null) => amount != null && `${price.is_dedicated_price ? "at most " : ""}${money(amount)}`;
   return (
@@ -235,7 +233,7 @@ function Forecast({ preview }: { preview: Schema<"Preview"> }) {
         items={[
           ["Pool", preview.pool],
           ["Nodes", price.size && `${price.nodes} × ${price.size}, ${price.tier.replace("_", " ")}`],
-          ["Price per hour", dollars(price.hourly) || "Unknown"],
+          ["Price per hour", dollars(price.hourly) || (price.size && "Unknown")],
           ["Total price", dollars(price.total)],
           ["Ends in", preview.ends_in_ms != null && duration(preview.ends_in_ms / 1000)],
         ]}

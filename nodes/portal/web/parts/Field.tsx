@@ -13,7 +13,7 @@ type FieldProps = {
   suggestions?: string[];
   /** Makes it a text area of this height. */
   rows?: number;
-  type?: "date";
+  type?: "date" | "datetime-local";
   placeholder?: string;
   required?: boolean;
   /** Takes a whole row. */

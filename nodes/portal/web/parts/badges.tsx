@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import type { Schema } from "../frame/api";
 import { clock } from "../frame/live";
 import { link, type Query, route } from "../frame/router";
-import { duration, escapeInvisible } from "./format";
+import { duration, escapeInvisible, localize } from "./format";
 import { Icon } from "./Icon";
 
 export type Tone = "good" | "bad" | "warn" | "busy" | "wait" | "idle";
@@ -71,7 +71,7 @@ export function Sentence({ text }: { text: string }) {
     <span class="sentence">
       {escapeInvisible(text)
         .split(/`([^`]*)`/)
-        .map((part, at) => (at % 2 ? <code key={part}>{part}</code> : part))}
+        .map((part, at) => (at % 2 ? <code key={part}>{part}</code> : localize(part)))}
     </span>
   );
 }

@@ -29,6 +29,9 @@ export function duration(seconds: number): string {
   return whole < 86400 ? inTwoUnits(3600, "h", 60, "min") : inTwoUnits(86400, "d", 3600, "h");
 }
 
+/** Formats an estimate, for which seconds would be false precision. */
+export const roughDuration = (seconds: number) => duration(Math.max(Math.round(seconds / 60), 1) * 60);
+
 export function bytes(size: number): string {
   const power = Math.min(Math.floor(Math.log2(Math.max(size, 1)) / 10), 4);
   return `${count(size / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
@@ -65,3 +68,11 @@ export const LOCAL_TIME = new Intl.DateTimeFormat("en-US", {
   hourCycle: "h23",
   timeZoneName: "short",
 });
+
+/** Rewrites a sentence of the server with local times, large units and the names of machines. */
+export function localize(text: string): string {
+  return text
+    .replace(/\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z/g, (time) => (Date.parse(time) ? LOCAL_TIME.format(new Date(time)) : time))
+    .replace(/(?<![\w.,])(\d{4,}) MiB\b/g, (_, mib) => bytes(mib * 2 ** 20))
+    .replace(/\bnode n\d+ on (?=machine )/g, "");
+}

@@ -12,6 +12,7 @@ export * from "./Chart";
 export * from "./controls";
 export * from "./Field";
 export * from "./format";
+export * from "./forms";
 export * from "./Icon";
 export * from "./layout";
 export * from "./states";

@@ -1,29 +1,35 @@
 //! Loads the checkpoint of a run as its next attempt would find it, for downloads, models and retries.
 
 use crate::assets::data::source;
-use crate::error::{ReconcileResult, internal};
+use crate::error::{ReconcileResult, internal, not_found};
 use crate::rights::require_role;
 use crate::runs::history;
 use crate::runs::live::LiveRun;
 use crate::services::{Services, run_blocking};
 use std::collections::BTreeMap;
-use tidegate_api::OutputView;
+use tidegate_api::{OutputView, RunState, SaveList, SaveView, Timestamp, format_wall};
 use tidegate_remote::Remote;
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
 use tidegate_scheduler::ids::Slot;
-use tidegate_store::checkpoint::{CheckpointRecord, CheckpointSave, resumable};
+use tidegate_scheduler::time::WallMicros;
+use tidegate_store::checkpoint::{
+    CheckpointRecord, CheckpointSave, SaveStatus, SavedEntry, find_save, resumable,
+};
 use tidegate_store::{Digest, FolderTree};
 
 /// The name of the checkpoint among the outputs of a run, unless its job has an output of that name.
 pub(crate) const NAME: &str = "checkpoint";
+/// File times come from a coarse clock, so a metric that was logged just before a save may seem this much later.
+const FILE_CLOCK_LAG_MS: i64 = 10;
 
 /// The saves from which an element can resume.
 #[derive(Default)]
 pub struct RunCheckpoints {
-    /// The latest save and the previous one, as far as they exist.
+    /// The latest checkpoint and the kept saves before it.
     pub saves: Vec<CheckpointSave>,
     /// The address of the datastore that holds the content of the saves, if there is one.
     store: Option<String>,
+    notes: Vec<String>,
 }
 
 impl RunCheckpoints {
@@ -46,9 +52,63 @@ impl RunCheckpoints {
         }
         let store = records.values().find_map(|record| record.store.clone());
         run_blocking(move || {
-            ReconcileResult::Ok(RunCheckpoints { saves: resumable(&records, rank).checkpoints, store })
+            let found = resumable(&records, rank);
+            ReconcileResult::Ok(RunCheckpoints { saves: found.checkpoints, store, notes: found.notes })
         })
         .await
+    }
+
+    /// Makes the save `number` of `run` the latest one. Fails if it is not kept.
+    pub fn select(mut self, run: &str, number: u32) -> ReconcileResult<RunCheckpoints> {
+        let Some(position) = find_save(&self.saves, number) else {
+            let mut kept: Vec<String> =
+                self.saves.iter().filter_map(|save| Some(save.number()?.to_string())).collect();
+            kept.dedup();
+            let kept = if kept.is_empty() { "none".to_owned() } else { kept.join(", ") };
+            return Err(not_found(format!(
+                "run {run} has no save {number}; it keeps {kept}, and `tidegate.keep_saves` in a job keeps more"
+            )));
+        };
+        self.saves.drain(..position);
+        Ok(self)
+    }
+
+    /// Describes the saves for users.
+    pub async fn list(self, app: &Services, run: &LiveRun, element: u32) -> ReconcileResult<SaveList> {
+        let mut found: Vec<(SaveView, i64)> = Vec::new();
+        for (position, save) in self.saves.iter().enumerate() {
+            let mark =
+                save.mark.as_ref().filter(|mark| find_save(&self.saves, mark.number) == Some(position));
+            let Some(mark) = mark else { continue };
+            let files = || {
+                save.entries.iter().filter(|entry| entry.is_in_directory()).filter_map(SavedEntry::content)
+            };
+            let view = SaveView {
+                number: mark.number,
+                attempt: mark.attempt,
+                saved_at: Timestamp(format_wall(WallMicros(mark.written.max(0).cast_unsigned() / 1000))),
+                step: None,
+                files: files().count() as u64,
+                bytes: files().map(|(_, size)| size).fold(0, u64::saturating_add),
+                declared: matches!(save.status, SaveStatus::Declared(_)),
+            };
+            found.push((view, mark.written / 1_000_000 + FILE_CLOCK_LAG_MS));
+        }
+        let (id, element) = (run.id, (run.count > 1 && run.gang.is_none()).then_some(element));
+        let items = history::query(app, move |history| {
+            let mut items = Vec::new();
+            for saves in found.chunk_by(|one, next| one.0.attempt == next.0.attempt) {
+                let times: Vec<i64> = saves.iter().map(|(_, time)| *time).collect();
+                let steps = history.find_steps_at(id, element, saves[0].0.attempt, &times)?;
+                items.extend(
+                    saves.iter().zip(steps).map(|((view, _), step)| SaveView { step, ..view.clone() }),
+                );
+            }
+            Ok(items)
+        });
+        // While the command runs, what is missing is normally still being written or uploaded.
+        let notes = if run.state == RunState::Running { Vec::new() } else { self.notes };
+        Ok(SaveList { items: items.await?, notes })
     }
 
     /// Stores the latest save as a tree that clients can fetch. Returns `None` if there is no save, or its checkpoint
@@ -113,6 +173,16 @@ impl RunCheckpoints {
         }
         Ok(())
     }
+}
+
+/// Returns how many saves an element has made, or `None` if its record has expired or is from an earlier release.
+pub async fn count_saves(app: &Services, run: &LiveRun, element: u32) -> ReconcileResult<Option<u32>> {
+    let slot = Slot { run: run.id, element };
+    let Some(row) = history::query(app, move |history| Ok(history.checkpoint(slot)?)).await? else {
+        return Ok(Some(0));
+    };
+    let record = read_record(app, row.tree, if run.gang.is_some() { element } else { 0 }).await?;
+    Ok(record.filter(|record| record.last_number.is_some()).map(|record| record.find_last_number()))
 }
 
 /// Reads the checkpoint record that is stored as `tree`. Returns `None` if it has expired with the run's outputs.

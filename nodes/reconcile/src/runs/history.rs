@@ -136,7 +136,7 @@ impl HistoryAttempt {
     pub async fn read_last_error(&self, app: &Services) -> Option<String> {
         let log = self.log(LogStream::Stderr).filter(|_| matches!(self.end, Some(End::Exited { .. })))?;
         // Only warn if the log is unreadable, because the failure must be recorded even without its cause.
-        let end = read_tail(app, &log).await.inspect_err(|error| {
+        let end = read_tail(app, &log, LAST_LINE_BYTES).await.inspect_err(|error| {
             tracing::warn!(fence = %self.fence, %error, "a log cannot be read now");
         });
         let end = String::from_utf8_lossy(&end.ok()?).into_owned();
@@ -180,9 +180,9 @@ impl HistoryAttempt {
     }
 }
 
-async fn read_tail(app: &Services, log: &StoredLog) -> ReconcileResult<Vec<u8>> {
+pub(crate) async fn read_tail(app: &Services, log: &StoredLog, bytes: u64) -> ReconcileResult<Vec<u8>> {
     let Some(mut reader) = app.controller.blobs().open_blob(log.digest).await? else { return Ok(Vec::new()) };
-    let from = log.kept.saturating_sub(LAST_LINE_BYTES);
+    let from = log.kept.saturating_sub(bytes);
     run_blocking(move || {
         let mut end = Vec::new();
         reader.seek(SeekFrom::Start(from)).and_then(|_| reader.read_to_end(&mut end)).map_err(internal)?;

@@ -157,6 +157,14 @@ impl LiveRun {
             End::Signaled { out_of_memory: true, .. } if self.memory_mib > 0 => {
                 format!("{end}: it may use {} MiB (pool {})", self.memory_mib, self.pool)
             }
+            End::Stopped | End::System { .. } | End::GivenBack { .. }
+                if self.settings.starts_once && self.state == RunState::Failed =>
+            {
+                format!(
+                    "{}; --no-requeue forbids a second start",
+                    tidegate_spec::hide_passwords(&end.to_string())
+                )
+            }
             End::TimedOut if let Some(rule) = self.describe_time_rule() => format!("{end}: {rule}"),
             _ => tidegate_spec::hide_passwords(&end.to_string()).into_owned(),
         }

@@ -21,6 +21,9 @@ use tidegate_spec::{ScheduleFacts, ScheduledRun, Trigger};
 /// the asset's last change.
 pub(super) const TIMES: &str = "times.last";
 
+/// The number of seconds by which a stored time may lie in the future before it is attributed to a wrong clock.
+const CLOCK_TOLERANCE: i64 = 60;
+
 /// The record of what a schedule did at one due time. Times are seconds since 1970.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct TimeRecord {
@@ -30,6 +33,9 @@ pub(super) struct TimeRecord {
     pub(super) reason: Option<String>,
     /// Whether the run was only about to be submitted. Such a record counts only if the run exists.
     pub(super) is_claim: bool,
+    /// The latest due time that a clock has reached which was then found to be hours ahead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) early_until: Option<i64>,
     #[serde(skip)]
     pub(super) state: Option<RunState>,
     #[serde(skip)]
@@ -93,12 +99,19 @@ impl StoredSchedule {
     }
 
     pub(super) fn facts(&self) -> ScheduleFacts {
+        let now = now();
+        let last = self.records.first().map(|last| last.due);
         ScheduleFacts {
-            created: seconds(self.asset.created()),
-            since: seconds(self.asset.changed()).max(self.records.first().map_or(0, |last| last.due)),
-            now: now(),
+            created: correct_creation(seconds(self.asset.created()), now),
+            since: find_since(seconds(self.asset.changed()), last, now),
+            now,
             is_blocked: !self.definition.tidegate.overlap && self.open_run().is_some(),
         }
+    }
+
+    /// Returns `true` if the time `due` has just come, and a clock that was far ahead may have reached it before.
+    pub(super) fn may_have_run_early(&self, due: i64) -> bool {
+        now() - due <= CLOCK_TOLERANCE && self.records.first().and_then(|last| last.early_until) >= Some(due)
     }
 
     /// Returns the reason why the schedule's owner cannot submit runs, or `None` if the owner can.
@@ -143,6 +156,31 @@ impl StoredSchedule {
             warnings: controller.blockage_warnings(&BlockageSubject::asset(&self.key)),
         }
     }
+}
+
+/// Returns the time after which due times are still open. The time of the last change does not count if a wrong clock
+/// has put it in the future.
+fn find_since(changed: i64, last_due: Option<i64>, now: i64) -> i64 {
+    last_due.map_or(changed, |due| if changed > now + CLOCK_TOLERANCE { due } else { due.max(changed) })
+}
+
+/// Moves a time of creation out of the future. It keeps its weekday and its time of day, on which a trigger may depend.
+fn correct_creation(created: i64, now: i64) -> i64 {
+    const STEP: u64 = 52 * 7 * 86_400;
+    let ahead = u64::try_from(created - now - CLOCK_TOLERANCE).unwrap_or(0);
+    created - ahead.next_multiple_of(STEP) as i64
+}
+
+/// Returns the record with which a schedule continues from `now`, if the clock was set back to before `since`.
+pub(super) fn plan_rewind(since: i64, now: i64) -> Option<TimeRecord> {
+    /// As in cron, a run that was early by more than this many seconds does not replace the run at the true time.
+    const REPEAT_BEYOND: i64 = 3 * 3600;
+    (since > now + CLOCK_TOLERANCE).then(|| TimeRecord {
+        due: now,
+        reason: Some("the clock was set back, so the schedule continues from here".to_owned()),
+        early_until: (since > now + REPEAT_BEYOND).then_some(since),
+        ..TimeRecord::default()
+    })
 }
 
 fn load_records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Result<Vec<TimeRecord>> {
@@ -194,5 +232,29 @@ pub fn request(key: &AssetKey, job: &Value, due: i64, name: Option<String>) -> S
         count: None,
         experiment: None,
         workspace: Some(key.workspace.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_schedule_continues_from_the_true_time_after_one_rewind() {
+        let now = 1_800_000_000;
+        let ahead = now + 20 * 86_400;
+        for (changed, last_due) in [(0, Some(ahead)), (ahead, None), (ahead, Some(ahead))] {
+            let record = plan_rewind(find_since(changed, last_due, now), now).unwrap();
+            assert_eq!(
+                (find_since(changed, Some(record.due), now + 5), record.early_until),
+                (now, Some(ahead))
+            );
+        }
+        assert!(plan_rewind(now + 30, now).is_none());
+        assert_eq!(plan_rewind(now + 600, now).unwrap().early_until, None);
+        assert_eq!(
+            [now - 5, ahead].map(|created| correct_creation(created, now)),
+            [now - 5, ahead - 364 * 86_400]
+        );
     }
 }

@@ -68,7 +68,7 @@ pub(super) async fn follow(
             continue;
         }
         let sweep = memory.pipeline.as_ref().and_then(|pipeline| pipeline.plan.sweep());
-        let ticks = sweep.is_some_and(|(settings, _)| sweep::ticks(settings))
+        let ticks = sweep.is_some_and(|(settings, _)| sweep::ticks(settings) || memory.sweep.is_throttled())
             || memory.pipeline.as_ref().is_some_and(|pipeline| pipeline.plan.timeout.is_some());
         tokio::select! {
             _ = changes.changed() => {}

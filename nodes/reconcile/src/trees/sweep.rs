@@ -37,6 +37,13 @@ pub(super) struct SweepMemory {
     starter: TrialStarter,
 }
 
+impl SweepMemory {
+    /// Returns whether trials wait for room in the queue, which appears without a new revision.
+    pub(super) fn is_throttled(&self) -> bool {
+        self.starter.is_throttled
+    }
+}
+
 /// Returns `true` if the sweep must be checked periodically, even while its revision is unchanged. The revision of a
 /// held sweep does not even change when trials end.
 pub(super) fn ticks(sweep: &SweepSettings) -> bool {

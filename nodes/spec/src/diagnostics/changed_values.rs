@@ -6,7 +6,7 @@ use crate::reader::fields::Field;
 use crate::reader::tree::{TextPosition, Value, resolve, shorten};
 use crate::values::literal::Literal;
 
-/// A number or a boolean that a command would not get as it was written.
+/// A number or a boolean that a command would not get as it was written, or a duration that lacks its unit.
 #[derive(Debug, Clone)]
 pub(crate) struct ChangedValue {
     /// The keys and list indices that lead to the value from the top of its file.
@@ -55,6 +55,15 @@ fn collect(field: &Field<'_>, path: &mut Vec<String>, found: &mut Vec<ChangedVal
 impl ChangedValue {
     fn of(field: &Field<'_>, path: &[String]) -> Option<ChangedValue> {
         let keys: Vec<&str> = path.iter().map(String::as_str).collect();
+        if let Some(warning) = super::bare_durations::warn_of_bare_duration(field, &keys) {
+            let read = Literal::read(field).ok()?;
+            return Some(ChangedValue {
+                path: path.to_vec(),
+                written: read.to_text(),
+                read,
+                warning: Some(warning),
+            });
+        }
         let reaches_command = match keys[..] {
             [.., "inputs" | "environment_variables", _] | [.., "inputs", _, "value" | "default"] => true,
             [.., "values", _] if keys.contains(&"search_space") => true,

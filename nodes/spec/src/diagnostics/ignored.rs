@@ -26,7 +26,8 @@ pub fn find_ignored_in_pool(pool: &PoolSpec) -> Vec<SpecError> {
     ];
     let given = keys.into_iter().filter_map(|(key, is_given, why)| is_given.then_some((key, why)));
     let all = given.chain(pool.unused.iter().copied());
-    all.map(|(key, why)| pool.source_map.error(key, SpecProblem::NoEffect { why })).collect()
+    let durations = pool.source_map.changed.iter().filter_map(|changed| changed.warning.clone());
+    all.map(|(key, why)| pool.source_map.error(key, SpecProblem::NoEffect { why })).chain(durations).collect()
 }
 
 /// Returns an error for each identity and SSH key of `job`, which have no effect. The identity `aml_token` is not

@@ -37,6 +37,12 @@ pub(crate) fn likely_cause(source: &Arc<SourceText>, error: &SpecError) -> Optio
     }
 }
 
+/// Returns the error to report instead of the parser's `error`, if a character that looks like a space has caused it.
+pub(crate) fn find_special_space(source: &Arc<SourceText>, error: &SpecError) -> Option<SpecError> {
+    let lines: Vec<&str> = source.text.lines().collect();
+    special_space(source, &lines, error.place().line?.checked_sub(1)?)
+}
+
 /// Returns the command that runs the file, or `None` if the file is not a script.
 fn script_command(source: &SourceText) -> Option<String> {
     let path = Path::new(&source.name);

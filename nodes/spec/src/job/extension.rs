@@ -2,6 +2,7 @@
 
 mod after;
 mod array;
+mod notify;
 
 pub use after::{After, DependsOn};
 pub use array::{ArrayElements, ArrayIndices};
@@ -78,6 +79,14 @@ job_keys! {
         /// when the booking begins.
         #[key(BOOLEAN, changes = Nothing, default = "once it has stored a checkpoint")]
         pub cross_bookings: Option<bool>,
+
+        /// The [events](notifications.md#events) that the run's owner is told about, such as `[started, failed]`, or `[none]`.
+        #[key(notify::RUN_EVENTS, changes = Nothing, of_parent, default = "the owner's")]
+        pub notify: Vec<String>,
+
+        /// Up to five [addresses](notifications.md#addresses) that get the run's email.
+        #[key(TEXTS, changes = Nothing, of_parent, default = "the owner's")]
+        pub notify_email: Vec<String>,
 
         /// For `type: mpi` with several ranks, runs the command only once, so that it can call
         /// `mpirun --hostfile $TIDEGATE_RANKS_FOLDER/hosts` itself.
@@ -203,6 +212,10 @@ job_keys! {
         #[key(BOOLEAN, changes = Result, default = "`false`")]
         pub checkpoint_hidden: Option<bool>,
 
+        /// How many [saves](saves.md#listing-and-choosing-saves) are kept, also after the run has completed.
+        #[key(between(1, 20), changes = Run, default = "2, and 1 after a success")]
+        pub keep_saves: Option<u32>,
+
         /// How long to wait for an [unresponsive datastore](data.md#transfer-and-mount-failures).
         #[key(DURATION, changes = Run, default = "2 minutes")]
         pub data_timeout: Option<u64>,
@@ -314,6 +327,7 @@ impl TidegateSettings {
         settings.starts_held = self.hold == Some(true);
         settings.begin = self.begin.as_deref().and_then(parse_with_offset).map(to_wall);
         settings.crosses_bookings = self.cross_bookings;
+        settings.notifications = notify::convert_for_core(&self.notify, &self.notify_email);
         settings.require = self.require.clone();
         settings.machines.only = self.machines.iter().cloned().collect();
         settings.machines.except = self.exclude_machines.iter().cloned().collect();

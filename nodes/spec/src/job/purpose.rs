@@ -48,6 +48,21 @@ impl RunPurpose {
 pub struct UnknownPurpose(String);
 
 impl CommandJob {
+    /// The end of the script with which `salloc` and `srun --pty` hold their allocation.
+    pub const SHELL_ALLOCATION: &str = "ranks slurm hold # for a shell";
+
+    /// Returns whether the run counts towards a quota of sessions. An executor's worker waits like a session, but for a
+    /// program.
+    pub fn is_session(&self) -> bool {
+        self.command.contains(Self::SHELL_ALLOCATION)
+            || (self.resolve_purpose() == RunPurpose::Interactive && !self.command.starts_with(EXECUTOR))
+    }
+
+    /// Returns whether the command is the server of a deployment, whatever purpose the job declares.
+    pub fn serves_deployment(&self) -> bool {
+        self.command.starts_with(ENDPOINT)
+    }
+
     /// Returns the purpose that the submitter has declared, if any.
     ///
     /// # Errors
@@ -97,6 +112,7 @@ fn starts_notebook_server(simple_command: &str) -> bool {
             ["jupyter", "lab" | "notebook" | "server", ..]
                 | ["jupyter-lab" | "jupyter-notebook" | "code-server", ..]
                 | ["marimo", "edit", ..]
+                | ["tidegate", "inside", "session", ..]
         )
     })
 }
@@ -142,6 +158,17 @@ mod tests {
         {
             assert!(!waits_for_people(command), "{command}");
         }
+    }
+
+    #[test]
+    fn shells_count_as_sessions_and_executor_workers_do_not() {
+        let is_session =
+            |command: &str| CommandJob::from_json(&json!({"command": command})).unwrap().is_session();
+        assert!(
+            is_session(&format!("exec launcher {}", CommandJob::SHELL_ALLOCATION))
+                && is_session("jupyter lab")
+        );
+        assert!(!is_session("exec launcher ranks slurm hold") && !is_session(&format!("{EXECUTOR}1f")));
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The keys `defaults`, `limits` and `classes` of a pool, which apply to the runs that are submitted to it.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
+use tidegate_types::policy::PoolOptions;
 use tidegate_types::run_rules::{RunRules, RunValues};
 use tidegate_types::time::Millis;
 
@@ -11,36 +12,81 @@ use crate::keys::DeclaredKeys;
 use crate::reader::fields::{Field, MapSchema};
 use crate::reader::tree::Value;
 
-const VALUES: MapSchema = MapSchema {
-    known: &["time", "priority", "preemptible", "cpus_per_gpu", "memory_per_gpu", "on_idle_gpus"],
+const LIMITS: MapSchema = MapSchema {
+    known: &[
+        "time",
+        "priority",
+        "preemptible",
+        "cpus_per_gpu",
+        "memory_per_gpu",
+        "on_idle_gpus",
+        "memory_per_cpu",
+        "gpus",
+        "nodes",
+        "grace_period",
+    ],
     read_only: &[],
 };
-const CLASS: MapSchema = MapSchema { known: &["defaults", "limits"], read_only: &[] };
+const DEFAULTS: MapSchema = MapSchema {
+    known: &[
+        "time",
+        "priority",
+        "preemptible",
+        "cpus_per_gpu",
+        "memory_per_gpu",
+        "on_idle_gpus",
+        "memory_per_cpu",
+    ],
+    read_only: &[],
+};
+const CLASS: MapSchema = MapSchema { known: &["defaults", "limits", "teams", "users"], read_only: &[] };
 
-/// Reads a map `defaults` or `limits`.
-pub(super) fn read_values(field: &Field<'_>) -> Result<RunValues, SpecError> {
-    let fields = field.read_map(&VALUES)?;
+pub(super) fn read_defaults(field: &Field<'_>) -> Result<RunValues, SpecError> {
+    read_values(field, &DEFAULTS)
+}
+
+pub(super) fn read_limits(field: &Field<'_>) -> Result<RunValues, SpecError> {
+    let (mut limits, fields) = (read_values(field, &LIMITS)?, field.read_map(&LIMITS)?);
+    limits.gpus = fields.read("gpus", |field| field.count(0))?;
+    limits.nodes = fields.read("nodes", |field| field.count(1))?;
+    limits.grace = fields.read("grace_period", |field| field.duration(0))?.map(Millis::seconds);
+    Ok(limits)
+}
+
+/// Reads the keys that `defaults` and `limits` have in common.
+fn read_values(field: &Field<'_>, schema: &'static MapSchema) -> Result<RunValues, SpecError> {
+    let fields = field.read_map(schema)?;
     let mut values = RunValues::default();
     values.time = fields.read("time", |field| field.duration(1))?.map(Millis::seconds);
     values.priority = fields.read("priority", parse_priority)?;
     values.preemptible = fields.read("preemptible", Field::boolean)?;
     values.cpus_per_gpu = fields.read("cpus_per_gpu", parse_vcpu)?;
     values.memory_mib_per_gpu = fields.read("memory_per_gpu", parse_memory)?.map(|size| size.mib());
+    values.memory_mib_per_cpu = fields.read("memory_per_cpu", parse_memory)?.map(|size| size.mib());
     values.on_idle_gpus =
         fields.read("on_idle_gpus", StallRuleSpec::read_keys)?.map(StallRuleSpec::for_idle_gpus);
     Ok(values)
 }
 
 /// Reads the map `classes`. A class may be empty, because a quota can still distinguish its runs from others.
-pub(super) fn read_classes(field: &Field<'_>) -> Result<BTreeMap<String, RunRules>, SpecError> {
-    let read_class = |(name, field): (&str, Field<'_>)| {
+pub(super) fn read_classes(field: &Field<'_>, options: &mut PoolOptions) -> Result<(), SpecError> {
+    for (name, field) in field.entries()? {
         let mut rules = RunRules::default();
         if field.node.value != Value::Null {
             let fields = field.read_map(&CLASS)?;
-            rules.defaults = fields.read("defaults", read_values)?.unwrap_or_default();
-            rules.limits = fields.read("limits", read_values)?.unwrap_or_default();
+            rules.defaults = fields.read("defaults", read_defaults)?.unwrap_or_default();
+            rules.limits = fields.read("limits", read_limits)?.unwrap_or_default();
+            let (teams, users) = (fields.read("teams", read_names)?, fields.read("users", read_names)?);
+            if teams.is_some() || users.is_some() {
+                let access = options.class_access.entry(name.to_owned()).or_default();
+                (access.teams, access.users) = (teams.unwrap_or_default(), users.unwrap_or_default());
+            }
         }
-        Ok((name.to_owned(), rules))
-    };
-    field.entries()?.into_iter().map(read_class).collect()
+        options.classes.insert(name.to_owned(), rules);
+    }
+    Ok(())
+}
+
+fn read_names(field: &Field<'_>) -> Result<BTreeSet<String>, SpecError> {
+    field.list()?.iter().map(Field::text).collect()
 }

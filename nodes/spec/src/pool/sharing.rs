@@ -1,12 +1,13 @@
 //! Tidegate's own pool settings: the pool's provider, its team, and how runs share its nodes.
 
 use indexmap::IndexMap;
-use tidegate_types::policy::{Backfill, PoolOptions, PoolPolicy, Preemption};
+use tidegate_types::policy::{Backfill, PoolOptions, PoolPolicy, Preemption, SlurmPoolOptions};
 use tidegate_types::settings::QueueOrder;
 use tidegate_types::stall::StallRules;
 use tidegate_types::time::Millis;
 
-use super::run_rules::{read_classes, read_values};
+use super::run_rules::{read_classes, read_defaults, read_limits};
+use crate::booking::read_personal_limits;
 use crate::diagnostics::error::SpecError;
 use crate::diagnostics::suggestion::nearest;
 use crate::job::{MountRequest, StallRuleSpec, read_mounts};
@@ -14,7 +15,7 @@ use crate::keys::DeclaredKeys;
 use crate::reader::fields::Field;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 22] = [
+pub const POOL_SETTINGS: [&str; 26] = [
     "provider",
     "team",
     "order",
@@ -24,16 +25,20 @@ pub const POOL_SETTINGS: [&str; 22] = [
     "defaults",
     "limits",
     "classes",
+    "default_class",
     "headroom",
     "fallbacks",
     "fallback_after",
     "checkpoint_store",
     "shared_directories",
+    "slurm",
     "mounts",
     "on_stall",
     "on_idle_gpus",
     "yield_after",
     "defragment",
+    "personal_bookings",
+    "short_first",
     "foreign_gpus",
     "isolate_gpus",
     "gpu_variable",
@@ -90,14 +95,19 @@ impl PoolSharing {
                 "backfill" => policy.backfill = value.parse_choice(&BACKFILLS, str::to_lowercase)?,
                 "preemption" => policy.preemption = value.parse_choice(&PREEMPTIONS, str::to_lowercase)?,
                 "min_run_time" => policy.min_run_time = Millis::seconds(value.duration(0)?),
-                "defaults" => sharing.options.rules.defaults = read_values(&value)?,
-                "limits" => sharing.options.rules.limits = read_values(&value)?,
-                "classes" => sharing.options.classes = read_classes(&value)?,
+                "defaults" => sharing.options.rules.defaults = read_defaults(&value)?,
+                "limits" => sharing.options.rules.limits = read_limits(&value)?,
+                "classes" => read_classes(&value, &mut sharing.options)?,
+                "default_class" => sharing.options.default_class = Some(value.name("the name of a class")?),
                 "headroom" => policy.headroom = value.count(0)?,
                 "fallbacks" => policy.fallbacks = parse_pools(&value)?,
                 "fallback_after" => sharing.options.fallback_after = Millis::seconds(value.duration(0)?),
                 "yield_after" => sharing.options.yield_after = Some(Millis::seconds(value.duration(1)?)),
+                "short_first" => sharing.options.short_first = value.boolean()?,
                 "defragment" => sharing.options.defragments = value.boolean()?,
+                "personal_bookings" => {
+                    sharing.options.personal_bookings = Some(read_personal_limits(&value)?)
+                }
                 "foreign_gpus" => {
                     sharing.options.gpus.excludes_foreign =
                         value.parse_choice(&FOREIGN_GPUS, str::to_lowercase)?
@@ -106,6 +116,7 @@ impl PoolSharing {
                 "gpu_variable" => sharing.options.gpus.variable = Some(parse_gpu_variable(&value)?),
                 "checkpoint_store" => sharing.checkpoint_store = Some(value.text()?),
                 "shared_directories" => sharing.shared_directories = parse_absolute_paths(&value)?,
+                "slurm" => sharing.options.slurm = read_slurm_options(&value)?,
                 "mounts" => sharing.mounts = read_mounts(&value)?,
                 "on_stall" => {
                     sharing.stall_rules.no_progress = Some(StallRuleSpec::read_keys(&value)?.for_stalls())
@@ -127,6 +138,23 @@ pub(crate) fn parse_gpu_variable(field: &Field<'_>) -> Result<String, SpecError>
     Some(field.text()?)
         .filter(|name| names.contains(&name.as_str()))
         .ok_or_else(|| field.invalid("CUDA_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES or ROCR_VISIBLE_DEVICES"))
+}
+
+fn read_slurm_options(field: &Field<'_>) -> Result<SlurmPoolOptions, SpecError> {
+    let mut options = SlurmPoolOptions::default();
+    for (key, value) in field.entries()? {
+        match key {
+            "defaults" => options.defaults = value.integer(0, 2)? as u8,
+            "cluster_name" => {
+                let name = value.text()?;
+                tidegate_types::names::check_name("cluster", &name)
+                    .map_err(|error| value.contradiction(error.to_string()))?;
+                options.cluster_name = Some(name);
+            }
+            _ => return Err(value.unknown_key(key, &["defaults", "cluster_name"])),
+        }
+    }
+    Ok(options)
 }
 
 fn parse_absolute_paths(field: &Field<'_>) -> Result<Vec<String>, SpecError> {

@@ -68,10 +68,15 @@ const SCHEMAS: [(&str, &str); 45] = [
 ];
 
 /// Kinds by the value of `type`.
-const TYPES: [(&str, &str); 47] = [
+const TYPES: [(&str, &str); 51] = [
     ("command", COMMAND_JOB),
     ("quota", "quota"),
     ("booking", "booking"),
+    ("policy", "policy"),
+    // These are no types, but the reader of policies can say what to write instead.
+    ("team", "policy"),
+    ("role", "policy"),
+    ("user", "policy"),
     ("pipeline", PIPELINE_JOB),
     ("sweep", SWEEP_JOB),
     ("automl", AUTOML_JOB),

@@ -16,10 +16,9 @@ use crate::sqlite::checksums;
 pub enum StoreError {
     /// The file system is full, or has less free space than [`StoreOptions::keep_free`](super::StoreOptions::keep_free).
     #[error(
-        "no space left in {}: {free} bytes are free, {}{keep_free} must stay free; \
-         free some space on that file system, or move the directory to a larger one",
+        "no space left in {}: {} on that file system, or move the directory to a larger one",
         folder.display(),
-        if *more > 0 { format!("{more} are to be written, and ") } else { "and ".to_owned() }
+        describe_shortage(*free, *more, *keep_free, *lacks_inodes)
     )]
     DiskFull {
         folder: PathBuf,
@@ -29,6 +28,8 @@ pub enum StoreError {
         keep_free: u64,
         /// The bytes to be written.
         more: u64,
+        /// Whether the file system cannot hold more files, whatever their size.
+        lacks_inodes: bool,
     },
     /// The stored bytes do not match the blob's digest.
     #[error(
@@ -129,9 +130,15 @@ impl StoreError {
         matches!(self, Self::Database { source, .. } if shows_damage(source))
     }
 
-    fn disk_full(folder: &Path) -> Self {
+    pub(super) fn disk_full(folder: &Path) -> Self {
         let free = free_bytes(folder).unwrap_or(0);
-        Self::DiskFull { folder: folder.to_owned(), free, keep_free: 0, more: 0 }
+        Self::DiskFull {
+            folder: folder.to_owned(),
+            free,
+            keep_free: 0,
+            more: 0,
+            lacks_inodes: lacks_inodes(folder),
+        }
     }
 
     /// Returns `true` if later writes may be tried after this write error, because the state on disk is still known.
@@ -149,6 +156,20 @@ impl StoreError {
     }
 }
 
+fn describe_shortage(free: u64, more: u64, keep_free: u64, lacks_inodes: bool) -> String {
+    if lacks_inodes {
+        return "it has run out of inodes; delete some files".to_owned();
+    }
+    let written = if more > 0 { format!("{more} are to be written, ") } else { String::new() };
+    format!("{free} bytes are free, {written}and {keep_free} must stay free; free some space")
+}
+
+/// Returns `true` if the file system of `folder` limits its number of files, and has all but reached the limit.
+pub(super) fn lacks_inodes(folder: &Path) -> bool {
+    const MIN_FREE_INODES: u64 = 16;
+    rustix::fs::statvfs(folder).is_ok_and(|stat| stat.f_files > 0 && stat.f_favail < MIN_FREE_INODES)
+}
+
 pub(crate) fn shows_damage(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
 }
@@ -164,7 +185,13 @@ pub(crate) fn check_free_space(folder: &Path, keep_free: u64, more: u64) -> Resu
     let free =
         free_bytes(folder).map_err(|error| StoreError::io("ask for the free space of", folder, error))?;
     if free < keep_free.saturating_add(more) {
-        return Err(StoreError::DiskFull { folder: folder.to_owned(), free, keep_free, more });
+        return Err(StoreError::DiskFull {
+            folder: folder.to_owned(),
+            free,
+            keep_free,
+            more,
+            lacks_inodes: false,
+        });
     }
     Ok(())
 }

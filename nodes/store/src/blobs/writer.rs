@@ -58,6 +58,8 @@ pub(super) struct Counters {
     pub(super) bytes: AtomicU64,
     pub(super) puts: AtomicU64,
     pub(super) commits: AtomicU64,
+    /// The error after which no more writes are accepted, because the state on disk is unknown.
+    pub(super) stopped: std::sync::OnceLock<String>,
 }
 
 /// The state of the writer thread.
@@ -67,8 +69,6 @@ pub(super) struct BlobWriter {
     folder: PathBuf,
     keep_free: u64,
     counters: Arc<Counters>,
-    /// The error after which no more writes are accepted, because the state on disk is unknown.
-    stopped: Option<String>,
     /// Whether a full disk was logged, and no blob has been stored since. This avoids repeated messages, since callers
     /// retry every few seconds.
     has_logged_full_disk: bool,
@@ -109,7 +109,6 @@ impl BlobWriter {
             folder,
             keep_free,
             counters,
-            stopped: None,
             has_logged_full_disk: false,
             since_checkpoint: (0, 0),
         })
@@ -136,7 +135,7 @@ impl BlobWriter {
     }
 
     fn process(&mut self, batch: VecDeque<WriteRequest>, bytes: u64) {
-        if let Some(cause) = &self.stopped {
+        if let Some(cause) = self.counters.stopped.get() {
             let error = StoreError::Stopped { folder: self.folder.clone(), cause: cause.clone() };
             return batch.into_iter().for_each(|request| request.fail(&error));
         }
@@ -224,7 +223,7 @@ impl BlobWriter {
         }
         self.has_logged_full_disk |= matches!(error, StoreError::DiskFull { .. });
         if !error.leaves_disk_known() {
-            self.stopped = Some(error.to_string());
+            self.counters.stopped.get_or_init(|| error.to_string());
         }
     }
 }

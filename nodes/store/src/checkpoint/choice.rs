@@ -5,16 +5,18 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use super::alignment::SaveParts;
 use super::layout::{
     IncompleteStep, KnownSteps, find_mixed_saves, find_step, remove_remnants, remove_stale_shards,
     step_directory,
 };
-use super::{CheckpointRecord, CheckpointSave, OTHER_RUN, SaveStatus, SavedEntry};
+use super::retention::KEPT;
+use super::{CheckpointRecord, CheckpointSave, OTHER_RUN, SaveMark, SaveStatus, SavedEntry};
 
 /// The checkpoints from which an instance can resume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resumable {
-    /// The latest checkpoint and the one before it, as far as they exist. They have the files of all instances.
+    /// The latest checkpoint and the kept saves before it. They have the files of all instances.
     pub checkpoints: Vec<CheckpointSave>,
     /// The newer checkpoint from which the run has gone back.
     pub set_aside: Option<CheckpointSave>,
@@ -22,11 +24,17 @@ pub struct Resumable {
     pub notes: Vec<String>,
 }
 
+/// Returns the position of the save `number` among the `checkpoints` of a [`Resumable`], if it is kept.
+pub fn find_save(checkpoints: &[CheckpointSave], number: u32) -> Option<usize> {
+    let matching = checkpoints.iter().enumerate().filter(|(_, save)| save.number() == Some(number));
+    matching.min_by_key(|(_, save)| save.status == SaveStatus::Overdue).map(|(position, _)| position)
+}
+
 /// The records of the last attempt that has stored any, by rank.
-type CurrentRecords<'a> = BTreeMap<u32, &'a CheckpointRecord>;
+pub(super) type CurrentRecords<'a> = BTreeMap<u32, &'a CheckpointRecord>;
 
 /// One save of each instance, by rank.
-type SaveSet<'a> = BTreeMap<u32, &'a CheckpointSave>;
+pub(super) type SaveSet<'a> = BTreeMap<u32, &'a CheckpointSave>;
 
 /// A set of saves, merged into one directory.
 struct JoinedSaves<'a> {
@@ -70,12 +78,17 @@ pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resuma
     let set_aside = source.set_aside.as_ref().filter(|_| is_set_aside).map(view_of);
     let inherited = current.values().map(|record| record.earlier.len()).min().unwrap_or(0);
     let mut found = match (set_aside, &source.earlier[..inherited]) {
-        (Some(newer), [tried, ..]) if has_failed && !has_saved => {
-            Resumable { checkpoints: vec![newer, view_of(tried)], ..Resumable::default() }
-        }
-        (None, [newer, previous, ..]) if has_failed && !has_saved => {
+        (Some(newer), tried @ [_, ..]) if has_failed && !has_saved => Resumable {
+            checkpoints: [newer].into_iter().chain(tried.iter().map(view_of)).collect(),
+            ..Resumable::default()
+        },
+        (None, [newer, older @ ..]) if has_failed && !has_saved && !older.is_empty() => {
             let set_aside = Some(view_of(newer));
-            return Resumable { checkpoints: vec![view_of(previous)], set_aside, notes: Vec::new() };
+            return Resumable {
+                checkpoints: older.iter().map(view_of).collect(),
+                set_aside,
+                notes: Vec::new(),
+            };
         }
         (set_aside, _) => {
             let (chosen, notes) = choose(&current, rank, instances);
@@ -91,7 +104,7 @@ pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resuma
     found
 }
 
-/// Returns the latest set of saves that can be used and the one before it, with the reasons for passing over newer ones.
+/// Returns the latest set of saves that can be used and the kept ones before it, with the reasons for passing over newer ones.
 fn choose<'a>(
     current: &CurrentRecords<'a>,
     rank: u32,
@@ -121,7 +134,7 @@ fn choose<'a>(
     if chosen.is_none() && newest.has_only_unfinished_state() {
         return (Vec::new(), newest.describe_flaws(", and nothing was saved before it"));
     }
-    let notes = match chosen {
+    let mut notes = match chosen {
         Some(0) if is_merged => newest.describe_flaws(", so it is not used"),
         Some(0) => Vec::new(),
         Some(_) => newest.describe_flaws(", so an earlier save is used"),
@@ -131,11 +144,59 @@ fn choose<'a>(
         None => newest.describe_flaws(", but no other save is stored"),
     };
     let mut older = candidates.split_off(chosen.unwrap_or(0));
-    let latest = older.remove(0);
-    older.retain(|other| !other.has_progress_of(&latest));
-    let previous = older.iter().position(|other| !is_merged && other.is_whole()).or_else(|| best(&older));
-    let previous = previous.map(|index| older.swap_remove(index));
-    ([latest].into_iter().chain(previous).collect(), notes)
+    if !is_final && chosen.is_some() {
+        notes.extend(skip_unaligned(&mut older, current, instances));
+    }
+    let mut kept = vec![older.remove(0)];
+    let limit = current.values().map(|record| record.count_kept_saves()).fold(KEPT, usize::max);
+    while let Some(last) = kept.last().filter(|_| kept.len() < limit) {
+        let number = last.find_number();
+        let is_earlier_save =
+            |other: &JoinedSaves<'_>| other.find_number().is_some_and(|own| Some(own) < number);
+        if kept.len() > 1 || last.is_whole() && older.iter().any(is_earlier_save) {
+            older.retain(is_earlier_save);
+        } else {
+            older.retain(|other| !other.has_progress_of(last));
+        }
+        let previous = older.iter().position(|other| !is_merged && other.is_whole()).or_else(|| best(&older));
+        let Some(previous) = previous else { break };
+        older.drain(..previous);
+        skip_unaligned(&mut older, current, instances);
+        kept.push(older.remove(0));
+    }
+    (kept, notes)
+}
+
+/// Removes leading `candidates` in which an instance is behind the others, if an older one can take their place.
+/// Returns notes on what was skipped, and on the doubt that remains.
+fn skip_unaligned(
+    candidates: &mut Vec<JoinedSaves<'_>>,
+    records: &CurrentRecords<'_>,
+    instances: u32,
+) -> Vec<String> {
+    let first = &candidates[0];
+    let has_marks = records.values().all(|record| record.last_number.is_some());
+    let is_decided =
+        instances == 1 || !first.incomplete.is_empty() || matches!(first.status, SaveStatus::Declared(_));
+    let Some(newest) = SaveParts::of(&first.saves).filter(|_| has_marks && !is_decided) else {
+        return Vec::new();
+    };
+    let lagging = newest.list_lagging(records, instances);
+    let usable = candidates.iter().enumerate().filter(|(_, joined)| joined.is_whole());
+    let mut older = usable.filter_map(|(position, joined)| Some((position, SaveParts::of(&joined.saves)?)));
+    let Some((position, aligned)) = older.find(|(_, parts)| parts.can_replace(&newest, &lagging)) else {
+        return Vec::from_iter(newest.describe_doubt(&lagging));
+    };
+    let number = aligned.merge(false).number;
+    let skipped = format!(
+        "instance {} has not stored its part of the newest save, so save {number} is used",
+        lagging[0]
+    );
+    let mut remaining = aligned.list_lagging(records, instances);
+    remaining.retain(|rank| lagging.contains(rank));
+    let doubt = aligned.describe_doubt(&remaining);
+    candidates.drain(..position);
+    [skipped].into_iter().chain(doubt).collect()
 }
 
 /// Returns the candidate sets of saves, going back in time from the newest: each set omits the latest save of the set
@@ -254,6 +315,14 @@ impl<'a> JoinedSaves<'a> {
         }
     }
 
+    fn merge_marks(&self) -> Option<SaveMark> {
+        Some(SaveParts::of(&self.saves)?.merge(!self.incomplete.is_empty()))
+    }
+
+    fn find_number(&self) -> Option<u32> {
+        self.merge_marks().map(|mark| mark.number)
+    }
+
     fn is_whole(&self) -> bool {
         self.mixed.is_none() && self.incomplete.is_empty() && self.status != SaveStatus::Overdue
     }
@@ -330,6 +399,10 @@ impl<'a> JoinedSaves<'a> {
             SaveStatus::Unfinished(_) => SaveStatus::Unknown,
             status => status.clone(),
         };
-        CheckpointSave { entries: seen.into_values().map(inherit).collect(), status }
+        CheckpointSave {
+            entries: seen.into_values().map(inherit).collect(),
+            status,
+            mark: self.merge_marks(),
+        }
     }
 }

@@ -21,6 +21,8 @@ const LOG_EXTENSIONS: [&str; 7] = ["log", "csv", "tsv", "jsonl", "out", "err", "
 const LOG_NAMES: [&str; 5] = ["log", "log.txt", "metrics", "metrics.txt", "hparams.yaml"];
 /// The prefixes that precede the number of a step in a name.
 const STEP_PREFIXES: [&str; 6] = ["checkpoint", "ckpt", "step", "epoch", "iter", "iteration"];
+/// The time, in nanoseconds, after which a written file is normally in a snapshot.
+const SNAPSHOT_DELAY: i64 = 5_000_000_000;
 
 /// The purpose of an entry of a save.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,6 +141,7 @@ struct StepFiles<'a> {
     /// Whether the attempt has written to the directory. What it has inherited was judged before.
     is_written: bool,
     has_content: bool,
+    modified: i64,
 }
 
 /// Directories whose names differ only in the step, in the order of their steps.
@@ -157,6 +160,7 @@ fn group_series<'a>(entries: &[&'a SavedEntry]) -> BTreeMap<(&'a str, String), S
         step.path = path;
         step.is_on_first |= entry.original_writer() == 0;
         step.is_written |= !entry.is_inherited;
+        step.modified = step.modified.max(entry.modified);
         step.has_content = filled.contains(path);
         if entry.is_state() && !split(&entry.path).1.contains(".tmp") {
             step.names.insert(step_numbers(&entry.path[path.len() + 1..]).0);
@@ -217,13 +221,25 @@ impl<'a> KnownSteps<'a> {
     pub(super) fn find_incomplete(&self, entries: &[&'a SavedEntry]) -> Vec<IncompleteStep<'a>> {
         let mut incomplete = Vec::new();
         for (key, series) in group_series(entries) {
-            incomplete.extend(series.into_iter().rev().map_while(|(numbers, step)| {
-                let known =
-                    self.series.get(&key).into_iter().flat_map(|known| known.range(..numbers.clone()));
-                let before = known.map(|(_, step)| step).max_by_key(|step| step.writers.len());
-                let reason = self.flaw(&step, before).filter(|_| step.is_written)?;
-                Some(IncompleteStep { path: step.path, reason })
-            }));
+            let steps: BTreeSet<&str> = series.values().map(|step| step.path).collect();
+            let is_other_state = |entry: &&SavedEntry| {
+                entry.can_make_save() && find_step(entry).is_none_or(|step| !steps.contains(step))
+            };
+            // Skipping a snapshot for an empty directory must not cost a save that the program has made elsewhere.
+            let is_unrelated = |step: &StepFiles<'_>| {
+                let since = step.modified.saturating_sub(SNAPSHOT_DELAY);
+                !step.has_content
+                    && entries.iter().copied().filter(is_other_state).any(|entry| entry.modified >= since)
+            };
+            incomplete.extend(series.into_iter().rev().filter(|(_, step)| !is_unrelated(step)).map_while(
+                |(numbers, step)| {
+                    let known =
+                        self.series.get(&key).into_iter().flat_map(|known| known.range(..numbers.clone()));
+                    let before = known.map(|(_, step)| step).max_by_key(|step| step.writers.len());
+                    let reason = self.flaw(&step, before).filter(|_| step.is_written)?;
+                    Some(IncompleteStep { path: step.path, reason })
+                },
+            ));
         }
         incomplete
     }

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::layout::{INCOMPLETE_MARKER, KnownSteps, completes_step};
+use super::retention::KEPT;
 use super::{CheckpointSave, OTHER_RUN, SaveStatus, SavedEntry};
 use crate::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind, tree};
 
 const RECORD_FILE: &str = ".tidegate-record";
-/// The number of complete saves that are kept.
-const KEPT: usize = 2;
+/// A bound on the size of a run, which limits the work that a damaged record can cause.
+const MAX_INSTANCES: u32 = 1 << 20;
 
 /// An error for a checkpoint that cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +55,18 @@ pub struct CheckpointRecord {
     /// How long the command took until it advanced steadily, in the latest attempt that did.
     #[serde(default)]
     pub startup_millis: Option<u64>,
+    /// The highest number that a save had before this attempt, or `None` if an earlier release has stored the record.
+    #[serde(default)]
+    pub last_number: Option<u32>,
+    /// The job's `keep_saves`.
+    #[serde(default)]
+    pub keep: Option<u32>,
+    /// When the command started, in nanoseconds since 1970.
+    #[serde(default)]
+    pub started: i64,
+    /// Whether the command has ended, and all that it wrote is stored.
+    #[serde(default)]
+    pub has_ended: bool,
 }
 
 impl CheckpointRecord {
@@ -85,6 +98,14 @@ impl CheckpointRecord {
     pub fn has_saved(&self) -> bool {
         let mut written = self.saves.iter().filter(|save| save.last_written_at().is_some());
         let Some(newest) = written.next() else { return false };
+        let has_only_status = newest
+            .entries
+            .iter()
+            .all(|entry| entry.is_inherited || !entry.is_state() || entry.is_description());
+        if has_only_status && self.set_aside.is_none() && self.last_mark().is_some_and(|mark| !mark.is_own())
+        {
+            return false;
+        }
         let mut resumed = self.set_aside.iter().chain(&self.earlier).map(CheckpointSave::state);
         let (Some(later), Some(before)) = (resumed.next(), resumed.next()) else { return true };
         let step_bytes = sum_sizes(later.difference(&before).filter_map(|(.., content)| *content));
@@ -114,48 +135,31 @@ impl CheckpointRecord {
             && newest.difference(&state).any(|gone| !before.contains(gone) && is_lost(gone.0))
     }
 
-    /// Adds `save`, and forgets the saves that are no longer needed. A save that only continues the newest one replaces
-    /// it.
+    /// Adds the snapshot `save`, and forgets those that are no longer needed. One that only continues the newest
+    /// replaces it. If it has no [new mark](Self::find_new_mark), it gets that of the last save.
     pub fn add(&mut self, mut save: CheckpointSave) {
+        self.last_number.get_or_insert(0);
+        save.mark = save.mark.take().or_else(|| self.last_mark().cloned());
         if save.status == SaveStatus::Unknown
             && let Some(newest) = self.all().next().filter(|newest| newest.state() == save.state())
         {
             save.status = newest.status.clone();
         }
+        let is_next_save = save.number() != self.last_mark().map(|mark| mark.number);
+        let is_declared = matches!(save.status, SaveStatus::Declared(_));
         if self.is_continued_by(&save)
+            && !(is_next_save && is_declared)
             && (self.is_final || self.is_whole(&save) || !self.is_whole(&self.saves[0]))
         {
             self.saves.remove(0);
         }
         self.saves.insert(0, save);
-        self.forget_old_saves();
-    }
-
-    fn forget_old_saves(&mut self) {
-        let last_whole = self.all().position(|save| self.is_whole(save)).filter(|_| !self.is_final);
-        // Keep an extra save if other instances may be one save behind, or if the newest save is not known to be
-        // complete.
-        let is_uncertain = self.instances > 1 || !self.is_final && last_whole != Some(0);
-        let kept = match (is_uncertain, self.is_final) {
-            (false, true) => 1,
-            _ => KEPT + usize::from(is_uncertain),
-        };
-        // Keep all earlier saves until this attempt has saved, because it may still have to fall back to one.
-        if self.is_final || self.has_saved() {
-            let repeats_start = self.saves.last().is_some_and(|oldest| oldest.last_written_at().is_none());
-            let own_saves = self.saves.len() - usize::from(repeats_start && !self.is_final);
-            let needed = last_whole.map_or(0, |index| (index + 1).saturating_sub(self.saves.len()));
-            self.earlier.truncate(kept.saturating_sub(own_saves).max(needed));
-            self.set_aside = None;
-        }
-        let saves = std::mem::take(&mut self.saves).into_iter().enumerate();
-        let saves = saves.filter(|(index, _)| *index < kept || Some(*index) == last_whole);
-        self.saves = saves.map(|(_, save)| save).collect();
+        self.forget_old_snapshots();
     }
 
     /// Returns `true` if nothing in `save` shows that the program was in the middle of saving. The steps of a
     /// distributed run are not checked here, because they can only be judged with the files of all instances.
-    fn is_whole(&self, save: &CheckpointSave) -> bool {
+    pub(super) fn is_whole(&self, save: &CheckpointSave) -> bool {
         match save.status {
             SaveStatus::Declared(_) => true,
             SaveStatus::Overdue | SaveStatus::Unfinished(_) => false,
@@ -243,6 +247,7 @@ impl CheckpointRecord {
                     (entry.writer, entry.origin) = (OTHER_RUN, None);
                 }
             }
+            record.number_released_saves(rank);
             return record.check(stored, rank).map(|()| record);
         }
         let (tree, _) = FileTimes::split_checkpoint(stored)?;
@@ -252,13 +257,16 @@ impl CheckpointRecord {
         };
         let entries =
             tree.entries().iter().zip(times).map(|(entry, time)| plain_entry(entry, time, rank)).collect();
-        Ok(Self { saves: vec![CheckpointSave { entries, status: SaveStatus::Unknown }], ..Self::default() })
+        let mut record =
+            Self { saves: vec![CheckpointSave { entries, ..CheckpointSave::default() }], ..Self::default() };
+        record.number_released_saves(rank);
+        Ok(record)
     }
 
     /// Checks that the record has valid paths, and refers to no content outside the tree `stored`. A job can name any
     /// tree as its checkpoint, and only the contents of that tree are known to belong to its workspace.
     fn check(&self, stored: &FolderTree, rank: u32) -> Result<(), DamagedCheckpoint> {
-        if self.all().count() > 2 * (KEPT + 1) {
+        if self.all().count() > self.count_kept_saves() + 3 * KEPT || self.instances > MAX_INSTANCES {
             return Err(DamagedCheckpoint::TooLarge);
         }
         let contents = stored.contents();

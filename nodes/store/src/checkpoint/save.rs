@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::SaveMark;
 use super::layout::{OUTPUTS, SavedRole, WORKING_COPY};
 use crate::{Digest, FileTimes, FolderTree, TreeEntry, TreeError, TreeKind, tree};
 
@@ -124,9 +125,17 @@ pub struct CheckpointSave {
     pub entries: Vec<SavedEntry>,
     #[serde(default)]
     pub status: SaveStatus,
+    /// The program's last save at the time of the snapshot, or `None` if it had not saved yet.
+    #[serde(default)]
+    pub mark: Option<SaveMark>,
 }
 
 impl CheckpointSave {
+    /// Returns the number of the save that the snapshot holds, if it holds one.
+    pub fn number(&self) -> Option<u32> {
+        self.mark.as_ref().map(|mark| mark.number)
+    }
+
     /// Returns the tree and the file times of the checkpoint directory.
     pub fn directory_tree(&self) -> Result<(FolderTree, FileTimes), TreeError> {
         let entries = self.entries.iter().filter(|entry| entry.is_in_directory());

@@ -122,6 +122,37 @@ impl RunHistory {
             .read(|db| db.prepare_cached(query)?.query_map(values, rows::attempt)?.collect())?)
     }
 
+    /// Returns the latest `limit` attempts that ended at `since` or later.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn list_attempts_ended_since(
+        &self,
+        since: WallMicros,
+        limit: usize,
+    ) -> Result<Vec<AttemptRow>, HistoryError> {
+        let query = format!(
+            "SELECT {} FROM attempts WHERE ended IS NOT NULL ORDER BY changed DESC",
+            rows::ATTEMPT_COLUMNS
+        );
+        Ok(self.inner.readers.read(|db| {
+            let mut query = db.prepare_cached(&query)?;
+            let mut found = Vec::new();
+            for row in query.query_map([], rows::attempt)? {
+                let row = row?;
+                let is_older = row.ended < Some(since);
+                // An accepted attempt last changed when it ended, so all further rows are older still.
+                if found.len() == limit || (is_older && row.accepted()) {
+                    break;
+                }
+                if !is_older {
+                    found.push(row);
+                }
+            }
+            Ok(found)
+        })?)
+    }
+
     /// Returns the last attempt of each failed element of `run`: up to `limit`, sorted by element.
     ///
     /// # Errors

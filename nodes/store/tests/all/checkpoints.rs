@@ -1,5 +1,7 @@
 //! Tests which saves are kept and chosen. A save is written as words `PATH@TIME`, after an optional `STATUS:`.
 
+mod lost_nodes;
+
 use std::collections::BTreeMap;
 
 use tidegate_store::checkpoint::{
@@ -25,12 +27,18 @@ fn add(record: &mut CheckpointRecord, writer: u32, origin: Option<EntryOrigin>, 
     let entry = |token: &str| {
         let (path, time) = token.split_once('@').unwrap();
         let modified = time.parse().unwrap();
-        let size = if path.ends_with(".json") { 1 } else { 100 };
+        let size = match path.rsplit('.').next() {
+            Some("json") => 1,
+            Some("big") => 1 << 20,
+            _ => 100,
+        };
+        let file = TreeKind::File { digest: Digest::of(token.as_bytes()), size, executable: false };
+        let (path, kind) = path.strip_suffix('/').map_or((path, file), |path| (path, TreeKind::Dir));
         match record.entries().find(|known| known.path == path) {
             Some(known) if known.modified == modified => known.clone(),
             known => SavedEntry {
                 path: path.to_owned(),
-                kind: TreeKind::File { digest: Digest::of(token.as_bytes()), size, executable: false },
+                kind,
                 modified,
                 replaced: known.map(|known| known.modified),
                 writer,
@@ -41,7 +49,10 @@ fn add(record: &mut CheckpointRecord, writer: u32, origin: Option<EntryOrigin>, 
             },
         }
     };
-    let save = CheckpointSave { entries: text.split_whitespace().map(entry).collect(), status };
+    let mut save =
+        CheckpointSave { entries: text.split_whitespace().map(entry).collect(), status, mark: None };
+    save.mark =
+        record.find_new_mark(&save, save.entries.iter().map(|entry| entry.modified).max().unwrap_or(0));
     if !record.would_lose_state(&save) {
         record.add(save);
     }
@@ -286,4 +297,52 @@ fn after_a_resize_any_rank_can_replace_an_inherited_file() {
     for rank in 0..3 {
         assert_eq!(found(&two, rank)[0], "a@10 b@20 c@20");
     }
+}
+
+fn list_numbers(records: &Records) -> Vec<u32> {
+    resumable(records, 0).checkpoints.iter().filter_map(CheckpointSave::number).collect()
+}
+
+#[test]
+fn logs_status_files_and_working_copies_make_no_save_unless_it_is_declared() {
+    for files in ["x.log@10", "status.json@10", ".work/model.pt@10", "x.db@10", "grid.png@10"] {
+        assert!(list_numbers(&first(&[&[files]])).is_empty(), "{files}");
+        assert_eq!(found(&first(&[&[files]]), 0), [files]);
+        assert_eq!(list_numbers(&first(&[&[&format!("declared:{files}")]])), [1], "{files}");
+    }
+}
+
+#[test]
+fn a_small_file_of_any_name_does_not_displace_the_previous_save() {
+    let records = first(&[&["w.big@10", "w.big@20", "w.big@20 x@25", "w.big@20 x@30", "w.big@20 x@35"]]);
+    assert_eq!(found(&records, 0), ["w.big@20 x@35", "w.big@10"]);
+    assert_eq!(list_numbers(&records), [2, 1]);
+    assert_eq!(list_numbers(&attempt(&records, &[&["w.big@50 x@35"]])), [3, 2]);
+}
+
+#[test]
+fn a_job_chooses_how_many_saves_are_kept() {
+    for (keep, numbers) in [(None, &[6, 5][..]), (Some(1), &[6]), (Some(4), &[6, 5, 4, 3])] {
+        let mut record = CheckpointRecord { keep, ..CheckpointRecord::default() };
+        (1..=6).for_each(|save| add(&mut record, 0, None, &format!("w@{save}0")));
+        assert_eq!(record.all().count(), numbers.len());
+        assert_eq!(list_numbers(&Records::from([(0, record)])), numbers);
+    }
+}
+
+#[test]
+fn an_empty_directory_costs_no_save_that_was_made_beside_it() {
+    assert_eq!(found(&first(&[&["w@10", "epoch_1/@15 w@20"]]), 0)[0], "epoch_1@15 w@20");
+    assert_eq!(found(&first(&[&["step-1/w@10", "step-1/w@10 step-2/@20"]]), 0)[0], "step-1/w@10");
+}
+
+#[test]
+fn a_missing_part_of_the_first_save_gets_a_note() {
+    assert!(resumable(&first(&[&["w@10"], &[]]), 0).notes[0].contains("save 1 may be incomplete"));
+}
+
+#[test]
+fn a_file_that_one_instance_wrote_at_its_start_costs_no_save() {
+    let records = first(&[&["u@1", "u@1 w@100", "u@1 w@200"], &["v@1"]]);
+    assert_eq!(found(&records, 0)[0], "u@1 v@1 w@200");
 }

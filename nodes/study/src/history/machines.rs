@@ -16,6 +16,8 @@ const MEMORY_TOLERANCE_PERCENT: u64 = 3;
 
 /// The resources and GPUs that a node of a static pool offers.
 struct NodeHardware {
+    /// The name by which bookings know the node, if its pool has any.
+    name: Option<String>,
     capacity: Resources,
     gpus: Vec<PlannedGpu>,
 }
@@ -24,12 +26,23 @@ struct NodeHardware {
 pub(super) fn add_machines(
     client: &Client,
     pools: &[PoolView],
+    bookings: &[super::bookings::RecordedBooking],
     scenario: &mut Scenario,
 ) -> Result<(), PlanError> {
     for (number, pool) in pools.iter().enumerate().filter(|(_, pool)| pool.provider == "static") {
         let mut gpus = fetch_gpus(client, pool)?;
         let nodes = fetch_nodes(client, pool)?;
-        let hardware = nodes.iter().map(|node| NodeHardware::of(node, gpus.remove(&node.name)));
+        let booked =
+            || bookings.iter().map(|booking| &booking.view).filter(|booking| booking.pool == pool.name);
+        let find_name = |node: &NodeView| {
+            let is_alone = nodes.iter().filter(|other| other.machine == node.machine).count() == 1;
+            let is_named = booked().any(|booking| booking.definition.machines.contains(&node.name));
+            node.machine.clone().filter(|_| is_alone && !is_named).unwrap_or_else(|| node.name.clone())
+        };
+        let hardware = nodes.iter().map(|node| NodeHardware {
+            name: booked().next().map(|_| find_name(node)),
+            ..NodeHardware::of(node, gpus.remove(&node.name))
+        });
         describe_pool(scenario, number, hardware.collect());
     }
     Ok(())
@@ -72,7 +85,7 @@ fn fetch_gpus(client: &Client, pool: &PoolView) -> Result<BTreeMap<String, Vec<P
     }
 }
 
-/// Lists `nodes` as the machines of the pool at index `number` if they differ. Equal nodes remain a node count, which a
+/// Lists `nodes` as the machines of the pool at index `number` if they differ or are booked. Other nodes remain a node count, which a
 /// question may change.
 fn describe_pool(scenario: &mut Scenario, number: usize, mut nodes: Vec<NodeHardware>) {
     nodes.sort_by_key(|node| Reverse((node.capacity.gpu_milli, node.capacity)));
@@ -80,7 +93,8 @@ fn describe_pool(scenario: &mut Scenario, number: usize, mut nodes: Vec<NodeHard
     else {
         return;
     };
-    if first.list_models().len() <= 1 && nodes.iter().all(|node| node.is_like(first)) {
+    if first.name.is_none() && first.list_models().len() <= 1 && nodes.iter().all(|node| node.is_like(first))
+    {
         let size = scenario.sizes.iter_mut().filter(|size| size.name == of_pool.name);
         size.for_each(|size| size.gpu_model = first.find_only_model());
         return;
@@ -93,7 +107,7 @@ fn describe_pool(scenario: &mut Scenario, number: usize, mut nodes: Vec<NodeHard
             gpu_model: node.find_only_model(),
             ..of_pool.clone()
         };
-        machines.push(PlannedMachine { name: None, size: scenario.add_size(size), gpus: node.gpus });
+        machines.push(PlannedMachine { name: node.name, size: scenario.add_size(size), gpus: node.gpus });
     }
     scenario.set_machines(number, machines);
 }
@@ -104,6 +118,7 @@ impl NodeHardware {
         let model = node.labels.get(GPU_LABEL).map(|label| canonical(label)).unwrap_or_default();
         let gpus = listed.filter(|gpus| gpus.len() == count as usize);
         NodeHardware {
+            name: None,
             capacity: Resources { vcpu: node.vcpu, memory_mib: node.memory_mib, gpu_milli: count * 1000 },
             gpus: gpus.unwrap_or_else(|| vec![PlannedGpu { model, memory_mib: 0 }; count as usize]),
         }

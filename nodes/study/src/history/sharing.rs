@@ -17,7 +17,17 @@ use tidegate_spec::PoolSpec;
 
 /// Parses the sharing options of `pool`, which the server lists in the format of a pool file.
 pub(super) fn read_options(pool: &PoolView) -> Result<PoolOptions, PlanError> {
-    let keys = ["fallback_after", "defaults", "limits", "classes", "yield_after", "defragment"].into_iter();
+    let keys = [
+        "fallback_after",
+        "defaults",
+        "limits",
+        "classes",
+        "default_class",
+        "yield_after",
+        "defragment",
+        "short_first",
+    ]
+    .into_iter();
     let mut given: Map<String, Value> =
         keys.filter_map(|key| Some((key.to_owned(), pool.tidegate.get(key)?.clone()))).collect();
     // Parse the options as those of a static pool, which requires no other keys.
@@ -160,7 +170,7 @@ fn convert_machines_quota<'a>(quota: &QuotaView, pools: &'a [PoolView]) -> Optio
     Some(ClusterQuota { key, allowance, pools: pools.iter().filter(is_counted).collect() })
 }
 
-fn convert_allowance(given: QuotaAllowance) -> Allowance {
+pub(crate) fn convert_allowance(given: QuotaAllowance) -> Allowance {
     let QuotaAllowance { nominal, borrowing_limit, lending_limit, weight, budget } = given;
     let budget = budget.map(|budget| Budget {
         vcpu_hours: budget.vcpu_hours,

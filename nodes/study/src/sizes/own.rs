@@ -2,6 +2,7 @@
 
 use super::Sizes;
 use crate::error::PlanError;
+use tidegate_planner::question::OfferedSize;
 use tidegate_planner::scenario::PricedSize;
 use tidegate_scheduler::gpu_model::canonical;
 use tidegate_scheduler::gpus::Gpus;
@@ -43,6 +44,15 @@ pub(crate) fn parse(text: &str) -> Option<PricedSize> {
 }
 
 impl Sizes {
+    /// Lists the servers for which the price file gives the cost of owning.
+    pub(crate) fn list_priced_servers(&self) -> Vec<OfferedSize> {
+        let servers = self.prices.iter().filter_map(|(name, price)| {
+            let size = PricedSize { name: name.clone(), ..parse(&format!("{PREFIX}{name}"))? };
+            Some(OfferedSize { owned: Some(price.owned?), ..OfferedSize::new(size) })
+        });
+        servers.collect()
+    }
+
     /// Parses `text` as an `own:` server, and applies its price from the price file. `place` is what precedes `text` on
     /// the command line, for the error message.
     pub(crate) fn parse_own_server(&self, place: &str, text: &str) -> Result<PricedSize, PlanError> {

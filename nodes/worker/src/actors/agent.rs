@@ -1,6 +1,7 @@
 //! The actor that owns the attempts. It receives all events, and carries out the actions that follow from them.
 
 use std::{
+    cell::Cell,
     collections::{HashMap, HashSet},
     sync::Arc,
     time::Duration,
@@ -9,7 +10,7 @@ use std::{
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, MessageResult};
 use tidegate_keeper::protocol::{AttemptStatus, FromKeeper, ToKeeper};
 use tidegate_types::{
-    ids::{ContentId, Fence},
+    ids::Fence,
     message::{FromWorker, Progress, StopCause, ToWorker},
     stall::StallReport,
     time::{Millis, Moment},
@@ -37,6 +38,7 @@ use crate::{
     setup::Setup,
     stalls::stacks,
     threads::FileThreads,
+    watchdog::{FileWork, WatchdogReview},
 };
 
 /// The interval at which timeouts and disk space are checked.
@@ -50,6 +52,7 @@ pub(crate) struct AgentParts {
     pub(crate) clock: AgentClock,
     pub(crate) preparer: Arc<Preparer>,
     pub(crate) threads: FileThreads,
+    pub(crate) ordered_writes: FileThreads,
     pub(crate) keeper: KeeperLocation,
     pub(crate) link: Addr<ControllerLinksActor>,
     /// Whether the node is a rented VM.
@@ -64,10 +67,19 @@ pub(crate) struct AgentActor {
     clock: AgentClock,
     pub(super) preparer: Arc<Preparer>,
     pub(super) threads: FileThreads,
+    /// The thread for [`AgentActor::write_in_order`].
+    pub(super) ordered_writes: FileThreads,
+    /// A channel that closes when the write that the actor stopped waiting for is done.
+    pub(super) overdue_write: Cell<Option<std::sync::mpsc::Receiver<()>>>,
+    pub(super) file_work: FileWork,
+    /// The problem that the watchdog has found.
+    pub(super) stuck: Option<String>,
     pub(super) keeper: KeeperLocation,
     pub(super) link: Addr<ControllerLinksActor>,
     exit: Option<oneshot::Sender<Result<ExitReason, WorkerError>>>,
     pub(super) checks: SharedChecks,
+    /// The check of the GPUs, for failed attempts, which must not wait for the lock of `checks`.
+    pub(super) gpu_check: crate::gpus::GpuCheck,
     /// Whether the node belongs to a machine that joined with a token. `false` for a local node.
     pub(super) is_machine: bool,
     /// Whether the node is a rented VM on which this agent has seen no command run.
@@ -109,6 +121,7 @@ impl Actor for AgentActor {
         super::keeper::stay_connected(self.keeper.clone(), ctx.address());
         self.start_sampling(ctx.address());
         self.watch_health(ctx.address());
+        self.start_watchdog(ctx.address());
         self.follow_shutdown(self.clock.now());
         ctx.run_interval(TICK, |agent, ctx| {
             if let Some(space) = DiskSpace::of(agent.preparer.node.root()).ok().filter(DiskSpace::is_low) {
@@ -129,10 +142,22 @@ impl Actor for AgentActor {
 
 impl AgentActor {
     pub(crate) fn new(parts: AgentParts) -> Self {
-        let AgentParts { attempts, clock, preparer, threads, keeper, link, is_vm, renew, exit } = parts;
+        let AgentParts {
+            attempts,
+            clock,
+            preparer,
+            threads,
+            ordered_writes,
+            keeper,
+            link,
+            is_vm,
+            renew,
+            exit,
+        } = parts;
         let checks = HealthChecks::new(&preparer, is_vm);
         Self {
             health: MachineHealth::Unknown,
+            gpu_check: checks.gpu.clone(),
             operator_check: checks.operator.clone(),
             refused: Vec::new(),
             is_machine: checks.is_machine,
@@ -146,6 +171,10 @@ impl AgentActor {
             clock,
             preparer,
             threads,
+            ordered_writes,
+            overdue_write: Cell::new(None),
+            file_work: FileWork::default(),
+            stuck: None,
             keeper,
             link,
             exit: Some(exit),
@@ -282,6 +311,7 @@ pub(super) enum AgentEvent {
         on_disk: bool,
     },
     Removed(Vec<Fence>),
+    Reviewed(WatchdogReview),
     /// The health checks of the machine are done.
     Checked {
         /// The reason why no run can start on this node, or `None` if the checks passed.
@@ -311,10 +341,10 @@ pub(super) enum AgentEvent {
     Stalls(Vec<StallReport>),
     /// A data mount of the attempt's command has failed.
     LostData(Fence),
-    /// A checkpoint of a command is in the store.
+    /// A checkpoint of a command is in the store, or on its way there.
     Saved {
         fence: Fence,
-        content: ContentId,
+        news: crate::checkpoint::CheckpointNews,
     },
 }
 
@@ -343,6 +373,7 @@ impl Handler<AgentEvent> for AgentActor {
                 self.forget_refusals(&fences, now.wall);
                 self.attempts.on_removed(now, &fences);
             }
+            AgentEvent::Reviewed(review) => self.on_reviewed(now, review),
             AgentEvent::GpusMeasured => self.report_gpus(),
             AgentEvent::OperatorChecked => self.report_health(now.wall),
             AgentEvent::Rejected { fence, problem } => {
@@ -358,7 +389,7 @@ impl Handler<AgentEvent> for AgentActor {
             AgentEvent::Progressed { fence, progress } => self.attempts.on_progress(now, fence, progress),
             AgentEvent::Stalls(stalls) => self.attempts.on_stalls(stalls),
             AgentEvent::LostData(fence) => self.attempts.order_stop(fence),
-            AgentEvent::Saved { fence, content } => self.attempts.on_saved(now, fence, content),
+            AgentEvent::Saved { fence, news } => self.attempts.on_saved(now, fence, news),
         }
         self.carry_out_actions(ctx);
     }

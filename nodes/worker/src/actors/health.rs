@@ -155,7 +155,10 @@ impl AgentActor {
         let shutdown = self.shutdown.as_ref().map(|_| "its machine is shutting down".to_owned());
         // On a local node a setup problem is not a health problem: its runs wait for the setup, and fail if it fails.
         let setup_problem = self.setup.borrow().problem().filter(|_| self.is_machine);
-        let problem = match (shutdown.or(setup_problem).or(operator_problem), &self.health) {
+        let problem = match (
+            shutdown.or_else(|| self.stuck.clone()).or(setup_problem).or(operator_problem),
+            &self.health,
+        ) {
             (Some(problem), _) => Some(problem),
             (None, MachineHealth::Checked { problem }) => problem.clone(),
             (None, MachineHealth::Unknown) => return,

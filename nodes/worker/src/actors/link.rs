@@ -7,7 +7,9 @@ use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, MessageResult}
 use tidegate_transport::{close::CloseCode, endpoint::Endpoint, link::Link};
 use tidegate_types::message::FromWorker;
 use tidegate_wire::gpu_faults::GpuFaultFallback;
-use tidegate_wire::node::{CONFIGURE_PROTOCOL, FromNode, GPU_RECORDS_PROTOCOL, STALLS_PROTOCOL};
+use tidegate_wire::node::{
+    CONFIGURE_PROTOCOL, FromNode, GPU_RECORDS_PROTOCOL, SAVES_PROTOCOL, STALLS_PROTOCOL,
+};
 use tokio::sync::watch;
 
 use super::{agent::AgentActor, dial::ControllerDialer, leader_sender::LeaderSender};
@@ -318,6 +320,9 @@ impl Handler<SendToLeader> for ControllerLinksActor {
     ) {
         let Some(protocol) = self.open.get(&link).map(|(_, open)| open.protocol()) else { return };
         let message = match message {
+            FromNode::Say(FromWorker::Snapshot { fence, content }) if protocol < SAVES_PROTOCOL => {
+                FromNode::Say(FromWorker::Checkpoint { fence, content })
+            }
             FromNode::Say(message) if protocol < GPU_RECORDS_PROTOCOL => {
                 let Some(message) = self.gpu_fallback.translate(message) else { return };
                 FromNode::Say(message)
@@ -325,6 +330,7 @@ impl Handler<SendToLeader> for ControllerLinksActor {
             message => message,
         };
         let min_protocol = match message {
+            FromNode::Say(FromWorker::SaveCaptured { .. }) => SAVES_PROTOCOL,
             FromNode::Say(FromWorker::Stalls(_)) => STALLS_PROTOCOL,
             // Controllers of the first release do not understand health reports. Joined machines need no check, because
             // they never connect to those.

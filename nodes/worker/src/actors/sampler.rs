@@ -13,7 +13,7 @@ use std::{
 use actix::{Addr, Context, Handler, Message, MessageResult};
 use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link, tls::Identity};
 use tidegate_types::message::Assignment;
-use tidegate_wire::node::{GPU_RECORDS_PROTOCOL, STALLS_PROTOCOL};
+use tidegate_wire::node::{GPU_RECORDS_PROTOCOL, GPU_SENSORS_PROTOCOL, SAVES_PROTOCOL, STALLS_PROTOCOL};
 use tidegate_wire::usage::{AttemptUsage, NodeSample, NodeVitals, unix_seconds};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
@@ -129,7 +129,7 @@ impl AgentActor {
     /// Samples the node until the agent ends.
     pub(super) fn start_sampling(&mut self, agent: Addr<AgentActor>) {
         let config = &self.preparer.config;
-        let gpus = GpuPoller {
+        let mut gpus = GpuPoller {
             node: self.preparer.base.gpus().clone(),
             offered: config.capacity.gpu_milli.div_ceil(1000) as usize,
             sees_gpus: config.machine_gpus.is_some(),
@@ -138,15 +138,22 @@ impl AgentActor {
             driver_users: 0,
             active_until: Instant::now(),
         };
-        let meter = NodeMeter::open(self.preparer.node.usage());
-        let stall_watch = StallWatch::open(self.preparer.clone());
+        let preparer = self.preparer.clone();
+        let mut meter = NodeMeter::open(self.preparer.node.usage());
+        let mut stall_watch = StallWatch::open(self.preparer.clone());
         let (samples, latest) = watch::channel(Arc::new(meter.sample.clone()));
         self.sample = Some(latest);
         let files = VitalsFiles { folder: config.folder.clone(), identity: config.identity.clone() };
         actix::spawn(async move {
-            if let Err(error) = sample(meter, stall_watch, gpus, files, &samples, agent).await {
-                tracing::error!(%error, "what runs use is no longer measured; restart the agent");
+            while let Err(error) =
+                sample(meter, stall_watch, &mut gpus, files.clone(), &samples, agent.clone()).await
+            {
+                tracing::error!(%error, "cannot measure what runs use; trying again");
                 samples.send_replace(Arc::default());
+                sleep(IDLE_INTERVAL).await;
+                // Continue from the saved readings, as after a restart of the agent.
+                meter = NodeMeter::open(preparer.node.usage());
+                stall_watch = StallWatch::open(preparer.clone());
             }
         });
     }
@@ -167,7 +174,7 @@ impl AgentActor {
 async fn sample(
     mut meter: NodeMeter,
     mut stall_watch: StallWatch,
-    mut gpus: GpuPoller,
+    gpus: &mut GpuPoller,
     files: VitalsFiles,
     samples: &watch::Sender<Arc<NodeSample>>,
     agent: Addr<AgentActor>,
@@ -244,6 +251,13 @@ pub(super) async fn send_samples(
         if link.protocol() < STALLS_PROTOCOL {
             sample.attempts.values_mut().for_each(|usage| usage.saves = None);
         }
+        if link.protocol() < GPU_SENSORS_PROTOCOL {
+            sample.remove_sensors();
+        }
+        if link.protocol() < SAVES_PROTOCOL {
+            let saves = sample.attempts.values_mut().filter_map(|usage| usage.saves.as_mut());
+            saves.for_each(|saves| saves.startup_millis = None);
+        }
         if link.protocol() < GPU_RECORDS_PROTOCOL {
             sample.gpus.iter_mut().for_each(|gpu| gpu.device = None);
         }
@@ -277,6 +291,7 @@ impl Handler<ListMeasured> for AgentActor {
             keeper: keeper as i32,
             gpus: assignment.devices.iter().collect(),
             has_whole_gpus: assignment.resources.gpu_milli >= 1000,
+            has_peers: assignment.gang.as_ref().is_some_and(|gang| gang.addresses.len() > 1),
         };
         let unlimited = (!self.limits_memory).then(|| self.confinement.clone());
         let commands = old_enough.map(|(assignment, pid, _)| measured(assignment, pid)).collect();

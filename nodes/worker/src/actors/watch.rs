@@ -11,6 +11,7 @@ use tokio::{sync::oneshot, time};
 use tracing::Instrument;
 
 use super::agent::{AgentActor, AgentEvent};
+use super::gpu_review::GpuReview;
 use crate::{
     checkpoint, contract::progress, folder::AttemptFolder, prepare::Preparer, shared_memory::RunSegments,
     threads::spawn_blocking,
@@ -34,11 +35,12 @@ pub(super) async fn watch(
     preparer: Arc<Preparer>,
     agent: Addr<AgentActor>,
     over: oneshot::Receiver<()>,
+    gpu_review: Option<GpuReview>,
 ) {
     let folder = preparer.node.attempt(fence);
     let segments = Arc::new(Mutex::new(command.and_then(RunSegments::of)));
     let announcer = agent.clone();
-    let announce = move |content| announcer.do_send(AgentEvent::Saved { fence, content });
+    let announce = move |news| announcer.do_send(AgentEvent::Saved { fence, news });
     // Checkpoints are stored in a separate task, so that an upload under way survives the end of the command.
     let (_is_running, ended) = oneshot::channel();
     let saving = checkpoint::store_while_running(preparer.clone(), fence, command, Box::new(announce), ended);
@@ -74,7 +76,14 @@ pub(super) async fn watch(
             time::sleep(CHECK_INTERVAL * 10).await;
         }
     };
+    let review_gpus = async {
+        if let Some(review) = gpu_review {
+            review.run_after_failure_of_peer(folder.clone()).await;
+        }
+        std::future::pending::<()>().await;
+    };
     tokio::select! {
+        () = review_gpus => {}
         () = stop_on_lost_mount => {}
         _dropped = over => {}
         () = watching => return,

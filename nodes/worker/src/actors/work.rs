@@ -36,6 +36,7 @@ use crate::{
     health::{CheckOccasion, OperatorCheck},
     prepare::Preparer,
     threads::{FileThreads, spawn_blocking},
+    watchdog::FileWork,
 };
 
 /// The maximum number of times that contents are fetched, in case the cache evicts them before they are used.
@@ -95,23 +96,28 @@ impl AgentActor {
         self.preparer.checkpoints.remove_idle_directories();
         for (assignment, ..) in self.attempts.commands() {
             if !self.watched.contains_key(&assignment.fence) {
-                // Create the link on the actor's thread: on another thread, it could happen after the attempt has
-                // ended.
-                self.preparer
-                    .checkpoint_paths()
-                    .link_back(assignment, &self.preparer.node.attempt(assignment.fence));
+                // Wait for the link, or it could be created after the attempt has ended.
+                let (preparer, assignment) = (self.preparer.clone(), assignment.clone());
+                self.write_in_order(move || {
+                    preparer
+                        .checkpoint_paths()
+                        .link_back(&assignment, &preparer.node.attempt(assignment.fence));
+                });
             }
         }
         for fence in self.attempts.running() {
-            self.watched.entry(fence).or_insert_with(|| {
-                let (keep, over) = oneshot::channel();
-                let command = self.attempts.command_pid(fence).ok();
-                actix::spawn(
-                    watch(fence, command, self.preparer.clone(), agent.clone(), over)
-                        .instrument(self.attempts.span(fence)),
-                );
-                keep
-            });
+            if self.watched.contains_key(&fence) {
+                continue;
+            }
+            let running = self.attempts.commands().find(|(assignment, ..)| assignment.fence == fence);
+            let gpu_review = running.and_then(|(assignment, ..)| self.prepare_gpu_review(assignment, agent));
+            let (keep, over) = oneshot::channel();
+            let command = self.attempts.command_pid(fence).ok();
+            actix::spawn(
+                watch(fence, command, self.preparer.clone(), agent.clone(), over, gpu_review)
+                    .instrument(self.attempts.span(fence)),
+            );
+            self.watched.insert(fence, keep);
         }
     }
 
@@ -120,23 +126,27 @@ impl AgentActor {
     pub(super) fn notify(&self, fence: Fence, notice: Notice) {
         let _span = self.attempts.span(fence).entered();
         let folder = self.preparer.node.attempt(fence);
-        let written = folder.act_as_owner().and_then(|_acting| notice.write(&folder.notice()));
-        if let Err(error) = written {
-            tracing::warn!(%error, "cannot write the notice file of an attempt");
-        }
+        self.write_in_order(move || {
+            let written = folder.act_as_owner().and_then(|_acting| notice.write(&folder.notice()));
+            if let Err(error) = written {
+                tracing::warn!(%error, "cannot write the notice file of an attempt");
+            }
+        });
     }
 
     /// Writes the new time limit to a file for the attempt's launcher, if `order` changes the limit. The launcher
     /// signals a batch script before that limit is reached.
     pub(super) fn send_time_limit(&self, order: &ToKeeper) {
-        let ToKeeper::Timeout { fence, timeout_ms } = order else { return };
-        let folder = self.preparer.node.attempt(Fence(*fence));
-        let files = RanksFiles::new(folder.files());
-        if let Err(error) =
-            folder.act_as_owner().and_then(|_acting| files.write_time_limit(timeout_ms.unwrap_or(0)))
-        {
-            tracing::warn!(fence, %error, "cannot tell an attempt its new time limit");
-        }
+        let ToKeeper::Timeout { fence, timeout_ms } = *order else { return };
+        let folder = self.preparer.node.attempt(Fence(fence));
+        self.write_in_order(move || {
+            let files = RanksFiles::new(folder.files());
+            if let Err(error) =
+                folder.act_as_owner().and_then(|_acting| files.write_time_limit(timeout_ms.unwrap_or(0)))
+            {
+                tracing::warn!(fence, %error, "cannot tell an attempt its new time limit");
+            }
+        });
     }
 
     pub(super) fn finish(&mut self, mut finish: Box<Finish>, agent: Addr<AgentActor>) {
@@ -149,20 +159,29 @@ impl AgentActor {
         finish
             .notes
             .extend(usage.as_ref().and_then(|usage| gpus.describe_trespass(&finish.assignment, usage)));
-        if matches!(finish.ending.end, End::Exited { .. }) && !finish.assignment.devices.is_empty() {
-            gpus.mark_suspect();
-        }
+        let fence = finish.assignment.fence;
+        finish.notes.extend(self.sample.iter().flat_map(|sample| sample.borrow().list_notes(fence.0)));
+        let has_failed = finish.ending.has_started() && finish.ending.end.may_be_caused_by_gpu();
+        let gpu_review = if has_failed { self.prepare_gpu_review(&finish.assignment, &agent) } else { None };
         let finisher = AttemptFinisher {
             check: check.map(|check| (check, tokio::runtime::Handle::current())),
             preparer: self.preparer.clone(),
             confinement: self.confinement.clone(),
             usage,
             threads: self.threads.clone(),
+            file_work: self.file_work.clone(),
             agent,
         };
-        let Some(review) = review else { return finisher.begin(finish) };
+        if review.is_none() && gpu_review.is_none() {
+            return finisher.begin(finish);
+        }
         let finishing = async move {
-            review.run(&mut finish).await;
+            if let Some(review) = review {
+                review.run(&mut finish).await;
+            }
+            if let Some(review) = gpu_review {
+                review.run().await;
+            }
             finisher.begin(finish);
         };
         actix::spawn(finishing.in_current_span());
@@ -300,6 +319,7 @@ struct AttemptFinisher {
     confinement: String,
     usage: Option<AttemptUsage>,
     threads: FileThreads,
+    file_work: FileWork,
     agent: Addr<AgentActor>,
 }
 
@@ -335,7 +355,8 @@ impl AttemptFinisher {
         let limit = self.preparer.environments.live().log_limit_bytes;
         let for_failure = finish.clone();
         let collect = || finish::collect(&self.preparer, finish, &self.confinement, limit, effort);
-        catch_panic(collect)
+        self.file_work
+            .track(for_failure.assignment.fence, || catch_panic(collect))
             .unwrap_or_else(|fault| Ok(finish::without_results(for_failure, &fault.to_string())))
     }
 
@@ -346,7 +367,7 @@ impl AttemptFinisher {
         }
         // Store the checkpoint before the other results, because the node may have little time left.
         if has_checkpoint {
-            let announce = |content| self.agent.do_send(AgentEvent::Saved { fence, content });
+            let announce = |news| self.agent.do_send(AgentEvent::Saved { fence, news });
             checkpoint::store_last(&self.preparer, &mut finish, &announce).await;
         }
         let collect = move || {

@@ -79,6 +79,7 @@ impl Attempts {
             }
             KeeperPhase::Running { pid, started_unix_us } => {
                 attempt.pid = Some(pid);
+                attempt.started = Some(WallMicros(started_unix_us));
                 tracing::debug!(parent: &attempt.span, pid, "the command is running");
                 if !matches!(attempt.stage, AttemptStage::Running) {
                     attempt.enter(AttemptStage::Running, WallMicros(started_unix_us));

@@ -31,6 +31,15 @@ impl Attempts {
         }
     }
 
+    /// Ends the grace period of an attempt that is being stopped.
+    pub(super) fn on_kill(&mut self, fence: Fence) {
+        let Some(attempt) = self.known.get_mut(&fence) else { return };
+        Arc::make_mut(&mut attempt.assignment).grace = Millis(0);
+        if matches!(attempt.stage, AttemptStage::Starting(_) | AttemptStage::Running) {
+            self.order_stop(fence);
+        }
+    }
+
     /// Handles an eviction notice that came directly from the cloud. The runs are notified before the leader, whether
     /// or not a leader is connected.
     pub(crate) fn on_cloud_notice(&mut self, now: Moment, notice: Millis) {

@@ -9,6 +9,7 @@ use tidegate_types::{
 };
 
 use super::{Action, AttemptStage, Attempts, Fence, FromWorker, Moment, stage::AgentAttempt};
+use crate::checkpoint::CheckpointNews;
 
 impl Attempts {
     /// Returns the attempts whose command is running.
@@ -43,13 +44,15 @@ impl Attempts {
         }
     }
 
-    /// Records that a checkpoint of an attempt has been stored, and reports it to the leader.
-    pub(crate) fn on_saved(&mut self, now: Moment, fence: Fence, content: ContentId) {
+    /// Reports a checkpoint to the leader. One that is stored is reported until a leader has acknowledged it.
+    pub(crate) fn on_saved(&mut self, now: Moment, fence: Fence, news: CheckpointNews) {
         self.now = now;
         if let Some(attempt) = self.known.get_mut(&fence) {
-            attempt.saved = Some(content);
-            tracing::debug!(parent: &attempt.span, %content, "a checkpoint is stored");
-            self.send(FromWorker::Checkpoint { fence, content });
+            if let CheckpointNews::Save(content) | CheckpointNews::Snapshot(content) = news {
+                attempt.saved = Some(news);
+                tracing::debug!(parent: &attempt.span, %content, "a checkpoint is stored");
+            }
+            self.send(build_message(fence, news));
         }
     }
 
@@ -57,7 +60,7 @@ impl Attempts {
     /// reported again.
     pub(super) fn on_kept(&mut self, fence: Fence, content: ContentId) {
         if let Some(attempt) = self.known.get_mut(&fence)
-            && attempt.saved == Some(content)
+            && matches!(attempt.saved, Some(CheckpointNews::Save(own) | CheckpointNews::Snapshot(own)) if own == content)
         {
             if attempt.is_superseded {
                 tracing::warn!(parent: &attempt.span, %content, "a checkpoint is not used: its attempt was given up");
@@ -79,8 +82,16 @@ impl AgentAttempt {
     /// Returns the checkpoint and progress messages of this attempt that must be repeated to a new leader, ahead of the
     /// report of its end.
     pub(super) fn collect_repeated_reports(&self, fence: Fence) -> impl Iterator<Item = FromWorker> + use<> {
-        let saved = self.saved.map(|content| FromWorker::Checkpoint { fence, content });
+        let saved = self.saved.map(|news| build_message(fence, news));
         let progress = self.progress.clone().filter(|_| self.stage.is_live());
         saved.into_iter().chain(progress.map(|progress| FromWorker::Progress { fence, progress }))
+    }
+}
+
+fn build_message(fence: Fence, news: CheckpointNews) -> FromWorker {
+    match news {
+        CheckpointNews::Captured(age) => FromWorker::SaveCaptured { fence, age },
+        CheckpointNews::Save(content) => FromWorker::Checkpoint { fence, content },
+        CheckpointNews::Snapshot(content) => FromWorker::Snapshot { fence, content },
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use tidegate_keeper::protocol::FrozenTime;
 use tidegate_types::{
-    ids::ContentId,
     message::{Assignment, End, Phase, Progress, StopCause},
     time::{Millis, WallMicros},
 };
@@ -75,9 +74,13 @@ pub(super) struct AgentAttempt {
     /// The progress that the attempt's command reported last.
     pub(super) progress: Option<Progress>,
     /// The attempt's newest checkpoint. Reset to `None` once a leader has acknowledged it.
-    pub(super) saved: Option<ContentId>,
+    pub(super) saved: Option<crate::checkpoint::CheckpointNews>,
     /// Whether the controllers have given up on the attempt, and so accept no checkpoint from it.
     pub(super) is_superseded: bool,
+    /// Whether the agent has reported the attempt's end without results, because it is stuck.
+    pub(super) is_given_up: bool,
+    /// The time at which the command started.
+    pub(super) started: Option<WallMicros>,
     pub(super) record: Option<Arc<AttemptRecord>>,
     pub(super) rule_times: RuleTimes,
     pub(super) disk_full: bool,
@@ -107,6 +110,8 @@ impl AgentAttempt {
             progress: None,
             saved: None,
             is_superseded: false,
+            is_given_up: false,
+            started: None,
             record: None,
             rule_times: RuleTimes::default(),
             disk_full: false,

@@ -27,6 +27,14 @@ fn an_eviction_notifies_all_running_attempts_and_shortens_their_grace() {
 }
 
 #[test]
+fn a_kill_ends_the_grace_period() {
+    let mut bench = AttemptsBench::new();
+    bench.run(1);
+    assert_eq!(stop_with_cause(&mut bench, 1, StopCause::Canceled), "notify 1 Canceled 50; order stop 1 50");
+    assert_eq!(bench.receive(ToWorker::Kill { fence: Fence(1) }), "order stop 1 0");
+}
+
+#[test]
 fn removed_machine_leaves_the_cluster_only_once() {
     let mut bench = AttemptsBench::new();
     bench.run(1);
@@ -63,13 +71,13 @@ fn checkpoint_is_reported_to_each_leader_until_acknowledged() {
     let mut bench = AttemptsBench::new();
     bench.run(1);
     let [first, second] = [1, 2].map(|byte| ContentId([byte; 32]));
-    bench.attempts.on_saved(bench.now, Fence(1), first);
+    bench.attempts.on_saved(bench.now, Fence(1), crate::checkpoint::CheckpointNews::Save(first));
     let actions = bench.take_actions();
     assert!(actions.starts_with("say Checkpoint"), "{actions}");
     let progress = Progress { permille: 400, message: "epoch 4".into() };
     bench.attempts.on_progress(bench.now, Fence(1), progress);
     assert!(bench.take_actions().contains("epoch 4"));
-    bench.attempts.on_saved(bench.now, Fence(1), second);
+    bench.attempts.on_saved(bench.now, Fence(1), crate::checkpoint::CheckpointNews::Save(second));
     bench.take_actions();
     // Acknowledging an earlier checkpoint does not acknowledge the later one.
     assert_eq!(bench.receive(ToWorker::CheckpointKept { fence: Fence(1), content: first }), "");

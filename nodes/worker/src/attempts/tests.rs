@@ -18,6 +18,8 @@ mod held_ends;
 mod leases;
 #[path = "stop_tests.rs"]
 mod stops;
+#[path = "stuck_tests.rs"]
+mod stuck_attempts;
 
 struct AttemptsBench {
     attempts: Attempts,

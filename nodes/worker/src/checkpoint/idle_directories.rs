@@ -69,6 +69,9 @@ impl IdleDirectories {
     pub(super) fn remove_expired(&self) {
         let expired: Vec<_> =
             locked(&self.0).extract_if(.., |idle| idle.since.elapsed() > MAX_IDLE).collect();
-        expired.iter().for_each(IdleDirectory::remove);
+        if !expired.is_empty() {
+            // The agent's actor calls this, and must not wait for the disk.
+            drop(crate::threads::spawn_blocking(move || expired.iter().for_each(IdleDirectory::remove)));
+        }
     }
 }

@@ -13,12 +13,13 @@ use std::{
 };
 
 use tidegate_store::checkpoint::{SavedRole, WORKING_COPY};
+use tidegate_wire::note::Note;
 
 use super::{
     CheckpointError,
     freeze::run_frozen,
     listing::{DirectoryListing, FileStamp, FileStamps, list_outputs, measure_age},
-    open_files::list_open_files,
+    open_files::{list_mapped_files, list_open_files},
     saver::CheckpointSaver,
     snapshot::{CaptureMethod, CapturedFile, Snapshot},
     writes::{ChangedFile, WriteVerdict},
@@ -38,6 +39,8 @@ const TICK: Duration = Duration::from_millis(12);
 /// The maximum size of a file that is captured by copying. Larger files are linked if possible, because a copy would
 /// double their disk usage.
 const MAX_COPIED_BYTES: u64 = 4 << 20;
+/// The size up to which mapped files are copied while the command is frozen.
+const MAX_FROZEN_BYTES: u64 = 256 << 20;
 
 /// A verified listing, its snapshot, and the path of a file that may be unfinished.
 pub(super) type TakenInstant = (DirectoryListing, Snapshot, Option<String>);
@@ -68,7 +71,7 @@ impl CheckpointSaver {
         command: Option<u32>,
         is_declared: bool,
     ) -> Result<Option<TakenInstant>, CheckpointError> {
-        let _acting = self.folder.act_as_owner()?;
+        let acting = self.folder.act_as_owner()?;
         let snapshot = Snapshot::new(self.folder.linked())?;
         let mut tries = InstantTries {
             snapshot,
@@ -77,15 +80,54 @@ impl CheckpointSaver {
             is_running: true,
             overdue: None,
         };
+        let mapped_bytes = command.map_or(Ok(0), |command| self.refresh_mapped(command))?;
         let mut outcome = self.try_freely(&mut tries)?;
         // Freezing does not help with a shared directory, because other nodes write to it too.
         let may_freeze = Instant::now() >= self.freeze_due && self.ledger.shared_directory.is_none();
-        if let (TryOutcome::Moved, Some(command), true) = (&outcome, command, may_freeze) {
+        let needs_freeze = match outcome {
+            // Listings cannot show that a mapped file has changed during its copy.
+            TryOutcome::Verified(_) => (1..=MAX_FROZEN_BYTES).contains(&mapped_bytes),
+            TryOutcome::Moved => true,
+            TryOutcome::SaveInProgress => false,
+        };
+        if let Some(command) = command.filter(|_| needs_freeze && may_freeze) {
             outcome = self.try_frozen(&mut tries, command)?;
         }
         let TryOutcome::Verified(listing) = outcome else { return Ok(None) };
         self.add_outputs(&mut tries.snapshot, CaptureMethod::Prefix)?;
+        drop(acting);
+        let was_paused = is_declared || needs_freeze && may_freeze;
+        if !was_paused {
+            self.warn_of_moving_copy();
+        }
         Ok(Some((listing, tries.snapshot, tries.overdue)))
+    }
+
+    /// Makes the files that are mapped for writing, or were at the last snapshot, count as changed. Returns the size of
+    /// those that are mapped now.
+    fn refresh_mapped(&mut self, command: u32) -> io::Result<u64> {
+        self.ledger.stamps.retain(|path, _| !self.mapped.contains(path));
+        self.mapped.clear();
+        let inodes = list_mapped_files(command)?;
+        if inodes.is_empty() {
+            return Ok(0);
+        }
+        let mut stamps = DirectoryListing::read(&self.folder, &self.ledger)?.stamps;
+        // SQLite rebuilds its mapped index from its other files.
+        stamps.retain(|path, stamp| inodes.contains(&stamp.inode) && !path.ends_with("-shm"));
+        self.ledger.stamps.retain(|path, _| !stamps.contains_key(path));
+        let bytes = stamps.values().map(|stamp| stamp.size).sum();
+        self.mapped = stamps.into_keys().collect();
+        Ok(bytes)
+    }
+
+    fn warn_of_moving_copy(&mut self) {
+        let Some(path) = self.mapped.first() else { return };
+        let text = format!(
+            "`{path}` in the checkpoint directory is mapped for writing, and was copied while the command ran, so parts of \
+             it may be newer than the other files; `tidegate checkpoint` after each save avoids that"
+        );
+        self.warn_once("mapped", Note::detail(text));
     }
 
     /// Takes a snapshot after the command's last process has ended.
@@ -158,6 +200,7 @@ impl CheckpointSaver {
             let youngest = times.filter_map(measure_age).min();
             thread::sleep(TICK.saturating_sub(youngest.unwrap_or(TICK)));
         }
+        tries.snapshot.files.retain(|path, _| !self.mapped.contains(path));
         let mut is_complete = true;
         for file in changed {
             let method = self.choose_method(&file, tries.is_running);
@@ -203,7 +246,9 @@ impl CheckpointSaver {
             SavedRole::State if is_shared && is_large => CaptureMethod::InPlace,
             _ if is_shared => CaptureMethod::Copy,
             _ if !is_running => CaptureMethod::Link,
-            _ if !is_large || self.overwritten.contains(file.path) => CaptureMethod::Copy,
+            _ if !is_large || self.overwritten.contains(file.path) || self.mapped.contains(file.path) => {
+                CaptureMethod::Copy
+            }
             SavedRole::State => CaptureMethod::Link,
             SavedRole::Log | SavedRole::Output => CaptureMethod::Prefix,
             SavedRole::Database => CaptureMethod::Copy,

@@ -12,7 +12,9 @@ use tidegate_store::{
 use tidegate_types::{ids::ContentId, message::Assignment};
 use tidegate_wire::usage::SaveTimes;
 
-use super::{datastore::CheckpointDatastore, listing::FileStamps, rank, working_copy::WorkingCopy};
+use super::{
+    CheckpointNews, datastore::CheckpointDatastore, listing::FileStamps, rank, working_copy::WorkingCopy,
+};
 use crate::{
     folder::AttemptFolder,
     link::{ContentSource, UploadContents},
@@ -42,6 +44,9 @@ pub(super) struct CheckpointLedger {
     /// What the entries of an elastic run note about this instance.
     #[serde(default)]
     pub(super) origin: Option<EntryOrigin>,
+    /// Whether `content` has a save that the record before it lacked.
+    #[serde(default)]
+    pub(super) has_new_save: bool,
 }
 
 impl CheckpointLedger {
@@ -52,7 +57,18 @@ impl CheckpointLedger {
         }
     }
 
+    /// Returns what the leader must be told about the stored record, if there is one.
+    pub(super) fn describe_record(&self) -> Option<CheckpointNews> {
+        let content = self.content?;
+        Some(if self.has_new_save {
+            CheckpointNews::Save(content)
+        } else {
+            CheckpointNews::Snapshot(content)
+        })
+    }
+
     pub(super) fn describe_attempt(&mut self, assignment: &Assignment) {
+        self.record.last_number.get_or_insert(0);
         self.record.attempt = assignment.attempt;
         self.record.instances =
             if assignment.gang.is_some() && !self.is_shared { assignment.count } else { 1 };

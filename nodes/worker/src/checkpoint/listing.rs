@@ -70,6 +70,11 @@ fn read_modified(found: &Metadata) -> i64 {
     found.mtime().saturating_mul(1_000_000_000).saturating_add(found.mtime_nsec())
 }
 
+/// Returns the current time as a file time, in nanoseconds since the Unix epoch.
+pub(super) fn read_clock() -> i64 {
+    measure_age(0).map_or(0, |age| age.as_nanos() as i64)
+}
+
 /// Returns the time elapsed since `modified`, a file time in nanoseconds since the Unix epoch. Returns `None` if it is
 /// in the future.
 pub(super) fn measure_age(modified: i64) -> Option<Duration> {

@@ -66,7 +66,53 @@ impl CheckpointSaver {
         let hashed = map_files(&files, bytes, &|(path, file)| new.hash(path, file))?;
         let hashed = files.iter().map(|(path, _)| (*path).clone()).zip(hashed).collect();
         let entries = self.build_entries(&mut new, hashed)?;
-        Ok((new, CheckpointSave { entries, status }))
+        Ok((new, CheckpointSave { entries, status, mark: None }))
+    }
+
+    /// Describes a snapshot without reading its files, whose digests are therefore left blank.
+    pub(super) fn outline(&self, snapshot: &Snapshot, status: SaveStatus) -> CheckpointSave {
+        let newest = self.ledger.record.all().take(1).flat_map(|save| &save.entries);
+        let newest: BTreeMap<&String, &SavedEntry> = newest.map(|entry| (&entry.path, entry)).collect();
+        let mut entries = Vec::new();
+        for (path, stamp) in &snapshot.stamps {
+            let kind = match stamp.kind.clone() {
+                StampKind::Unsupported => continue,
+                StampKind::Directory => TreeKind::Dir,
+                StampKind::Link { target } => TreeKind::Symlink { target },
+                StampKind::File { executable } => {
+                    TreeKind::File { digest: Digest::from_bytes([0; 32]), size: stamp.size, executable }
+                }
+            };
+            entries.push(match newest.get(path).copied() {
+                Some(before)
+                    if before.modified == stamp.modified || self.ledger.stamps.get(path) == Some(stamp) =>
+                {
+                    before.clone()
+                }
+                before => self.build_entry(path.clone(), kind, stamp.modified, before),
+            });
+        }
+        CheckpointSave { entries, status, mark: None }
+    }
+
+    fn build_entry(
+        &self,
+        path: String,
+        kind: TreeKind,
+        modified: i64,
+        before: Option<&SavedEntry>,
+    ) -> SavedEntry {
+        SavedEntry {
+            observed_role: self.writes.observed_role(&path),
+            replaced: before.map(|before| before.modified),
+            is_inherited: false,
+            origin: self.ledger.origin,
+            writer: rank(&self.attempt.assignment),
+            object: None,
+            path,
+            kind,
+            modified,
+        }
     }
 
     fn build_entries(
@@ -119,17 +165,7 @@ impl CheckpointSaver {
                 entries.push(SavedEntry { object, ..before.clone() });
                 continue;
             }
-            entries.push(SavedEntry {
-                observed_role: self.writes.observed_role(&path),
-                modified: stamp.modified,
-                replaced: before.map(|before| before.modified),
-                is_inherited: false,
-                origin: self.ledger.origin,
-                path,
-                kind,
-                writer,
-                object,
-            });
+            entries.push(SavedEntry { object, ..self.build_entry(path, kind, stamp.modified, before) });
         }
         Ok(entries)
     }
@@ -222,10 +258,6 @@ impl NewSave {
         };
         stored.insert(digest, object.clone());
         Ok(object)
-    }
-
-    pub(super) fn is_declared(&self) -> bool {
-        self.ledger.record.saves.first().is_some_and(|save| matches!(save.status, SaveStatus::Declared(_)))
     }
 
     /// Checks that the snapshot is still valid, and fails if a file no longer has the content that was read.

@@ -1,8 +1,14 @@
-//! Finds the files that a command's processes have open for writing.
+//! Finds the files that a command's processes have open or mapped for writing.
 
-use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
 
 use tidegate_keeper::terminate::find_process_family;
+use tidegate_store::checkpoint::SavedRole;
 
 /// How a file is open for writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,6 +16,13 @@ pub(super) enum WriteAccess {
     Append,
     WriteOnly,
     ReadWrite,
+}
+
+impl WriteAccess {
+    /// Returns the role of a file that stays open in this way for longer than a save does.
+    pub(super) fn to_lasting_role(self) -> SavedRole {
+        if self == Self::ReadWrite { SavedRole::Database } else { SavedRole::Log }
+    }
 }
 
 /// Returns the files on `device` that the process `command` and its descendants have open for writing, keyed by inode.
@@ -21,11 +34,8 @@ pub(super) fn list_open_files(command: u32, device: u64) -> io::Result<BTreeMap<
         for entry in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
             let is_writable = entry.metadata().is_ok_and(|link| link.mode() & 0o200 != 0);
             // Inspect only likely checkpoint files, because other files may be on a hung mount.
-            let may_be_ours = || {
-                fs::read_link(entry.path()).is_ok_and(|file| {
-                    ["checkpoint", "/wd/"].iter().any(|part| file.to_string_lossy().contains(part))
-                })
-            };
+            let may_be_ours =
+                || fs::read_link(entry.path()).is_ok_and(|file| may_be_saved(&file.to_string_lossy()));
             if is_writable
                 && may_be_ours()
                 && let Ok(file) = fs::metadata(entry.path())
@@ -36,6 +46,26 @@ pub(super) fn list_open_files(command: u32, device: u64) -> io::Result<BTreeMap<
         }
     }
     Ok(open)
+}
+
+fn may_be_saved(path: &str) -> bool {
+    ["checkpoint", "/wd/"].iter().any(|part| path.contains(part))
+}
+
+/// Returns the inodes of the files that the process `command` and its descendants can change through a mapping.
+pub(super) fn list_mapped_files(command: u32) -> io::Result<BTreeSet<u64>> {
+    let mut inodes = BTreeSet::new();
+    for process in find_process_family(command.cast_signed(), Vec::new())? {
+        // A process may have exited since it was found.
+        let maps = fs::read(format!("/proc/{}/maps", process.as_raw_nonzero())).unwrap_or_default();
+        for line in String::from_utf8_lossy(&maps).lines().filter(|line| may_be_saved(line)) {
+            let mut fields = line.split_ascii_whitespace();
+            if fields.nth(1).is_some_and(|mode| mode.contains('w') && mode.ends_with('s')) {
+                inodes.extend(fields.nth(2).and_then(|inode| inode.parse::<u64>().ok()));
+            }
+        }
+    }
+    Ok(inodes)
 }
 
 fn read_access(description: &Path) -> WriteAccess {

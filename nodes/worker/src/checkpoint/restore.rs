@@ -14,17 +14,21 @@ use tidegate_remote::RemoteFault;
 use tidegate_spec::{OutputMode, RemoteStore};
 use tidegate_store::{
     BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, StoreError, TreeEntry, TreeKind,
-    checkpoint::{CheckpointRecord, CheckpointSave, EntryOrigin, OTHER_RUN, SavedRole, resumable},
+    checkpoint::{
+        CheckpointRecord, CheckpointSave, EntryOrigin, OTHER_RUN, Resumable, SavedRole, find_save, resumable,
+    },
 };
 use tidegate_types::{
     job::ResumeFrom,
     message::{Assignment, End},
+    time::WallMicros,
 };
 use tidegate_wire::note::Note;
 
 use super::{
     CheckpointError, CheckpointPlace,
     datastore::CheckpointDatastore,
+    fork,
     ledger::CheckpointLedger,
     listing::{DirectoryListing, FileStamp, list_outputs},
     rank,
@@ -51,6 +55,8 @@ pub(crate) struct FetchedCheckpoint {
     downloaded: Option<ScratchDirectory>,
     /// The directory that all instances share, if the job requests one.
     shared: Option<PathBuf>,
+    /// Whether the contents are kept only by another run, so that this one must store them as its own.
+    is_borrowed: bool,
     notes: Vec<Note>,
 }
 
@@ -72,6 +78,7 @@ impl FetchedCheckpoint {
             fetched.ledger.record.store = Some(datastore.root.address.clone());
             fetched.ledger.datastore = Some(datastore);
         }
+        fetched.ledger.record.keep = job.spec.tidegate.keep_saves;
         fetched.ledger.keeps_hidden = job.spec.tidegate.checkpoint_hidden == Some(true);
         if job.spec.tidegate.checkpoint_shared == Some(true) {
             fetched.open_shared_directory(preparer, assignment).await?;
@@ -177,6 +184,7 @@ impl FetchedCheckpoint {
         if let Some(datastore) = self.ledger.datastore.as_mut().filter(|_| rank(assignment) == 0) {
             datastore.take_over_departed(&records, assignment.count);
         }
+        self.ledger.record.last_number = records.values().map(CheckpointRecord::find_last_number).max();
         let mut found = resumable(&records, rank(assignment));
         // Omit the notes for a shared directory: the program sees it as it is, whichever save is chosen for its
         // outputs.
@@ -186,7 +194,12 @@ impl FetchedCheckpoint {
             found.checkpoints.remove(0);
             self.notes.push(Note::detail("it resumes from the previous checkpoint, as its retry has asked"));
         }
-        if found.set_aside.is_some() {
+        if let ResumeFrom::Save(number) = assignment.resume.from {
+            let position =
+                find_save(&found.checkpoints, number).ok_or(CheckpointError::UnknownSave(number))?;
+            found.checkpoints.drain(..position);
+            self.notes.push(Note::detail(format!("it resumes from save {number}, as its retry has asked")));
+        } else if found.set_aside.is_some() {
             let text = "it resumes from the previous checkpoint, because an attempt failed soon after it resumed from the latest";
             self.notes.push(Note::incomplete(text));
         }
@@ -198,14 +211,9 @@ impl FetchedCheckpoint {
             self.notes.extend(empty.map(|output| {
                 Note::detail(format!("output `{}` starts empty, and lacks what a lost node has not uploaded; `mode: rw_mount` avoids that", output.name))
             }));
-        } else if let Some(given) = job.checkpoint(assignment) {
-            let mut given = read_record(preparer, given, OTHER_RUN).await?;
-            let own = self.ledger.record.store.as_deref().map(|own| own.trim_end_matches('/'));
-            if let Some(store) = given.store.take().filter(|store| Some(store.trim_end_matches('/')) != own) {
-                return Err(CheckpointError::OtherStore(store));
-            }
-            given.is_final = true;
-            found = resumable(&BTreeMap::from([(0, given)]), 0);
+        } else if let Some(given) = fork::find_source(preparer, job, assignment, &mut self.notes).await? {
+            found = self.open_fork(read_record(preparer, given, OTHER_RUN).await?)?;
+            self.is_borrowed = job.spec.find_fork_source(0).is_some();
         }
         self.ledger.record.earlier = found.checkpoints;
         self.ledger.record.set_aside = found.set_aside;
@@ -214,6 +222,22 @@ impl FetchedCheckpoint {
             self.assign_shared_entries(rank(assignment));
         }
         Ok(())
+    }
+
+    /// Turns the checkpoint of another run into the one that this run starts from.
+    fn open_fork(&mut self, mut given: CheckpointRecord) -> Result<Resumable, CheckpointError> {
+        let own = self.ledger.record.store.as_deref().map(|own| own.trim_end_matches('/'));
+        if let Some(store) = given.store.take().filter(|store| Some(store.trim_end_matches('/')) != own) {
+            return Err(CheckpointError::OtherStore(store));
+        }
+        given.is_final = true;
+        let mut found = resumable(&BTreeMap::from([(0, given)]), 0);
+        found.checkpoints.iter_mut().for_each(|save| save.mark = None);
+        self.notes.push(Note::detail(
+            "the checkpoint is from another run, so its directory has moved: absolute paths recorded in it, such as \
+             that of the last or best checkpoint, are no longer valid",
+        ));
+        Ok(found)
     }
 
     /// Assigns the entries of the shared directory to rank 0 alone, and marks them as not inherited. Inherited entries
@@ -286,12 +310,16 @@ impl FetchedCheckpoint {
                 copy.disown_others(save, rank(assignment), folder).map_err(in_folder)?;
             }
             stamp_restored_files(&mut ledger, folder, &outputs).map_err(in_folder)?;
+            if self.is_borrowed {
+                ledger.stamps.clear();
+            }
         }
         // Even with nothing to restore, the saver must know what to store and where.
         if restored.is_some()
             || ledger.datastore.is_some()
             || ledger.working_copy.is_some()
             || ledger.keeps_hidden
+            || ledger.record.keep.is_some()
             || ledger.origin.is_some()
         {
             ledger.write(folder).map_err(in_folder)?;
@@ -372,6 +400,9 @@ fn stamp_restored_files(
     stamps.append(&mut list_outputs(folder, outputs)?);
     let writes = WriteWatch::continue_from(&ledger.record);
     ledger.times = timing::at_start(writes.select(&stamps, &[SavedRole::State, SavedRole::Database]));
+    if let Some(mark) = ledger.record.earlier.first().and_then(|save| save.mark.as_ref()) {
+        ledger.times.resumed_from = WallMicros(mark.written.max(0).cast_unsigned() / 1000);
+    }
     let entries = ledger.record.all().take(1).flat_map(|save| &save.entries);
     let entries: BTreeMap<&String, _> = entries.map(|entry| (&entry.path, entry)).collect();
     let is_stored = |path: &String, stamp: &mut FileStamp| {

@@ -9,14 +9,17 @@ use std::{
 };
 
 use tidegate_remote::some_names;
-use tidegate_store::checkpoint::{SaveStatus, SavedRole};
-use tidegate_types::message::End;
+use tidegate_store::checkpoint::{SaveMark, SaveStatus, SavedRole};
+use tidegate_types::{
+    message::{Assignment, End},
+    time::Millis,
+};
 use tidegate_wire::note::Note;
 
 use super::{
     CheckpointError,
     ledger::CheckpointLedger,
-    listing::{DirectoryListing, FileStamp, FileStamps, StampKind, list_outputs, measure_age},
+    listing::{DirectoryListing, FileStamp, FileStamps, StampKind, list_outputs, measure_age, read_clock},
     new_save::NewSave,
     rank,
     snapshot::Snapshot,
@@ -39,12 +42,41 @@ const QUIET: Duration = Duration::from_millis(500);
 const DRAFT_LIFETIME: Duration = Duration::from_secs(5);
 /// A working directory may hold a whole data set, so the pause after a scan is this many times as long as the scan.
 const SCAN_PAUSE: u32 = 10;
+/// The time within which a node that is not busy captures a save.
+const CAPTURE_DELAY: Millis = Millis::seconds(3);
+/// How long snapshots may be put off before the user is told.
+const MAX_SILENT_WAIT: Duration = Duration::from_secs(60);
+const POSTPONED: &str = "postponed";
 const MAX_NOTES: usize = 20;
 const MAX_HIDDEN_NAMES: usize = 10;
 const STATE: &[SavedRole] = &[SavedRole::State];
 const ALWAYS_OPEN: &[SavedRole] = &[SavedRole::Log, SavedRole::Database];
 /// The roles of the files that count as the program's work, for its progress and its goodput.
 const WORK: &[SavedRole] = &[SavedRole::State, SavedRole::Database];
+
+/// A snapshot whose files have not been read yet.
+pub(super) struct PendingSnapshot {
+    snapshot: Snapshot,
+    status: SaveStatus,
+    mark: Option<SaveMark>,
+    /// By how much the node was late in capturing the save. `None` unless the program has finished a new one.
+    pub(super) save_age: Option<Millis>,
+}
+
+impl PendingSnapshot {
+    pub(super) fn is_declared(&self) -> bool {
+        matches!(self.status, SaveStatus::Declared(_))
+    }
+}
+
+/// Returns `true` if an instance must store a record at its end even if no file has changed. The next attempt then
+/// knows that no part of a save was lost with this node. A record would end a user's choice of an earlier save.
+pub(super) fn needs_closing_record(assignment: &Assignment, end: &End) -> bool {
+    assignment.gang.is_some()
+        && assignment.count > 1
+        && *end != End::Succeeded
+        && assignment.resume.from.is_latest()
+}
 
 #[derive(Debug)]
 pub(super) struct CheckpointSaver {
@@ -66,6 +98,12 @@ pub(super) struct CheckpointSaver {
     /// The stamps of the files at the last check that left nothing to store.
     handled: FileStamps,
     had_new_state: bool,
+    /// The files that the command had mapped for writing at the last snapshot. Their stamps don't show all changes.
+    pub(super) mapped: BTreeSet<String>,
+    /// The file time at which the directory was last listed.
+    checked: i64,
+    /// The moment since which a snapshot has been due, but could not be taken.
+    postponed_since: Option<Instant>,
     logs_due: Instant,
     scan_due: Instant,
     /// The modification time of the latest marker file. Reset to `None` once the save that it declares is stored.
@@ -78,7 +116,11 @@ pub(super) struct CheckpointSaver {
 impl CheckpointSaver {
     pub(super) fn load(preparer: &Preparer, folder: AttemptFolder) -> io::Result<Self> {
         let attempt = folder.read_record()?;
-        let ledger = CheckpointLedger::read(&folder)?;
+        let mut ledger = CheckpointLedger::read(&folder)?;
+        ledger.describe_attempt(&attempt.assignment);
+        if ledger.record.started == 0 {
+            ledger.record.started = FileStamp::of(&folder.assignment())?.modified;
+        }
         let mut aliases = preparer.checkpoint_paths().aliases(&attempt.assignment);
         aliases.extend(ledger.shared_directory.clone());
         let shared = preparer.checkpoints.find(attempt.assignment.fence).unwrap_or_default();
@@ -92,6 +134,9 @@ impl CheckpointSaver {
             overwritten: BTreeSet::new(),
             handled: ledger.stamps.clone(),
             had_new_state: false,
+            mapped: BTreeSet::new(),
+            checked: ledger.record.started,
+            postponed_since: None,
             freeze_due: now,
             logs_due: now,
             scan_due: now,
@@ -129,7 +174,7 @@ impl CheckpointSaver {
         self.declared_at = None;
         self.has_missed_declaration = false;
         self.timer.count(&self.ledger.stamps, &mut self.ledger.times);
-        if let Some(caveat) = self.attempt.checkpoint_caveat.take() {
+        if let Some(caveat) = self.attempt.checkpoint_caveat.take_if(|_| !self.ledger.stamps.is_empty()) {
             self.warn_once("path", Note::detail(caveat));
         }
         self.ledger.write(&self.folder)
@@ -148,13 +193,17 @@ impl CheckpointSaver {
         rank(&self.attempt.assignment) > 0
     }
 
-    /// Checks the directory of a running command, and makes a save of it if one is due.
-    pub(super) fn save_running(&mut self, command: Option<u32>) -> Result<Option<NewSave>, CheckpointError> {
+    /// Checks the directory of a running command, and takes a snapshot of it if one is due.
+    pub(super) fn capture_running(
+        &mut self,
+        command: Option<u32>,
+    ) -> Result<Option<PendingSnapshot>, CheckpointError> {
         let started = Instant::now();
         let marker = self.read_marker()?;
         if started < self.scan_due && marker.is_none() {
             return Ok(None);
         }
+        let checked = std::mem::replace(&mut self.checked, read_clock());
         let listing = self.list()?;
         if self.ledger.working_copy.is_some() || self.ledger.shared_directory.is_some() {
             self.scan_due = started + started.elapsed() * SCAN_PAUSE;
@@ -165,8 +214,13 @@ impl CheckpointSaver {
             return self.remove_marker(marker).map(|()| None);
         }
         let Some((listing, snapshot, overdue)) = self.take_instant(command, is_declared)? else {
+            self.warn_of_long_wait();
             return Ok(None);
         };
+        let waited = self.postponed_since.take().map_or(0, |since| since.elapsed().as_nanos() as i64);
+        if self.notes.remove(POSTPONED).is_some() {
+            self.log("the checkpoint directory is stored again");
+        }
         let is_still_declared = self.check_declaration(&listing);
         self.remove_marker(marker)?;
         let status = match overdue {
@@ -183,7 +237,35 @@ impl CheckpointSaver {
             }
             None => SaveStatus::Unknown,
         };
-        self.make_save(snapshot, status, None)
+        Ok(Some(self.classify(snapshot, status, checked, waited)))
+    }
+
+    fn warn_of_long_wait(&mut self) {
+        if self.postponed_since.get_or_insert_with(Instant::now).elapsed() < MAX_SILENT_WAIT {
+            return;
+        }
+        let cause = self.writes.find_awaited_file().map_or_else(
+            || "its files keep changing".to_owned(),
+            |path| format!("`{path}` is open for writing or incomplete"),
+        );
+        let text = format!(
+            "the checkpoint directory has not been stored for a minute, because {cause}; unless a save takes that long, \
+             keep such files elsewhere, or call `tidegate checkpoint` after each save"
+        );
+        self.warn_once(POSTPONED, Note::detail(text));
+    }
+
+    /// Finds out whether `snapshot` has a new save. The directory was last listed at `checked`, and the snapshot was
+    /// put off for `waited` nanoseconds.
+    fn classify(&self, snapshot: Snapshot, status: SaveStatus, checked: i64, waited: i64) -> PendingSnapshot {
+        let record = &self.ledger.record;
+        let mark = record.find_new_mark(&self.outline(&snapshot, status.clone()), checked);
+        let save_age = mark.as_ref().filter(|mark| record.is_progress(mark)).map(|mark| {
+            // A program may give its files older times, but they were not there at the last check.
+            let finished = self.declared_at.unwrap_or(mark.written).max(checked - waited);
+            Millis(measure_age(finished).unwrap_or_default().as_millis() as u64).since(CAPTURE_DELAY)
+        });
+        PendingSnapshot { snapshot, status, mark, save_age }
     }
 
     /// Makes the final save of a command that has ended, which consists of all the files that the command has left.
@@ -194,9 +276,13 @@ impl CheckpointSaver {
         if has_succeeded && self.attempt.assignment.gang.is_none() {
             self.ledger.working_copy = None;
         }
-        // Read databases again, because a write through `mmap` may leave the mtime unchanged.
+        // Read databases and mapped files again, because a write through `mmap` may leave the mtime unchanged.
         let writes = &self.writes;
-        self.ledger.stamps.retain(|path, _| writes.role(path) != SavedRole::Database);
+        self.ledger
+            .stamps
+            .retain(|path, _| writes.role(path) != SavedRole::Database && !self.mapped.contains(path));
+        self.ledger.record.is_final = has_succeeded;
+        self.ledger.record.has_ended = true;
         self.read_marker()?;
         let (listing, snapshot, cut) = self.take_final(ending)?;
         self.observe(&listing, Duration::ZERO);
@@ -218,7 +304,10 @@ impl CheckpointSaver {
             || has(&[SavedRole::Output]) && self.is_secondary_rank()
             || self.ledger.record.all().next().is_some();
         if is_used && (has_succeeded || is_declared || snapshot.stamps != self.ledger.stamps) {
-            self.make_save(snapshot, status, Some(&ending.end))
+            let pending = self.classify(snapshot, status, self.checked, 0);
+            self.make_save(pending, Some(&ending.end))
+        } else if needs_closing_record(&self.attempt.assignment, &ending.end) && !self.ledger.is_shared {
+            self.seal_unchanged(NewSave::new(snapshot, self.ledger.clone()))
         } else {
             Ok(None)
         }
@@ -229,23 +318,29 @@ impl CheckpointSaver {
         let _acting = self.folder.act_as_owner()?;
         let mut new = NewSave::new(Snapshot::new(self.folder.linked())?, self.ledger.clone());
         new.ledger.record.has_failed_to_resume = true;
+        self.seal_unchanged(new)
+    }
+
+    fn seal_unchanged(&self, mut new: NewSave) -> Result<Option<NewSave>, CheckpointError> {
+        new.ledger.has_new_save = false;
         new.ledger.seal(&self.attempt.assignment, &mut new.contents)?;
         Ok(Some(new))
     }
 
     /// Builds the save for `snapshot`. Returns `None` if the save would lose stored state. `end` is how the command
     /// ended, or `None` while it runs.
-    fn make_save(
+    pub(super) fn make_save(
         &mut self,
-        snapshot: Snapshot,
-        status: SaveStatus,
+        PendingSnapshot { snapshot, status, mark, save_age }: PendingSnapshot,
         end: Option<&End>,
     ) -> Result<Option<NewSave>, CheckpointError> {
         // Accept deleted files as intentional after a success, a declared save or a requeue. For example, a script may
         // remove a lock file.
         let is_intentional = matches!(end, Some(End::Succeeded | End::GivenBack { .. }))
             || matches!(status, SaveStatus::Declared(_));
-        let (mut new, save) = self.read_snapshot(snapshot, status, end.is_some())?;
+        let (mut new, mut save) = self.read_snapshot(snapshot, status, end.is_some())?;
+        new.ledger.has_new_save = save_age.is_some() || end.is_some() && mark.is_some();
+        save.mark = mark;
         if !is_intentional && self.ledger.record.would_lose_state(&save) {
             tracing::debug!("not storing the checkpoint: it lacks state that the stored one has");
             self.mark_handled(new.snapshot.stamps);
@@ -253,9 +348,7 @@ impl CheckpointSaver {
         }
         self.warn_of_unsupported(&new.snapshot.stamps, &save)?;
         new.ledger.stamps = new.snapshot.stamps.clone();
-        new.ledger.describe_attempt(&self.attempt.assignment);
         let record = &mut new.ledger.record;
-        record.is_final = end == Some(&End::Succeeded);
         record.startup_millis = self.startup_millis.get().copied().or(record.startup_millis);
         record.add(save);
         new.ledger.seal(&self.attempt.assignment, &mut new.contents)?;
@@ -315,7 +408,9 @@ impl CheckpointSaver {
         } else if Instant::now() < self.logs_due {
             false
         } else {
-            differs(stamps, ALWAYS_OPEN) || self.is_secondary_rank() && self.have_outputs_changed()?
+            differs(stamps, ALWAYS_OPEN)
+                || !self.mapped.is_empty()
+                || self.is_secondary_rank() && self.have_outputs_changed()?
         };
         self.had_new_state = has_new_state;
         Ok(is_due)

@@ -18,7 +18,11 @@ use tokio::{
 };
 
 use super::{
-    CheckpointError, SaveActivity, new_save::NewSave, rank, recovery::ResumeRecovery, saver::CheckpointSaver,
+    CheckpointError, CheckpointNews, SaveActivity,
+    new_save::NewSave,
+    rank,
+    recovery::ResumeRecovery,
+    saver::{CheckpointSaver, PendingSnapshot, needs_closing_record},
 };
 use crate::{attempts::Finish, data::UNSENT, prepare::Preparer, threads::spawn_blocking};
 
@@ -31,8 +35,8 @@ const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(10);
 /// The topic of the warning that saves are failing.
 const FAILING: &str = "failing";
 
-/// A callback that reports a stored checkpoint to the controllers.
-type Announce<'a> = dyn Fn(ContentId) + Send + Sync + 'a;
+/// A callback that reports a checkpoint to the controllers.
+type Announce<'a> = dyn Fn(CheckpointNews) + Send + Sync + 'a;
 
 /// Exclusive access to an attempt's saver.
 struct SaverTurn<'a> {
@@ -63,7 +67,7 @@ pub(crate) fn store_while_running(
             let mut turn =
                 SaverTurn { preparer: &preparer, fence, saver: &mut saver, kept, announce: &*announce };
             let started = Instant::now();
-            let looked = match turn.with(move |saver| saver.save_running(command)).await {
+            let looked = match turn.with(move |saver| saver.capture_running(command)).await {
                 // Discard this save if the command has exited: that may have closed a half-written file, which the
                 // final save handles better.
                 Ok(Some(new))
@@ -72,7 +76,8 @@ pub(crate) fn store_while_running(
                     let _has_panicked = spawn_blocking(move || drop(new)).await;
                     return;
                 }
-                Ok(new) => turn.store_new(new).await,
+                Ok(Some(pending)) => turn.store_pending(pending).await,
+                Ok(None) => Ok(()),
                 Err(error) => Err(error),
             };
             let pause = looked.map_or_else(|error| turn.report_failure(&error, started), |()| Duration::ZERO);
@@ -108,7 +113,10 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
     let has_outputs = || finish.record.as_ref().is_some_and(|record| !record.outputs.is_empty());
     let has_entries = || fs::read_dir(folder.checkpoint()).is_ok_and(|mut entries| entries.next().is_some());
     finish.keeps_checkpoint
-        && (has_entries() || folder.ledger().exists() || rank(&finish.assignment) > 0 && has_outputs())
+        && (has_entries()
+            || needs_closing_record(&finish.assignment, &finish.ending.end)
+            || folder.ledger().exists()
+            || rank(&finish.assignment) > 0 && has_outputs())
 }
 
 /// Stores what a command has left in its checkpoint directory, and adds notes for the user to `finish`.
@@ -117,7 +125,7 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
     let attempt = preparer.checkpoints.attempt(fence);
     if !finish.ending.has_started() {
         let prepared = locked(&attempt.prepared_record).take();
-        return prepared.into_iter().for_each(announce);
+        return prepared.map(CheckpointNews::Snapshot).into_iter().for_each(announce);
     }
     let mut saver = attempt.saver.lock().await;
     let mut turn = SaverTurn { preparer, fence, saver: &mut saver, kept: attempt.kept.subscribe(), announce };
@@ -189,8 +197,8 @@ impl SaverTurn<'_> {
         let saver =
             spawn_blocking(move || CheckpointSaver::load(&preparer, preparer.node.attempt(fence))).await??;
         // Announce the stored checkpoint again, because a previous agent may have died before reporting it.
-        if let Some(content) = saver.ledger.content {
-            (self.announce)(content);
+        if let Some(news) = saver.ledger.describe_record() {
+            (self.announce)(news);
         }
         Ok(Box::new(saver))
     }
@@ -214,13 +222,17 @@ impl SaverTurn<'_> {
         started.elapsed().clamp(RETRY_AFTER, RETRY_AFTER * 10)
     }
 
-    async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
-        let new = self.with(make).await?;
-        self.store_new(new).await
+    /// Tells the leader of a save before it is read and uploaded, so that a run which is to yield stops at once.
+    async fn store_pending(&mut self, pending: PendingSnapshot) -> Result<(), CheckpointError> {
+        let is_failing = self.saver.as_ref().is_some_and(|saver| saver.notes.contains_key(FAILING));
+        if let Some(age) = pending.save_age.filter(|_| !is_failing) {
+            (self.announce)(CheckpointNews::Captured(age));
+        }
+        self.store(Box::new(move |saver| saver.make_save(pending, None))).await
     }
 
-    async fn store_new(&mut self, new: Option<NewSave>) -> Result<(), CheckpointError> {
-        let Some(new) = new.map(Arc::new) else { return Ok(()) };
+    async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
+        let Some(new) = self.with(make).await?.map(Arc::new) else { return Ok(()) };
         self.publish(true);
         let sent = self.send(&new).await;
         // Drop the save on another thread even after a failure: deleting the last links to large files takes time.
@@ -232,11 +244,11 @@ impl SaverTurn<'_> {
             if let Err(error) = saver.commit(new.ledger.clone()) {
                 tracing::warn!(%error, "cannot note a checkpoint for a later agent");
             }
-            Ok(new.ledger.content)
+            Ok((new.ledger.content, new.ledger.describe_record()))
         };
-        let content = self.with(commit).await?;
-        if let Some(content) = content {
-            (self.announce)(content);
+        let (content, news) = self.with(commit).await?;
+        if let Some(news) = news {
+            (self.announce)(news);
         }
         let Some(saver) = self.saver.as_mut() else { return Ok(()) };
         let Some(datastore) = &mut saver.ledger.datastore else { return Ok(()) };

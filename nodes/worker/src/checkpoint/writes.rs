@@ -14,6 +14,7 @@ use super::{
     formats::{ends_with_line, has_tensor_extension, is_sqlite, is_whole},
     listing::{FileStamp, FileStamps, StampKind},
     open_files::WriteAccess,
+    streams::StreamWatch,
 };
 use crate::attempts::AttemptEnding;
 
@@ -44,6 +45,8 @@ pub(super) enum WriteVerdict {
 #[derive(Debug)]
 struct AwaitedSave {
     since: Instant,
+    /// A file that was unfinished at the last check.
+    path: String,
     /// The files that have been open at every check from `since` on, with their latest stamps.
     open: BTreeMap<String, (FileStamp, WriteAccess)>,
 }
@@ -54,13 +57,18 @@ pub(super) struct WriteWatch {
     /// The roles of the logs and databases that were recognised by how they are used, and not by their names.
     roles: BTreeMap<String, SavedRole>,
     awaited: Option<AwaitedSave>,
+    streams: StreamWatch,
 }
 
 impl WriteWatch {
     pub(super) fn continue_from(record: &CheckpointRecord) -> Self {
         let entries = record.all().take(1).flat_map(|save| &save.entries);
         let roles = entries.filter_map(|entry| Some((entry.path.clone(), entry.observed_role?))).collect();
-        Self { roles, awaited: None }
+        Self { roles, ..Self::default() }
+    }
+
+    pub(super) fn find_awaited_file(&self) -> Option<&str> {
+        self.awaited.as_ref().map(|awaited| awaited.path.as_str())
     }
 
     pub(super) fn observed_role(&self, path: &str) -> Option<SavedRole> {
@@ -91,7 +99,13 @@ impl WriteWatch {
         changed: &[ChangedFile<'_>],
         open: &BTreeMap<u64, WriteAccess>,
     ) -> WriteVerdict {
-        let mut unfinished = Vec::new();
+        let states: Vec<_> =
+            changed.iter().map(|file| (file.path, open.contains_key(&file.stamp.inode))).collect();
+        self.roles.retain(|path, _| {
+            self.streams.find_role(path).is_none() || states.iter().all(|(other, _)| other != path)
+        });
+        self.streams.forget_closed(&states);
+        let (mut unfinished, mut closed) = (Vec::new(), Vec::new());
         for file in changed.iter().filter(|file| SavedRole::of(file.path) == SavedRole::State) {
             let access = open.get(&file.stamp.inode).copied();
             match self.find_role(file, access) {
@@ -100,8 +114,13 @@ impl WriteWatch {
             };
             if self.role(file.path) == SavedRole::State && (access.is_some() || is_truncated(file)) {
                 unfinished.push((file, access));
+            } else if self.role(file.path) == SavedRole::State {
+                closed.push((file.path, file.stamp.modified));
             }
         }
+        let written: Vec<_> =
+            unfinished.iter().filter_map(|(file, access)| Some((file.path, (*access)?))).collect();
+        self.streams.observe(Instant::now(), &written, &closed);
         let Some((first, _)) = unfinished.first() else {
             self.awaited = None;
             return WriteVerdict::AtRest;
@@ -117,20 +136,21 @@ impl WriteWatch {
             .collect();
         let written_mib: u64 = changed.iter().map(|file| file.stamp.size >> 20).sum();
         if since.elapsed() < MAX_WAIT.min(MIN_WAIT + Duration::from_secs(written_mib)) {
-            self.awaited = Some(AwaitedSave { since, open });
+            self.awaited = Some(AwaitedSave { since, open, path: first.path.to_owned() });
             return WriteVerdict::InProgress;
         }
         // No save keeps a file open this long, so reclassify these files as databases or logs, which do not delay the
         // next save.
-        self.roles.extend(open.into_iter().map(|(path, (_, access))| {
-            (path, if access == WriteAccess::ReadWrite { SavedRole::Database } else { SavedRole::Log })
-        }));
+        self.roles.extend(open.into_iter().map(|(path, (_, access))| (path, access.to_lasting_role())));
         WriteVerdict::Overdue(first.path.to_owned())
     }
 
     fn find_role(&self, file: &ChangedFile<'_>, access: Option<WriteAccess>) -> Option<SavedRole> {
         if is_sqlite(&file.place) {
             return Some(SavedRole::Database);
+        }
+        if let Some(role) = self.streams.find_role(file.path) {
+            return Some(role);
         }
         let known = self.roles.get(file.path).copied();
         let Some(access) = access else {

@@ -232,7 +232,8 @@ impl<'a> DataStaging<'a> {
     fn note_input_place(&self, item: &TransferItem, path: &Path) -> Staged<()> {
         if item.role == ItemRole::Input && item.mode != ItemMode::Direct {
             let real = self.access.act().and_then(|_acting| path.canonicalize())?;
-            self.activity.change(|status| status.input_places.push(real));
+            // The path as the command sees it may lead through another file server, which links then need too.
+            self.activity.change(|status| status.input_places.extend([real, path.to_owned()]));
         }
         Ok(())
     }

@@ -101,6 +101,7 @@ pub(crate) fn collect(
         environment: record.as_ref().map(|record| record.environment.clone()).unwrap_or_default(),
         confinement: confinement.to_owned(),
         inputs: finish.inputs.clone(),
+        devices: finish.assignment.devices,
         ..Artifacts::default()
     };
     let mut found = CollectedResults::new(finish, artifacts);
@@ -339,6 +340,17 @@ pub(crate) fn make_report(node: &WorkerFolder, mut found: CollectedResults) -> F
         && !Notice::has_other_reason(&node.attempt(assignment.fence).notice(), NoticeReason::Evicted)
     {
         ending.end = End::GivenBack { reason: "its machine was shut down".to_owned() };
+    }
+    // A command that fails on a broken disk is not to blame. One that fills the disk is.
+    if matches!(ending.end, End::Exited { .. } | End::Signaled { out_of_memory: false, .. })
+        && let Err(error) = crate::health::probe_disk(node.root())
+        && matches!(error.raw_os_error(), Some(libc::EROFS | libc::EIO))
+    {
+        let reason = format!(
+            "the disk of its node cannot be written: {error}; the command ended with: {}",
+            ending.end
+        );
+        ending.end = End::System { reason };
     }
     let report = Report {
         fence: assignment.fence,

@@ -13,7 +13,7 @@ use std::{
 use tidegate_store::{CodeFiles, is_recreated};
 use tidegate_types::sorting::CompactSort;
 
-use crate::folder::{KEPT_FOLDERS, ignore_absent};
+use crate::folder::{KEPT_FOLDERS, LinkResolver, ignore_absent};
 
 /// The maximum number of files that are kept. More than this are a data set that the run has unpacked, and would take
 /// long to store.
@@ -82,11 +82,19 @@ fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFi
         None => return files,
         Some(opened) => opened.map(OwnedFd::from),
     };
+    let resolver = LinkResolver::open(work);
     while let Some(folder) = folders.pop() {
         let mut list = || -> io::Result<()> {
             for entry in fs::read_dir(work.join(&folder))? {
                 let entry = entry?;
                 let path = format!("{folder}{}", entry.file_name().to_string_lossy());
+                if resolver.as_ref().is_some_and(|resolver| resolver.is_remote_mount(&path)) {
+                    notes.push(format!(
+                        "`{}` was not kept: it is a mount of a remote file system",
+                        short(&path)
+                    ));
+                    continue;
+                }
                 let found = match entry.metadata() {
                     // The command is still running and has deleted the file.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

@@ -4,10 +4,11 @@
 //! files before folders, so that files near the top are kept first. Notes report what was left out, and why.
 
 use std::{
+    cell::LazyCell,
     collections::BTreeSet,
     fs, io,
     os::unix::fs::{MetadataExt, PermissionsExt},
-    path::{Component, Path},
+    path::{Component, Path, PathBuf},
     sync::Arc,
 };
 
@@ -17,7 +18,7 @@ use tidegate_store::{
 use tidegate_wire::note::Note;
 
 use crate::{
-    folder::relative_target,
+    folder::{LinkResolver, relative_path},
     link::{ContentSource, FilePart, UploadContents, open_log},
 };
 
@@ -62,6 +63,7 @@ impl TreeCollector {
     /// Adds single files and links of the folder `root`, with the folders above them.
     pub(super) fn add_files(&mut self, root: &Path, paths: &[String], contents: &mut UploadContents) {
         let mut folders = BTreeSet::new();
+        let links = LazyCell::new(|| LinkResolver::open(root));
         for path in paths {
             let above: Vec<&str> = path.match_indices('/').map(|(end, _)| &path[..end]).collect();
             let full = self.entries.len() + above.len() >= MAX_COLLECTED_ENTRIES
@@ -72,7 +74,9 @@ impl TreeCollector {
                 continue;
             }
             let read = read_entry(&root.join(path), contents).or_else(|error| match error {
-                EntryNotKept::LinkLeaves => relative_target(root, Path::new(path))
+                EntryNotKept::LinkLeaves => links
+                    .as_ref()
+                    .and_then(|links| relative_path(&links.find_target(Path::new(path))?, Path::new(path)))
                     .and_then(|target| target.into_os_string().into_string().ok())
                     .map(|target| TreeKind::Symlink { target })
                     .ok_or(EntryNotKept::LinkOutside),
@@ -93,16 +97,17 @@ impl TreeCollector {
 
     /// Adds the links that leave their folder and lead to an entry of this tree, whose top is `root`.
     pub(super) fn add_links_between_folders(&mut self, root: &Path) {
-        let Some(real) = root.canonicalize().ok().filter(|_| !self.undecided.is_empty()) else { return };
-        let kept: BTreeSet<_> = self.entries.iter().map(|entry| real.join(&entry.path)).collect();
+        let Some(links) = self.undecided.first().and_then(|_| LinkResolver::open(root)) else { return };
+        let kept: BTreeSet<_> = self.entries.iter().map(|entry| PathBuf::from(&entry.path)).collect();
         for (path, reason) in std::mem::take(&mut self.undecided) {
             let has_capacity = self.entries.len() < MAX_COLLECTED_ENTRIES
                 && self.bytes + path.len() + ENTRY_BYTES <= MAX_TREE_BYTES;
-            let link = root.join(&path);
-            let is_kept = link.is_symlink() && link.canonicalize().is_ok_and(|target| kept.contains(&target));
-            let target =
-                relative_target(root, Path::new(&path)).and_then(|way| way.to_str().map(str::to_owned));
-            match target.filter(|_| is_kept && has_capacity && obstacle(&path).is_none()) {
+            let link = Path::new(&path);
+            let inside = links
+                .find_target(link)
+                .filter(|inside| kept.contains(inside) && root.join(link).is_symlink());
+            let target = inside.and_then(|inside| relative_path(&inside, link)?.to_str().map(str::to_owned));
+            match target.filter(|_| has_capacity && obstacle(&path).is_none()) {
                 Some(target) => self.push(path, TreeKind::Symlink { target }),
                 None => self.leave_out(&path, &reason),
             }
@@ -276,8 +281,6 @@ fn make_readable(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use tidegate_store::FolderTree;
 
     use super::*;

@@ -14,7 +14,7 @@ use std::{
 
 use tidegate_os::closed_folders::remove_folder;
 
-use super::{DiskSpace, KEPT_FOLDERS};
+use super::{DiskSpace, KEPT_FOLDERS, RemoteMounts};
 
 /// The maximum number of entries that an output can have. `MAX_DEPTH` is the maximum depth of its directories.
 const MAX_ENTRIES: usize = 200_000;
@@ -59,7 +59,11 @@ impl InputLinks<'_> {
         let mut outputs = vec![files.join("named")];
         outputs.extend_from_slice(&kept);
         outputs.extend_from_slice(self.other_outputs);
-        for output in outputs.iter().filter(|output| output.canonicalize().is_ok_and(|real| real == **output))
+        let mounts = RemoteMounts::list_except(
+            &[std::slice::from_ref(&files), self.other_inputs, self.other_outputs].concat(),
+        );
+        for output in
+            outputs.iter().filter(|output| mounts.resolve(output).is_ok_and(|real| real == **output))
         {
             for link in self.links_below(output) {
                 let named = link.ancestors().find(|above| above.parent() == Some(&files.join("named")));
@@ -68,8 +72,14 @@ impl InputLinks<'_> {
                     None if kept.contains(output) => kept.to_vec(),
                     None => vec![output.clone()],
                 };
-                let mut copy =
-                    InputCopy { links: self, files: &files, link: &link, entries: 0, above: Vec::new() };
+                let mut copy = InputCopy {
+                    links: self,
+                    mounts: &mounts,
+                    files: &files,
+                    link: &link,
+                    entries: 0,
+                    above: Vec::new(),
+                };
                 let shown = link.strip_prefix(output.parent().unwrap_or(output)).unwrap_or(&link);
                 copy.replace(&same_output)
                     .map_err(|error| LinkNotCopied { link: shown.to_owned(), error })?;
@@ -111,6 +121,7 @@ fn path_of(opened: &File) -> PathBuf {
 /// The state for replacing one link with a copy of its target.
 struct InputCopy<'a> {
     links: &'a InputLinks<'a>,
+    mounts: &'a RemoteMounts,
     /// The canonical path of the attempt's directory.
     files: &'a Path,
     link: &'a Path,
@@ -146,7 +157,11 @@ impl InputCopy<'_> {
     fn follow_checkpoint_links(&self, path: &Path) -> PathBuf {
         let mut path = path.to_owned();
         for _ in 0..MAX_HOPS {
-            let Ok(target) = fs::read_link(&path) else { break };
+            let parent = path.parent().and_then(|parent| self.mounts.resolve(parent).ok());
+            let real = parent.zip(path.file_name()).map(|(parent, name)| parent.join(name));
+            let Some(Ok(target)) = real.filter(|real| !self.mounts.contains(real)).map(fs::read_link) else {
+                break;
+            };
             let mut inside =
                 self.links.checkpoint_paths.iter().filter_map(|seen| target.strip_prefix(seen).ok());
             path = match inside.next() {
@@ -172,7 +187,8 @@ impl InputCopy<'_> {
     fn open(&self, path: &Path) -> io::Result<Option<LinkedInput>> {
         (self.links.progress)();
         let path = self.follow_checkpoint_links(path);
-        let opened = match File::options().read(true).custom_flags(libc::O_PATH).open(path) {
+        let open = |real: PathBuf| File::options().read(true).custom_flags(libc::O_PATH).open(real);
+        let opened = match self.mounts.resolve(&path).and_then(open) {
             Ok(opened) => opened,
             // `EIO` means that a mount has failed, so the file may well exist.
             Err(error) if error.raw_os_error() == Some(libc::EIO) => return Err(error),

@@ -5,11 +5,32 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Returns the relative target for the link at `path` in `root`, or `None` if the link dangles or leads out of `root`.
-pub(crate) fn relative_target(root: &Path, path: &Path) -> Option<PathBuf> {
-    let target = root.join(path).canonicalize().ok()?;
-    let inside = target.strip_prefix(root.canonicalize().ok()?).ok()?;
-    relative_path(inside, path)
+use super::RemoteMounts;
+
+/// Resolves the links in one directory.
+pub(crate) struct LinkResolver {
+    root: PathBuf,
+    mounts: RemoteMounts,
+}
+
+impl LinkResolver {
+    /// Returns `None` if `root` cannot be reached.
+    pub(crate) fn open(root: &Path) -> Option<Self> {
+        let root = root.canonicalize().ok()?;
+        Some(Self { mounts: RemoteMounts::list_beside_outputs(&root), root })
+    }
+
+    /// Returns where the link at `path` leads, or `None` if it dangles or leaves the directory. Both paths are relative
+    /// to the directory.
+    pub(crate) fn find_target(&self, path: &Path) -> Option<PathBuf> {
+        let target = self.mounts.resolve(&self.root.join(path)).ok()?;
+        target.strip_prefix(&self.root).ok().map(Path::to_owned)
+    }
+
+    /// Returns `true` if another machine's file system is mounted at the relative `path`.
+    pub(crate) fn is_remote_mount(&self, path: &str) -> bool {
+        self.mounts.contains(&self.root.join(path))
+    }
 }
 
 /// Returns the relative path from a link at `path` to `inside`. Both arguments are relative to the same directory.

@@ -7,17 +7,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::fs::{Access, access};
 use tidegate_spec::Accelerator;
-use tidegate_types::gpu_record::{GpuHealth, GpuRecord};
+use tidegate_types::{gpu_record::GpuHealth, gpus::Devices};
 use tidegate_wire::gpu_faults::describe_gpu_fault;
 
 use super::{
     NodeGpus,
-    cuda::CudaStart,
-    probe::GpuProbeError,
-    readings::read_amd_attribute,
-    smi_output::{SmiDetails, SmiFault, clean_text, parse_details, parse_links},
+    cuda::{CudaStart, NO_FABRIC},
+    probe::{GpuProbeError, SLOW_ADVICE},
+    smi_output::{SmiFault, parse_links},
+    verdict::{SLICE_ADVICE, check_access, fill_identity},
 };
 use crate::{
     machine::{GpuList, ListedGpu, gpu_files},
@@ -27,7 +26,9 @@ use crate::{
 /// The advice that is appended to messages about a failing driver. After an update, the driver's files differ from the
 /// loaded driver until the machine is rebooted.
 pub(super) const ADVICE: &str = "start the machine anew if its driver was updated";
-const NO_FABRIC: &str = "Fabric Manager has not registered it; check `systemctl status nvidia-fabricmanager`";
+/// After a failed run has waited for a test of CUDA, the next ones on its GPU do not for this many times as long. So the
+/// tests add about a tenth to the time of an array of failing runs.
+const CUDA_PAUSE_FACTOR: u32 = 10;
 /// How long a new VM waits for Fabric Manager, which may start after the agent. A VM that fails its first check is replaced.
 const FABRIC_WAIT: Duration = Duration::from_secs(180);
 const FABRIC_POLL: Duration = Duration::from_secs(5);
@@ -52,7 +53,7 @@ pub(crate) struct GpuCheck {
 }
 
 impl GpuCheck {
-    /// Returns `true` if a run with GPUs has failed since the last check.
+    /// Returns `true` if a failed run or reading has cast doubt on the GPUs since the last check.
     pub(crate) fn is_suspect(&self) -> bool {
         self.gpus.lock_inventory().is_suspect
     }
@@ -76,18 +77,14 @@ impl GpuCheck {
         if let Some(file) = files.find(|file| !Path::new(file).exists()) {
             return Some(format!("it lacks {file}, which is among the `files` of the pool's accelerator"));
         }
-        let listing =
-            match limits.accelerator.as_ref().is_none_or(Accelerator::is_nvidia).then(|| probe.list()) {
-                Some(Ok(listing)) => Some(listing),
-                Some(Err(error)) if limits.list(None, &probe.root).is_nvidia() => {
-                    return match error {
-                        GpuProbeError::NotInstalled => self.try_files(),
-                        error => Some(format!("{error}; {ADVICE}")),
-                    };
-                }
-                Some(Err(_)) | None => None,
-            };
-        let list = self.gpus.update_list(listing.as_deref());
+        let list = match self.refresh_list() {
+            Ok(list) => list,
+            Err(GpuProbeError::NotInstalled) => return self.try_files(),
+            Err(error) => {
+                self.gpus.update_health();
+                return Some(describe_driver_fault(&error));
+            }
+        };
         let is_new_vm = self.scope == GpuCheckScope::RentedVm && !self.gpus.lock_inventory().is_inspected;
         if list.count() > 0 {
             self.inspect(&list, is_suspect);
@@ -103,20 +100,79 @@ impl GpuCheck {
         self.describe_shortfall(list.count()).or_else(shared_file).or_else(single_fault)
     }
 
+    /// Checks `devices`, on which a run has just failed, and updates their records. On a healthy machine, this usually
+    /// takes as long as one call of `nvidia-smi`. Blocks.
+    pub(crate) fn check_after_failure(&self, devices: Devices) {
+        let gpus = &self.gpus;
+        let list = gpus.list();
+        // A local node may offer GPUs that its machine does not have.
+        if list.count() == 0 {
+            return;
+        }
+        // A restarted agent may find a failed attempt before its first check has ended, and has no records until then.
+        let is_inspected = gpus.lock_inventory().is_inspected;
+        if !is_inspected {
+            return self.inspect(&list, true);
+        }
+        if !gpus.query_details(&gpus.select_devices(&list, devices))
+            && let Err(error) = self.refresh_list()
+        {
+            tracing::debug!(%error, "cannot list the GPUs after a failed run");
+        }
+        let started = Instant::now();
+        let is_due = |device: &usize| {
+            gpus.lock_inventory()
+                .devices
+                .get(*device)
+                .is_some_and(|state| state.cuda_trusted_until < Some(started))
+        };
+        let due: Devices = devices.iter().filter(is_due).collect();
+        self.try_cuda(due);
+        for device in due.iter() {
+            let until = Instant::now() + started.elapsed() * CUDA_PAUSE_FACTOR;
+            gpus.lock_inventory().devices[device].cuda_trusted_until = Some(until);
+        }
+        gpus.update_health();
+        // The next check of the whole node comes early. It makes up for a skipped test, and replaces a broken VM.
+        gpus.mark_suspect();
+    }
+
+    /// Lists the machine's devices anew, and records whether their driver works.
+    fn refresh_list(&self) -> Result<GpuList, GpuProbeError> {
+        let NodeGpus { limits, probe, .. } = &self.gpus;
+        let listing =
+            match limits.accelerator.as_ref().is_none_or(Accelerator::is_nvidia).then(|| probe.list()) {
+                Some(Ok(listing)) => Some(listing),
+                Some(Err(error)) if limits.list(None, &probe.root).is_nvidia() => {
+                    let fault = match &error {
+                        GpuProbeError::AllLost(_) => SmiFault::Lost.describe().to_owned(),
+                        GpuProbeError::NotInstalled => return Err(error),
+                        _ if self.scope == GpuCheckScope::LocalNode => return Err(error),
+                        _ => describe_driver_fault(&error),
+                    };
+                    self.gpus.lock_inventory().driver_fault = Some(fault);
+                    return Err(error);
+                }
+                Some(Err(_)) | None => None,
+            };
+        let list = self.gpus.update_list(listing.as_deref());
+        self.gpus.lock_inventory().driver_fault = None;
+        Ok(list)
+    }
+
     /// Fills in the record of each of the node's GPUs.
     fn inspect(&self, list: &GpuList, is_suspect: bool) {
         let gpus = &self.gpus;
         let is_first = !gpus.lock_inventory().is_inspected;
         let own = gpus.select_own(list);
-        let details = if list.is_nvidia() { gpus.query_details(list) } else { Vec::new() };
-        let find_details =
-            |gpu: &ListedGpu| details.iter().find(|found| gpu.uuids.first() == Some(&found.uuid));
         if list.is_nvidia() {
+            gpus.query_details(&own);
             let has_failed =
                 gpus.lock_inventory().devices.iter().any(|gpu| matches!(gpu.cuda, CudaStart::Failed(_)));
+            let awaits_fabric = gpus.lock_inventory().details.values().any(|found| found.awaits_fabric);
             // Initialising CUDA takes seconds, so test it only on the first check or when a fault is suspected.
-            if is_first || is_suspect || has_failed || details.iter().any(|found| found.awaits_fabric) {
-                self.try_cuda(&own, &|gpu| find_details(gpu).is_none_or(|found| found.fault.is_none()));
+            if is_first || is_suspect || has_failed || awaits_fabric {
+                self.try_cuda(Devices::first(gpus.offered));
             }
             if is_first && own.count() > 1 {
                 self.update_links(&own);
@@ -127,31 +183,18 @@ impl GpuCheck {
             tracing::debug!(%error, "the memory and the foreign use of the GPUs are not known yet");
         }
         for (device, gpu) in own.iter().enumerate() {
-            let Some(cuda) = gpus.lock_inventory().devices.get(device).map(|state| state.cuda.clone()) else {
+            // AMD's files can block, so read them without the lock.
+            let Some(mut record) =
+                gpus.lock_inventory().devices.get(device).map(|state| state.record.clone())
+            else {
                 break;
             };
-            let is_gone = gpu.is_missing || (list.count()..gpus.present).contains(&gpus.on_machine(device));
-            let health = match &gpu.file {
-                _ if is_gone && list.is_nvidia() => {
-                    GpuHealth::Unhealthy(SmiFault::Lost.describe().to_owned())
-                }
-                _ if is_gone => GpuHealth::Unhealthy(format!(
-                    "its device {} is gone; if that is to stay, stop its agents and join again",
-                    gpu.name
-                )),
-                Some(file) => check_access(file).map_or(GpuHealth::Healthy, GpuHealth::Unhealthy),
-                None => judge_nvidia_gpu(find_details(gpu), cuda),
-            };
-            let mut record = gpus.lock_inventory().devices[device].record.clone();
-            if let GpuHealth::Unhealthy(reason) = &health
-                && record.health != health
-            {
-                tracing::warn!("GPU {device} gets no new runs: {reason}");
-            }
-            record.health = health;
             fill_identity(&mut record, gpu, list.is_amd());
-            gpus.lock_inventory().devices[device].record = record;
+            let mut inventory = gpus.lock_inventory();
+            record.health = inventory.devices[device].record.health.clone();
+            inventory.devices[device].record = record;
         }
+        gpus.update_health();
         gpus.lock_inventory().is_inspected = true;
     }
 
@@ -166,14 +209,21 @@ impl GpuCheck {
         }
     }
 
-    /// Tries to start CUDA with all GPUs that have no other fault. If that fails, tries each GPU alone to find the
-    /// broken ones.
-    fn try_cuda(&self, own: &GpuList, is_sound: &dyn Fn(&ListedGpu) -> bool) {
-        let is_candidate = |gpu: &ListedGpu| !gpu.is_missing && is_sound(gpu);
-        let candidates = own.iter().enumerate().filter(|(_, gpu)| is_candidate(gpu));
+    /// Tries to start CUDA with those of the GPUs in `wanted` that have no other fault. If that fails, tries each GPU alone
+    /// to find the broken ones.
+    fn try_cuda(&self, wanted: Devices) {
+        let own = self.gpus.select_own(&self.gpus.list());
+        let is_candidate = |gpu: &ListedGpu| {
+            let inventory = self.gpus.lock_inventory();
+            let is_broken =
+                |uuid: &String| inventory.faults.contains_key(uuid) || inventory.silent.contains(uuid);
+            !gpu.is_missing && inventory.driver_fault.is_none() && !gpu.uuids.iter().any(is_broken)
+        };
+        let candidates =
+            own.iter().enumerate().filter(|(device, gpu)| wanted.contains(*device) && is_candidate(gpu));
         let (devices, uuids): (Vec<usize>, Vec<&str>) =
             candidates.filter_map(|(device, gpu)| Some((device, gpu.uuids.last()?.as_str()))).unzip();
-        let try_with = |visible: &str| CudaStart::try_in_child(&self.program, visible);
+        let try_with = |visible: &str| CudaStart::try_in_child(&self.program, visible, &self.gpus.probe.gate);
         let results = match (!uuids.is_empty()).then(|| try_with(&uuids.join(","))) {
             Some(CudaStart::Failed(_)) if uuids.len() > 1 => thread::scope(|scope| {
                 let tries: Vec<_> = uuids.iter().map(|uuid| scope.spawn(move || try_with(uuid))).collect();
@@ -181,17 +231,24 @@ impl GpuCheck {
             }),
             together => vec![together.unwrap_or_default(); uuids.len()],
         };
-        for (device, state) in self.gpus.lock_inventory().devices.iter_mut().enumerate() {
-            let position = devices.iter().position(|tried| *tried == device);
-            state.cuda = position.map(|position| results[position].clone()).unwrap_or_default();
+        for (device, result) in devices.into_iter().zip(results) {
+            // An inconclusive test clears no earlier failure.
+            if let Some(state) = self.gpus.lock_inventory().devices.get_mut(device)
+                && (result != CudaStart::Unknown || state.cuda == CudaStart::Works)
+            {
+                state.cuda = result;
+            }
         }
     }
 
     fn update_links(&self, own: &GpuList) {
         let links = parse_links(&self.gpus.probe.run_optional(&["topo", "-m"]));
         for (state, gpu) in self.gpus.lock_inventory().devices.iter_mut().zip(own.iter()) {
-            let is_linked =
-                |other: &ListedGpu| gpu.index.zip(other.index).is_some_and(|pair| links.contains(&pair));
+            let is_linked = |other: &ListedGpu| {
+                gpu.profile.is_none()
+                    && other.profile.is_none()
+                    && gpu.index.zip(other.index).is_some_and(|pair| links.contains(&pair))
+            };
             let linked = own.iter().enumerate().filter(|(_, other)| is_linked(other));
             state.record.links = linked.map(|(device, _)| device).collect();
         }
@@ -219,65 +276,15 @@ impl GpuCheck {
         let accelerator = self.gpus.limits.accelerator.as_ref();
         let what =
             accelerator.map_or("GPUs".to_owned(), |named| format!("devices of the kind {}", named.kind));
-        (found < wanted).then(|| format!("programs can use {found} of its {wanted} {what}; {ADVICE}"))
+        let advice = if self.gpus.lock_inventory().lacks_slices { SLICE_ADVICE } else { ADVICE };
+        (found < wanted).then(|| format!("programs can use {found} of its {wanted} {what}; {advice}"))
     }
 }
 
-impl NodeGpus {
-    /// Calls `nvidia-smi -q`, and remembers the numbers of the device files. Blocks.
-    pub(super) fn query_details(&self, list: &GpuList) -> Vec<SmiDetails> {
-        let present = list.iter().filter(|gpu| !gpu.is_missing);
-        let mut uuids: Vec<&str> = present.filter_map(|gpu| Some(gpu.uuids.first()?.as_str())).collect();
-        uuids.dedup();
-        if uuids.is_empty() {
-            return Vec::new();
-        }
-        // Query only the GPUs that are present, because some drivers return nothing if the query includes a lost GPU.
-        let details = parse_details(&self.probe.run_optional(&["-q", "-i", &uuids.join(",")]));
-        let minors = details.iter().filter_map(|found| Some((found.uuid.clone(), found.minor?)));
-        self.lock_inventory().minors.extend(minors);
-        details
+fn describe_driver_fault(error: &GpuProbeError) -> String {
+    if error.is_timeout() {
+        format!("{error}; restart the machine, or {SLOW_ADVICE}")
+    } else {
+        format!("{error}; {ADVICE}")
     }
-}
-
-fn judge_nvidia_gpu(details: Option<&SmiDetails>, cuda: CudaStart) -> GpuHealth {
-    match (details, cuda) {
-        (Some(SmiDetails { fault: Some(fault), .. }), _) => GpuHealth::Unhealthy(fault.describe().to_owned()),
-        // A GPU that is passed through to a VM may work without its NVLink fabric.
-        (_, CudaStart::Works) => GpuHealth::Healthy,
-        (Some(details), _) if details.awaits_fabric => GpuHealth::Unhealthy(NO_FABRIC.to_owned()),
-        (_, CudaStart::Failed(reason)) => GpuHealth::Unhealthy(reason),
-        (Some(_), CudaStart::Unknown) => GpuHealth::Healthy,
-        (None, CudaStart::Unknown) => GpuHealth::Unknown,
-    }
-}
-
-/// Sets the UUID and the model of `record` from `gpu`. A value that the driver no longer reports stays unchanged.
-pub(super) fn fill_identity(record: &mut GpuRecord, gpu: &ListedGpu, is_amd: bool) {
-    let read_amd =
-        |name: &str| Some(clean_text(&read_amd_attribute(gpu.file.as_deref().filter(|_| is_amd)?, name)?));
-    if let Some(uuid) = gpu.uuids.last().cloned().or_else(|| read_amd("unique_id")) {
-        record.uuid = uuid;
-    }
-    if let Some(model) =
-        read_amd("product_name").or(Some(gpu.model.clone())).filter(|model| !model.is_empty())
-    {
-        record.model = model;
-    }
-    // The profile name of a MIG slice, such as `1g.10gb+me`, includes its memory size.
-    let slice_gib = gpu
-        .profile
-        .as_deref()
-        .and_then(|profile| profile.split_once("gb")?.0.rsplit('.').next()?.parse::<u32>().ok());
-    record.memory_mib = slice_gib.map_or(record.memory_mib, |gib| u64::from(gib) << 10);
-}
-
-/// Checks the permissions of a device file, and returns a description of the problem, if there is one. The file is not
-/// opened, because some devices admit only one process, or reset when closed.
-fn check_access(file: &Path) -> Option<String> {
-    let error = access(file, Access::READ_OK | Access::WRITE_OK).err()?;
-    let file = file.display();
-    Some(format!(
-        "{file} cannot be used: {error}; check its driver, and that the agent's user is in its group"
-    ))
 }

@@ -10,13 +10,18 @@ use std::{
 
 use tidegate_os::{command::exchange_up_to, env_vars};
 
-use super::smi_output::clean_text;
+use super::{call_gate::DriverCallGate, smi_output::clean_text};
 
 /// The timeout for starting CUDA in a child process. Without a persistent driver, each GPU takes seconds.
-const TIME_LIMIT: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(120);
 /// The results of `cuInit` that do not show whether a GPU works: memory is full, the library is a stub, or the GPU is
 /// taken.
 const INCONCLUSIVE: [c_int; 3] = [2, 34, 46];
+/// The start of what `check-cuda` prints for `CUDA_ERROR_SYSTEM_NOT_READY`. Before Hopper, this is the only sign that
+/// Fabric Manager is not running.
+const NOT_READY: &str = "CUDA cannot start: cuInit returns 802 ";
+pub(super) const NO_FABRIC: &str =
+    "Fabric Manager has not registered it; check `systemctl status nvidia-fabricmanager`";
 
 /// The result of calling `cuInit`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -69,12 +74,16 @@ impl CudaStart {
     }
 
     /// Executes `PROGRAM check-cuda` for the GPUs in `visible`. Blocks.
-    pub(super) fn try_in_child(program: &Path, visible: &str) -> Self {
+    pub(super) fn try_in_child(program: &Path, visible: &str, gate: &DriverCallGate) -> Self {
         let mut command = Command::new(program);
         command.arg("check-cuda").env(env_vars::CUDA_VISIBLE_DEVICES, visible);
-        match exchange_up_to(&mut command, Vec::new(), TIME_LIMIT, 4096) {
+        let mut call = || exchange_up_to(&mut command, Vec::new(), TIME_LIMIT, 4096);
+        match gate.run(format!("check-cuda {visible}"), &mut call) {
             Ok(output) => match output.status.code() {
                 Some(0) => Self::Works,
+                Some(Self::FAILED_CODE) if output.stdout.starts_with(NOT_READY.as_bytes()) => {
+                    Self::Failed(NO_FABRIC.to_owned())
+                }
                 Some(Self::FAILED_CODE) => Self::Failed(clean_text(&String::from_utf8_lossy(&output.stdout))),
                 _ => Self::Unknown,
             },

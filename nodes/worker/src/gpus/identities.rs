@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use tidegate_types::gpu_record::GpuRecord;
 
-use super::{GpuLimits, NodeGpus, check::fill_identity, inventory::NodeGpuInventory};
+use super::{GpuLimits, NodeGpus, inventory::NodeGpuInventory, verdict::fill_identity};
 use crate::machine::{LIMITING, Machine};
 
 impl Machine {

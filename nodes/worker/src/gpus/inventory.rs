@@ -1,7 +1,14 @@
 //! What the agent knows about each GPU of its node. The health check and the sampler fill it in.
 
-use std::{collections::BTreeMap, fs, io, path::Path, sync::MutexGuard, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::Path,
+    sync::MutexGuard,
+    time::Instant,
+};
 
+use serde::{Serialize, de::DeserializeOwned};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_types::{gpu_record::GpuRecord, gpus::Devices, message::Assignment};
 use tidegate_wire::{
@@ -9,7 +16,12 @@ use tidegate_wire::{
     usage::AttemptUsage,
 };
 
-use super::{NodeGpus, cuda::CudaStart, foreign::ForeignUse};
+use super::{
+    NodeGpus,
+    cuda::CudaStart,
+    foreign::ForeignUse,
+    smi_output::{NO_HANDLE, SmiDetails},
+};
 use crate::machine::{GpuList, KnownGpu, nvidia_listing};
 
 /// The file in the node's folder with the last complete list of the machine's GPUs.
@@ -18,14 +30,22 @@ const KNOWN_GPUS: &str = "gpus.json";
 #[derive(Debug, Default)]
 pub(super) struct NodeGpuInventory {
     /// The machine's devices, in the order of the machine's GPU numbers. `None` until they have been listed.
-    list: Option<GpuList>,
+    pub(super) list: Option<GpuList>,
+    /// Why the driver could not list the devices, which counts as a fault of each.
+    pub(super) driver_fault: Option<String>,
+    /// Whether MIG slices that the machine once had are gone, although none of its GPUs is lost.
+    pub(super) lacks_slices: bool,
     /// The node's GPUs by device number.
     pub(super) devices: Vec<GpuDeviceState>,
-    /// The number of the device file of each NVIDIA GPU, by UUID.
-    pub(super) minors: BTreeMap<String, u32>,
+    /// The latest answer about each NVIDIA GPU, by UUID.
+    pub(super) details: BTreeMap<String, SmiDetails>,
+    /// The faults that the driver has reported and no later answer has cleared, by UUID.
+    pub(super) faults: BTreeMap<String, String>,
+    /// The UUIDs of the GPUs that have not answered since a query timed out.
+    pub(super) silent: BTreeSet<String>,
     /// Whether a health check has filled in the records.
     pub(super) is_inspected: bool,
-    /// Whether a run with GPUs has failed since the last health check.
+    /// Whether a failed run or reading has cast doubt on the GPUs since the last health check.
     pub(super) is_suspect: bool,
 }
 
@@ -35,6 +55,8 @@ pub(super) struct GpuDeviceState {
     pub(super) record: GpuRecord,
     pub(super) foreign: ForeignUse,
     pub(super) cuda: CudaStart,
+    /// The time before which another failed run does not wait for a test of CUDA.
+    pub(super) cuda_trusted_until: Option<Instant>,
 }
 
 impl NodeGpuInventory {
@@ -63,16 +85,19 @@ impl NodeGpus {
     pub(super) fn update_list(&self, listing: Option<&str>) -> GpuList {
         let found = self.limits.list(listing, &self.probe.root);
         let file = self.folder.as_ref().map(|folder| folder.join(KNOWN_GPUS));
-        let known = file.as_deref().map(load_known_gpus).unwrap_or_default();
+        let known: Vec<KnownGpu> = file.as_deref().map(load_json).unwrap_or_default();
         let is_complete = found.first_missing().is_none() && found.count() >= self.present;
+        let lacks_slices = !is_complete
+            && known.iter().any(KnownGpu::is_slice)
+            && listing.is_some_and(|listing| !listing.contains(NO_HANDLE));
         // CUDA skips a lost GPU, which shifts its indices, so identify the GPUs by UUID instead.
         let list = if is_complete { found } else { found.align_with(&known).with_uuids() };
-        if let Some((file, now)) = file.zip(list.to_known()).filter(|(_, now)| is_complete && *now != known)
-            && let Err(error) = save_known_gpus(&file, &now)
-        {
-            tracing::warn!(%error, file = %file.display(), "cannot remember the GPUs: the loss of one would stop all");
+        if let Some((file, now)) = file.zip(list.to_known()).filter(|(_, now)| is_complete && *now != known) {
+            save_json(&file, &now);
         }
-        self.lock_inventory().list = Some(list.clone());
+        let mut inventory = self.lock_inventory();
+        inventory.list = Some(list.clone());
+        inventory.lacks_slices = lacks_slices;
         list
     }
 
@@ -129,6 +154,14 @@ impl NodeGpus {
         devices.iter().filter_map(describe).collect()
     }
 
+    /// Returns a note if `devices` are several, and include a MIG slice.
+    pub(crate) fn describe_slices(&self, devices: Devices) -> Option<Note> {
+        let list = self.lock_inventory().list.as_ref().filter(|_| devices.count() > 1)?.clone();
+        let has_slice = self.select_devices(&list, devices).iter().any(|gpu| gpu.profile.is_some());
+        let text = "the run's GPUs include MIG slices, and most programs can use only one slice";
+        has_slice.then(|| Note::new(NoteKind::Misconfigured, text))
+    }
+
     /// Returns a note if an attempt's processes were seen on GPUs that it was neither given nor lent.
     pub(crate) fn describe_trespass(&self, assignment: &Assignment, usage: &AttemptUsage) -> Option<Note> {
         let others: Vec<String> =
@@ -151,16 +184,19 @@ impl NodeGpus {
     }
 }
 
-fn load_known_gpus(file: &Path) -> Vec<KnownGpu> {
+pub(super) fn load_json<T: DeserializeOwned + Default>(file: &Path) -> T {
     let loaded = fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
     loaded.unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
-            tracing::warn!(%error, file = %file.display(), "cannot read which GPUs the machine had");
+            tracing::warn!(%error, file = %file.display(), "cannot read what was known about the GPUs");
         }
-        Vec::new()
+        T::default()
     })
 }
 
-fn save_known_gpus(file: &Path, gpus: &[KnownGpu]) -> io::Result<()> {
-    atomic_file::write(file, serde_json::to_vec(gpus)?, PRIVATE, Durability::Synced)
+pub(super) fn save_json(file: &Path, value: &impl Serialize) {
+    let bytes = serde_json::to_vec(value).map_err(io::Error::from);
+    if let Err(error) = bytes.and_then(|bytes| atomic_file::write(file, bytes, PRIVATE, Durability::Synced)) {
+        tracing::warn!(%error, file = %file.display(), "cannot save what is known about the GPUs");
+    }
 }

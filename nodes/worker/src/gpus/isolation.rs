@@ -26,6 +26,8 @@ impl NodeGpus {
         let root = &self.probe.root;
         let mut denied = if list.is_nvidia() {
             gpu_files(root)
+        } else if list.is_amd() {
+            GpuList::list_amd_files(root)
         } else {
             let all = GpuList::detect_kind(self.limits.accelerator.as_ref(), None, root);
             all.iter().filter_map(|gpu| gpu.file.clone()).collect()
@@ -44,11 +46,11 @@ impl NodeGpus {
 
     fn find_nvidia_file(&self, gpu: &ListedGpu, list: &GpuList) -> Option<PathBuf> {
         let uuid = gpu.uuids.first()?;
-        let find_minor = || self.lock_inventory().minors.get(uuid).copied();
+        let find_minor = || self.lock_inventory().details.get(uuid)?.minor;
         // Query on demand: an agent that restarts with running attempts accepts new ones before its first GPU check has
         // finished.
         let minor = find_minor().or_else(|| {
-            self.query_details(list);
+            self.query_details(&self.select_own(list));
             find_minor()
         })?;
         Some(self.probe.root.join(format!("dev/nvidia{minor}")))

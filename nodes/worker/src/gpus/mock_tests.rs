@@ -7,12 +7,12 @@ use tidegate_types::gpu_record::GpuHealth;
 
 use super::{
     check::ADVICE,
-    smi_output::{SmiFault, parse_details, parse_links, parse_listing},
+    smi_output::{LOADS, SmiFault, parse_details, parse_links, parse_listing},
     *,
 };
 
 /// An H800 under driver 525, shortened.
-const DETAILS: &str = "
+pub(super) const DETAILS: &str = "
 ==============NVSMI LOG==============
 
 Driver Version                            : 525.105.17
@@ -62,7 +62,7 @@ Legend:
 const LOST: &str = "Unable to determine the device handle for gpu 0000:55:00.0: Unknown Error\n";
 
 /// Returns [`DETAILS`] with another value in the first line that has this key.
-fn change_detail(key: &str, value: &str) -> String {
+pub(super) fn change_detail(key: &str, value: &str) -> String {
     let line = DETAILS.lines().find(|line| line.split(':').next().unwrap().trim() == key).unwrap();
     DETAILS.replacen(line, &format!("{}: {value}", line.split(':').next().unwrap()), 1)
 }
@@ -72,10 +72,10 @@ fn format_listing(gpus: &[(usize, char)]) -> String {
 }
 
 /// A machine whose `nvidia-smi` prints the file that is named like its first argument.
-struct MockDriver(TempDir);
+pub(super) struct MockDriver(pub(super) TempDir);
 
 impl MockDriver {
-    fn new(listing: &str) -> Self {
+    pub(super) fn new(listing: &str) -> Self {
         let driver = Self(tempfile::tempdir().unwrap());
         driver.write("-L", listing);
         driver.write("check-cuda", "#!/bin/sh\nexit 69\n");
@@ -84,14 +84,14 @@ impl MockDriver {
         driver
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(super) fn write(&self, name: &str, text: &str) {
         let file = self.0.path().join(name);
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, text).unwrap();
     }
 
     /// Starts the agent of a node that has these of the machine's `present` GPUs.
-    fn start_agent(&self, numbers: &[usize], present: usize, scope: GpuCheckScope) -> GpuCheck {
+    pub(super) fn start_agent(&self, numbers: &[usize], present: usize, scope: GpuCheckScope) -> GpuCheck {
         let root = self.0.path().to_owned();
         let script = r#"cat "$0/$1" && ! grep -q -e Unable -e mismatch "$0/$1""#;
         let command = ["sh", "-c", script, root.to_str().unwrap()].map(str::to_owned).into();
@@ -104,12 +104,13 @@ impl MockDriver {
             inventory: Arc::new(Mutex::new(NodeGpuInventory::new(numbers.len()))),
             ..NodeGpus::default()
         };
+        gpus.load_faults();
         GpuCheck { gpus, scope, program: root.join("check-cuda") }
     }
 }
 
 /// Checks a node that must stay in service. Returns the reason of each unhealthy GPU, `ok` or `unknown`.
-fn check_health(check: &GpuCheck) -> Vec<String> {
+pub(super) fn check_health(check: &GpuCheck) -> Vec<String> {
     assert_eq!(check.find_problem(), None);
     let describe = |health| match health {
         GpuHealth::Unhealthy(reason) => reason,
@@ -160,10 +161,7 @@ fn node_sharing_a_machine_reports_only_its_gpus_with_local_indices() {
     let driver = MockDriver::new(&format_listing(&[(0, 'a'), (1, 'b'), (2, 'c'), (3, 'd')]));
     driver.write("topo", TOPOLOGY);
     driver.write("-q", &change_detail("DRAM Uncorrectable", "8"));
-    driver.write(
-        "--query-gpu=index,uuid,utilization.gpu,memory.used,memory.total",
-        "3, GPU-d, [N/A], 0, 81559\n",
-    );
+    driver.write(LOADS, "3, GPU-d, [N/A], 0, 81559\n");
     let check = driver.start_agent(&[1, 2, 3], 4, GpuCheckScope::Machine);
     assert_eq!(check_health(&check), ["unknown"; 3], "the fault is that of another node's GPU");
     let records = check.gpus.collect_records().unwrap();

@@ -1,13 +1,26 @@
 //! Calls `nvidia-smi`, with limits of time and size, since a broken driver can make it hang.
 
-use std::{io, path::PathBuf, process::Command, time::Duration};
+use std::{
+    io,
+    path::PathBuf,
+    process::Command,
+    sync::Once,
+    time::{Duration, Instant},
+};
 
 use tidegate_os::command::exchange_up_to;
 
-use super::smi_output::{clean_text, parse_listing};
+use super::{
+    call_gate::DriverCallGate,
+    smi_output::{clean_text, parse_listing},
+};
 
 /// The maximum size of the output of one call, in bytes. `nvidia-smi -q` prints about 10 KiB for each GPU.
 const OUTPUT_MAX_BYTES: u64 = 1 << 20;
+/// The duration of a call from which the driver counts as slow.
+const SLOW_CALL: Duration = Duration::from_secs(15);
+pub(super) const SLOW_ADVICE: &str =
+    "if the driver is only slow, turn on persistence mode with `nvidia-smi -pm 1`";
 
 /// The means of querying a machine's GPU driver: the `nvidia-smi` command, and the root of the driver's files.
 #[derive(Debug, Clone)]
@@ -17,13 +30,19 @@ pub(crate) struct GpuProbe {
     pub(super) time_limit: Duration,
     /// The directory that holds `dev` and `sys`.
     pub(super) root: PathBuf,
+    pub(super) gate: DriverCallGate,
 }
 
 impl Default for GpuProbe {
     fn default() -> Self {
-        // Allow a long timeout: without persistence mode, `nvidia-smi` first initialises every GPU, which takes
-        // seconds.
-        Self { command: vec!["nvidia-smi".to_owned()], time_limit: Duration::from_secs(15), root: "/".into() }
+        // Allow a long timeout: without persistence mode, `nvidia-smi` first initialises every GPU, which can take
+        // half a minute.
+        Self {
+            command: vec!["nvidia-smi".to_owned()],
+            time_limit: Duration::from_secs(120),
+            root: "/".into(),
+            gate: DriverCallGate::default(),
+        }
     }
 }
 
@@ -35,13 +54,21 @@ pub(crate) enum GpuProbeError {
     Io(#[from] io::Error),
     #[error("`nvidia-smi` fails ({0})")]
     Failed(String),
+    #[error("`nvidia-smi` fails ({0})")]
+    AllLost(String),
+}
+
+impl GpuProbeError {
+    pub(super) fn is_timeout(&self) -> bool {
+        matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::TimedOut)
+    }
 }
 
 /// The output of a call of `nvidia-smi`. If one GPU is lost, the call fails but may still describe the others.
 #[derive(Debug)]
 pub(super) struct GpuProbeOutput {
     pub(super) text: String,
-    succeeded: bool,
+    pub(super) succeeded: bool,
 }
 
 impl GpuProbeOutput {
@@ -56,8 +83,17 @@ impl GpuProbe {
         let (program, first_args) = self.command.split_first().ok_or(GpuProbeError::NotInstalled)?;
         let mut command = Command::new(program);
         command.args(first_args).args(args);
-        match exchange_up_to(&mut command, Vec::new(), self.time_limit, OUTPUT_MAX_BYTES) {
+        let started = Instant::now();
+        let mut call = || exchange_up_to(&mut command, Vec::new(), self.time_limit, OUTPUT_MAX_BYTES);
+        match self.gate.run(args.join(" "), &mut call) {
             Ok(output) => {
+                static WARNED: Once = Once::new();
+                let took = started.elapsed();
+                if took > SLOW_CALL {
+                    WARNED.call_once(|| {
+                        tracing::warn!("`nvidia-smi` took {} s; {SLOW_ADVICE}", took.as_secs())
+                    });
+                }
                 let text = String::from_utf8_lossy(&[output.stdout, output.stderr].join(&b'\n')).into_owned();
                 Ok(GpuProbeOutput { text, succeeded: output.status.success() })
             }
@@ -77,10 +113,13 @@ impl GpuProbe {
     /// Returns what `nvidia-smi -L` prints, unless it fails without naming a GPU that works. Blocks.
     pub(crate) fn list(&self) -> Result<String, GpuProbeError> {
         let output = self.run(&["-L"])?;
-        if output.succeeded || parse_listing(&output.text).iter().any(|device| !device.is_lost) {
-            Ok(output.text)
-        } else {
-            Err(output.into_error())
+        let devices = parse_listing(&output.text);
+        if output.succeeded || devices.iter().any(|device| !device.is_lost) {
+            return Ok(output.text);
+        }
+        match output.into_error() {
+            GpuProbeError::Failed(line) if !devices.is_empty() => Err(GpuProbeError::AllLost(line)),
+            error => Err(error),
         }
     }
 }

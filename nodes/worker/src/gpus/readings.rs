@@ -3,17 +3,21 @@
 
 use std::{fs, path::Path, time::Instant};
 
+use tidegate_types::gpu_model;
+use tidegate_wire::gpu_sensors::{GpuSensors, ThrottleReasons};
 use tidegate_wire::usage::{GpuReading, MAX_GPUS};
 
 use super::{
     NodeGpus,
     foreign::{FOREIGN_MIB, GpuOccupancy},
     probe::GpuProbeError,
-    smi_output::{SmiLoad, parse_loads, parse_processes},
+    smi_output::{LOADS, NO_HANDLE, SmiLoad, parse_loads, parse_processes},
 };
-use crate::machine::ListedGpu;
+use crate::machine::{GpuList, ListedGpu};
 
-const LOADS: &str = "--query-gpu=index,uuid,utilization.gpu,memory.used,memory.total";
+/// The chips whose memory is a NUMA node of the machine. Its pages stay allocated after a process has ended, and also
+/// serve as file cache.
+const COHERENT_CHIPS: &str = "GH200,GB200,GB300";
 const PROCESSES: &str = "--query-compute-apps=gpu_uuid,pid,used_memory";
 const CSV: &str = "--format=csv,noheader,nounits";
 /// The files with the reference counts of the GPU drivers. They change whenever a CUDA or ROCm program starts or ends,
@@ -29,19 +33,35 @@ pub(crate) struct QueriedGpu {
     uuid: String,
     /// The id of each process on the GPU, with the MiB of GPU memory that it uses.
     processes: Vec<(i32, u64)>,
+    /// The total MiB of `processes`, or `None` if they could not be listed.
+    listed_mib: Option<u64>,
 }
 
 impl QueriedGpu {
     fn new(load: SmiLoad) -> Self {
-        let SmiLoad { index, uuid, load_percent, used_mib, total_mib } = load;
+        let SmiLoad {
+            index,
+            uuid,
+            load_percent,
+            used_mib,
+            total_mib,
+            temperature_celsius,
+            power_watts,
+            throttling,
+        } = load;
         let reading = GpuReading {
             index,
             load_percent,
             memory_mib: used_mib,
             total_memory_mib: total_mib,
             device: None,
+            sensors: Some(GpuSensors {
+                temperature_celsius,
+                power_watts,
+                throttling: throttling.map(ThrottleReasons),
+            }),
         };
-        Self { reading, is_foreign: false, uuid, processes: Vec::new() }
+        Self { reading, is_foreign: false, uuid, processes: Vec::new(), listed_mib: None }
     }
 
     /// Returns the GPU memory that the processes `pids` use, in MiB, or `None` if none of them is on this GPU.
@@ -57,7 +77,7 @@ impl NodeGpus {
         let started = Instant::now();
         let list = self.list();
         let mut gpus: Vec<QueriedGpu> = if list.is_nvidia() {
-            self.read_nvidia_gpus(has_commands)?
+            self.read_nvidia_gpus(&list, has_commands)?
         } else if list.is_amd() {
             list.iter().filter_map(read_amd_gpu).take(MAX_GPUS).collect()
         } else {
@@ -69,7 +89,11 @@ impl NodeGpus {
             let Some(gpu) = gpus.iter_mut().find(is_own) else { continue };
             gpu.reading.device = u8::try_from(device).ok();
             let attribute = |used| GpuOccupancy::attribute(used, &gpu.processes, self.folder.as_deref());
-            let occupancy = gpu.reading.memory_mib.map(attribute);
+            let is_coherent = gpu_model::matches(&own.model, 0, COHERENT_CHIPS);
+            let occupancy =
+                if is_coherent { gpu.listed_mib } else { gpu.reading.memory_mib.or(gpu.listed_mib) }
+                    .map(attribute);
+            gpu.reading.memory_mib = gpu.reading.memory_mib.or(gpu.listed_mib.filter(|mib| *mib > 0));
             let mut inventory = self.lock_inventory();
             let Some(state) = inventory.devices.get_mut(device) else { continue };
             state.record.memory_mib = gpu.reading.total_memory_mib.unwrap_or(state.record.memory_mib);
@@ -81,20 +105,53 @@ impl NodeGpus {
         Ok(gpus)
     }
 
-    fn read_nvidia_gpus(&self, has_commands: bool) -> Result<Vec<QueriedGpu>, GpuProbeError> {
-        let output = self.probe.run(&[LOADS, CSV])?;
-        let loads = parse_loads(&output.text);
+    fn read_nvidia_gpus(&self, list: &GpuList, has_commands: bool) -> Result<Vec<QueriedGpu>, GpuProbeError> {
+        let silent = self.lock_inventory().silent.clone();
+        let is_reachable =
+            |gpu: &&ListedGpu| !gpu.is_missing && gpu.uuids.iter().all(|uuid| !silent.contains(uuid));
+        let mut indices: Vec<String> =
+            list.iter().filter(is_reachable).filter_map(|gpu| Some(gpu.index?.to_string())).collect();
+        let mut is_selective = !indices.is_empty() && indices.len() < list.count();
+        indices.dedup();
+        let indices = indices.join(",");
+        let query = |fields: &str, is_selective: bool| {
+            self.probe.run(&[fields, CSV, "-i", &indices][..if is_selective { 4 } else { 2 }])
+        };
+        let mut output = query(LOADS, is_selective)?;
+        // A query that includes a lost GPU prints only an error. That GPU may be one that the node does not offer.
+        if output.text.contains(NO_HANDLE) && !is_selective && !indices.is_empty() {
+            is_selective = true;
+            output = query(LOADS, is_selective)?;
+        }
+        if output.text.contains(NO_HANDLE) {
+            self.mark_suspect();
+        }
+        let mut loads = parse_loads(&output.text);
         if loads.is_empty() {
             return Err(output.into_error());
         }
-        // Listing the processes takes a second `nvidia-smi` call, so skip it on an idle machine.
-        let is_used = has_commands || loads.iter().any(|load| load.used_mib >= Some(FOREIGN_MIB));
-        let processes = if is_used { self.probe.run_optional(&[PROCESSES, CSV]) } else { String::new() };
+        for load in &mut loads {
+            load.throttling =
+                load.throttling.or_else(|| self.lock_inventory().details.get(&load.uuid)?.throttling);
+        }
+        // Listing the processes takes a second `nvidia-smi` call, so skip it on an idle machine. A GB10 reports the memory
+        // of each process, but no total.
+        let is_used =
+            has_commands || loads.iter().any(|load| load.used_mib.is_none_or(|mib| mib >= FOREIGN_MIB));
+        let listing = if is_used {
+            query(PROCESSES, is_selective).map(|output| output.text)
+        } else {
+            Ok(String::new())
+        };
+        let listing = listing
+            .inspect_err(|error| tracing::debug!(%error, "cannot list the processes on the GPUs"))
+            .ok();
         let mut gpus: Vec<QueriedGpu> = loads.into_iter().take(MAX_GPUS).map(QueriedGpu::new).collect();
-        for (uuid, pid, mib) in parse_processes(&processes) {
-            if let Some(gpu) = gpus.iter_mut().find(|gpu| gpu.uuid == uuid) {
-                gpu.processes.push((pid, mib));
-            }
+        let Some(processes) = listing.as_deref().map(parse_processes) else { return Ok(gpus) };
+        for gpu in &mut gpus {
+            let own = processes.iter().filter(|(uuid, ..)| *uuid == gpu.uuid);
+            gpu.processes = own.map(|(_, pid, mib)| (*pid, *mib)).collect();
+            gpu.listed_mib = Some(gpu.processes.iter().map(|(_, mib)| *mib).fold(0, u64::saturating_add));
         }
         Ok(gpus)
     }
@@ -116,11 +173,22 @@ pub(super) fn read_amd_attribute(file: &Path, name: &str) -> Option<String> {
 fn read_amd_gpu(gpu: &ListedGpu) -> Option<QueriedGpu> {
     let file = gpu.file.as_deref()?;
     let read = |name: &str| read_amd_attribute(file, name)?.parse::<u64>().ok();
+    let monitors = fs::read_dir(Path::new("/sys/class/drm").join(file.file_name()?).join("device/hwmon"));
+    let monitor = monitors.ok().and_then(|mut entries| entries.next()?.ok()?.file_name().into_string().ok());
+    let read_sensor = |name: &str| read(&format!("hwmon/{}/{name}", monitor.as_ref()?));
     Some(QueriedGpu::new(SmiLoad {
         index: gpu.name.parse().ok()?,
         uuid: gpu.name.clone(),
         load_percent: read("gpu_busy_percent"),
         used_mib: read("mem_info_vram_used").map(|bytes| bytes >> 20),
         total_mib: read("mem_info_vram_total").map(|bytes| bytes >> 20),
+        // Instinct cards have no sensor at the edge of the chip, and report the current power instead of a mean.
+        temperature_celsius: read_sensor("temp1_input")
+            .or_else(|| read_sensor("temp2_input"))
+            .map(|milli| milli / 1000),
+        power_watts: read_sensor("power1_average")
+            .or_else(|| read_sensor("power1_input"))
+            .map(|micro| micro / 1_000_000),
+        throttling: None,
     }))
 }

@@ -27,14 +27,20 @@ pub(crate) struct SmiDetails {
     pub(crate) fault: Option<SmiFault>,
     /// Whether the GPU belongs to an NVSwitch fabric, but Fabric Manager has not registered it.
     pub(crate) awaits_fabric: bool,
+    /// Whether an error stands in place of a value that could show a fault.
+    pub(crate) is_partial: bool,
+    /// The reasons for which the clocks are lowered, as NVML's bit mask.
+    pub(crate) throttling: Option<u64>,
 }
 
-/// The faults of a GPU, from the mildest to the worst.
+/// The faults of a GPU, in ascending order of precedence: symptoms, the driver's verdicts, and what no reset can cure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SmiFault {
     UncorrectableErrors,
     PendingRemap,
     NeedsReset,
+    NeedsReboot,
+    Unrepairable,
     FailedRemap,
     Lost,
 }
@@ -47,13 +53,22 @@ impl SmiFault {
             }
             Self::PendingRemap => "faulty memory is waiting to be remapped; reset it, or restart the machine",
             Self::NeedsReset => "its driver requires a reset; reset it, or restart the machine",
+            Self::NeedsReboot => "its driver requires a reboot; restart the machine",
+            Self::Unrepairable => "its driver reports memory that cannot be repaired; replace it",
             Self::FailedRemap => "faulty memory could not be remapped; replace it",
             Self::Lost => "it has fallen off the bus; restart the machine, or join again without it",
         }
     }
 }
 
-/// A row of `--query-gpu=index,uuid,utilization.gpu,memory.used,memory.total`.
+/// The argument of `nvidia-smi` that prints the rows of [`SmiLoad`]. Drivers from 535 on call the last field
+/// `clocks_event_reasons.active`, but accept this name too.
+pub(crate) const LOADS: &str = "--query-gpu=index,uuid,utilization.gpu,memory.used,memory.total,\
+                                temperature.gpu,power.draw,clocks_throttle_reasons.active";
+/// The start of the line that stands for a GPU that the driver cannot reach.
+pub(crate) const NO_HANDLE: &str = "Unable to determine the device handle";
+
+/// A row of [`LOADS`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SmiLoad {
     pub(crate) index: u32,
@@ -61,6 +76,9 @@ pub(crate) struct SmiLoad {
     pub(crate) load_percent: Option<u64>,
     pub(crate) used_mib: Option<u64>,
     pub(crate) total_mib: Option<u64>,
+    pub(crate) temperature_celsius: Option<u64>,
+    pub(crate) power_watts: Option<u64>,
+    pub(crate) throttling: Option<u64>,
 }
 
 /// Shortens a name, and removes its control characters.
@@ -93,7 +111,7 @@ pub(crate) fn parse_listing(text: &str) -> Vec<SmiDevice> {
             slice.uuids.extend(uuid);
             slice.profile = line.split_whitespace().nth(1).map(clean_text);
             devices.push(slice);
-        } else if line.starts_with("Unable to determine the device handle") {
+        } else if line.starts_with(NO_HANDLE) {
             lost_count += 1;
         }
     }
@@ -121,7 +139,8 @@ pub(crate) fn parse_details(text: &str) -> Vec<SmiDetails> {
             _ => {}
         }
     }
-    all.retain(|details| !details.uuid.is_empty());
+    // A broken GPU may not even report its UUID.
+    all.retain(|details| !details.uuid.is_empty() || details.fault.is_some());
     all.truncate(MAX_DEVICES);
     all
 }
@@ -135,9 +154,35 @@ impl SmiDetails {
             (["Fabric", "Status"], _) if !["Success", "N/A", "Not Supported"].contains(&value) => {
                 self.awaits_fabric = true;
             }
+            (["Clocks Event Reasons" | "Clocks Throttle Reasons", .., key], "Active" | "Not Active") => {
+                let bit = if value == "Active" { find_throttle_bit(key) } else { 0 };
+                self.throttling = Some(self.throttling.unwrap_or(0) | bit);
+            }
+            (
+                [
+                    "GPU Recovery Action"
+                    | "GPU Reset Status"
+                    | "ECC Errors"
+                    | "Remapped Rows"
+                    | "Retired Pages",
+                    ..,
+                ],
+                "Unknown Error" | "ERR!" | "Timeout",
+            ) => self.is_partial = true,
             _ => {}
         }
         self.fault = self.fault.max(find_fault(keys, value));
+    }
+}
+
+fn find_throttle_bit(key: &str) -> u64 {
+    match key {
+        "SW Power Cap" => 0x04,
+        "HW Slowdown" => 0x08,
+        "SW Thermal Slowdown" => 0x20,
+        "HW Thermal Slowdown" => 0x40,
+        "HW Power Brake Slowdown" => 0x80,
+        _ => 0,
     }
 }
 
@@ -145,6 +190,13 @@ fn find_fault(keys: &[&str], value: &str) -> Option<SmiFault> {
     let is_positive = value.parse::<u64>().is_ok_and(|count| count > 0);
     match (keys, value) {
         (_, "GPU is lost") => Some(SmiFault::Lost),
+        (["GPU Recovery Action"], _) if value.contains("Reboot") => Some(SmiFault::NeedsReboot),
+        (["GPU Recovery Action"], _) if value.contains("Reset") || value.contains("Drain") => {
+            Some(SmiFault::NeedsReset)
+        }
+        ([.., "Reset Required" | "Drain and Reset Recommended"], "Yes") => Some(SmiFault::NeedsReset),
+        ([.., "SRAM Threshold Exceeded" | "Unrepairable Memory"], "Yes") => Some(SmiFault::Unrepairable),
+        ([.., "Channel Repair Pending" | "TPC Repair Pending"], "Yes") => Some(SmiFault::PendingRemap),
         (_, "GPU requires reset") => Some(SmiFault::NeedsReset),
         (["Remapped Rows", "Remapping Failure Occurred"], "Yes") => Some(SmiFault::FailedRemap),
         (["Remapped Rows" | "Retired Pages", key], "Yes") if key.starts_with("Pending") => {
@@ -179,13 +231,18 @@ pub(crate) fn parse_links(text: &str) -> Vec<(usize, usize)> {
 /// Parses the rows of [`SmiLoad`]. A value that a GPU does not report is `[N/A]` or `[Not Supported]`.
 pub(crate) fn parse_loads(text: &str) -> Vec<SmiLoad> {
     let parse_row = |line| {
-        let [index, uuid, load, used, total] = split_cells(line)[..] else { return None };
+        let cells = split_cells(line);
+        let [index, uuid, load, used, total, ..] = cells[..] else { return None };
+        let parse_whole = |at: usize| cells.get(at)?.split('.').next()?.parse::<u64>().ok();
         Some(SmiLoad {
             index: index.parse().ok()?,
             uuid: clean_text(uuid),
             load_percent: load.parse().ok(),
             used_mib: used.parse().ok(),
             total_mib: total.parse().ok(),
+            temperature_celsius: parse_whole(5),
+            power_watts: parse_whole(6),
+            throttling: cells.get(7).and_then(|mask| u64::from_str_radix(mask.strip_prefix("0x")?, 16).ok()),
         })
     };
     text.lines().filter_map(parse_row).take(MAX_DEVICES).collect()

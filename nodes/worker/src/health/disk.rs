@@ -1,6 +1,9 @@
 //! Checks whether the disk works, and has space for runs.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use crate::folder::{DiskSpace, ignore_absent, measure_disk_use};
 
@@ -73,9 +76,7 @@ impl DiskCheck {
                 bytes >> 20
             ));
         }
-        let probe = self.folder.join("probe");
-        let written = fs::write(&probe, "probe");
-        let error = written.and(ignore_absent(fs::remove_file(&probe))).err()?;
+        let error = probe_disk(&self.folder).err()?;
         Some(format!("its disk cannot be written: {folder}: {error}"))
     }
 
@@ -87,6 +88,12 @@ impl DiskCheck {
         self.shortage =
             self.shortage.filter(|needed| self.is_held_by_runs || missing > 0 && is_small(*needed));
     }
+}
+
+/// Writes and removes a small file in `folder`.
+pub(crate) fn probe_disk(folder: &Path) -> io::Result<()> {
+    let probe = folder.join("probe");
+    fs::write(&probe, "probe").and(ignore_absent(fs::remove_file(&probe)))
 }
 
 /// Returns the bytes that must be free on a disk of `total` bytes: a twentieth of the disk, up to `MAX_KEPT_BYTES`, but

@@ -9,6 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tidegate_os::env_vars;
 use tidegate_spec::Accelerator;
+use tidegate_types::gpu_model;
 
 use super::gpu_devices;
 use crate::gpus::smi_output::{SmiDevice, parse_listing};
@@ -17,6 +18,11 @@ use crate::gpus::smi_output::{SmiDevice, parse_listing};
 pub(crate) const LIMITING: [&str; 3] =
     [env_vars::CUDA_VISIBLE_DEVICES, env_vars::ROCR_VISIBLE_DEVICES, env_vars::HIP_VISIBLE_DEVICES];
 
+/// The values of `gfx_target_version` of the graphics in Ryzen processors, on which most programs for ROCm crash. Ryzen AI
+/// Max and the MI300A are integrated too, but are made for computing.
+const INTEGRATED_TARGETS: [u32; 11] =
+    [90_002, 90_009, 90_012, 100_303, 100_305, 100_306, 100_307, 110_003, 110_500, 110_502, 110_503];
+
 /// A whole GPU, a MIG slice, or another device.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ListedGpu {
@@ -24,7 +30,7 @@ pub(crate) struct ListedGpu {
     number: usize,
     /// The UUID of the GPU, then that of the slice.
     pub(crate) uuids: Vec<String>,
-    /// The index of a whole GPU in the output of `nvidia-smi`.
+    /// The index of the GPU, or of the one that has the slice, in the output of `nvidia-smi`.
     pub(crate) index: Option<usize>,
     pub(crate) model: String,
     /// The index or UUID that programs get in their variables.
@@ -35,6 +41,7 @@ pub(crate) struct ListedGpu {
     pub(crate) file: Option<PathBuf>,
     /// Whether the device is gone, so that this entry is only a placeholder for its position.
     pub(crate) is_missing: bool,
+    is_integrated: bool,
 }
 
 impl ListedGpu {
@@ -53,6 +60,12 @@ impl ListedGpu {
 pub(crate) struct KnownGpu {
     id: String,
     model: String,
+}
+
+impl KnownGpu {
+    pub(crate) fn is_slice(&self) -> bool {
+        self.id.starts_with("MIG-")
+    }
 }
 
 /// The vendor whose conventions programs follow to choose among the devices.
@@ -74,11 +87,12 @@ pub(crate) struct GpuList {
 }
 
 impl GpuList {
-    /// Lists all NVIDIA GPUs, or all AMD GPUs if there are none of NVIDIA. `listing` is the output of `nvidia-smi -L`,
+    /// Lists all NVIDIA GPUs, or all discrete AMD GPUs if there are none of NVIDIA. `listing` is the output of `nvidia-smi -L`,
     /// if that works.
     pub(crate) fn detect(listing: Option<&str>, root: &Path) -> Self {
         let nvidia = nvidia_gpus(listing, root);
-        let amd = if nvidia.is_empty() { amd_gpus(root) } else { Vec::new() };
+        let mut amd = if nvidia.is_empty() { amd_gpus(root) } else { Vec::new() };
+        amd.retain(|gpu| !gpu.is_integrated);
         if amd.is_empty() {
             Self::new(nvidia, DeviceVendor::Nvidia)
         } else {
@@ -101,8 +115,19 @@ impl GpuList {
                 });
                 all
             }
-            Some(_) => Self::new(amd_gpus(root), DeviceVendor::Amd),
+            Some(_) => {
+                // A pool that asks for AMD's GPUs gets integrated graphics if the machine has nothing else.
+                let mut all = Self::new(amd_gpus(root), DeviceVendor::Amd);
+                let has_discrete = all.iter().any(|gpu| !gpu.is_integrated);
+                all.gpus.retain(|gpu| !(gpu.is_integrated && has_discrete));
+                all
+            }
         }
+    }
+
+    /// Lists the device files of all GPUs that ROCm counts, including integrated graphics.
+    pub(crate) fn list_amd_files(root: &Path) -> Vec<PathBuf> {
+        amd_gpus(root).into_iter().filter_map(|gpu| gpu.file).collect()
     }
 
     fn new(gpus: Vec<ListedGpu>, vendor: DeviceVendor) -> Self {
@@ -282,8 +307,8 @@ fn numbered(number: usize) -> ListedGpu {
 fn nvidia_gpus(listing: Option<&str>, root: &Path) -> Vec<ListedGpu> {
     let Some(listing) = listing else { return (0..gpu_devices(root) as usize).map(numbered).collect() };
     let convert = |SmiDevice { index, model, uuids, profile, is_lost }| ListedGpu {
-        index: profile.is_none().then_some(index),
-        model,
+        index: Some(index),
+        model: profile.as_deref().map(|profile| gpu_model::name_slice(&model, profile)).unwrap_or(model),
         uuids,
         profile,
         is_missing: is_lost,
@@ -304,7 +329,9 @@ fn amd_gpus(root: &Path) -> Vec<ListedGpu> {
         };
         let file = root.join(format!("dev/dri/renderD{}", value("drm_render_minor ")?));
         let place: u32 = node.file_name().to_str()?.parse().ok()?;
-        (value("simd_count ")? > 0 && file.exists()).then_some((place, file))
+        let is_integrated =
+            value("gfx_target_version ").is_some_and(|target| INTEGRATED_TARGETS.contains(&target));
+        (value("simd_count ")? > 0 && file.exists()).then_some((place, file, is_integrated))
     };
     let nodes = fs::read_dir(root.join("sys/class/kfd/kfd/topology/nodes")).into_iter().flatten().flatten();
     let mut found: Vec<_> = nodes.filter_map(usable).collect();
@@ -312,7 +339,11 @@ fn amd_gpus(root: &Path) -> Vec<ListedGpu> {
     found
         .into_iter()
         .enumerate()
-        .map(|(number, (_, file))| ListedGpu { file: Some(file), ..numbered(number) })
+        .map(|(number, (_, file, is_integrated))| ListedGpu {
+            file: Some(file),
+            is_integrated,
+            ..numbered(number)
+        })
         .collect()
 }
 

@@ -107,10 +107,11 @@ impl Preparer {
         ];
         record.add_notes(details.into_iter().flatten().map(Note::detail).chain(checkpoint.notes().to_vec()));
         record.add_notes(self.base.gpus().describe_foreign_use(assignment.devices));
+        record.add_notes(self.base.gpus().describe_slices(assignment.devices));
         record.checkpoint_caveat = place.caveat;
         record.has_lent_directory = place.is_lent;
         record.stall_ignores_output = job.spec.tidegate.stall_ignores_output == Some(true);
-        record.purpose = Some(crate::stalls::resolve_purpose(&job.spec));
+        record.purpose = Some(crate::stalls::resolve_watched_purpose(&job.spec, assignment));
         folder.write_record(&record).map_err(in_folder)?;
         tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })
@@ -260,7 +261,7 @@ fn add_preparation(start: &mut StartRequest, sources: CommandSources<'_>) -> Res
     };
     let outcome = ScriptOutcome::of_preparation(&folder.work());
     outcome.begin().map_err(|error| folder_failure(folder.root(), &error))?;
-    if let Some(seconds) = job.spec.preparation_limit() {
+    if let Some(seconds) = job.spec.bound_preparation(assignment.settings.preparation_limit) {
         start.env.set(env_vars::TIDEGATE_PREPARE_TIMEOUT, seconds.to_string());
     }
     start.argv = outcome.line(&script, std::mem::take(&mut start.argv));

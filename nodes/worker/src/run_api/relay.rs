@@ -98,6 +98,23 @@ impl ApiRelay {
         self.send(fence, turn, head, stream::iter([Ok::<_, Infallible>(body)])).await
     }
 
+    /// Returns the body of the response to a GET, which may describe a problem. Tries again until a controller answers.
+    pub(super) async fn get_json(&self, fence: Fence, path_and_query: String) -> Value {
+        let head = HttpRequest { method: "GET".to_owned(), path_and_query, headers: Vec::new() };
+        let mut turn = 0;
+        loop {
+            let request =
+                async { self.send_bytes(fence, turn, &head, Bytes::new()).await?.read_json().await };
+            match request.await {
+                Ok(response) if response.status != 429 => return response.body,
+                Ok(_) => {}
+                Err(error) => tracing::debug!(%error, "repeating a request to the API"),
+            }
+            turn += 1;
+            tokio::time::sleep(super::attempt_log::RETRY_PAUSE).await;
+        }
+    }
+
     /// Calls a route below `runs/` of MLflow's API: by POST if there is a body.
     pub(super) async fn call(
         &self,

@@ -67,6 +67,12 @@ pub(super) struct CommandPace {
     /// The start-up time of an earlier attempt.
     #[serde(default)]
     pub(super) earlier_startup: Option<u64>,
+    /// The value of `elapsed` when the command first logged a metric, reported its progress or saved.
+    #[serde(default)]
+    first_report: Option<u64>,
+    /// The time until the first report, less the work that it reports, which is taken to last as long as the next.
+    #[serde(default)]
+    pub(super) lead_time: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -99,6 +105,11 @@ impl CommandPace {
             stall_after.map_or(TRANSFER_WINDOW_MS, |stall_after| TRANSFER_WINDOW_MS.min(stall_after.0 / 4));
         let has_advanced = reading.has_printed || reading.has_reported;
         self.elapsed += reading.millis;
+        if reading.has_reported && !self.has_reported {
+            self.first_report = Some(self.elapsed);
+        } else if let Some(first) = self.first_report.filter(|_| reading.has_reported) {
+            self.lead_time.get_or_insert(first.saturating_sub(self.elapsed - first));
+        }
         if self.advances > 0 {
             self.age += reading.millis;
         }

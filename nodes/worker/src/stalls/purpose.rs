@@ -1,9 +1,20 @@
 //! Distinguishes commands that should advance by themselves from those that wait for people or requests.
 
 use tidegate_spec::{CommandJob, RunPurpose};
+use tidegate_types::message::Assignment;
+
+/// Returns the purpose of a job in its pool. Where idle GPUs are limited, only a deployment's instance is not watched.
+pub(crate) fn resolve_watched_purpose(job: &CommandJob, assignment: &Assignment) -> RunPurpose {
+    match resolve_purpose(job) {
+        RunPurpose::Endpoint if assignment.settings.limits_idle_gpus && !job.serves_deployment() => {
+            RunPurpose::Interactive
+        }
+        purpose => purpose,
+    }
+}
 
 /// Returns the purpose by which a job's command is watched: the declared one, or else the one that the job suggests.
-pub(crate) fn resolve_purpose(job: &CommandJob) -> RunPurpose {
+fn resolve_purpose(job: &CommandJob) -> RunPurpose {
     match job.resolve_purpose() {
         // A training job may declare services for debugging, so always watch a job that sets `on_stall`.
         RunPurpose::Interactive if job.tidegate.on_stall.is_some() => RunPurpose::Batch,

@@ -7,8 +7,11 @@ use crate::spec::cluster::{TinyBooking, TinyRun};
 use crate::spec::gpu_set::GpuSet;
 use crate::spec::{HOUR, Seconds};
 use tidegate_scheduler::Outcome;
+use tidegate_scheduler::access::{Roles, UserChange};
 use tidegate_scheduler::allowance::Allowance;
-use tidegate_scheduler::booking::{BookedResources, Booking, BookingCommand, BookingHolder, BookingWindow};
+use tidegate_scheduler::booking::{
+    BookedResources, Booking, BookingCommand, BookingHolder, BookingWindow, PersonalBookingLimits,
+};
 use tidegate_scheduler::command::{ClientCommand, RunSelector, Submit};
 use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE};
 use tidegate_scheduler::job::{Elasticity, Job};
@@ -155,9 +158,10 @@ impl<'a> CaseDriver<'a> {
         length: Seconds,
     ) {
         let (from, until) = (self.cluster.now + after, self.cluster.now + after + length);
-        let mut tiny = TinyBooking { holder, pool: 0, gpus: GpuSet::NONE, count: None, from, until };
+        let person = holder.filter(|_| matches!(target, BookedTarget::Personal(_))).map(|team| 2 * team);
+        let mut tiny = TinyBooking { holder, person, pool: 0, gpus: GpuSet::NONE, count: None, from, until };
         let resources = match target {
-            BookedTarget::Gpus(count) => {
+            BookedTarget::Gpus(count) | BookedTarget::Personal(count) => {
                 tiny.count = Some(count);
                 BookedResources::Gpus { count, model: None }
             }
@@ -174,11 +178,38 @@ impl<'a> CaseDriver<'a> {
         let holder =
             holder.map_or(BookingHolder::Nobody, |team| BookingHolder::Team(TEAM_NAMES[team].to_owned()));
         let mut booking = Booking::new(DEFAULT_WORKSPACE, &name, &name_pool(tiny.pool), holder, resources);
+        if let Some(user) = person {
+            (booking.holder, booking.is_personal) = (self.allow_personal_booking(user), true);
+        }
         booking.windows.push(BookingWindow { from: to_wall(from), until: to_wall(until) });
         if self.request(ClientCommand::Booking(Box::new(BookingCommand::Put(booking)))).is_some() {
             self.cluster.bookings.push(tiny);
             self.booking_names.push(name);
         }
+    }
+
+    /// Opens the first pool for personal bookings and creates `user`. Returns that user as a holder.
+    fn allow_personal_booking(&mut self, user: usize) -> BookingHolder {
+        let (workspace, pool, name) = (DEFAULT_WORKSPACE.to_owned(), name_pool(0), format!("user{user}"));
+        let (id, _) =
+            self.state.pools().find(|(_, known)| known.settings.name == pool).expect("a case has a pool");
+        let (mut options, day) = (Box::new(self.state.pool_options(id)), Millis::seconds(86_400));
+        options.personal_bookings = Some(PersonalBookingLimits::new(u32::MAX, day, day));
+        self.request(ClientCommand::SetPoolOptions { workspace, pool, options })
+            .expect("the options are accepted");
+        if self.state.users().get(&name).is_none() {
+            let (token, roles) = (ContentId([user as u8; 32]), Roles::default());
+            let add = UserChange::Add {
+                name: name.clone(),
+                token,
+                roles,
+                requests_per_second: None,
+                unix_user: None,
+                lifetime: None,
+            };
+            self.request(ClientCommand::ChangeUser(add)).expect("the user is new");
+        }
+        BookingHolder::Users([name].into())
     }
 
     pub(super) fn drop_ended_bookings(&mut self) {

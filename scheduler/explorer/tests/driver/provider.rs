@@ -45,6 +45,7 @@ impl CaseDriver<'_> {
             let mut options = Box::<PoolOptions>::default();
             options.yield_after = rules.yield_after.map(Millis::seconds);
             options.defragments = rules.defragments;
+            options.short_first = rules.short_first;
             options.fallback_after = Millis::seconds(rules.fallback_after);
             if !options.is_empty() {
                 let command = ClientCommand::SetPoolOptions {

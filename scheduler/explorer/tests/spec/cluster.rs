@@ -37,6 +37,7 @@ pub(crate) struct TinyPool {
     pub(crate) min_run_time: Seconds,
     pub(crate) yield_after: Option<Seconds>,
     pub(crate) defragments: bool,
+    pub(crate) short_first: bool,
     pub(crate) fallback_after: Seconds,
 }
 
@@ -83,12 +84,20 @@ pub(crate) struct UserQuota {
 pub(crate) struct TinyBooking {
     /// The team that holds the booking, or `None` for maintenance.
     pub(crate) holder: Option<usize>,
+    /// The only user of the team who holds the booking, if it is personal.
+    pub(crate) person: Option<usize>,
     pub(crate) pool: usize,
     pub(crate) gpus: GpuSet,
     /// The number of GPUs, if the scheduler chooses them.
     pub(crate) count: Option<u32>,
     pub(crate) from: Seconds,
     pub(crate) until: Seconds,
+}
+
+impl TinyBooking {
+    pub(super) fn is_held_by(&self, job: &TinyJob) -> bool {
+        self.holder == Some(job.team) && self.person.is_none_or(|user| user == job.user)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

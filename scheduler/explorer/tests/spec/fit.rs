@@ -65,7 +65,7 @@ impl TinyCluster {
 
     fn is_barred_by(&self, booking: &TinyBooking, run: usize, gpus: GpuSet, reading: RuleReading) -> bool {
         let job = self.job(run);
-        if !booking.gpus.overlaps(gpus) || booking.holder == Some(job.team) {
+        if !booking.gpus.overlaps(gpus) || booking.is_held_by(job) {
             return false;
         }
         let may_cross = self.may_cross_bookings(run);
@@ -86,10 +86,26 @@ impl TinyCluster {
         job.crosses_bookings.unwrap_or(self.runs[run].has_checkpoint && !job.is_protected)
     }
 
-    /// Returns the GPUs of the active bookings that the team of `run` holds.
+    /// Returns the GPUs of the active bookings that `run` holds.
     pub(super) fn booked_for(&self, run: usize) -> GpuSet {
-        let own = self.bookings.iter().filter(|booking| booking.holder == Some(self.job(run).team));
+        let own = self.bookings.iter().filter(|booking| booking.is_held_by(self.job(run)));
         own.filter(|booking| booking.from <= self.now).map(|booking| booking.gpus).collect()
+    }
+
+    /// Returns the booked GPUs that protect `run` with `size` members, and that it can recall. A personal booking gives a
+    /// larger run neither right.
+    pub(super) fn find_shelter(&self, run: usize, size: u32) -> GpuSet {
+        let needed = Some(size * self.job(run).gpus_per_member);
+        let too_small = self.list_personal_bookings(run).filter(|booking| booking.count < needed);
+        self.booked_for(run) - too_small.map(|booking| booking.gpus).collect()
+    }
+
+    fn list_personal_bookings(&self, run: usize) -> impl Iterator<Item = &TinyBooking> {
+        self.bookings.iter().filter(move |booking| {
+            booking.person == Some(self.job(run).user)
+                && booking.pool == self.runs[run].pool
+                && booking.from <= self.now
+        })
     }
 
     /// Returns whether `run` may use an active booking in its pool.
@@ -98,7 +114,7 @@ impl TinyCluster {
     }
 
     pub(super) fn exceeds_quota(&self, run: usize, gpus: GpuSet, reading: RuleReading) -> bool {
-        if self.booked_for(run).contains(gpus) {
+        if self.booked_for(run).contains(gpus) && self.list_personal_bookings(run).next().is_none() {
             return false;
         }
         let job = self.job(run);

@@ -27,9 +27,20 @@ impl TinyCluster {
         // A deferred run has its place from its earliest start, but strict order goes by submission. Either may win.
         let is_older = (one.queued, first) < (other.queued, second)
             && (first < second || self.pool_of(first).order != TinyOrder::Strict);
+        let goes_first =
+            if self.pool_of(first).short_first { self.is_surely_shorter(first, second) } else { is_older };
         let is_ahead_in_queue =
-            one.job.band > other.job.band || (one.job.band == other.job.band && has_same_share && is_older);
+            one.job.band > other.job.band || (one.job.band == other.job.band && has_same_share && goes_first);
         self.is_ahead_given(first, second, is_ahead_in_queue)
+    }
+
+    /// With `short_first`, a run of a minute is ahead of one of five minutes or more. Once any run has ended, a prediction
+    /// may make the longer one look short too.
+    fn is_surely_shorter(&self, first: usize, second: usize) -> bool {
+        let known_at = self.runs[second].waits_since.max(self.runs[second].queued);
+        let has_history = self.runs.iter().any(|run| run.job.time.is_some_and(|time| time <= known_at));
+        let [one, other] = [first, second].map(|run| self.job(run).time.unwrap_or(Seconds::MAX));
+        one <= 60 && other >= 300 && !has_history
     }
 
     /// Applies the rules that go before the order of the queue: fallbacks, bookings and guarantees.
@@ -120,6 +131,8 @@ impl TinyCluster {
                 StartEffect::Delays
             }
             Some((start, _)) if end <= start => StartEffect::Harmless,
+            // A holder also keeps its earliest start within its booking, in case it loses an earlier one elsewhere.
+            Some(_) if gpus.overlaps(self.booked_for(rival)) => StartEffect::MayCollide,
             Some((_, reserved)) if gpus.overlaps(if is_anywhere { usable() } else { reserved }) => {
                 StartEffect::MayCollide
             }

@@ -47,7 +47,7 @@ impl TinyCluster {
     fn must_clear(&self, unit: &RunningUnit, booking: &TinyBooking) -> bool {
         let job = self.job(unit.run);
         let is_in_the_way = |unit: &RunningUnit| {
-            unit.gpus().overlaps(booking.gpus) && booking.holder != Some(self.job(unit.run).team)
+            unit.gpus().overlaps(booking.gpus) && !booking.is_held_by(self.job(unit.run))
         };
         let ends_in_time = self.find_end(unit).is_some_and(|end| end <= booking.from);
         if !is_in_the_way(unit) || ends_in_time || self.now + job.grace < booking.from {
@@ -75,7 +75,7 @@ impl TinyCluster {
         let gpus = Some(self.bookings[index].gpus).filter(|gpus| *gpus != old.gpus)?;
         let others = self.bookings.iter().enumerate().filter(|(other, _)| *other != index);
         let count_nodes = |gpus: GpuSet| self.nodes.iter().filter(|node| node.gpus.overlaps(gpus)).count();
-        let is_used = self.held_by(|job| old.holder == Some(job.team)).overlaps(old.gpus);
+        let is_used = self.held_by(|job| old.is_held_by(job)).overlaps(old.gpus);
         let available = (self.find_unbooked_idle(old) | ((old.gpus | gpus) - self.out_of_service))
             - others.map(|(_, other)| other.gpus).collect();
         let keeps_shape = |gpus: GpuSet| count_nodes(gpus) <= count_nodes(old.gpus);

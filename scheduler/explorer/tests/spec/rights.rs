@@ -36,17 +36,17 @@ impl TinyCluster {
         if unit.notice.is_some() || unit.run == run || self.runs[unit.run].pool != self.runs[run].pool {
             return ways;
         }
-        let is_recalled =
-            self.job(unit.run).team != self.job(run).team && unit.gpus().overlaps(self.booked_for(run));
+        let is_recalled = unit.gpus().overlaps(self.find_shelter(run, size) - self.booked_for(unit.run));
         if is_recalled {
             ways.push(way(NoticeKind::Booking, 0));
         }
         if self.now < unit.started + self.pool_of(run).min_run_time {
             return ways;
         }
-        let is_booked = |gpus: &GpuSet| self.booked_for(unit.run).contains(*gpus);
+        let shelter = self.find_shelter(unit.run, unit.size());
+        let is_booked = |gpus: &GpuSet| shelter.contains(*gpus);
         let booked_members = unit.members.iter().filter(|gpus| is_booked(gpus)).count() as u32;
-        let uses_booking = unit.gpus().overlaps(self.booked_for(unit.run));
+        let uses_booking = unit.gpus().overlaps(shelter);
         let may_preempt = !uses_booking && self.may_preempt(unit, run, size, reading);
         if may_preempt {
             ways.push(way(NoticeKind::Preempt, 0));
@@ -171,7 +171,11 @@ impl TinyCluster {
                 largest =
                     largest.max(if way.restart_size == 0 { way.unit.gpus().count() } else { per_member });
             }
-            let borrowed = self.count_borrowed(team);
+            let recalled = ways
+                .iter()
+                .filter(|way| self.job(way.unit.run).team == team && way.kind == NoticeKind::Booking);
+            let borrowed =
+                self.count_borrowed(team).saturating_sub(recalled.map(|way| way.unit.gpus().count()).sum());
             lost <= borrowed || (is_owner && lost < borrowed + largest)
         })
     }
@@ -219,9 +223,22 @@ impl TinyCluster {
         let recalled = || ways.iter().filter(|way| way.kind == NoticeKind::Booking);
         let needs_booked =
             |gpus: &GpuSet| recalled().all(|way| gpus.overlaps(way.unit.gpus() & self.booked_for(run)));
+        // A holder need not be stopped for a run that then borrows booked GPUs, which could be recalled at once.
+        let has_holder = ways.iter().any(|way| {
+            self.bookings.iter().any(|booking| booking.holder == Some(self.job(way.unit.run).team))
+                && self.job(way.unit.run).team != self.job(run).team
+        });
+        let active = self.bookings.iter().filter(|booking| {
+            booking.from <= self.now + delay.unwrap_or(0) && !booking.is_held_by(self.job(run))
+        });
+        let barred: GpuSet = active
+            .filter(|_| has_holder && reading == RuleReading::Must)
+            .map(|booking| booking.gpus)
+            .collect();
         let mut outcomes = Vec::new();
         for &(ref cluster, is_in_place) in &restarted {
-            let placements = list_placements(cluster, run, size).filter(needs_booked);
+            let placements = list_placements(cluster, run, size)
+                .filter(|gpus| needs_booked(gpus) && !gpus.overlaps(barred));
             outcomes.extend(placements.map(|gpus| StopOutcome {
                 cluster: cluster.with_start(run, gpus),
                 gpus,

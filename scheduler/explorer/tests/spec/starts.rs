@@ -120,7 +120,7 @@ impl TinyCluster {
         let stages: Vec<TinyCluster> =
             (0..=started.len()).map(|count| self.without_units(&started[count..])).collect();
         let before = &stages[0];
-        let (earliest, _) = before.forecast(first, RuleReading::Must)?;
+        let (earliest, wanted) = before.forecast(first, RuleReading::Must)?;
         let is_behind = |run: usize| {
             // A reservation that is about to begin is not lost to the lower share of a run that has come since.
             let is_latecomer = started.iter().all(|unit| unit.run != first)
@@ -141,7 +141,17 @@ impl TinyCluster {
             is_rival(&run) && is_behind(run) && (!is_at_limit || self.job(run).user == self.job(first).user)
         };
         let mut undisturbed = self.clone();
-        for unit in undisturbed.units.iter_mut().filter(|unit| is_new(unit) && must_wait(unit.run)) {
+        // A booking is used without regard to quota, so it does not stay idle for a run that waits for quota elsewhere.
+        let is_exempt = |unit: &RunningUnit| {
+            (is_at_limit
+                || (!unit.gpus().overlaps(wanted) && self.pool_of(first).backfill != TinyBackfill::None))
+                && self.booked_for(unit.run).contains(unit.gpus())
+        };
+        for unit in undisturbed
+            .units
+            .iter_mut()
+            .filter(|unit| is_new(unit) && must_wait(unit.run) && !is_exempt(unit))
+        {
             let promised = self.runs[unit.run].promise.map_or(0, |promise| promise.size);
             unit.members.truncate(promised as usize);
         }

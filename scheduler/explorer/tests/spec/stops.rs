@@ -38,6 +38,11 @@ pub(crate) fn check_stops(before: &TinyCluster, after: &mut TinyCluster, breache
             breaches.push(after.report_forbidden(unit, notice.kind));
         } else if notice.kind == NoticeKind::Grow {
             after.promise_restart(unit, after.job(unit.run).min_size, None);
+        } else if let (NoticeKind::Booking, Some(run)) = (notice.kind, notice.beneficiary)
+            && after.runs[run].promise.is_none()
+        {
+            // The scheduler may keep recalled GPUs for the run that needed them.
+            after.promise(run, PromiseReason::OthersStopped, after.job(run).min_size, false);
         }
     }
     for (run, victims) in victims_by_run.iter().enumerate().filter(|(_, victims)| !victims.is_empty()) {
@@ -97,9 +102,8 @@ impl TinyCluster {
 
     fn report_forbidden(&self, unit: &RunningUnit, kind: NoticeKind) -> PropertyBreach {
         let bookings = || self.bookings.iter().filter(|booking| booking.gpus.overlaps(unit.gpus()));
-        let is_before_window = |booking: &TinyBooking| {
-            unit.started <= booking.from && booking.holder != Some(self.job(unit.run).team)
-        };
+        let is_before_window =
+            |booking: &TinyBooking| unit.started <= booking.from && !booking.is_held_by(self.job(unit.run));
         self.report(BreachKind::ForbiddenStop, unit.run)
             .with([kind.name()])
             .with_if(bookings().any(|booking| booking.holder.is_some()), "on-booked-gpus")
@@ -113,7 +117,7 @@ impl TinyCluster {
         let job = self.job(unit.run);
         let ends_in_time = self.find_end(unit).is_some_and(|end| end <= booking.from);
         let is_due = self.now + job.grace >= booking.from && !ends_in_time;
-        if !is_due || !booking.gpus.overlaps(unit.gpus()) || booking.holder == Some(job.team) {
+        if !is_due || !booking.gpus.overlaps(unit.gpus()) || booking.is_held_by(job) {
             return false;
         }
         if booking.holder.is_none() || (job.grace > *LONG_GRACE.start() && unit.started < booking.from) {
@@ -139,7 +143,7 @@ impl TinyCluster {
     pub(super) fn list_units_of_holder(&self, booking: &TinyBooking, time: Seconds) -> Vec<usize> {
         let mut units = Vec::new();
         for (index, run) in self.runs.iter().enumerate() {
-            if booking.holder == Some(run.job.team) && run.pool == booking.pool && run.queued <= time {
+            if booking.is_held_by(&run.job) && run.pool == booking.pool && run.queued <= time {
                 units.extend(std::iter::repeat_n(index, run.pending.min(booking.gpus.count()) as usize));
             }
         }
@@ -255,7 +259,8 @@ impl TinyCluster {
         let measure = |unit: &RunningUnit| {
             [self.job(unit.run).band.into(), self.now - unit.unsaved_since(), unit.gpus().count().into()]
         };
-        self.units.iter().find(|unit| {
+        // A unit that starts in this instant may have no attempt yet that could be stopped.
+        self.units.iter().filter(|unit| unit.started < self.now).find(|unit| {
             let [cost, actual] = [measure(unit), measure(victim)];
             let is_cheaper =
                 cost[..2] != actual[..2] && cost.iter().zip(actual).all(|(cost, actual)| *cost <= actual);

@@ -2,7 +2,8 @@
 //! can resolve.
 
 use super::{HeldCapacity, youngest_stuck};
-use crate::command::LoanOffer;
+use crate::command::{LoanOffer, Place};
+use crate::gpus::Devices;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::Resources;
 use crate::state::State;
@@ -32,7 +33,8 @@ pub fn offer(state: &State, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<
             return Some(offer);
         }
         offer.is_last_resort = true;
-        (state.loan_for(&offer).is_some() && !has_other_place(state, child, waiting)).then_some(offer)
+        let is_needed = || is_at_limit(state, child, lender) || !has_other_place(state, child, waiting);
+        (state.loan_for(&offer).is_some() && is_needed()).then_some(offer)
     })
 }
 
@@ -110,8 +112,40 @@ fn could_borrow(state: &State, lender: Fence, child: RunId, waiting: &BTreeSet<F
         state.may_borrow_from(child, lender.slot.run)
             && has_gpus(lender.node) == Some(true)
             && has_quota(lender.node)
+            && has_quota_for_unlent_gpus(state, child, lender.node, waiting)
     };
     state.version() >= version::LOANS && is_single && state.attempt(lender).is_some_and(can_host)
+}
+
+/// Returns `true` if quota will allow `child` the GPUs that the waiting attempts on `node` cannot lend to it, because
+/// theirs are too small, of the wrong model, out of service or another user's.
+fn has_quota_for_unlent_gpus(state: &State, child: RunId, node: NodeId, waiting: &BTreeSet<Fence>) -> bool {
+    let need = state.need_on(child, node).and_then(|need| need.gpus());
+    let Some(need) = need.filter(|_| state.version() >= version::HELD_LIMITS) else { return true };
+    let (count, each) = need.parts();
+    let is_lent = |device: &usize| {
+        let lenders = state.attempts_on(node).filter(|(fence, attempt)| {
+            waiting.contains(fence)
+                && attempt.devices.contains(*device)
+                && state.owner(attempt.slot.run) == state.owner(child)
+        });
+        lenders.map(|(_, attempt)| attempt.resources.gpu_milli).sum::<u32>() >= u32::from(each)
+    };
+    let missing = count.saturating_sub(state.find_usable_gpus(node, child).iter().filter(is_lent).count());
+    let part = Resources { gpu_milli: missing as u32 * u32::from(each), ..Resources::default() };
+    state.allows_holding_after(child, part, Place { node, devices: Devices::NONE }, &|fence| {
+        !waiting.contains(&fence)
+    })
+}
+
+/// Returns `true` if a quota, or a booking's limit for each user, may keep `child` off the free capacity beside `lender`.
+fn is_at_limit(state: &State, child: RunId, lender: Fence) -> bool {
+    state.version() >= version::HELD_LIMITS
+        && state.attempt(lender).is_some_and(|lender| {
+            let mut bookings = state.list_active_bookings(lender.node, state.wall());
+            bookings.any(|(stored, _)| stored.booking.gpus_per_user.is_some())
+                || !state.allows_start_after(child, Some(lender.node), &|_| false)
+        })
 }
 
 /// Returns `true` if `child` can expect to get memory and GPUs that no waiting attempt holds.

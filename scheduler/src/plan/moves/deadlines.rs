@@ -141,7 +141,7 @@ fn return_to_low_priority(input: &PlanInput<'_>, id: RunId, run: &Run, pool: &Po
     // Do not move back a run without checkpoints, which would restart from scratch, or a run that was evicted too
     // often.
     let was_evicted_too_often = settings.dedicated_after.is_some_and(|max| first.tries.evicted >= max);
-    if settings.checkpoints.is_empty() || run.is_protected() || was_evicted_too_often {
+    if !run.has_save() || run.is_protected() || was_evicted_too_often {
         return;
     }
     let cheaper = settings.cheaper.filter(|from| input.state.may_choose_pool(*from));

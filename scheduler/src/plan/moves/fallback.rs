@@ -18,6 +18,7 @@ use crate::plan::scaling::pool_growth::{Growth, PoolsView};
 use crate::plan::scenario::PoolScenario;
 use crate::resources::Tier;
 use crate::state::pools::Pool;
+use crate::state::run_quota::{Holding, QuotaSubject};
 use crate::state::runs::Run;
 use crate::time::Millis;
 use std::collections::BTreeSet;
@@ -52,7 +53,13 @@ pub(crate) fn fall_back(
         && (unplaced.has_limited || unplaced.first_gang.is_some() || !gets_nodes(id, pool, pools, growth))
     {
         plan.waits = true;
+        let decided = plan.decided_runs();
+        let arrivals = Vec::from_iter(growth.arrivals.iter().copied().filter(|run| !decided.contains(run)));
+        list_charges(input, &arrivals, id)
+            .for_each(|(subject, holding)| growth.quota.charge(&subject, &[holding], input.moment()));
         Mover::new(input, pools, growth, plan).move_queue(id, pool, queue);
+        list_charges(input, &arrivals, id)
+            .for_each(|(subject, holding)| growth.quota.refund(&subject, &[holding], input.moment()));
     }
 }
 
@@ -84,7 +91,27 @@ pub(crate) fn list_arrivals(input: &PlanInput<'_>, index: &Index) -> Vec<RunId> 
     let state = input.state;
     let guests =
         index.waiting_guests(input.now).take(if state.run_quota().is_empty() { 0 } else { GUESTS_PER_PASS });
-    guests.filter(|id| state.run(*id).is_some_and(|run| !is_settled(input, *id, run))).collect()
+    guests
+        .filter(|id| {
+            state
+                .run(*id)
+                .is_some_and(|run| run.elements.counts().placed == 0 && !is_settled(input, *id, run))
+        })
+        .collect()
+}
+
+/// Lists the quota that `arrivals` will need in pools other than `except`.
+pub(crate) fn list_charges<'a>(
+    input: &'a PlanInput<'_>,
+    arrivals: &'a [RunId],
+    except: PoolId,
+) -> impl Iterator<Item = (QuotaSubject<'a>, Holding<'a>)> {
+    let state = input.state;
+    arrivals.iter().filter_map(move |id| {
+        let run = state.run(*id).filter(|run| run.pool != except)?;
+        let pool = state.pool(run.pool)?;
+        Some((state.find_subject(*id, pool), state.find_holding(*id, pool, run.need, run.members(), None)))
+    })
 }
 
 /// Returns `true` if `pool` has requested nodes that are not ready yet, or can request some.

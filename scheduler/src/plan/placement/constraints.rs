@@ -6,6 +6,7 @@
 //! pass proceeds.
 
 use super::eligibility::Eligibility;
+use super::spare::{SpareCapacity, needs_spare};
 use crate::command::Place;
 use crate::demand::Demand;
 use crate::ids::Fence;
@@ -16,7 +17,6 @@ use crate::plan::scaling::node_count::{count_fits_on, elements_on};
 use crate::policy::Backfill;
 use crate::resources::{Need, Resources};
 use crate::run_quota::QuotaUnit;
-use crate::run_rules::find_spare_capacity;
 use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, QuotaSubject, RunQuotas};
 use crate::state::runs::Attempt;
@@ -38,8 +38,10 @@ pub(crate) struct PoolConstraints<'a> {
     kinds: OnceCell<Vec<Vec<NodeId>>>,
     /// The CPUs and memory that runs without GPUs must leave for each GPU, or `None` if they may take everything.
     share_of_gpu: Option<Resources>,
-    /// The resources that runs without GPUs may still take on each ready node that has GPUs.
-    spare: OnceCell<BTreeMap<NodeId, Resources>>,
+    /// The spare capacity of each ready node that has GPUs.
+    spare: OnceCell<BTreeMap<NodeId, SpareCapacity>>,
+    /// What this pass has taken from `spare`.
+    spare_taken: BTreeMap<NodeId, Vec<Resources>>,
     /// The starts of this pass that have a known end, each with that end.
     started: Vec<(Millis, RunId, Vec<Holding<'a>>)>,
     promises: Vec<QuotaPromise<'a>>,
@@ -82,6 +84,7 @@ impl<'a> PoolConstraints<'a> {
             kinds,
             share_of_gpu,
             spare,
+            spare_taken: BTreeMap::new(),
             started: Vec::new(),
             promises: Vec::new(),
         })
@@ -237,7 +240,8 @@ impl<'a> PoolConstraints<'a> {
         };
         let exhausted = self.find_kinds(need).into_iter().flatten().filter(is_exhausted).flatten();
         let spare = self.find_spare(need).into_iter().flatten();
-        let needed_by_gpus = spare.filter(|(_, spare)| !spare.fits(&need.on(spare))).map(|(node, _)| node);
+        let needed_by_gpus =
+            spare.filter(|(_, spare)| spare.count_fits(&to_part(need)) == 0).map(|(node, _)| node);
         exhausted.chain(needed_by_gpus).copied().collect()
     }
 
@@ -297,7 +301,8 @@ impl<'a> PoolConstraints<'a> {
             && let Some(spare) = self.spare.get_mut()
         {
             for place in places {
-                spare.entry(place.node).and_modify(|left| *left = subtract(*left, &need.on(left)));
+                spare.entry(place.node).and_modify(|left| left.take(&to_part(need)));
+                self.spare_taken.entry(place.node).or_default().push(to_part(need));
             }
         }
     }
@@ -313,7 +318,7 @@ impl<'a> PoolConstraints<'a> {
     /// or `u32::MAX` if there is no such restriction.
     fn count_spare_fits(&self, node: NodeId, need: Need) -> u32 {
         let spare = self.find_spare(need).and_then(|spare| spare.get(&node));
-        spare.map_or(u32::MAX, |spare| u32::try_from(spare.times(&need.on(spare))).unwrap_or(u32::MAX))
+        spare.map_or(u32::MAX, |spare| spare.count_fits(&to_part(need)))
     }
 
     /// Counts like [`Self::count_spare_fits`], but as if the attempts that `is_gone` selects had ended.
@@ -324,10 +329,10 @@ impl<'a> PoolConstraints<'a> {
         is_gone: &dyn Fn(Fence, &Attempt) -> bool,
     ) -> u32 {
         let count = || {
-            let (left, share) = (self.find_spare(need)?.get(&node)?, self.find_share_of_gpu(need)?);
-            let taken_in_pass = subtract(self.measure_spare(node, &share, &|_, _| false)?, left);
-            let spare = subtract(self.measure_spare(node, &share, is_gone)?, &taken_in_pass);
-            u32::try_from(spare.times(&need.on(&spare))).ok()
+            self.find_spare(need)?.get(&node)?;
+            let mut spare = self.measure_spare(node, &self.share_of_gpu?, is_gone)?;
+            self.spare_taken.get(&node).into_iter().flatten().for_each(|part| spare.take(part));
+            Some(spare.count_fits(&to_part(need)))
         };
         count().unwrap_or(u32::MAX)
     }
@@ -337,31 +342,33 @@ impl<'a> PoolConstraints<'a> {
         node: NodeId,
         share: &Resources,
         is_gone: &dyn Fn(Fence, &Attempt) -> bool,
-    ) -> Option<Resources> {
+    ) -> Option<SpareCapacity> {
         let state = self.input.state;
         let held = state
             .attempts_on(node)
-            .filter(|(fence, attempt)| attempt.granted().gpu_milli == 0 && !is_gone(*fence, attempt));
-        let all = find_spare_capacity(state.node(node)?.capacity(self.pool), share);
-        Some(held.fold(all, |left, (_, attempt)| subtract(left, &attempt.resources)))
+            .filter(|(fence, attempt)| needs_spare(&attempt.granted(), share) && !is_gone(*fence, attempt));
+        let mut spare = SpareCapacity::new(state.node(node)?.capacity(self.pool), *share);
+        held.for_each(|(_, attempt)| spare.take(&attempt.resources));
+        Some(spare)
     }
 
     /// Returns the number of elements of `need` that fit in the capacity of a new node that is not reserved for its
     /// GPUs, or `u32::MAX` if there is no such restriction.
     pub(crate) fn count_spare_fits_on_new_node(&self, need: Need) -> u32 {
-        let spare =
-            self.find_share_of_gpu(need).map(|share| find_spare_capacity(self.pool.capacity(), &share));
-        spare.map_or(u32::MAX, |spare| elements_on(&spare, &need))
+        let spare = self.find_share_of_gpu(need).map(|share| SpareCapacity::new(self.pool.capacity(), share));
+        spare.map_or(u32::MAX, |spare| {
+            spare.count_fits(&to_part(need)).min(elements_on(self.pool.capacity(), &need))
+        })
     }
 
     /// Returns the CPUs and memory that `need` must leave for each GPU, or `None` if it may take everything.
     fn find_share_of_gpu(&self, need: Need) -> Option<Resources> {
-        self.share_of_gpu.filter(|_| matches!(need, Need::Part(Resources { gpu_milli: 0, .. })))
+        self.share_of_gpu.filter(|share| matches!(need, Need::Part(part) if needs_spare(&part, share)))
     }
 
     /// Returns the capacity of each GPU node that is not reserved for its GPUs, or `None` if `need` is not restricted
     /// to that capacity.
-    pub(crate) fn find_spare(&self, need: Need) -> Option<&BTreeMap<NodeId, Resources>> {
+    pub(crate) fn find_spare(&self, need: Need) -> Option<&BTreeMap<NodeId, SpareCapacity>> {
         let share = self.find_share_of_gpu(need)?;
         Some(self.spare.get_or_init(|| {
             let state = self.input.state;
@@ -374,12 +381,6 @@ impl<'a> PoolConstraints<'a> {
     }
 }
 
-/// Subtracts the CPUs and memory of `part` from `from`, saturating at zero. Runs that started before the rule was set
-/// may hold more than the rule allows.
-fn subtract(from: Resources, part: &Resources) -> Resources {
-    Resources {
-        vcpu: from.vcpu.saturating_sub(part.vcpu),
-        memory_mib: from.memory_mib.saturating_sub(part.memory_mib),
-        gpu_milli: 0,
-    }
+fn to_part(need: Need) -> Resources {
+    need.on(&Resources::default())
 }

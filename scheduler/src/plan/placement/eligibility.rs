@@ -25,6 +25,9 @@ pub(crate) struct Eligibility {
     pub(crate) run: RunId,
     pub(crate) has_requirement: bool,
     pub(super) needs_gpus: bool,
+    pub(crate) need: Need,
+    /// The number of members that start together.
+    pub(crate) members: u32,
     /// The run's [`Demand::lead`].
     pub(crate) lead: Millis,
     /// Whether the run may start where a booking will stop it.
@@ -49,6 +52,8 @@ impl Eligibility {
             run,
             has_requirement: demand.require != 0,
             needs_gpus: !matches!(demand.need, Need::Part(Resources { gpu_milli: 0, .. })),
+            need: demand.need,
+            members: demand.members,
             lead: demand.lead,
             may_cross: demand.may_cross,
             model: None,

@@ -42,6 +42,14 @@ impl NodeAmount {
         }
     }
 
+    /// Leaves out the CPUs and memory that an attempt holds with `devices`, if it must end before these GPUs are free.
+    pub(crate) fn count_on(self, resources: &Resources, devices: Devices) -> NodeAmount {
+        if !devices.iter().any(|device| self.gpus[device] >= Gpus::WHOLE) {
+            return self;
+        }
+        self.saturating_sub(&NodeAmount::from_placement(resources, Devices::NONE))
+    }
+
     fn from_free(free: &FreeCapacity) -> NodeAmount {
         let mut gpus = [0; Gpus::COUNT];
         gpus[..free.gpus.free().len()].copy_from_slice(free.gpus.free());

@@ -77,6 +77,7 @@ struct OpeningsKey {
     /// The [normalized](PoolTimeline::normalize_time) expected time.
     time: Millis,
     require: u64,
+    needs_cpus: bool,
     /// For each booking, whether it excludes the run.
     exclusions: Vec<bool>,
     /// The positions of the reservations that do not bind the run.
@@ -170,6 +171,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         let key = OpeningsKey {
             time: self.timeline.normalize_time(demand.time, now),
             require: demand.require,
+            needs_cpus: demand.need.on(self.pool.capacity()).vcpu > 0,
             exclusions,
             exemptions: exemptions.map(|(position, _)| position).collect(),
         };
@@ -178,7 +180,12 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             let without = self.without_labels(who.run, demand);
             self.openings.insert(
                 key.clone(),
-                Rc::new(self.timeline.find_openings(self.view(), demand.time, who, without)),
+                Rc::new(self.timeline.find_openings(
+                    self.view(),
+                    (demand.time, key.needs_cpus),
+                    who,
+                    without,
+                )),
             );
         }
         key
@@ -229,9 +236,9 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         Unplaced { timeline: self.timeline, ..self.unplaced }
     }
 
-    /// Returns the constraints on the runs that are being served. Holders have none within their bookings.
+    /// Returns the constraints on the runs that are being served. Within bookings, only personal ones have any.
     fn constraints(&self) -> Option<&PoolConstraints<'q>> {
-        self.unplaced.constraints.as_ref().filter(|_| self.holder_turn.is_none())
+        self.unplaced.constraints.as_ref().filter(|_| self.holder_turn.is_none_or(|turn| turn.is_personal))
     }
 
     fn is_guaranteed(&self, run: RunId, demand: &Demand) -> bool {
@@ -260,7 +267,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         max: u32,
         plan: &mut Plan,
     ) -> PlaceResult {
-        let demand @ Demand { need, members, .. } = group.demand;
+        let demand @ Demand { need, members, .. } =
+            self.timeline.adjust_time(self.input.state, run, group.demand);
         if members > 1 {
             let placed = self.place_gang(run, &demand, plan);
             return placed.map_or(PlaceResult::Blocked(0), |()| PlaceResult::Placed(members));
@@ -319,6 +327,9 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             self.taken.push(self.nodes.take_capacity(node, &resources, devices, until)?);
             self.timeline.record_start(node, || NodeAmount::from_placement(&resources, devices), until);
             self.openings.retain(|_, openings| !openings.limited.contains_key(&node));
+        }
+        for booking in &mut self.timeline.bookings {
+            booking.record_start(self.input.state, who.run, places);
         }
         self.unplaced.constraints.iter_mut().for_each(|constraints| constraints.charge(who, demand, places));
         Some(())

@@ -43,7 +43,9 @@ pub(crate) fn can_start_in(
     if is_limited || earlier().any(|other| other.demand() != demand) {
         return false;
     }
-    let members = earlier().fold(demand.members, |sum, other| sum.saturating_add(other.startable()));
+    // The run may be ahead of them in that pool, with all its elements.
+    let own = if earlier().next().is_some() { found.startable() } else { demand.members };
+    let members = earlier().fold(own, |sum, other| sum.saturating_add(other.startable()));
     let all = Demand { members, ..demand };
     build_probe(input, pool, &all, pools, &growth.quota).is_some_and(|probe| {
         // The ledger is already charged with the earlier runs.

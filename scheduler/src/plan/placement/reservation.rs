@@ -108,6 +108,15 @@ impl PoolTimeline {
         let in_places =
             start.places.iter().map(|place| (place.node, NodeAmount::from_need(&demand.need, place.devices)));
         let amounts = on_nodes.chain(in_places).filter_map(|(id, amount)| {
+            let endless = (start.at == Millis::NEVER)
+                .then(|| state.attempts_on(id))
+                .into_iter()
+                .flatten()
+                .filter(|(_, attempt)| attempt.until == Millis::NEVER);
+            let amount = amount.map(|amount| {
+                endless
+                    .fold(amount, |amount, (_, attempt)| amount.count_on(&attempt.resources, attempt.devices))
+            });
             match (kind == ReservationKind::Booked)
                 .then(|| self.find_own_gpus(state, id, run, view.input.now))
             {

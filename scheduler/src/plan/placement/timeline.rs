@@ -100,6 +100,8 @@ pub(crate) struct PoolTimeline {
     started_ends: BTreeSet<(Millis, NodeId)>,
     cache: RefCell<BTreeMap<NodeId, Rc<NodeTimeline>>>,
     scarcity: OnceCell<Option<ModelScarcity>>,
+    /// The stated ends of the pool's attempts, once the pass no longer relies on predictions.
+    stated_ends: Option<BTreeSet<(Millis, NodeId)>>,
 }
 
 /// Returns the predicted end of an attempt whose expected end is `until`. An overdue attempt is assumed to continue for
@@ -115,6 +117,29 @@ impl PoolTimeline {
 
     pub(crate) fn reservations(&self) -> &[Reservation] {
         &self.reservations
+    }
+
+    /// Sets whether the rest of the pass plans with stated times instead of predicted ones.
+    pub(crate) fn set_stated_times(&mut self, view: PoolInPass<'_>, is_stated: bool) {
+        self.cache.get_mut().clear();
+        self.stated_ends = is_stated.then(|| {
+            let attempts =
+                view.list_ready_nodes().into_iter().flat_map(|node| view.input.state.attempts_on(node));
+            let ends = attempts
+                .map(|(_, attempt)| (predict_end(attempt.stated_end(), view.input.now), attempt.node));
+            ends.filter(|(end, _)| *end != Millis::NEVER).collect()
+        });
+    }
+
+    /// Returns `demand` with the time for which the pass plans `run`.
+    pub(crate) fn adjust_time(&self, state: &State, run: RunId, demand: Demand) -> Demand {
+        let run = self.stated_ends.as_ref().and_then(|_| state.run(run));
+        run.map_or(demand, |run| Demand { time: crate::demand::rounded(run.find_stated_time()), ..demand })
+    }
+
+    /// Returns the time at which the pass expects `attempt` to end.
+    pub(crate) fn find_end(&self, attempt: &Attempt, now: Millis) -> Millis {
+        predict_end(if self.stated_ends.is_some() { attempt.stated_end() } else { attempt.until }, now)
     }
 
     /// Lists the holds on `node` that bind `run`.
@@ -180,7 +205,7 @@ impl PoolTimeline {
             return Some(Rc::clone(known));
         }
         let built =
-            Rc::new(self.build_node(view, node, &|_, attempt| predict_end(attempt.until, view.input.now))?);
+            Rc::new(self.build_node(view, node, &|_, attempt| self.find_end(attempt, view.input.now))?);
         self.cache.borrow_mut().insert(node, Rc::clone(&built));
         Some(built)
     }
@@ -218,7 +243,8 @@ impl PoolTimeline {
         let overdue = view.nodes.list_ends(view.id, Millis(0)..now).rev();
         let overdue = overdue.map(move |(until, node)| (predict_end(until, now), node));
         let due = view.nodes.list_ends(view.id, now..Millis::NEVER);
-        merge(merge(overdue, due), self.started_ends.iter().copied())
+        let predicted = merge(overdue, due).take_while(|_| self.stated_ends.is_none());
+        merge(predicted.chain(self.stated_ends.iter().flatten().copied()), self.started_ends.iter().copied())
     }
 
     /// Returns the resources of `node` that the run `who` can use without delaying a reservation, if it starts now and
@@ -277,12 +303,16 @@ impl PoolTimeline {
     pub(crate) fn find_openings(
         &self,
         view: PoolInPass<'_>,
-        time: Millis,
+        (time, needs_cpus): (Millis, bool),
         who: &Eligibility,
         mut barred: BTreeSet<NodeId>,
     ) -> Openings {
         let (state, now) = (view.input.state, view.input.now);
-        let reserved = self.holds.keys().copied().filter(|node| self.is_restricted(*node, now, time));
+        // Most nodes of a wide reservation are full, and the index rules those out by itself.
+        let has_room =
+            |node| !needs_cpus || view.nodes.find_ready(node).is_some_and(|(free, _)| free.cpu > 0);
+        let reserved =
+            self.holds.keys().copied().filter(|node| has_room(*node) && self.is_restricted(*node, now, time));
         let excluding = self.bookings.iter().filter(|booking| booking.excludes(state, who, now));
         let booked = excluding.flat_map(|booking| booking.parts.keys().copied());
         // The index does not know GPU models, booking boundaries or which members need distinct machines, so check the

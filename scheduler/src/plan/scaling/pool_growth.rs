@@ -23,6 +23,8 @@ pub(crate) struct Growth<'a> {
     pub(crate) moved: Vec<(RunId, PoolId)>,
     /// The ledger of run quotas, with the starts and moves that this pass has decided.
     pub(crate) quota: RunQuotas,
+    /// The runs that earlier passes have just moved, and that will need their quota in their new pools.
+    pub(crate) arrivals: Vec<RunId>,
 }
 
 #[derive(Default)]
@@ -40,6 +42,7 @@ impl<'a> Growth<'a> {
             input,
             limits: BTreeMap::new(),
             moved: Vec::new(),
+            arrivals: Vec::new(),
             quota: input.state.copy_quota_for_plan(input.moment()),
         }
     }

@@ -21,6 +21,8 @@ struct AccountLoss {
     largest: u64,
     /// The amount that the team holds beyond its guarantee, without the attempts that are already stopping.
     borrowed: u64,
+    /// The amount that bookings recall. No guarantee prevents that, but it leaves less for other stops.
+    recalled: u64,
 }
 
 /// What stops take from the accounts in which teams have guarantees.
@@ -38,9 +40,18 @@ impl<'a> TeamLosses<'a> {
             *sum = AccountLoss {
                 amount: sum.amount + loss.amount,
                 largest: sum.largest.max(loss.largest),
+                recalled: sum.recalled + loss.recalled,
                 ..*loss
             };
         }
+    }
+
+    /// Returns the same losses, as caused by a booking.
+    pub(super) fn into_recalled(mut self) -> TeamLosses<'a> {
+        for loss in self.0.values_mut() {
+            *loss = AccountLoss { amount: 0, largest: 0, recalled: loss.amount, ..*loss };
+        }
+        self
     }
 
     /// Takes back a stop that a graver stop of the same unit replaces.
@@ -56,7 +67,8 @@ impl<'a> TeamLosses<'a> {
     /// the victim's team would reclaim from it at once.
     pub(super) fn are_permitted(&self, may_overshoot: bool) -> bool {
         self.0.values().all(|loss| {
-            loss.amount <= loss.borrowed || (may_overshoot && loss.amount < loss.borrowed + loss.largest)
+            let borrowed = loss.borrowed.saturating_sub(loss.recalled);
+            loss.amount <= borrowed || (may_overshoot && loss.amount < borrowed + loss.largest)
         })
     }
 }

@@ -129,7 +129,7 @@ fn find_needed(
         .filter(|unit| is_always_stopped(booking, start, unit, now))
         .flat_map(|unit| unit.members.iter().copied());
     ending.chain(leaving).for_each(|(fence, attempt)| base.stop(fence, attempt));
-    let mut needed = BTreeSet::new();
+    let (mut needed, mut counted) = (BTreeSet::new(), booking.clone());
     for (id, run) in runs.iter().filter_map(|id| Some((*id, state.run(*id)?))) {
         let challenger = Challenger::new(&base, &guarantees, id, run);
         let who = Eligibility::new(id, &challenger.demand).keep_to_bookings(state);
@@ -140,6 +140,9 @@ fn find_needed(
         for _ in usize::from(state.claim(id).is_some())
             ..MAX_RECALLS.min((waiting / challenger.demand.members) as usize)
         {
+            if counted.exceeds_user_limit(state, &who, start) {
+                break;
+            }
             let problem = StopProblem {
                 base: base.clone(),
                 challenger: &challenger,
@@ -155,6 +158,7 @@ fn find_needed(
                 }
             }
             base.start(id, run.need, &decision.places);
+            counted.record_start(state, id, &decision.places);
         }
     }
     needed

@@ -110,12 +110,27 @@ impl<'a> StopProblem<'a> {
                 None => moving.push((unit, size)),
             }
         }
-        let places = scenario.fit(self.who, &self.challenger.demand, nodes)?;
+        let mut who = self.who;
+        who.may_cross &= !concessions.iter().filter_map(|one| one.find_run()).any(|victim| {
+            self.could_recall(victim, scenario.at)
+                || self.could_recall(victim, scenario.at.after(scenario.delay))
+        });
+        let places = scenario.fit(who, &self.challenger.demand, nodes)?;
         if depth == SimulationDepth::Complete && !moving.is_empty() {
             scenario.start(self.challenger.id, self.challenger.run.need, &places);
             restarts.extend(self.rehouse(scenario, moving)?);
         }
         Some(StopDecision { concessions, places, restarts })
+    }
+
+    /// Returns whether `victim` holds a booking that the challenger could only borrow. It would recall its GPUs at once,
+    /// and the two would stop each other in turn.
+    fn could_recall(&self, victim: RunId, at: Millis) -> bool {
+        let state = self.base.view.input.state;
+        self.base
+            .timeline
+            .list_own_bookings(state, victim, at)
+            .any(|booking| !state.is_booking_holder(self.challenger.id, &booking.stored.booking))
     }
 
     /// Finds new places for units that restart elsewhere, the largest first.

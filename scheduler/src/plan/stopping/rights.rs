@@ -96,7 +96,8 @@ impl<'a> Challenger<'a> {
         let (view, state) = (scenario.view, scenario.view.input.state);
         let needs_gpus = !matches!(run.need, Need::Part(Resources { gpu_milli: 0, .. }));
         let mut intruders = BTreeMap::new();
-        for booking in scenario.timeline.list_own_bookings(state, id, scenario.at) {
+        let own = scenario.timeline.list_own_bookings(state, id, scenario.at);
+        for booking in own.filter(|booking| state.is_covered_by(id, &booking.stored.booking)) {
             for (node, part) in booking.parts.iter().filter(|_| !mutants::is(Mutant::KeepBookingLent)) {
                 let is_usable =
                     part.is_whole || (needs_gpus && part.overlaps(state.find_usable_gpus(*node, id)));
@@ -137,10 +138,7 @@ impl<'a> Challenger<'a> {
             return;
         }
         let mut add = |severity, rule: StopRule, size, from| {
-            let is_loss = !matches!(severity, StopSeverity::Recall | StopSeverity::Move)
-                && self.is_of_other_team(unit.id);
-            let losses =
-                if is_loss { self.guarantees.find_losses(unit, size) } else { TeamLosses::default() };
+            let losses = self.find_losses(unit, severity, size);
             let is_override =
                 first.tries.is_exhausted() || (unit.is_protected() && severity != StopSeverity::Preempt);
             let cost = StopCost::new(
@@ -201,12 +199,19 @@ impl<'a> Challenger<'a> {
         }
     }
 
+    fn find_losses(&self, unit: &StopUnit<'_>, severity: StopSeverity, size: usize) -> TeamLosses<'a> {
+        match severity {
+            _ if severity == StopSeverity::Move || !self.is_of_other_team(unit.id) => TeamLosses::default(),
+            StopSeverity::Recall => self.guarantees.find_losses(unit, size).into_recalled(),
+            _ => self.guarantees.find_losses(unit, size),
+        }
+    }
+
     fn uses_own_booking(&self, unit: &StopUnit<'_>) -> bool {
         let input = self.view.input;
         unit.list_attempts().any(|member| {
             input.state.list_active_bookings(member.node, input.wall).any(|(stored, part)| {
-                part.overlaps(member.granted_devices())
-                    && input.state.is_booking_holder(unit.id, &stored.booking)
+                part.overlaps(member.granted_devices()) && input.state.is_covered_by(unit.id, &stored.booking)
             })
         })
     }
@@ -218,7 +223,7 @@ impl<'a> Challenger<'a> {
             && !first.tries.is_exhausted()
             && first.loan.is_none()
             && unit.run.priority <= self.run.priority
-            && unit.list_attempts().any(|member| unit.run.checkpoint(member.slot.element).is_some())
+            && unit.list_attempts().any(|member| unit.run.can_resume(member))
             && is_interruptible(input.state, unit.id)
     }
 
@@ -281,7 +286,7 @@ impl<'a> Challenger<'a> {
     fn find_shrink_time(&self, unit: &StopUnit<'_>) -> Millis {
         let now = self.view.input.now;
         let is_due =
-            !has_checkpoint(unit.run) || has_just_saved(unit.run, &Vec::from_iter(unit.list_attempts()), now);
+            !unit.run.has_save() || has_just_saved(unit.run, &Vec::from_iter(unit.list_attempts()), now);
         if is_due { now } else { self.run.waits_since.after(MAX_SHRINK_WAIT) }
     }
 
@@ -304,7 +309,7 @@ impl<'a> Challenger<'a> {
         let (size, wait) = (unit.measure_size(self.view.pool), self.run.planned_time());
         let idle = u128::from(size.saturating_sub(self.measure_size())) * u128::from(wait.0);
         self.run.expected_time() == Millis::NEVER
-            || has_checkpoint(self.run)
+            || self.run.has_save()
             || idle <= u128::from(size) * u128::from(MAX_YIELD_WASTE.0)
     }
 
@@ -373,8 +378,4 @@ impl<'a> Challenger<'a> {
             losses: TeamLosses::default(),
         })
     }
-}
-
-fn has_checkpoint(run: &Run) -> bool {
-    run.terms.as_ref().is_some_and(|extras| !extras.checkpoints.is_empty())
 }

@@ -205,7 +205,19 @@ impl<'a> Solver<'a, '_> {
                 order.retain(|at| Some(*at) != culprit && self.steps.get() < MAX_SEED_STEPS);
             }
         }
-        best.map(|(_, decision)| decision)
+        best.map(|(_, decision)| decision).or_else(|| self.search_jointly(may_overshoot))
+    }
+
+    /// Searches with the complete check, because an elastic run above its limit may restart only if other runs give up quota too.
+    fn search_jointly(&self, may_overshoot: bool) -> Option<StopDecision<'a>> {
+        if self.shrinks.is_empty() || self.problem.base.quota.is_empty() {
+            return None;
+        }
+        let order = self.keep_permitted(&Vec::from_iter(0..self.all.len()), may_overshoot);
+        let simulate = |chosen: &[usize]| self.simulate(chosen, SimulationDepth::Complete);
+        simulate(&find_minimal(&order, &|chosen| simulate(chosen).is_some(), &|| {
+            self.steps.get() < MAX_STEPS
+        })?)
     }
 
     /// Returns the order in which concessions are added to `seed`. Those on other nodes help only a gang, or with quota.

@@ -142,7 +142,11 @@ impl<'a> StopUnit<'a> {
 
     /// Returns the work since the last checkpoint. In many gangs only one member saves, so the latest one counts.
     pub(super) fn measure_loss(&self, pool: &Pool, now: Millis) -> u64 {
-        let saved = self.list_attempts().map(|member| member.saved).max().unwrap_or(now);
+        let saved = self
+            .list_attempts()
+            .map(|member| member.find_last_save().unwrap_or(member.placed))
+            .max()
+            .unwrap_or(now);
         measure_work(pool, self.measure_size(pool), now.since(saved))
     }
 }

@@ -23,21 +23,24 @@ pub(super) fn is_interruptible(state: &State, id: RunId) -> bool {
     let is_attended = state.settings(id).is_some_and(|settings| settings.is_session || settings.is_service);
     // A parent may have lent its place to its children, and a run with a deadline cannot afford to wait.
     let is_tied = state.trees.open_children(id) > 0 || state.run(id).is_none_or(|run| run.is_timed());
-    !is_attended && !is_tied
+    !is_attended && !is_tied && !state.starts_once(id)
 }
 
 /// Returns whether `attempt` has had its turn of `share`, and has just saved a checkpoint.
 pub(super) fn is_fresh(attempt: &Attempt, share: Millis, now: Millis) -> bool {
-    attempt.saved > attempt.placed
-        && now.since(attempt.placed) >= share
-        && (now.since(attempt.saved) <= find_fresh_time(share) || mutants::is(Mutant::YieldAnyTime))
+    let Some(saved) = attempt.find_last_save() else { return false };
+    now.since(attempt.placed) >= share
+        && (now.since(saved) <= find_fresh_time(share) || mutants::is(Mutant::YieldAnyTime))
 }
 
 impl StopUnit<'_> {
     /// Returns whether every member that saves checkpoints is [fresh](is_fresh). In many gangs only one member saves.
     pub(super) fn is_fresh(&self, share: Millis, now: Millis) -> bool {
-        let mut saving = self.list_attempts().filter(|member| member.saved > member.placed).peekable();
-        saving.peek().is_some() && saving.all(|member| is_fresh(member, share, now))
+        // Until a first part is stored, a member without a save may still be writing its own.
+        let knows_savers = self.list_attempts().any(|member| member.saved > member.placed)
+            || self.list_attempts().all(|member| member.captured.is_some());
+        let mut saving = self.list_attempts().filter(|member| member.find_last_save().is_some());
+        knows_savers && saving.all(|member| is_fresh(member, share, now))
     }
 
     /// Returns the service level of the run at the time `at`, or `None` if it has waited too long to yield again.

@@ -8,11 +8,12 @@ use crate::command::{
     AssetChange, AssetCommand, ClientCommand, ConfigCommand, Outcome, RentalCommand, RunLimits,
 };
 use crate::event::What;
-use crate::ids::ContentId;
+use crate::ids::{ContentId, NodeId};
 use crate::job::RunSetting;
 use crate::machine::{Admits, JoinToken};
 use crate::refusal::Refusal;
 use crate::run_quota::TeamChange;
+use crate::time::Millis;
 use crate::version;
 use std::collections::BTreeSet;
 
@@ -104,12 +105,11 @@ impl State {
             ClientCommand::SetWorkspace { limits: RunLimits { max_running, max_open }, .. } => {
                 plain.with(&format!("max_running={}, max_open={}", or_none(*max_running), or_none(*max_open)))
             }
-            ClientCommand::SetRun { settings, .. } => {
-                plain.with(&settings.iter().map(format_setting).collect::<Vec<_>>().join(", "))
-            }
+            ClientCommand::SetRun { settings, .. } => plain.with(&format_settings(settings)),
             ClientCommand::Submit(_)
             | ClientCommand::SubmitJob(_)
             | ClientCommand::Cancel(_)
+            | ClientCommand::Kill(_)
             | ClientCommand::Retry(_)
             | ClientCommand::Keep { .. }
             | ClientCommand::Hold { .. }
@@ -219,8 +219,14 @@ fn allowance_values(allowance: &Allowance) -> String {
     )
 }
 
-fn format_team_change(TeamChange { add, remove, is_closed, .. }: &TeamChange) -> String {
-    format!("add=[{}], remove=[{}], closed={}", add.join(" "), remove.join(" "), or_none(*is_closed))
+fn format_team_change(change: &TeamChange) -> String {
+    let TeamChange { add, remove, is_closed, default_for, not_default_for, .. } = change;
+    let mut text =
+        format!("add=[{}], remove=[{}], closed={}", add.join(" "), remove.join(" "), or_none(*is_closed));
+    for (key, users) in [("default_for", default_for), ("not_default_for", not_default_for)] {
+        text.extend((!users.is_empty()).then(|| format!(", {key}=[{}]", users.join(" "))));
+    }
+    text
 }
 
 fn format_setting(setting: &RunSetting) -> String {
@@ -231,6 +237,15 @@ fn format_setting(setting: &RunSetting) -> String {
             format!("expected_time={}", or_none(time.map(|time| format!("{}s", time.0 / 1000))))
         }
         RunSetting::MaxConcurrent(max) => format!("max_concurrent={}", or_none(*max)),
+        RunSetting::Repair(repair) => {
+            let values = [
+                repair.pool.as_ref().map(|pool| format!("pool={pool:.255}")),
+                repair.class.as_ref().map(|class| format!("class={class:.255}")),
+                repair.begin.map(|begin| format!("begin=@{}", begin.0 / 1_000_000)),
+                repair.after.as_ref().map(|after| format!("dependencies={}", after.len())),
+            ];
+            values.into_iter().flatten().collect::<Vec<_>>().join(" ")
+        }
         RunSetting::Resume { from, .. } => format!("checkpoint={from:?}").to_lowercase(),
         RunSetting::TimeLimit(limit) => {
             format!("timeout={}", or_none((limit.0 > 0).then(|| format!("{}s", limit.0 / 1000))))
@@ -245,6 +260,7 @@ fn summary(command: &ClientCommand) -> Description {
         Cmd::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
         Cmd::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
         Cmd::Cancel(which) => of("run.cancel", &which.workspace, &which.run),
+        Cmd::Kill(which) => of("run.kill", &which.workspace, &which.run),
         Cmd::Retry(which) => of("run.retry", &which.workspace, &which.run),
         Cmd::Keep { workspace, run, .. } => of("run.keep", workspace, run),
         Cmd::Hold { workspace, run, held: true } => of("run.hold", workspace, run),
@@ -254,7 +270,7 @@ fn summary(command: &ClientCommand) -> Description {
         Cmd::ApplyPool(pool) | Cmd::ApplyMachinePool(pool) => of("pool.apply", &pool.workspace, &pool.name),
         Cmd::Rental(command) => describe_rental(command),
         Cmd::Configure(command) => describe_configuration(command),
-        Cmd::Webhook(_) => cluster("webhook.report", String::new()),
+        Cmd::Webhook(command) => cluster(command.name_action(), String::new()),
         Cmd::Tree(_) | Cmd::Lend(_) | Cmd::ConfirmProgress { .. } => cluster("run.steer", String::new()),
         Cmd::ReportAccess(_) => cluster("access.report", String::new()),
         Cmd::ReportStorage { workspace, .. } => of("workspace.report", workspace, ""),
@@ -285,9 +301,7 @@ fn summary(command: &ClientCommand) -> Description {
         Cmd::SetGpuDrain { node, device, reason } => describe_gpu_drain(*node, *device, reason.is_some()),
         Cmd::EvictNode { node, .. } => cluster("node.evict", node.to_string()),
         Cmd::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
-        Cmd::DrainNodeWithin { node, time, .. } => {
-            cluster("node.drain", format!("{node}: deadline={}s", time.0 / 1000))
-        }
+        Cmd::DrainNodeWithin { node, time, .. } => describe_timed_drain(*node, *time),
         Cmd::ResumeNode { node } => cluster("node.resume", node.to_string()),
         Cmd::RevokeMachine { node } => cluster("node.revoke", node.to_string()),
         Cmd::MachineStopped { node } => cluster("node.stopped", node.to_string()),
@@ -308,13 +322,21 @@ fn summary(command: &ClientCommand) -> Description {
     }
 }
 
+fn format_settings(settings: &[RunSetting]) -> String {
+    settings.iter().map(format_setting).collect::<Vec<_>>().join(", ")
+}
+
+fn describe_timed_drain(node: NodeId, time: Millis) -> Description {
+    in_cluster("node.drain", format!("{node}: deadline={}s", time.0 / 1000))
+}
+
 fn describe_booking(command: &BookingCommand) -> Description {
     let (workspace, name) = command.key();
     let is_deletion = matches!(command, BookingCommand::Delete { .. });
     in_workspace(if is_deletion { "booking.delete" } else { "booking.apply" }, workspace, name)
 }
 
-fn describe_gpu_drain(node: crate::ids::NodeId, device: u8, drains: bool) -> Description {
+fn describe_gpu_drain(node: NodeId, device: u8, drains: bool) -> Description {
     in_cluster(if drains { "node.drain" } else { "node.resume" }, format!("{node}: gpu={device}"))
 }
 

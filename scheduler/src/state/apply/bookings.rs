@@ -1,6 +1,7 @@
 //! Applies changes to bookings.
 
 mod conflicts;
+mod personal;
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
@@ -76,6 +77,9 @@ impl State {
         if booking.list_windows_from(self.wall).is_empty() {
             return Err(refuse(booking, "it lies in the past; give a time that is still to come"));
         }
+        if booking.gpus_per_user.is_some_and(|max| max == 0 || booking.is_maintenance()) {
+            return Err(refuse(booking, "`gpus_per_user` is at least 1, and needs a team or users"));
+        }
         self.check_booking_holder(booking)?;
         self.check_booked_resources(booking, pool)?;
         // The holder's runs may already use the chosen GPUs, so an updated booking keeps those that are still suitable.
@@ -83,6 +87,7 @@ impl State {
         let gpus =
             gpus.filter(|_| matches!(booking.resources, BookedResources::Gpus { .. })).unwrap_or_default();
         let stored = StoredBooking { booking: booking.clone(), pool, revision: self.applied, gpus };
+        self.check_personal_booking(&stored)?;
         self.check_booking_conflicts(&stored)?;
         Ok(stored)
     }

@@ -8,7 +8,7 @@ use crate::command::{
 };
 use crate::event::{Ending, What};
 use crate::ids::{PoolId, RunId, Slot, WorkspaceId};
-use crate::message::StopCause;
+use crate::message::{StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal};
 use crate::resources::VmSize;
@@ -32,6 +32,7 @@ impl State {
             Cmd::Tree(command) => self.steer(command, context),
             Cmd::Lend(offer) => Ok(self.lend(offer, context)),
             Cmd::Cancel(which) => self.cancel(which, context),
+            Cmd::Kill(which) => self.kill(which, context),
             Cmd::Retry(which) => self.retry_tree(self.select(which)?, which, context),
             Cmd::ApplyPool(settings) => self.apply_pool(settings, context),
             Cmd::DeletePool { workspace, pool, force } => self.delete_pool(workspace, pool, *force, context),
@@ -46,7 +47,7 @@ impl State {
             Cmd::EvictNode { node, notice } => self.evict(*node, *notice, context),
             Cmd::SetQuota { key, allowance } => self.set_quota(key, *allowance, context),
             Cmd::SetRunQuota(change) => self.set_run_quota(change, context),
-            Cmd::ChangeTeam(change) => self.change_team(change),
+            Cmd::ChangeTeam(team) => self.change_team(team).inspect(|_| context.touch(IndexUpdate::Quota)),
             Cmd::SetGpuDrain { node, device, reason } => {
                 self.set_gpu_drain(*node, *device, reason.as_deref(), context)
             }
@@ -57,9 +58,7 @@ impl State {
             Cmd::SetRun { workspace, run, settings } => self.set_run(workspace, run, settings, context),
             Cmd::DeleteRun { workspace, run } => self.delete_run(workspace, run, context),
             Cmd::DrainNode { node, reason } => self.drain_node_for_client(*node, reason, context),
-            Cmd::DrainNodeWithin { node, reason, time } => {
-                self.drain_node_within(*node, reason, *time, context)
-            }
+            Cmd::DrainNodeWithin { node, reason, time } => self.drain_within(*node, reason, *time, context),
             Cmd::ResumeNode { node } => self.resume_node(*node, context),
             Cmd::DrainPool { workspace, pool, reason } => self.drain_pool(workspace, pool, reason, context),
             Cmd::ResumePool { workspace, pool } => self.resume_pool(workspace, pool, context),
@@ -73,7 +72,7 @@ impl State {
             }
             Cmd::Rental(command) => self.apply_rental(command, context),
             Cmd::Configure(command) => self.configure_and_note(command, context),
-            Cmd::Webhook(command) => Ok(self.apply_webhook(command)),
+            Cmd::Webhook(command) => self.apply_webhook(command),
             Cmd::ReportAccess(report) => Ok(self.note_access(report, context)),
             Cmd::LimitStorage { workspace, max_bytes } => self.limit_storage(workspace, *max_bytes),
             Cmd::ReportStorage { workspace, bytes } => Ok(self.note_storage(workspace, *bytes)),
@@ -244,6 +243,29 @@ impl State {
         }
     }
 
+    /// Cancels a run, and ends the grace periods of its attempts and of those of its descendants.
+    fn kill(&mut self, which: &RunSelector, context: &mut ApplyContext<'_>) -> CommandReply {
+        let id = self.select(which)?;
+        let canceled = self.cancel_elements(id, which.element, context);
+        let only = which.element.filter(|_| self.run(id).is_some_and(|run| run.gang().is_none()));
+        let below = if only.is_none() { self.descendants(id) } else { Vec::new() };
+        let runs = [id].into_iter().chain(below).filter_map(|run| self.run(run));
+        let placed = runs.flat_map(|run| run.elements.placed());
+        let placed = Vec::from_iter(placed.filter(|(element, _)| only.is_none_or(|only| only == *element)));
+        for &(_, fence) in &placed {
+            if let Some(attempt) = self.attempts.get_mut(&fence).filter(|attempt| attempt.stopping.is_some())
+            {
+                attempt.is_killed = true;
+                context.send(attempt.node, ToWorker::Kill { fence });
+                self.expect_end(fence, self.now, context);
+            }
+        }
+        match canceled.max(placed.len() as u64) {
+            0 => Err(Refusal::AlreadyEnded(which.run.clone())),
+            elements => Ok(Outcome::Touched { elements }),
+        }
+    }
+
     /// Cancels the waiting elements of the run `id`, and requests those on nodes to stop. `only` restricts this to one
     /// element. Returns the number of elements affected.
     pub(super) fn cancel_elements(
@@ -354,6 +376,7 @@ impl State {
         }
         context.event(What::Retried { run: id, element });
         self.restore_min_size(id, context);
+        self.update_backfill_time(id, context);
         Ok(elements)
     }
 

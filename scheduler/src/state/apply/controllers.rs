@@ -81,7 +81,12 @@ impl State {
             if self.version < version::LAST_ENDS {
                 self.begin_last_ends();
             }
+            let changes_models = self.version < version::GPU_VARIANTS && to >= version::GPU_VARIANTS;
             self.version = to;
+            if changes_models && !self.run_quota.is_empty() {
+                // Running attempts will be refunded under the new rule for GPU models, so charge them under it too.
+                self.run_quota = self.recount_quota();
+            }
         }
         fits
     }

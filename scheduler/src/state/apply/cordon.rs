@@ -66,7 +66,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn drain_node_within(
+    pub(super) fn drain_within(
         &mut self,
         id: NodeId,
         reason: &str,

@@ -53,7 +53,10 @@ impl State {
     }
 
     /// Lists the milestones of a run, each with the run that must reach it and with what has become of it.
-    fn list_milestones(&self, id: RunId) -> impl Iterator<Item = (RunId, &AfterMilestone, Option<bool>)> {
+    pub(super) fn list_milestones(
+        &self,
+        id: RunId,
+    ) -> impl Iterator<Item = (RunId, &AfterMilestone, Option<bool>)> {
         self.settings(id).into_iter().flat_map(|settings| &settings.milestones).filter_map(move |after| {
             let (first, run) = self.runs.find(self.runs.get(id)?.workspace, &after.run)?;
             // Ignore a newer run that has reused the name of a deleted prerequisite.

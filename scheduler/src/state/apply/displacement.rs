@@ -7,6 +7,7 @@ use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;
 use crate::ids::{Fence, PoolId, RunId};
 use crate::message::{End, StopCause};
+
 use crate::state::runs::{Attempt, RunExtras, find_service_level};
 use crate::time::Millis;
 use crate::version;
@@ -54,7 +55,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Applies `change` to the `RunExtras` of the run `id`, and updates the index if that changes the run's demand.
+    /// Applies `change` to the `RunExtras` of the run `id`, and updates the index if that changes its demand or rank.
     pub(super) fn change_extras(
         &mut self,
         id: RunId,
@@ -62,9 +63,10 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) {
         let Some(run) = self.runs.get_mut(id) else { return };
-        let before = run.demand();
+
+        let (before, ranking) = (run.demand(), run.find_ranking_time());
         change(run.terms.get_or_insert_default());
-        if run.demand() != before {
+        if run.demand() != before || run.find_ranking_time() != ranking {
             context.touch(IndexUpdate::Settings(id, before));
         }
     }
@@ -77,7 +79,7 @@ impl State {
             context.touch(IndexUpdate::Pool(run.pool));
         }
         let choice = self.settings(id).and_then(|settings| settings.crosses_bookings);
-        if choice.is_none() && !run.is_protected() && !run.may_cross_bookings() {
+        if choice.is_none() && !self.starts_once(id) && !run.is_protected() && !run.may_cross_bookings() {
             self.change_extras(id, &|extras| extras.may_cross_bookings = true, context);
         }
     }
@@ -89,7 +91,7 @@ impl State {
             return;
         };
         let share = self.pool_options.get(&run.pool).and_then(|options| options.yield_after);
-        if share.is_none() && !self.predicts_run_times(run.pool) {
+        if share.is_none() && !self.learns_run_times(run.pool) {
             return;
         }
         let (ran, before) = (now.since(attempt.placed), run.service());
@@ -107,6 +109,13 @@ impl State {
             extras.predicted_time = extras.predicted_time.map(|predicted| predicted.max(served));
         };
         self.change_extras(id, &change, context);
+    }
+
+    /// Ranks the runs of a pool again, because `short_first` has changed. Ended runs are included, since they can be retried.
+    pub(super) fn rank_runs_again(&mut self, pool: PoolId, context: &mut ApplyContext<'_>) {
+        let runs = Vec::from_iter(self.runs.iter().filter(|(_, run)| run.pool == pool).map(|(id, _)| id));
+        runs.into_iter().for_each(|id| self.set_ranking_time(id));
+        context.touch(IndexUpdate::Order(pool));
     }
 
     /// Drops the predictions of a pool's runs, because the pool no longer backfills by them.

@@ -188,11 +188,21 @@ impl State {
         }
     }
 
-    /// Stores a new checkpoint. The checkpoint of a superseded attempt is ignored.
+    /// Records that an attempt has a save on its way to the store, so that a stop now would lose little.
+    pub(super) fn on_save_captured(&mut self, fence: Fence, age: Millis, context: &mut ApplyContext<'_>) {
+        let Some(attempt) = self.attempts.get_mut(&fence) else { return };
+        attempt.captured = Some(self.now.since(age).max(attempt.saved.after(Millis(1))));
+        if let Some(run) = self.runs.get(attempt.slot.run) {
+            context.touch(IndexUpdate::Pool(run.pool));
+        }
+    }
+
+    /// Stores a new checkpoint, which counts as progress only if it `is_save`. The checkpoint of a superseded attempt is ignored.
     pub(super) fn store_checkpoint(
         &mut self,
         fence: Fence,
         content: ContentId,
+        is_save: bool,
         context: &mut ApplyContext<'_>,
     ) {
         let now = self.now;
@@ -202,28 +212,36 @@ impl State {
         let extras = run.terms.get_or_insert_default();
         // An agent may repeat a known checkpoint. Agents of earlier releases also report the checkpoint that they resume
         // from.
-        let is_new = extras.checkpoints.get(&slot.element).is_none_or(|kept| kept.content != content);
+        let known = extras.checkpoints.get(&slot.element).copied();
+        let is_new = known.is_none_or(|kept| kept.content != content);
+        let saved = attempt.captured.take_if(|_| is_new).unwrap_or(now);
         let counts = extras.deadline.is_some() && !mutants::is(Mutant::LoseWork);
-        if is_new && slot.element == 0 && counts {
-            extras.worked = extras.worked.after(now.since(attempt.saved));
+        if is_save && is_new && slot.element == 0 && counts {
+            extras.worked = extras.worked.after(saved.since(attempt.saved));
         }
-        if is_new || attempt.saved == attempt.placed {
-            attempt.saved = now;
+        if is_save && (is_new || attempt.saved == attempt.placed) {
+            attempt.saved = saved;
         }
         let kept = &mut extras.checkpoints;
         if mutants::is(Mutant::KeepFirstCheckpoint) && kept.contains_key(&slot.element) {
             return context.send(node, ToWorker::CheckpointKept { fence, content });
         }
-        let checkpoint = Checkpoint { fence, content, resume: ResumeFrom::Latest };
+        let lacks_save =
+            !is_save && known.is_none_or(|kept| kept.lacks_save || kept.resume == ResumeFrom::Nothing);
+        let checkpoint =
+            Checkpoint { fence, content, resume: ResumeFrom::Latest, is_snapshot: !is_save, lacks_save };
         let before = kept.insert(slot.element, checkpoint);
         context.send(node, ToWorker::CheckpointKept { fence, content });
         if before != Some(checkpoint) {
             context.event(What::Checkpointed { slot, fence, content });
         }
-        if is_new {
+        if is_new && is_save {
             self.bill_attempt(fence);
             self.on_checkpoint_stored(slot.run, context);
-            self.record_elastic_checkpoint(&previous, context);
+            self.announce_save(slot);
+        }
+        if is_new {
+            self.record_elastic_checkpoint(&previous, is_save.then_some(saved), context);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Applies the reports about individual GPUs, and their drains. Runs that already use an affected GPU continue.
 
+mod failures;
+
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;

@@ -2,7 +2,7 @@
 
 use crate::duration::format_exact;
 use crate::job::{JobSettings, Submit};
-use crate::resources::Need;
+use crate::resources::{Need, Resources};
 use crate::run_rules::{RunRules, RunValues};
 
 /// The priority of a job that states none.
@@ -14,6 +14,7 @@ const DEFAULT_PRIORITY: u8 = 50;
 #[must_use]
 pub(super) fn apply_rules(
     rules: &RunRules,
+    node_size: &Resources,
     submit: &mut Submit,
     settings: &mut JobSettings,
     is_exempt: bool,
@@ -32,6 +33,10 @@ pub(super) fn apply_rules(
         settings.find_time_limit(),
     );
     values.on_idle_gpus = settings.stall_rules.as_ref().and_then(|rules| rules.idle_gpus);
+    let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
+    let members = settings.elasticity.map_or(members, |range| range.max);
+    values.nodes = Some(members);
+    values.gpus = Some(submit.need.on(node_size).gpu_milli.saturating_mul(members).div_ceil(1000));
     if let Some(max) = limits.time.filter(|max| settings.is_service && values.time > Some(*max)) {
         // A deployment has no time limit that its user could lower.
         return Some(format!(
@@ -67,6 +72,9 @@ fn apply_defaults(defaults: RunValues, submit: &mut Submit, settings: &mut JobSe
         }
         if part.memory_mib == 0 {
             part.memory_mib = memory_mib;
+        }
+        if part.memory_mib == 0 {
+            part.memory_mib = defaults.memory_mib_per_cpu.unwrap_or(0).saturating_mul(part.vcpu.into());
         }
     }
     if let Some(rule) = defaults.on_idle_gpus {

@@ -6,6 +6,7 @@ use crate::command::{LoanOffer, Outcome, Place};
 use crate::gpus::{Devices, GpuNeed};
 use crate::ids::{Fence, Slot};
 use crate::resources::Resources;
+use crate::state::loans::PlannedLoan;
 use crate::state::runs::Attempt;
 
 /// The maximum number of elements that one command starts.
@@ -22,12 +23,12 @@ impl State {
     }
 
     fn start_borrower(&mut self, offer: &LoanOffer, context: &mut ApplyContext<'_>) -> Option<()> {
-        let loan = self.loan_for(offer)?;
+        let PlannedLoan { loan, max_taken, shared } = self.loan_for(offer)?;
         let slot = Slot { run: offer.child, element: self.run(offer.child)?.elements.next_waiting()? };
         let place = Place { node: self.attempt(offer.lender)?.node, devices: Devices::default() };
         let fence = self.add_attempt(slot, place, Resources::default(), context)?;
         self.attempts.get_mut(&fence)?.loan = Some(Box::new(loan));
-        self.take_free_capacity(fence);
+        self.take_free_capacity(fence, Some(max_taken), shared);
         self.send_start(fence, context);
         Some(())
     }
@@ -44,16 +45,17 @@ impl State {
             .filter(|(_, attempt)| attempt.loan.as_ref().is_some_and(|loan| loan.waiting.contains(&fence)));
         let borrowers: Vec<Fence> = borrowers.map(|(borrower, _)| borrower).collect();
         for borrower in borrowers {
-            self.take_free_capacity(borrower);
+            self.take_free_capacity(borrower, None, Devices::NONE);
         }
     }
 
-    /// Replaces as much as possible of the loan of the attempt `fence` with free capacity of its node.
-    fn take_free_capacity(&mut self, fence: Fence) -> Option<()> {
+    /// Replaces as much as possible of the loan of the attempt `fence` with free capacity of its node, but takes no
+    /// more than `max`, and nothing of the `shared` GPUs.
+    fn take_free_capacity(&mut self, fence: Fence, max: Option<Resources>, shared: Devices) -> Option<()> {
         let attempt = self.attempts.get_mut(&fence)?;
         let node = self.nodes.get_mut(&attempt.node)?;
         let before = attempt.clone();
-        let borrowed = attempt.granted().minus(&attempt.resources)?;
+        let borrowed = max.or(attempt.granted().minus(&attempt.resources))?;
         let mut taken = Resources {
             vcpu: borrowed.vcpu.min(node.free.vcpu),
             memory_mib: borrowed.memory_mib.min(node.free.memory_mib),
@@ -63,7 +65,7 @@ impl State {
             GpuNeed::Whole(_) => GpuNeed::Whole(1),
             part @ (GpuNeed::Share(_) | GpuNeed::None) => part,
         };
-        let own = attempt.devices;
+        let own = attempt.devices.union(shared);
         let devices = attempt.granted_devices().iter().filter(|device| !own.contains(*device));
         for device in devices.filter_map(Devices::one) {
             if let Some(left) = node.gpus.minus(of_each, device) {

@@ -45,8 +45,13 @@ impl State {
             return None;
         }
         let name = pool.settings.name.clone();
+        let home_terms = self.adopt_terms(id, to, context);
         // A predicted run time is valid only in the pool that predicted it.
-        self.change_extras(id, &|extras| extras.predicted_time = None, context);
+        self.change_extras(
+            id,
+            &|extras| (extras.predicted_time, extras.ranking_time) = (None, None),
+            context,
+        );
         self.pools.get_mut(&to)?.open_runs += 1;
         if let Some(pool) = self.pools.get_mut(&from) {
             pool.open_runs -= 1;
@@ -58,7 +63,12 @@ impl State {
         if self.pools.get(&from).is_some_and(|from| from.settings.tier == Tier::LowPriority) {
             extras.cheaper = Some(from);
         }
-        self.record_move(id, from);
+        self.record_move(id, from, home_terms);
+        self.update_backfill_time(id, context);
+        if self.puts_short_first(to) {
+            self.set_ranking_time(id);
+            context.touch(IndexUpdate::Settings(id, self.run(id)?.demand()));
+        }
         self.unpin_run(from, id);
         context.touch(IndexUpdate::Moved(id, from));
         context.event(What::Moved { run: id, pool: name });

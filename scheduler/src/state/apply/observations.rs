@@ -39,7 +39,13 @@ impl State {
             Observation::NodeRefused { node, scarce, reason } => {
                 self.on_node_refused(*node, *scarce, reason, context);
             }
-            Observation::Checkpointed { fence, content } => self.store_checkpoint(*fence, *content, context),
+            Observation::Checkpointed { fence, content } => {
+                self.store_checkpoint(*fence, *content, true, context)
+            }
+            Observation::SnapshotStored { fence, content } => {
+                self.store_checkpoint(*fence, *content, false, context)
+            }
+            Observation::SaveCaptured { fence, age } => self.on_save_captured(*fence, *age, context),
             Observation::NodeFailed { node, reason } => self.on_node_failed(*node, reason, context),
             Observation::NodeOverused { node, reason } => self.on_node_overused(*node, reason, context),
             Observation::GpusReported { node, records } => self.on_gpus_reported(*node, records, context),

@@ -1,5 +1,7 @@
 //! Applies the end of an attempt to its element and its run.
 
+mod single_start;
+
 use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::event::{Ending, What, requeue_reason};
 use crate::ids::{Fence, RunId};
@@ -91,7 +93,12 @@ impl State {
         let stalled =
             stop.map(|stop| Report { end: End::Stalled { reason: stop.reason.clone() }, ..report.clone() });
         let report = stalled.as_ref().unwrap_or(report);
+        let failure = self.review_gpu_failure(report);
+        let report = failure.as_ref().map_or(report, |failure| &failure.report);
         self.finish_attempt(report.fence, &report.end, EndSource::Reported(report), context);
+        if let Some(run) = failure.and_then(|failure| failure.suspect) {
+            self.hold_suspect(run, context);
+        }
     }
 
     /// Ends an attempt from which no report will come.
@@ -136,11 +143,13 @@ impl State {
             self.record_run_time(&attempt);
         }
         self.count_service(&attempt, end, context);
+        self.record_overrun(&attempt, context);
         let slot = attempt.slot;
         let Some(run) = self.runs.get(slot.run) else { return };
         let is_refused =
             matches!(source, EndSource::Reported(report) if self.is_refused_start(attempt.node, report));
         let verdict = verdict(run, &attempt, end, stop.as_ref(), is_refused, self.version);
+        let verdict = if is_refused { verdict } else { self.forbid_second_start(&attempt, verdict) };
         let verdict =
             if run.gang().is_some() { self.settle_gang_member(slot, verdict, context) } else { verdict };
         match verdict {

@@ -56,6 +56,9 @@ impl State {
             PlanCommand::Resize { run, by } => self.resize(*run, *by, context).is_some(),
             PlanCommand::Rearrange(decision) => self.rearrange(decision, context).is_some(),
             PlanCommand::Pin { pool, run } => self.pin_run(*pool, *run).is_some(),
+            PlanCommand::RecordOverrun { fence } => {
+                self.attempt(*fence).cloned().is_some_and(|attempt| self.record_overrun(&attempt, context))
+            }
             PlanCommand::Begin { runs } => self.begin_runs(runs, context),
             PlanCommand::StopStalled { fence } => self.stop_stalled(*fence, context).is_some(),
         }
@@ -79,10 +82,13 @@ impl State {
     }
 
     /// Returns whether run quotas allow the run `id` to start in `places`. A start within the run's own booking needs
-    /// no quota.
+    /// no quota, unless the booking is personal.
     pub(super) fn has_quota_for(&self, id: RunId, places: &[Place]) -> bool {
         let skips_check = mutants::is(Mutant::SkipRunQuotaCheck) || mutants::is(Mutant::IgnoreRunQuota);
-        let is_booked = |place: &Place| self.is_within_booking(id, place.node, place.devices, self.wall);
+        let is_booked = |place: &Place| {
+            self.is_within_booking(id, place.node, place.devices, self.wall)
+                && !self.has_personal_booking(id, self.wall)
+        };
         if self.run_quota.is_empty() || skips_check || places.iter().all(is_booked) {
             return true;
         }
@@ -196,6 +202,8 @@ impl State {
             stopping: None,
             loan: None,
             stated_until,
+            is_killed: false,
+            captured: None,
         };
         self.add_use(&attempt);
         self.attempts.insert(fence, attempt);
@@ -233,7 +241,7 @@ impl State {
             grace: run.grace,
             is_leased: is_on_machine && !survives,
             unix_user: self.users.unix_user(self.owner(attempt.slot.run)).map(Into::into),
-            settings: self.attempt_settings(attempt.slot.run),
+            settings: self.build_attempt_settings(attempt.slot.run),
             gpu_policy: self.find_gpu_policy(run.pool).cloned().unwrap_or_default(),
         })
     }

@@ -6,7 +6,7 @@ use super::{ApplyContext, IndexUpdate, State};
 use crate::access::{AccessRole, SERVER_USER, principal};
 use crate::command::{Outcome, Submit};
 use crate::ids::{PoolId, RunId};
-use crate::job::{JobSettings, RunSetting, StatedSettings};
+use crate::job::{AttemptSettings, Job, JobSettings, RunSetting, StatedSettings};
 use crate::mutants::{self, Mutant};
 use crate::policy::PoolOptions;
 use crate::refusal::Refusal;
@@ -15,6 +15,11 @@ use crate::run_rules::{RunRules, RunValues, find_spare_capacity};
 use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, QuotaCause, QuotaSubject};
 use crate::time::Millis;
+use crate::version;
+use std::ops::RangeInclusive;
+
+/// The range of the longest grace period in a pool that sets none. Within it, the pool's time limit decides.
+const DEFAULT_GRACE_BOUND: RangeInclusive<Millis> = Millis::seconds(30)..=Millis::seconds(15 * 60);
 
 impl State {
     pub(super) fn set_pool_options(
@@ -26,10 +31,14 @@ impl State {
     ) -> CommandReply {
         let id = self.open_pool(workspace, name)?;
         options.check(name)?;
+        let is_reordered = options.short_first != self.puts_short_first(id);
         if options.is_empty() {
             self.pool_options.remove(&id);
         } else {
             self.pool_options.insert(id, options.clone());
+        }
+        if is_reordered {
+            self.rank_runs_again(id, context);
         }
         self.touch_gpu_nodes(id, context);
         context.touch(IndexUpdate::Pool(id));
@@ -42,6 +51,55 @@ impl State {
         let Some(options) = self.pool_options.get(&pool) else { return RunRules::default() };
         let class = class.and_then(|class| options.classes.get(class));
         class.map_or(options.rules, |class| options.rules.with_class(class))
+    }
+
+    /// Returns the class of a job in `pool`: the one that it has `named`, or else the pool's default class.
+    pub fn resolve_class<'a>(&'a self, pool: PoolId, named: Option<&'a str>) -> Option<&'a str> {
+        named.or_else(|| self.pool_options.get(&pool)?.default_class.as_deref())
+    }
+
+    /// Returns whether the pool `id` may change or refuse the jobs that are submitted to it.
+    pub(super) fn has_run_rules(&self, id: PoolId) -> bool {
+        self.pool_options.contains(&id)
+            || self.pool(id).is_some_and(|pool| self.run_quota.has_owners(&pool.settings))
+    }
+
+    /// Returns the limits on what the run `id` holds, or `None` if none can apply to it.
+    pub(crate) fn find_limits_of(&self, id: RunId) -> Option<RunValues> {
+        let run = self.run(id).filter(|run| self.pool_options.contains(&run.pool))?;
+        let class = self.settings(id).and_then(|settings| settings.class.as_deref());
+        let is_exempt = self.is_exempt(self.owner(id), self.workspace_name(run.workspace));
+        (self.version >= version::HELD_LIMITS && !is_exempt)
+            .then(|| self.find_run_rules(run.pool, class).limits)
+    }
+
+    /// Returns the settings for the agent of an attempt, with the limits that only the agent can enforce.
+    pub(super) fn build_attempt_settings(&self, id: RunId) -> AttemptSettings {
+        let (mut settings, limits) = (self.attempt_settings(id), self.find_limits_of(id).unwrap_or_default());
+        settings.preparation_limit = limits.time;
+        settings.limits_idle_gpus = limits.on_idle_gpus.is_some();
+        settings
+    }
+
+    /// Returns the longest grace period in `pool` under `limits`, or `None` if any is allowed.
+    fn find_grace_bound(&self, pool: &Pool, limits: &RunValues) -> Option<Millis> {
+        let (min, max) = DEFAULT_GRACE_BOUND.into_inner();
+        let time = limits.time.or(self.run_quota.has_owners(&pool.settings).then_some(max));
+        limits
+            .grace
+            .or(time.map(|time| time.clamp(min, max)))
+            .filter(|_| self.version >= version::HELD_LIMITS)
+    }
+
+    /// Returns a message if `class` of the pool `id` is reserved for people other than `owner`.
+    fn describe_closed_class(&self, id: PoolId, class: &str, owner: &str) -> Option<String> {
+        let access = self.pool_options.get(&id)?.class_access.get(class)?;
+        let (user, workspace) = (principal::user_of(owner), &self.pool(id)?.settings.workspace);
+        let is_open = access.users.contains(user)
+            || access.teams.iter().any(|team| self.is_member(owner, workspace, team));
+        (!is_open).then(|| {
+            format!("is not open to {user}; choose another class, or ask an operator to add you to its `users` or `teams`")
+        })
     }
 
     /// Returns the class that `child` inherits from `parent`. A child inherits the class only if its pool has that
@@ -63,7 +121,7 @@ impl State {
     }
 
     /// Returns whether a [`principal`] is exempt from the limits of the pools in a workspace.
-    fn is_exempt(&self, principal: &str, workspace: &str) -> bool {
+    pub(crate) fn is_exempt(&self, principal: &str, workspace: &str) -> bool {
         self.users.role(principal, Some(workspace)) >= Some(AccessRole::Operator)
             || mutants::is(Mutant::SkipPoolLimits)
     }
@@ -79,12 +137,21 @@ impl State {
         submit: &mut Submit,
         settings: &mut JobSettings,
     ) -> Result<(), Refusal> {
-        let Some(pool) = self.pool(id) else { return Ok(()) };
-        let run = submit.name.clone();
-        let refuse = |class: Option<&str>, reason: String| Refusal::BadRun {
-            run: run.clone(),
-            reason: format!("{} {reason}", describe_place(pool, class)),
-        };
+        let found = self.impose_run_rules(id, submit, settings);
+        found.map_or(Ok(()), |reason| Err(Refusal::BadRun { run: submit.name.clone(), reason }))
+    }
+
+    /// Applies the defaults and bounds of the pool `id` to a job, and describes the first rule that the job breaks.
+    pub(super) fn impose_run_rules(
+        &self,
+        id: PoolId,
+        submit: &mut Submit,
+        settings: &mut JobSettings,
+    ) -> Option<String> {
+        let pool = self.pool(id)?;
+        let refuse =
+            |class: Option<&str>, reason: String| Some(format!("{} {reason}", describe_place(pool, class)));
+        settings.class = self.resolve_class(id, settings.class.as_deref()).map(str::to_owned);
         let classes = self.pool_options.get(&id).into_iter().flat_map(|options| options.classes.keys());
         if let Some(class) =
             settings.class.as_ref().filter(|class| classes.clone().all(|known| known != *class))
@@ -92,14 +159,23 @@ impl State {
             let known = classes.map(String::as_str).collect::<Vec<_>>().join(", ");
             let advice =
                 if known.is_empty() { "remove `class`".into() } else { format!("choose one of {known}") };
-            return Err(refuse(None, format!("has no class {class}; {advice}")));
+            return refuse(None, format!("has no class {class}; {advice}"));
         }
-        let is_exempt = self.is_exempt(settings.owner.as_deref().unwrap_or(SERVER_USER), &submit.workspace);
-        let rules = self.find_run_rules(id, settings.class.as_deref());
-        if let Some(reason) = apply_rules(&rules, submit, settings, is_exempt) {
-            return Err(refuse(settings.class.as_deref(), reason));
+        let owner = settings.owner.as_deref().unwrap_or(SERVER_USER);
+        let is_exempt = self.is_exempt(owner, &submit.workspace);
+        let class = settings.class.as_deref();
+        let closed =
+            class.filter(|_| !is_exempt).and_then(|class| self.describe_closed_class(id, class, owner));
+        let rules = self.find_run_rules(id, class);
+        if let Some(reason) =
+            closed.or_else(|| apply_rules(&rules, pool.capacity(), submit, settings, is_exempt))
+        {
+            return refuse(settings.class.as_deref(), reason);
         }
-        self.describe_stranding(id, pool, submit.need).map_or(Ok(()), |reason| Err(refuse(None, reason)))
+        if let Some(bound) = self.find_grace_bound(pool, &rules.limits).filter(|_| !is_exempt) {
+            submit.grace = submit.grace.min(bound);
+        }
+        refuse(None, self.describe_stranding(id, pool, submit.need)?)
     }
 
     /// Returns a message if a run without GPUs fits on no node of `pool` once the CPUs and memory that the GPUs need
@@ -123,16 +199,45 @@ impl State {
         submit: &Submit,
         settings: &JobSettings,
     ) -> Result<(), Refusal> {
-        let Some(pool) = self.pool(id).filter(|_| !self.run_quota.is_empty()) else { return Ok(()) };
-        let subject = QuotaSubject {
+        let Some(subject) = self.find_job_subject(id, submit, settings) else { return Ok(()) };
+        let count = if submit.scheduling.gang.is_some() { 1 } else { submit.count };
+        self.check_queued(&submit.name, &subject, count)
+    }
+
+    /// Returns the accounts that a job would be charged to in the pool `id`, or `None` if there is no run quota.
+    pub(crate) fn find_job_subject<'a>(
+        &'a self,
+        id: PoolId,
+        submit: &'a Submit,
+        settings: &'a JobSettings,
+    ) -> Option<QuotaSubject<'a>> {
+        let pool = self.pool(id).filter(|_| !self.run_quota.is_empty())?;
+        Some(QuotaSubject {
             pool: &pool.settings,
             team: submit.scheduling.team.as_deref().or(pool.settings.team.as_deref()).unwrap_or_default(),
             user: principal::user_of(settings.owner.as_deref().unwrap_or(SERVER_USER)),
-            class: settings.class.as_deref().unwrap_or_default(),
+            class: self.resolve_class(id, settings.class.as_deref()).unwrap_or_default(),
             is_session: settings.is_session,
-        };
-        let count = if submit.scheduling.gang.is_some() { 1 } else { submit.count };
-        self.check_queued(&submit.name, &subject, count)
+        })
+    }
+
+    /// Returns how many more trials like `job` the sweep `parent` may queue, or `None` if no quota can limit that.
+    pub fn count_queue_room(&self, parent: RunId, job: &Job) -> Option<u64> {
+        let (above, Job { submit, settings, .. }) = (self.run(parent)?, job);
+        let is_serverless = submit.pool.is_none() && submit.scheduling.serverless.is_some();
+        let pool = self.resolve_pool(above.workspace, submit).ok().filter(|_| !is_serverless)?;
+        let inherited = self.find_inherited_class(parent, submit, false);
+        let mut subject = self.find_job_subject(pool, submit, settings)?;
+        subject.user = principal::user_of(self.owner(parent));
+        subject.class = settings.class.as_deref().or(inherited.as_deref()).unwrap_or(subject.class);
+        if submit.scheduling.team.is_none() && !above.team().is_empty() {
+            subject.team = above.team();
+        }
+        Some(self.run_quota.count_allowed(
+            &subject,
+            &[Holding { queued: 1, ..Holding::default() }],
+            self.moment(),
+        ))
     }
 
     /// Refuses to queue `count` more elements of a run beyond a limit on queued runs.
@@ -202,6 +307,9 @@ impl State {
     /// home pool.
     pub(crate) fn meets_limits_of(&self, id: RunId, to: PoolId) -> bool {
         let Some((run, pool)) = self.run(id).zip(self.pool(to)) else { return false };
+        if self.version >= version::HELD_LIMITS {
+            return self.describe_move_violation(id, to).is_none();
+        }
         if !self.pool_options.contains(&to) || self.home_pool(id) == Some(to) {
             return true;
         }
@@ -218,6 +326,10 @@ impl State {
     /// run may move, and which of them `run explain` may suggest.
     pub(super) fn keep_stated(&self, pool: PoolId, stated: StatedSettings) -> StatedSettings {
         let may_move = self.pool(pool).is_some_and(|pool| !pool.settings.policy.fallbacks.is_empty());
+        if may_move && self.version >= version::HELD_LIMITS {
+            // A fallback's defaults must not replace what the job states.
+            return stated;
+        }
         let mut kept = StatedSettings::default();
         kept.time_limit = stated.time_limit.filter(|_| may_move || !self.pool_options.is_empty());
         kept

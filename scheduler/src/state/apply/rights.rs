@@ -3,12 +3,12 @@
 use super::State;
 use crate::access::{AccessRole, Act, SERVER_USER, UserChange, principal};
 use crate::asset::AssetKey;
-use crate::command::{AssetChange, ClientCommand, RentalCommand, UserRequest};
+use crate::command::{AssetChange, ClientCommand, RentalCommand, RunSelector, UserRequest};
 use crate::ids::{ContentId, Fence, NodeId, RunId};
 use crate::job::RunSetting;
 use crate::machine::{Admits, JoinToken};
 use crate::refusal::Refusal;
-use crate::run_quota::RunQuotaKey;
+use crate::run_quota::{RunQuotaKey, TeamChange};
 use crate::state::users::expiry;
 use crate::time::Millis;
 use crate::version;
@@ -55,8 +55,24 @@ impl State {
         if let ClientCommand::ChangeUser(change) = &request.command {
             return self.check_user_change(user, change);
         }
+        if let ClientCommand::ChangeTeam(change) = &request.command
+            && is_own_default(change, user)
+        {
+            let workspace = Some(change.workspace.as_str());
+            return self.check_role(user, Right { role: AccessRole::Contributor, workspace, own_run: None });
+        }
+        if matches!(&request.command, ClientCommand::Webhook(command) if command.find_subscriber() == Some(user))
+        {
+            return Ok(());
+        }
         if let ClientCommand::Act(Act::EnterRun { workspace, run, .. }) = &request.command {
             return self.may_enter(user, workspace, run);
+        }
+        if let ClientCommand::Booking(command) = &request.command
+            && self.is_own_booking_change(principal::user_of(user), command)
+        {
+            let workspace = Some(command.key().0);
+            return self.check_role(user, Right { role: AccessRole::Contributor, workspace, own_run: None });
         }
         if let Some(right) = self.required_right(&request.command) {
             self.check_role(user, right)?;
@@ -222,12 +238,13 @@ impl State {
     fn required_right<'a>(&'a self, command: &'a ClientCommand) -> Option<Right<'a>> {
         let within = |role, workspace: &'a str| Right { role, workspace: Some(workspace), own_run: None };
         let cluster = |role| Right { role, workspace: None, own_run: None };
+        let contributor = |workspace: &'a str| within(AccessRole::Contributor, workspace);
         let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
         let operator = |workspace| Right { workspace, ..cluster(AccessRole::Operator) };
         let on_node = |node: &NodeId| operator(self.workspace_of_node(*node));
         Some(match command {
-            ClientCommand::Submit(submit) => within(AccessRole::Contributor, &submit.workspace),
-            ClientCommand::SubmitJob(job) => within(AccessRole::Contributor, &job.submit.workspace),
+            ClientCommand::Submit(submit) => contributor(&submit.workspace),
+            ClientCommand::SubmitJob(job) => contributor(&job.submit.workspace),
             ClientCommand::Cancel(which) | ClientCommand::Retry(which) => run(&which.workspace, &which.run),
             ClientCommand::Keep { workspace, run: name, .. }
             | ClientCommand::Hold { workspace, run: name, .. }
@@ -238,6 +255,7 @@ impl State {
                 within(AccessRole::Operator, &settings.workspace)
             }
             ClientCommand::DeletePool { workspace, .. }
+            | ClientCommand::Kill(RunSelector { workspace, .. })
             | ClientCommand::SetPoolOrigin { workspace, .. }
             | ClientCommand::SetStallRules { workspace, .. }
             | ClientCommand::SetPoolOptions { workspace, .. }
@@ -249,9 +267,7 @@ impl State {
             ClientCommand::SetSecret { workspace, .. }
             | ClientCommand::DeleteSecret { workspace, .. }
             | ClientCommand::AddEnvironment { workspace, .. }
-            | ClientCommand::DeleteEnvironment { workspace, .. } => {
-                within(AccessRole::Contributor, workspace)
-            }
+            | ClientCommand::DeleteEnvironment { workspace, .. } => contributor(workspace),
             ClientCommand::Rental(command) => operator(find_rental_workspace(command)),
             ClientCommand::Asset(command) => within(command.key.kind.role, &command.key.workspace),
             ClientCommand::EvictNode { node, .. }
@@ -294,6 +310,13 @@ impl State {
         let pool = self.pool(self.node(node)?.pool)?;
         Some(&pool.settings.workspace)
     }
+}
+
+/// Returns whether `change` does nothing but choose the default team of `user`.
+fn is_own_default(change: &TeamChange, user: &str) -> bool {
+    let mut own = TeamChange::new(&change.workspace, &change.team);
+    own.default_for.push(principal::user_of(user).to_owned());
+    *change == own
 }
 
 fn not_allowed(user: &str, role: AccessRole, workspace: Option<&str>) -> Refusal {

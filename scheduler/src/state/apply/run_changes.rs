@@ -1,5 +1,7 @@
 //! Applies holds, changes of settings and deletions of runs.
 
+mod repairs;
+
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State, submit};
 use crate::command::Outcome;
@@ -40,25 +42,34 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let id = self.resolve_run(workspace, name)?;
+        if settings.iter().any(|setting| matches!(setting, RunSetting::Repair(_))) {
+            return self.repair_run(id, settings, context);
+        }
         if let Some(user) = context.user().filter(|_| !self.pool_options.is_empty()) {
             self.check_changed_limits(id, settings, user)?;
         }
-        // An ended run may get a longer time limit or another checkpoint, in preparation for a retry.
-        let prepares_retry = settings
-            .iter()
-            .any(|setting| matches!(setting, RunSetting::TimeLimit(_) | RunSetting::Resume { .. }));
+        self.change_run_settings(id, name, settings, context)
+    }
+
+    /// Applies settings that have been checked against the limits of the run's pool.
+    pub(super) fn change_run_settings(
+        &mut self,
+        id: RunId,
+        name: &str,
+        settings: &[RunSetting],
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        // An ended run may get a longer time limit, another checkpoint or a repair, in preparation for a retry.
+        let prepares_retry = settings.iter().any(|setting| {
+            matches!(setting, RunSetting::TimeLimit(_) | RunSetting::Resume { .. } | RunSetting::Repair(_))
+        });
         let may_change = |run: &&mut Run| {
             run.ended.is_none() || (prepares_retry && run.elements.ending() != Some(Ending::Completed))
         };
         let Some(run) = self.runs.get_mut(id).filter(may_change) else {
             return Err(Refusal::AlreadyEnded(name.to_owned()));
         };
-        let passes_down =
-            |setting: &RunSetting| matches!(setting, RunSetting::Priority(_) | RunSetting::Team(_));
-        if !run.has_pool() && !settings.iter().all(passes_down) {
-            let reason = "it runs no command itself, so only its priority and team can change; change one of its steps";
-            return Err(Refusal::BadRun { run: name.to_owned(), reason: reason.into() });
-        }
+        check_changeable(run, settings)?;
         let previous_priority = run.priority;
         let previous_team = run.team().to_owned();
         let previous_time = run.expected_time();
@@ -72,6 +83,7 @@ impl State {
                 RunSetting::ExpectedTime(new) => extras.expected_time = *new,
                 RunSetting::MaxConcurrent(new) => extras.max_concurrent = *new,
                 RunSetting::TimeLimit(new) => time_limit = Some(*new),
+                RunSetting::Repair(_) => {}
                 RunSetting::Resume { element, from } => extras.resume_from(*element, *from),
             }
         }
@@ -90,7 +102,11 @@ impl State {
                 }
             }
         }
-        if run.expected_time() != previous_time && self.version >= version::UPDATED_ENDS {
+        let has_new_time =
+            run.expected_time() != previous_time || (time_limit.is_some() && run.backfill_time().is_some());
+        self.change_home_terms(id, settings);
+        self.update_backfill_time(id, context);
+        if has_new_time && self.version >= version::UPDATED_ENDS {
             self.update_expected_ends(id, context);
         }
         context.event(What::RunSet { run: id, settings: settings.to_vec() });
@@ -101,7 +117,7 @@ impl State {
     /// Applies a run's new expected time to its running attempts. It replaces any prediction, which rested on the old time.
     fn update_expected_ends(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
         let Some(run) = self.run(id) else { return };
-        let time = run.expected_time();
+        let time = run.backfill_time().unwrap_or(run.expected_time());
         let fences: Vec<Fence> = run.elements.placed().map(|(_, fence)| fence).collect();
         for fence in fences {
             if let Some(attempt) = self.attempt(fence).filter(|attempt| attempt.stopping.is_none()) {
@@ -144,6 +160,17 @@ impl State {
         self.forget_runs(vec![id], context);
         Ok(Outcome::Done)
     }
+}
+
+/// Refuses settings of a command for a run that has only steps.
+fn check_changeable(run: &Run, settings: &[RunSetting]) -> Result<(), Refusal> {
+    let passes_down = |setting: &RunSetting| matches!(setting, RunSetting::Priority(_) | RunSetting::Team(_));
+    if run.has_pool() || settings.iter().all(passes_down) {
+        return Ok(());
+    }
+    let reason =
+        "it runs no command itself, so only its priority and team can change; change one of its steps";
+    Err(Refusal::BadRun { run: run.name.to_string(), reason: reason.into() })
 }
 
 /// Refuses settings with which the run could not have been submitted.

@@ -96,6 +96,12 @@ impl State {
         if let Some(since) = confirmed.no_progress.filter(|_| before.no_progress.is_none()) {
             self.notify_stall(run, since);
         }
+        if let Some(since) =
+            confirmed.idle_gpus.filter(|_| before.idle_gpus.is_none() && self.has_listeners())
+        {
+            let reason = format!("no load for {}", duration::format_span(self.now.since(since).0));
+            self.announce_interruption(run, "run.idle_gpus", &reason);
+        }
         let members: Vec<_> =
             self.gang_members(fence).map(|(member, attempt)| (member, attempt.node, attempt.saved)).collect();
         for (member, node, saved) in members {
@@ -114,12 +120,15 @@ impl State {
         Some(())
     }
 
-    /// Notifies webhooks of a stall, unless another element of `run` is already stalled.
+    /// Notifies webhooks and the owner of a stall, unless another element of `run` is already stalled.
     fn notify_stall(&mut self, run: RunId, since: Millis) {
         let is_of_run = |fence| self.attempt(fence).is_some_and(|attempt| attempt.slot.run == run);
-        if !self.webhooks.is_empty() && !self.stalled_attempts().any(|(fence, _)| is_of_run(fence)) {
+        if (!self.webhooks.is_empty() || self.has_listeners())
+            && !self.stalled_attempts().any(|(fence, _)| is_of_run(fence))
+        {
             let reason = format!("no progress for {}", duration::format_span(self.now.since(since).0));
             self.notify_of_run(run, "run.stalled", &reason);
+            self.announce_interruption(run, "run.stalled", &reason);
         }
     }
 

@@ -94,8 +94,7 @@ impl State {
         if !has_pool {
             check_limit("the number of elements of a run that is never placed", submit.count.into(), 1)?;
         }
-        check_labels(&settings.require)?;
-        check_machine_choice(&submit.name, settings)?;
+        check_job_settings(submit, settings)?;
         let require = settings.requirement_hash();
         if let Some(extras) = build_extras(submit, settings, Vec::new(), require) {
             check_extras(&submit.name, submit.count, &extras)?;
@@ -125,6 +124,7 @@ impl State {
         let run = self.runs.add(new_run(submit, workspace, pool_id, extras, self.now, context));
         let stated = self.keep_stated(pool_id, settings.stated);
         self.settings.add(run, &select_stored(settings, suitable_pools, stated));
+        self.add_run_subscriber(run);
         if settings.tree.has_steps {
             self.trees.revisions.insert(run, self.applied);
         }
@@ -132,6 +132,7 @@ impl State {
         self.wait_for_prerequisites(run);
         self.count_open_run(workspace, pool_id);
         self.count_need(pool_id, submit, context);
+        self.update_backfill_time(run, context);
         context.touch(IndexUpdate::Run(run));
         let pool = self.pools.get(&pool_id).map(|pool| pool.settings.name.clone()).unwrap_or_default();
         context.event(What::Submitted { run, pool, submit: Box::new(submit.clone()) });
@@ -144,8 +145,12 @@ impl State {
     /// Sets a new run's earliest start, its predicted time, and whether it may cross bookings.
     fn set_planning_inputs(&mut self, id: RunId, settings: &JobSettings) {
         settings.begin.into_iter().for_each(|begin| self.defer_run(id, begin));
-        let (predicted_time, may_cross) =
-            (self.predict_run_time(id), settings.crosses_bookings == Some(true));
+        self.set_ranking_time(id);
+        let predicts = self.run(id).is_some_and(|run| self.predicts_run_times(run.pool));
+        let (predicted_time, may_cross) = (
+            self.predict_run_time(id).filter(|_| predicts),
+            settings.crosses_bookings == Some(true) && !settings.starts_once,
+        );
         if let Some(run) = self.runs.get_mut(id).filter(|_| predicted_time.is_some() || may_cross) {
             let extras = run.terms.get_or_insert_default();
             extras.predicted_time = predicted_time;
@@ -176,7 +181,7 @@ impl State {
 
     /// Checks a job against the limits of the pool `id`, and returns a copy with the pool's defaults applied. Returns
     /// `Ok(None)` if there are no defaults to apply.
-    fn admit_to_pool(
+    pub(super) fn admit_to_pool(
         &self,
         id: PoolId,
         submit: &Submit,
@@ -187,9 +192,7 @@ impl State {
         if kind == SubmittedAs::Run {
             self.check_queue_limit(id, submit, settings)?;
         }
-        let Some(pool) =
-            self.pool(id).filter(|_| self.pool_options.contains(&id) || settings.class.is_some())
-        else {
+        let Some(pool) = self.pool(id).filter(|_| self.has_run_rules(id) || settings.class.is_some()) else {
             return Ok(None);
         };
         let mut job = Job::new(submit.clone(), settings.clone());
@@ -205,7 +208,7 @@ impl State {
 
     /// Resolves the pool of `submit`, and checks that the run's owner may use it. A pool spends the quota of its team,
     /// so the members of other teams cannot use it.
-    fn find_permitted_pool(
+    pub(super) fn find_permitted_pool(
         &self,
         workspace: WorkspaceId,
         submit: &Submit,
@@ -219,7 +222,7 @@ impl State {
     }
 
     /// Refuses a run that requires labels in a pool whose nodes have none.
-    fn check_pool_has_labels(
+    pub(super) fn check_pool_has_labels(
         &self,
         workspace: WorkspaceId,
         submit: &Submit,
@@ -388,6 +391,16 @@ fn build_extras(
         ..RunExtras::default()
     };
     (extras != RunExtras::default()).then(|| Box::new(extras))
+}
+
+/// Refuses settings that are too large, or that contradict each other.
+fn check_job_settings(submit: &Submit, settings: &JobSettings) -> Result<(), Refusal> {
+    check_labels(&settings.require)?;
+    if settings.starts_once && (settings.elasticity.is_some() || submit.scheduling.deadline.is_some()) {
+        let reason = "a deadline and a range of instances both restart the run; remove them, or --no-requeue";
+        return Err(Refusal::BadRun { run: submit.name.clone(), reason: reason.into() });
+    }
+    check_machine_choice(&submit.name, settings)
 }
 
 /// Refuses a choice of machines that is too large or that no pool could meet.

@@ -1,7 +1,7 @@
 //! Applies changes to users, including the consequences for their home workspaces, their roles and the objects that
 //! they own.
 
-use super::{ApplyContext, State, audit};
+use super::{ApplyContext, IndexUpdate, State, audit};
 use crate::access::{
     AccessReport, AccessRole, AuditedRefusal, REFUSED_ACTION, REMOVED_USER_MARKER, Requester, SERVER_USER,
     User, UserChange, principal,
@@ -30,11 +30,20 @@ impl State {
         }
         if matches!(change, UserChange::Remove { .. }) {
             self.remove_from_teams(name);
+            self.remove_subscriber(name);
             self.remove_from_bookings(name);
+            if self.version >= version::FORMER_USERS_QUOTAS {
+                self.run_quota.retire_user(name);
+            }
         }
         let is_new = before.get(name).is_none() && self.users.get(name).is_some();
         if is_new && self.version >= version::OWNERS {
             self.rename_previous_owner(name, before.unix_user(name), context);
+        }
+        if is_new && self.run_quota.forget_user(name) {
+            self.run_quota = self.recount_quota();
+            self.pools().for_each(|(id, _)| context.touch(IndexUpdate::Order(id)));
+            context.touch(IndexUpdate::Quota);
         }
         if self.version >= version::HOME_WORKSPACES {
             self.update_home(change, &before, context.user().unwrap_or(SERVER_USER))?;

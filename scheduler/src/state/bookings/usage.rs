@@ -1,11 +1,12 @@
 //! Counts, by calendar month, the resources that each booking has reserved and how much of them its holder has used.
 
-use super::StoredBooking;
+use super::{BookedPart, StoredBooking};
 use crate::allowance::Period;
 use crate::booking::BookingHolder;
+use crate::ids::NodeId;
 use crate::limits::agreed;
 use crate::state::State;
-use crate::time::WallMicros;
+use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,6 +55,13 @@ impl State {
         Arc::unwrap_or_clone(state.bookings.usage)
     }
 
+    /// Returns `true` if a booking has been counting usage at some time between the last entry and `wall`.
+    pub(crate) fn is_counting_bookings(&self, wall: WallMicros) -> bool {
+        let counted = self.bookings().filter(|stored| !stored.booking.is_maintenance());
+        let mut next = counted.filter_map(|stored| stored.booking.list_windows_from(self.wall).first());
+        next.any(|window| window.from < wall)
+    }
+
     /// Adds the usage of bookings from the last entry until `wall`. Only entries start and end attempts, so the usage
     /// was constant in that time.
     pub(in crate::state) fn count_booking_use(&mut self, wall: WallMicros) {
@@ -72,6 +80,7 @@ impl State {
     }
 
     fn add_booking_use(&mut self, stored: &StoredBooking, mut from: WallMicros, until: WallMicros) {
+        self.charge_unused_booking(stored, Millis((until.0 / 1000).saturating_sub(from.0 / 1000)));
         let (rate, booking) = (self.measure_booking(stored), &stored.booking);
         let usage = Arc::make_mut(&mut self.bookings.usage);
         while from < until {
@@ -91,20 +100,25 @@ impl State {
     fn measure_booking(&self, stored: &StoredBooking) -> BookingUse {
         let mut rate = BookingUse::default();
         for (node, part) in self.list_booked_parts(stored) {
-            rate.booked_gpu += u64::from(part.resources.gpu_milli);
-            rate.booked_vcpu += u64::from(part.resources.vcpu);
-            let mut vcpu = 0;
-            for (_, attempt) in self.attempts_on(node) {
-                if part.overlaps(attempt.devices) && self.is_booking_holder(attempt.slot.run, &stored.booking)
-                {
-                    let each = attempt.resources.gpus().map_or(0, |need| need.parts().1);
-                    rate.used_gpu +=
-                        u64::from(each) * attempt.devices.intersection(part.devices).count() as u64;
-                    vcpu += attempt.resources.vcpu;
-                }
-            }
-            rate.used_vcpu += u64::from(vcpu.min(part.resources.vcpu));
+            rate.add(self.measure_part(stored, node, &part), 1);
         }
         rate
+    }
+
+    pub(super) fn measure_part(&self, stored: &StoredBooking, node: NodeId, part: &BookedPart) -> BookingUse {
+        let (mut used_gpu, mut vcpu) = (0, 0);
+        for (_, attempt) in self.attempts_on(node) {
+            if part.overlaps(attempt.devices) && self.is_booking_holder(attempt.slot.run, &stored.booking) {
+                let each = attempt.resources.gpus().map_or(0, |need| need.parts().1);
+                used_gpu += u64::from(each) * attempt.devices.intersection(part.devices).count() as u64;
+                vcpu += attempt.resources.vcpu;
+            }
+        }
+        BookingUse {
+            booked_gpu: part.resources.gpu_milli.into(),
+            used_gpu,
+            booked_vcpu: part.resources.vcpu.into(),
+            used_vcpu: part.resources.vcpu.min(vcpu).into(),
+        }
     }
 }

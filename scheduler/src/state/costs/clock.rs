@@ -1,4 +1,4 @@
-//! Keeps steps of the wall clock out of the cost ledger.
+//! Keeps steps of the wall clock out of the cost ledger, budgets and the usage of bookings.
 //!
 //! The wall clock dates cost, but only the cluster time measures it. When the two disagree, every VM is billed for the
 //! time that has elapsed, and billing continues from the new date.
@@ -11,6 +11,7 @@ use super::{CostKey, CostLedger, CostParts, by_day, nanos};
 use crate::allowance::Period;
 use crate::mutants::{self, Mutant};
 use crate::state::State;
+use crate::state::quota::Now;
 use crate::time::{LONGEST_QUIET, Millis, WallMicros};
 use crate::version;
 use serde::{Deserialize, Serialize};
@@ -102,6 +103,18 @@ impl State {
             && !self.rentals.is_empty()
             && self.expected_wall(now).0.abs_diff(wall.0) > TOLERANCE
             && !mutants::is(Mutant::BillClockSteps)
+    }
+
+    /// Brings bookings and budgets up to the times of an entry. Time that the wall clock has skipped does not count.
+    pub(in crate::state) fn count_time_until(&mut self, now: Millis, wall: WallMicros) {
+        let expected = self.expected_wall(now);
+        if self.version < version::CLOCK_STEPS || expected.0.abs_diff(wall.0) / 1000 <= LONGEST_QUIET.0 {
+            return self.count_booking_use(wall);
+        }
+        self.count_booking_use(expected);
+        let before = Now { time: self.now.max(now), wall: expected };
+        self.quota.follow_clock_step(before, wall);
+        self.run_quota.follow_clock_step(before, wall);
     }
 
     /// Sets the state's clocks to the times of an entry, and corrects the ledger if the wall clock has stepped.

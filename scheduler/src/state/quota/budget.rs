@@ -26,6 +26,9 @@ pub(in crate::state) struct BudgetUse {
     rate: u64,
     /// Start of the current period and of the next one.
     period: (WallMicros, WallMicros),
+    /// The start of the period that a step of the wall clock has left, and the usage to add if the clock returns to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    left: Option<(WallMicros, u64)>,
 }
 
 impl BudgetUse {
@@ -47,6 +50,12 @@ impl BudgetUse {
         self.used(budget, now) >= budget.vcpu_hours.saturating_mul(HOUR)
     }
 
+    /// Adds `amount` vCPU-milliseconds to the usage of the period that contains `now`.
+    pub(in crate::state) fn spend(&mut self, budget: &Budget, now: Now, amount: u64) {
+        self.set_rate(budget, now, self.rate);
+        self.used = self.used.saturating_add(amount);
+    }
+
     /// Sets the number of vCPUs that are in use from `now` on to `rate`.
     pub(in crate::state) fn set_rate(&mut self, budget: &Budget, now: Now, rate: u64) {
         self.used = self.used(budget, now);
@@ -54,6 +63,23 @@ impl BudgetUse {
         self.rate = rate;
         if now.wall >= self.period.1 {
             self.period = budget.period.around(now.wall);
+            self.left = None;
+        }
+    }
+
+    /// Moves to the period of `wall`, to which the wall clock was set at `before`. Either clock may be the wrong one,
+    /// so a step that is taken back neither renews the budget nor delays its renewal.
+    pub(in crate::state) fn follow_step(&mut self, budget: &Budget, before: Now, wall: WallMicros) {
+        self.set_rate(budget, before, self.rate);
+        let (old, new) = (self.period, budget.period.around(wall));
+        if new == old {
+            return;
+        }
+        self.period = new;
+        match self.left.take() {
+            Some((start, used)) if start == new.0 => self.used = self.used.saturating_add(used),
+            _ if new < old => self.left = Some((old.0, 0)),
+            _ => self.left = Some((old.0, std::mem::take(&mut self.used))),
         }
     }
 }
@@ -92,5 +118,19 @@ mod tests {
         assert_eq!(spent.used(&BUDGET, back), 5 * HOUR);
         spent.set_rate(&BUDGET, back, 5);
         assert_eq!(spent.used(&BUDGET, hour(38)), 10 * HOUR);
+    }
+
+    #[test]
+    fn a_corrected_clock_leaves_a_budget_as_if_it_had_never_been_wrong() {
+        for wrong in [5, 700] {
+            let mut spent = BudgetUse::default();
+            spent.set_rate(&BUDGET, hour(241), 2);
+            let undisturbed = spent;
+            spent.follow_step(&BUDGET, hour(243), hour(wrong).wall);
+            spent.follow_step(&BUDGET, Now { wall: hour(wrong + 1).wall, ..hour(244) }, hour(244).wall);
+            for at in [244, 250, 266].map(hour) {
+                assert_eq!(spent.used(&BUDGET, at), undisturbed.used(&BUDGET, at), "{wrong}, {at:?}");
+            }
+        }
     }
 }

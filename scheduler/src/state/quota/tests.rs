@@ -1,7 +1,7 @@
 use super::*;
 use proptest::prelude::*;
 
-const NOW: Now = Now { time: Millis(0), wall: crate::time::WallMicros(0) };
+const NOW: Now = Now { time: Millis(0), wall: WallMicros(0) };
 
 fn account(workspace: &str, team: Option<&str>) -> Account {
     Account {
@@ -166,7 +166,7 @@ fn an_exhausted_budget_grants_nothing_until_the_next_period() {
     quota.grant(&account("A", Some("t")), 4, NOW);
     let hour = |hour: u64| {
         let time = Millis::seconds(hour * 3600);
-        Now { time, wall: crate::time::WallMicros(time.0 * 1000) }
+        Now { time, wall: WallMicros(time.0 * 1000) }
     };
     assert!(quota.room(&account("A", None), 1, hour(1)) > 0);
     assert_eq!(quota.room(&account("A", None), 1, hour(2)), 0);

@@ -10,6 +10,7 @@ use super::history::DecayingUse;
 use super::usage::{Stage, Usage};
 use crate::allowance::Allowance;
 use crate::mutants::{self, Mutant};
+use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -137,6 +138,14 @@ impl Default for QuotaTree {
 }
 
 impl QuotaTree {
+    pub(super) fn follow_clock_step(&mut self, before: Now, wall: WallMicros) {
+        for branch in self.branches.values_mut() {
+            if let Some(budget) = branch.allowance.and_then(|allowance| allowance.budget) {
+                branch.spent.follow_step(&budget, before, wall);
+            }
+        }
+    }
+
     pub(super) fn branch(&self, scope: &Scope) -> Option<&Branch> {
         self.branches.get(scope)
     }

@@ -186,14 +186,36 @@ impl State {
         let Some((run, pool)) = found.filter(|(_, pool)| self.run_quota.covers(&pool.settings)) else {
             return true;
         };
-        let (mut quota, now) = (self.copy_quota(), self.moment());
-        let ending = self.attempts().filter(|(fence, _)| ends(*fence));
-        for (subject, holding) in ending.filter_map(|(_, attempt)| self.find_charge(attempt)) {
-            quota.refund(&subject, &[holding], now);
-        }
         let holding =
             Holding { spare_devices: 0, ..self.find_holding(id, pool, run.need, run.members(), node) };
-        quota.count_allowed(&self.find_subject(id, pool), &[holding], now) > 0
+        self.copy_quota_after(ends).count_allowed(&self.find_subject(id, pool), &[holding], self.moment()) > 0
+    }
+
+    /// Returns whether quota would let the run `id` hold `part` in `place`, once the attempts that `ends` selects have
+    /// ended. Limits on the number of runs are ignored.
+    pub(crate) fn allows_holding_after(
+        &self,
+        id: RunId,
+        part: Resources,
+        place: Place,
+        ends: &dyn Fn(Fence) -> bool,
+    ) -> bool {
+        let pool = self.run(id).and_then(|run| self.pool(run.pool));
+        pool.filter(|pool| self.run_quota.covers(&pool.settings)).is_none_or(|pool| {
+            let holding =
+                Holding { running: 0, ..self.list_holdings_at(id, pool, Need::Part(part), &[place])[0] };
+            self.copy_quota_after(ends).count_allowed(&self.find_subject(id, pool), &[holding], self.moment())
+                > 0
+        })
+    }
+
+    fn copy_quota_after(&self, ends: &dyn Fn(Fence) -> bool) -> RunQuotas {
+        let mut quota = self.copy_quota();
+        let ending = self.attempts().filter(|(fence, _)| ends(*fence));
+        for (subject, holding) in ending.filter_map(|(_, attempt)| self.find_charge(attempt)) {
+            quota.refund(&subject, &[holding], self.moment());
+        }
+        quota
     }
 
     /// Lists the accounts of `quota` that forbid the run `id` to start on `nodes`. If `nodes` is empty, lists those
@@ -238,10 +260,11 @@ impl State {
     }
 
     /// Returns an amount that all runs in the scope of `meter` together cannot exceed, because the nodes have no more.
-    fn find_ceiling(&self, meter: &Meter) -> u64 {
+    pub(in crate::state) fn find_ceiling(&self, meter: &Meter) -> u64 {
         let measure = |size: &Resources, nodes: u32| match &meter.scope().unit {
             unit if unit.is_gpus() => u64::from(size.gpu_milli) * u64::from(nodes),
             QuotaUnit::Vcpus => u64::from(size.vcpu) * u64::from(nodes),
+            QuotaUnit::MemoryGib => size.memory_mib.saturating_mul(nodes.into()),
             _ => 0,
         };
         let pools = self.pools().filter(|(_, pool)| meter.scope().covers(&pool.settings));
@@ -353,7 +376,17 @@ impl State {
             team: self.charged_team(id).into(),
             count: count_queued(run),
         });
-        let charge = charge.filter(|charge| charge.count > 0);
+        self.replace_queued_charge(quota, id, charge.filter(|charge| charge.count > 0));
+    }
+
+    /// Refunds what the run `id` is charged for its waiting elements.
+    pub(in crate::state) fn refund_queued_run(&mut self, id: RunId) {
+        let mut quota = std::mem::take(&mut self.run_quota);
+        self.replace_queued_charge(&mut quota, id, None);
+        self.run_quota = quota;
+    }
+
+    fn replace_queued_charge(&self, quota: &mut RunQuotas, id: RunId, charge: Option<QueuedCharge>) {
         let before = match &charge {
             Some(charge) => quota.queued.insert(id, charge.clone()),
             None => quota.queued.remove(&id),

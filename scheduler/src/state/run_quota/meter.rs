@@ -7,6 +7,7 @@ use crate::gpus::Gpus;
 use crate::run_quota::{PoolSelector, QuotaHolder, QuotaScope, QuotaUnit, RunQuotaChange, RunQuotaKey};
 use crate::state::machines::MACHINES_REGION;
 use crate::state::quota::{BudgetUse, Now, Spending};
+use crate::time::WallMicros;
 use crate::variants::unreachable_variant;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,10 @@ pub(crate) struct Meter {
     each_user: Option<Allowance>,
     /// Whether any team has a nominal amount.
     has_owners: bool,
+    /// The deleted users who still have an account. An allowance can also be set before its user is created, so the name
+    /// alone does not tell whether a new user should get it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    deleted_users: BTreeSet<String>,
     /// The total capacity of the scope's pools. It is set only in the planner's copy, and only if a team may withhold a
     /// part.
     #[serde(skip)]
@@ -86,6 +91,17 @@ pub(super) struct UseBound {
 }
 
 impl Meter {
+    pub(super) fn follow_clock_step(&mut self, before: Now, wall: WallMicros) {
+        let each_user = self.each_user;
+        let groups = self.teams.values_mut().chain([&mut self.everyone]).map(|account| (account, None));
+        for (account, inherited) in groups.chain(self.users.values_mut().map(|account| (account, each_user)))
+        {
+            if let Some(budget) = account.find_budget(inherited.as_ref()) {
+                account.spent.follow_step(&budget, before, wall);
+            }
+        }
+    }
+
     pub(super) fn new(scope: QuotaScope) -> Meter {
         Meter { scope, ..Meter::default() }
     }
@@ -132,6 +148,7 @@ impl Meter {
                 u64::from(holding.resources.gpu_milli.min(max)) * holding.elements
             }
             QuotaUnit::Vcpus => u64::from(holding.resources.vcpu) * holding.elements,
+            QuotaUnit::MemoryGib => holding.resources.memory_mib.saturating_mul(holding.elements),
             QuotaUnit::RunningRuns => holding.running,
             QuotaUnit::Sessions => holding.running * u64::from(subject.is_session),
             QuotaUnit::QueuedRuns => holding.queued,
@@ -194,6 +211,23 @@ impl Meter {
         if let Some(bound) = self.find_lending_bound(subject.team) {
             visit(bound);
         }
+    }
+
+    /// Lists the budgets of `subject`, each with what is left of it in steps multiplied by milliseconds.
+    pub(crate) fn list_budgets_left(&self, subject: &QuotaSubject<'_>, now: Now) -> Vec<(RunQuotaKey, u128)> {
+        let accounts = [
+            (AccountLevel::Everyone, Some(&self.everyone), None),
+            (AccountLevel::Team, self.teams.get(subject.team), None),
+            (AccountLevel::User, self.users.get(subject.user), self.each_user.as_ref()),
+        ];
+        let budgets = accounts.into_iter().filter_map(|(level, account, inherited)| {
+            let account = account.copied().unwrap_or_default();
+            let budget = account.find_budget(inherited)?;
+            let all = u128::from(budget.vcpu_hours) * u128::from(self.scope.unit.scale()) * 3_600_000;
+            let key = RunQuotaKey::from_scope(self.scope.clone(), level.name(subject));
+            Some((key, all.saturating_sub(account.spent.used(&budget, now).into())))
+        });
+        budgets.collect()
     }
 
     /// Returns the bound that follows from what other teams own and do not lend.
@@ -265,6 +299,31 @@ impl Meter {
         update_account(&mut self.users, subject.user, &mut |account| add(account, self.each_user.as_ref()));
     }
 
+    /// Adds `amount`, in steps multiplied by milliseconds, to what `subject` has spent of its budgets.
+    pub(super) fn spend(&mut self, subject: &QuotaSubject<'_>, amount: u64, now: Now) {
+        let spend = |account: &mut MeterAccount, inherited: Option<&Allowance>| {
+            if let Some(budget) = account.find_budget(inherited) {
+                account.spent.spend(&budget, now, amount);
+            }
+        };
+        spend(&mut self.everyone, None);
+        update_account(&mut self.teams, subject.team, &mut |account| spend(account, None));
+        update_account(&mut self.users, subject.user, &mut |account| spend(account, self.each_user.as_ref()));
+    }
+
+    pub(super) fn retire_user(&mut self, user: &str) {
+        self.deleted_users.insert(user.to_owned());
+        self.deleted_users.retain(|name| self.users.contains_key(name.as_str()));
+    }
+
+    pub(super) fn forget_user(&mut self, user: &str) -> bool {
+        self.deleted_users.remove(user) && self.users.remove(user).is_some()
+    }
+
+    pub(super) fn is_left_behind(&self, holder: &QuotaHolder) -> bool {
+        matches!(holder, QuotaHolder::User(user) if self.deleted_users.contains(user))
+    }
+
     /// Sets the usage of all accounts to zero. What the accounts have spent of their budgets is kept.
     pub(super) fn clear_use(&mut self, now: Now) {
         self.everyone.set_used(0, None, now);
@@ -289,7 +348,13 @@ impl Meter {
         match &change.key.holder {
             QuotaHolder::Everyone => set(&mut self.everyone),
             QuotaHolder::Team(team) => update_account(&mut self.teams, team, &mut set),
-            QuotaHolder::User(user) => update_account(&mut self.users, user, &mut set),
+            QuotaHolder::User(user) => {
+                // An allowance that is set after the deletion is meant for the next user of this name.
+                if change.allowance.is_some() {
+                    self.forget_user(user);
+                }
+                update_account(&mut self.users, user, &mut set);
+            }
             QuotaHolder::EachUser => {
                 let before = std::mem::replace(&mut self.each_user, change.allowance);
                 let [before, after] = [before, change.allowance].map(|allowance| period(allowance?.budget));
@@ -330,7 +395,7 @@ impl Meter {
         self.list_allowances().any(|allowance| allowance.budget.is_some())
     }
 
-    pub(super) fn list_accounts(&self, now: Now) -> Vec<RunQuotaAccount> {
+    pub(in crate::state) fn list_accounts(&self, now: Now) -> Vec<RunQuotaAccount> {
         let describe =
             |holder: QuotaHolder, account: &MeterAccount, inherited: Option<&Allowance>| RunQuotaAccount {
                 key: RunQuotaKey::from_scope(self.scope.clone(), holder),

@@ -202,3 +202,16 @@ fn a_deferred_run_is_queued_only_from_its_earliest_start() {
         complete(&mut cluster, expected);
     }
 }
+
+#[test]
+fn a_window_that_a_wrong_clock_skips_counts_only_when_it_really_passes() {
+    let mut cluster = create_lab(&[(4, A100)]);
+    put(&mut cluster, build_class("class", 2, 100, 200)).unwrap();
+    cluster.moment.wall = at(86_400);
+    submit(&mut cluster, build_job("meanwhile", "ben", 1));
+    advance_to(&mut cluster, 10);
+    assert!(cluster.core.state().booking_usage_at(at(10)).is_empty());
+    advance_to(&mut cluster, 210);
+    let usage = cluster.core.state().booking_usage_at(at(210)).into_values().next().unwrap();
+    assert_eq!(usage.booked_gpu, 2 * 100 * 1_000_000);
+}

@@ -74,6 +74,7 @@ fn an_instance_range_that_does_not_match_its_step_is_refused() {
 #[test]
 fn an_elastic_run_grows_only_right_after_a_checkpoint() {
     let mut cluster = create_lab(&[(4, A100)]);
+    super::notifications::subscribe(&mut cluster, "ann", &["run.started", "run.resized", "run.preempted"]);
     submit(&mut cluster, build_job("other", "ben", 2));
     submit(&mut cluster, build_elastic(1, 4, 1));
     save_and_restart(&mut cluster);
@@ -84,6 +85,7 @@ fn an_elastic_run_grows_only_right_after_a_checkpoint() {
     assert_eq!(list_sizes(&cluster), [2, 4]);
     let resumed = cluster.executions.iter().filter(|start| start.count == 4);
     assert!(resumed.map(|start| start.resume.members.len()).eq([1; 4]));
+    assert_eq!(super::notifications::list_mail(&cluster, "ann"), ["run.started", "run.resized"]);
 }
 
 #[test]

@@ -3,8 +3,11 @@
 use super::support::{list_places, save, set_options, with_time};
 use super::{A100, build_array, build_job, complete, create_lab, list_attempts, submit};
 use crate::manual_cluster::ManualCluster;
+use tidegate_scheduler::Input;
 use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::job::Job;
+use tidegate_scheduler::message::FromWorker;
 use tidegate_scheduler::policy::Backfill;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::Millis;
@@ -75,8 +78,35 @@ fn a_long_run_yields_only_right_after_a_checkpoint_and_resumes_later() {
 }
 
 #[test]
+fn a_run_yields_before_the_upload_of_a_fresh_save_and_never_for_a_snapshot() {
+    let mut cluster = create_yielding_lab(1);
+    submit(&mut cluster, build_job("long", "ann", 1));
+    submit(&mut cluster, build_job("short", "ben", 1));
+    let (node, fence) = cluster.attempt_of("long");
+    for (message, has_save, yields) in [
+        (FromWorker::Snapshot { fence, content: ContentId([1; 32]) }, false, false),
+        (FromWorker::SaveCaptured { fence, age: TURN }, false, false),
+        (FromWorker::Checkpoint { fence, content: ContentId([2; 32]) }, true, false),
+        (FromWorker::Snapshot { fence, content: ContentId([3; 32]) }, true, false),
+        (FromWorker::SaveCaptured { fence, age: Millis(0) }, true, true),
+    ] {
+        cluster.advance(TURN);
+        cluster.step(Input::Worker { node, message: message.clone() });
+        cluster.check();
+        let (_, run) = cluster.core.state().find_run("default", "long").unwrap();
+        assert!(run.checkpoint(0).is_some(), "the next attempt gets a snapshot too");
+        assert_eq!(
+            (run.has_save(), list_attempts(&cluster, true) == ["long"]),
+            (has_save, yields),
+            "{message:?}"
+        );
+    }
+}
+
+#[test]
 fn protected_session_service_and_higher_priority_runs_never_yield() {
-    let exemptions: [fn(&mut Job); 4] = [
+    let exemptions: [fn(&mut Job); 5] = [
+        |job| job.settings.starts_once = true,
         |job| job.submit.scheduling.protected = true,
         |job| job.settings.is_session = true,
         |job| job.settings.is_service = true,
@@ -167,4 +197,23 @@ fn defragmentation_moves_runs_only_if_the_gain_exceeds_the_lost_work() {
         assert_eq!(list_places(&cluster, "large").len(), expected);
         assert_eq!(list_attempts(&cluster, false).len(), 5 + expected, "every moved run has started again");
     }
+}
+
+#[test]
+fn short_first_reorders_a_queue_by_what_runs_really_took() {
+    let mut cluster = create_lab(&[(1, A100)]);
+    submit(&mut cluster, with_time(build_job("running", "ann", 1), 9000));
+    submit(&mut cluster, with_time(build_job("long", "ann", 1), 8000));
+    submit(&mut cluster, with_time(build_job("short", "ann", 1), 60));
+    set_options(&mut cluster, |options| options.short_first = true);
+    complete(&mut cluster, "running");
+    assert_eq!(list_attempts(&cluster, false), ["short"]);
+    for name in ["overstated", "last"] {
+        submit(&mut cluster, with_time(build_job(name, "ann", 1), 9000));
+    }
+    complete(&mut cluster, "short");
+    assert_eq!(list_attempts(&cluster, false), ["overstated"]);
+    set_options(&mut cluster, |options| options.short_first = false);
+    complete(&mut cluster, "overstated");
+    assert_eq!(list_attempts(&cluster, false), ["long"]);
 }

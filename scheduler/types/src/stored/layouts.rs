@@ -5,8 +5,11 @@
 //! field can use `skip_serializing_if` instead.
 
 use crate::access::User;
-use crate::job::JobSettings;
+use crate::job::{AttemptSettings, JobSettings};
 use crate::message::{Assignment, ResumeOrder};
+use crate::policy::PoolOptions;
+use crate::run_quota::TeamChange;
+use crate::run_rules::RunValues;
 
 /// Implements `Serialize` for a struct, omitting trailing empty fields. Fields are stored by position, so an empty
 /// field is still written if a later one is. The invocation must list every field.
@@ -40,6 +43,23 @@ layout!(User always { token, roles, created, requests_per_second } then {
     person if person.is_some(),
 });
 
+layout!(AttemptSettings always { code_times, keep_bytes, time_limit } then {
+    preparation_limit if preparation_limit.is_some(),
+    limits_idle_gpus if *limits_idle_gpus,
+});
+
+layout!(RunValues always { time, priority, preemptible, cpus_per_gpu, memory_mib_per_gpu, on_idle_gpus } then {
+    memory_mib_per_cpu if memory_mib_per_cpu.is_some(),
+    gpus if gpus.is_some(),
+    nodes if nodes.is_some(),
+    grace if grace.is_some(),
+});
+
+layout!(TeamChange always { workspace, team, add, remove, is_closed, deletes } then {
+    default_for if !default_for.is_empty(),
+    not_default_for if !not_default_for.is_empty(),
+});
+
 layout!(JobSettings always { owner, keep_until, require, survives_silence } then {
     starts_held if *starts_held,
     attempts if !attempts.is_empty(),
@@ -61,6 +81,16 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     elasticity if elasticity.is_some(),
     machines if !machines.is_empty(),
     milestones if !milestones.is_empty(),
+    starts_once if *starts_once,
+    notifications if notifications.is_some(),
+});
+
+layout!(PoolOptions always { fallback_after, rules, classes, gpus, yield_after, defragments } then {
+    personal_bookings if personal_bookings.is_some(),
+    slurm if *slurm != Default::default(),
+    default_class if default_class.is_some(),
+    class_access if !class_access.is_empty(),
+    short_first if *short_first,
 });
 
 layout!(Assignment always {

@@ -214,7 +214,11 @@ impl<'a> Ledger<'a> {
         let attempt = open.attempt.get_or_insert_with(|| JobAttempt {
             started_at: now,
             size,
-            work: AttemptWork::new(left, is_first, self.scenario.checkpoints.as_ref()),
+            work: AttemptWork::new(
+                left,
+                is_first,
+                self.scenario.checkpoints.as_ref().map(|given| job.find_checkpoints(given)).as_ref(),
+            ),
             vms: Vec::with_capacity(size as usize),
             open: 0,
             held: 0,

@@ -68,7 +68,7 @@ impl<'a> EqualNodes<'a> {
 /// A job from a trace may have run on other hardware, so any model is accepted if none is similar.
 pub(super) fn choose_gpus<'a>(kinds: &'a [EqualNodes<'_>], job: &'a WorkloadJob) -> GpuWish<'a> {
     let any = GpuWish { model: None, memory_mib: job.gpu_memory_mib };
-    let Some(wanted) = job.gpu_model.as_deref().filter(|wanted| wanted.len() <= agreed::LABEL_BYTES) else {
+    let Some(wanted) = job.find_requested_model().filter(|wanted| wanted.len() <= agreed::LABEL_BYTES) else {
         return any;
     };
     let is_held = |model: &&str| {

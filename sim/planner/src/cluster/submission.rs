@@ -229,6 +229,9 @@ pub fn list_replaced_gpus<'a>(
     let find_replacement = |job: &'a WorkloadJob| {
         let had = job.gpu_model.as_deref()?;
         let pool = &choice.pools[choice.choose_pool(job).ok()?];
+        if job.accepts_any_gpu && scenario.pools.iter().all(PlannedPool::has_machines) {
+            return None;
+        }
         let size = pool.list_hosts(job, &job.needs).next()?;
         let is_kept = pool.choose_gpus(job).model == Some(had)
             || size.matches(Some(had)) == GpuMatch::Same

@@ -1,5 +1,6 @@
 //! Adds servers of a named kind to a pool of machines.
 
+use tidegate_scheduler::gpu_model::GpuMatch;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 use super::forms::ServerChange;
@@ -25,10 +26,15 @@ pub(super) fn add_servers(
     let offer = inquiry.new_server.ok_or_else(|| QuestionFailure::UnknownServer(change.kind.clone()))?;
     let mut scenario = today.clone();
     let server = PlannedMachine::of_size(scenario.add_size(offer.size.clone()));
-    let note = format!(
+    let mut note = format!(
         "Each new server has {}, and runs are taken to be as fast on it. `own:MODEL:GPUS:CPUS:MEMORY` gives other amounts.",
         offer.size.capacity
     );
+    let workload = inquiry.jobs.for_seed(today.seeds.first)?;
+    let asked = workload.jobs.iter().filter_map(|job| job.find_requested_model());
+    if let count @ 1.. = asked.filter(|model| offer.size.matches(Some(model)) == GpuMatch::Other).count() {
+        note += &format!(" {count} of {} runs ask for another GPU model.", workload.jobs.len());
+    }
     let machines = today.list_machines(&today.pools[number]).into_iter().map(|(machine, _)| machine);
     let machines = machines.chain(vec![server; change.count as usize]).collect();
     scenario.set_machines(number, machines);
@@ -40,10 +46,15 @@ pub(super) fn add_servers(
     Ok(AddedServers { scenario, pool: number, note })
 }
 
+/// Returns whether a server can join `pool`.
+pub(super) fn is_own(pool: &PlannedPool) -> bool {
+    pool.is_paid && pool.size != THIS_MACHINE
+}
+
 /// Returns the index of the pool of machines that the servers of `change` join.
 fn find_own_pool(change: &ServerChange, scenario: &Scenario) -> Result<usize, QuestionFailure> {
-    let is_own = |(_, pool): &(usize, &PlannedPool)| pool.is_paid && pool.size != THIS_MACHINE;
-    let own: Vec<(usize, &PlannedPool)> = scenario.pools.iter().enumerate().filter(is_own).collect();
+    let own: Vec<(usize, &PlannedPool)> =
+        scenario.pools.iter().enumerate().filter(|(_, pool)| is_own(pool)).collect();
     let known = || own.iter().map(|(_, pool)| &*pool.name).collect::<Vec<_>>().join(", ");
     match (&change.pool, own.as_slice()) {
         (_, []) => Err(QuestionFailure::NoOwnPool),

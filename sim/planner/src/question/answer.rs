@@ -1,6 +1,7 @@
 //! The types that make up the answer to a question.
 
 pub(super) mod policies;
+pub(super) mod servers;
 
 use serde::Serialize;
 
@@ -49,6 +50,12 @@ pub struct Answer {
     /// For a question about policies, the figures of today's pools and then those of each policy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub policies: Vec<PolicyEffect>,
+    /// The same for the policies with `short_first`. They are apart because programs rely on the positions in `policies`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub more_policies: Vec<PolicyEffect>,
+    /// The priced servers that could join the scenario's own machines, the best value first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<servers::RankedServer>,
     /// For each pool, the utilisation from which reserving or owning its nodes pays off.
     pub owning: Vec<Owning>,
     /// Sentences that a reader must know: assumptions, unknown prices, and figures that do not move as expected.
@@ -59,6 +66,24 @@ pub struct Answer {
     pub ended_early: u32,
     /// Whether the search ran to its end. If `false`, it was stopped, and `best` is the best choice found until then.
     pub is_complete: bool,
+}
+
+impl Answer {
+    /// Lists the figures of today's pools, and then those of every policy that was compared.
+    pub fn list_policies(&self) -> impl Iterator<Item = &PolicyEffect> {
+        self.policies.iter().chain(&self.more_policies)
+    }
+
+    /// Returns the headings and rows that compare policies or servers, or nothing if the answer compares neither.
+    pub fn tabulate_comparison(&self) -> Vec<Vec<String>> {
+        if !self.servers.is_empty() {
+            servers::tabulate(&self.servers)
+        } else if !self.policies.is_empty() {
+            policies::tabulate(self)
+        } else {
+            Vec::new()
+        }
+    }
 }
 
 /// A set of pools and quotas that could be bought, with its simulated figures.

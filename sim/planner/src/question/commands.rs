@@ -205,6 +205,7 @@ impl ScenarioChange<'_> {
             ("fallbacks", !policy.fallbacks.is_empty(), json!(policy.fallbacks)),
             ("fallback_after", fallback_after.0 > 0, json!(fallback_after.0.div_ceil(1000))),
             ("yield_after", yield_after.is_some(), json!(yield_after)),
+            ("short_first", pool.options.short_first, json!(true)),
             ("defragment", pool.options.defragments, json!(true)),
             ("provider", pool.is_paid, json!("static")),
             ("cpus", has_node_size, json!(capacity.vcpu)),

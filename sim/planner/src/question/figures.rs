@@ -173,7 +173,10 @@ pub(super) fn binds(
     let pool = &scenario.pools[pool];
     let names: Vec<&str> =
         [&pool.name].into_iter().chain(&pool.policy.fallbacks).map(String::as_str).collect();
-    Some(format!("{} (pool {})", describe_limit(main), names.join(", then ")))
+    let is_booked = matches!(main, Limit::Capacity | Limit::Fairness | Limit::Gang)
+        && scenario.bookings.iter().any(|booking| booking.pool == pool.name);
+    let booked = if is_booked { ", or for bookings" } else { "" };
+    Some(format!("{}{booked} (pool {})", describe_limit(main), names.join(", then ")))
 }
 
 /// Returns the limit that accounts for the most waiting time, or `None` if there was no wait. `Limit::Fairness` is

@@ -48,7 +48,7 @@ pub const FORMS: &[Form] = &[
     },
     Form {
         example: "which policy",
-        answer: "what predicted run times, yielding and defragmentation would each gain, and which users would wait longer",
+        answer: "what short runs first, predicted backfill, yielding and defragmentation would each gain, and which users would wait longer",
     },
     Form {
         example: "how much low-priority",

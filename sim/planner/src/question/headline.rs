@@ -245,6 +245,8 @@ impl Answer {
         let sentences = [std::slice::from_ref(&self.sentence), self.largest_runs().as_slice(), &self.caveats]
             .concat()
             .join("\n");
+        let table = columns(&self.tabulate_comparison());
+        let sentences = if table.is_empty() { sentences } else { format!("{sentences}\n\n{table}") };
         if self.curve.len() < 2 {
             return format!("{sentences}\n");
         }

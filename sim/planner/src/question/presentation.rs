@@ -47,9 +47,8 @@ impl Presentation<'_> {
             self.refine_choice(&mut simulations, &mut findings, &Sizing::of_nodes(&layout, &baseline))?;
         notes.append(&mut findings.notes);
         let (effort, targets, pools) = (simulations.effort, &findings.targets, &baseline.pools);
-        let few = effort.seeds_of_others;
-        let best =
-            self.build_choice(&mut simulations, findings.best.as_ref(), pools, targets, effort.seeds)?;
+        let (all, few) = (effort.seeds, effort.seeds_of_others);
+        let best = self.build_choice(&mut simulations, findings.best.as_ref(), pools, targets, all)?;
         let one_less = self.build_choice(&mut simulations, findings.less.as_ref(), pools, targets, few)?;
         let given = Some(self.inquiry.scenario).filter(|_| self.inquiry.has_today);
         let of_today = pools_in_question(&today.subject, &self.question.targets);
@@ -74,8 +73,7 @@ impl Presentation<'_> {
         notes.extend(unknown_price(shown, findings.why_none.as_ref()));
         notes.extend(best.iter().flat_map(|best| self.notes(&best.scenario, pools, &simulations)));
         let spot = self.spot_discount(&mut simulations, best.as_ref(), &mut notes)?;
-        notes.extend(effort.notes(self.is_complete));
-        notes.extend(best.as_ref().and_then(outgrown));
+        notes.extend(effort.notes(self.is_complete).into_iter().chain(best.as_ref().and_then(outgrown)));
         let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
         let owning = advised.map(|best| compare_owning(self.inquiry, &simulations, &layout, pools, best));
         let curve = best.as_ref().map(|best| curve(&simulations, best, &around, advised.is_some()));
@@ -90,6 +88,8 @@ impl Presentation<'_> {
             window: simulations.subject.window,
             never_start: never_start(&simulations.subject),
             policies: Vec::new(),
+            more_policies: Vec::new(),
+            servers: Vec::new(),
             owning: owning.unwrap_or_default(),
             targets: findings.targets,
             why_none: findings.why_none,

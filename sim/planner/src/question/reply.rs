@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::add_servers::{AddedServers, add_servers};
 use super::answer::Answer;
 use super::answer::policies::compare_policies;
+use super::answer::servers::rank_servers;
 use super::baseline::{UnlimitedBaseline, measure_baseline, pools_with_jobs};
 use super::change_quota::ChangedQuota;
 use super::effort::{Halt, SearchEffort, SearchWatch};
@@ -65,6 +66,8 @@ pub struct Inquiry<'a> {
     pub offers: &'a [OfferedSize],
     /// The server that the question adds, if it names one.
     pub new_server: Option<&'a OfferedSize>,
+    /// The servers with a price that could join a pool of own machines.
+    pub servers: &'a [OfferedSize],
     /// Whether the scenario's pools exist in no cluster yet, so that the answer's commands create all of them.
     pub is_new: bool,
     /// Whether the scenario's sizes were left open, so that every question about nodes chooses sizes too.
@@ -178,7 +181,11 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Ques
         }
     }
     let today = Simulations::new(today, inquiry.jobs, &effort);
-    Presentation { question, inquiry, buys: search.buys, is_complete }.answer(contenders, today, notes)
+    let for_servers = Simulations::new(today.subject.clone(), inquiry.jobs, &effort);
+    let mut answer = Presentation { question, inquiry, buys: search.buys, is_complete }
+        .answer(contenders, today, notes)?;
+    rank_servers(&mut answer, inquiry, &search.targets, for_servers)?;
+    Ok(answer)
 }
 
 impl<'a> QuestionSearch<'a> {

@@ -158,6 +158,7 @@ impl<'a> JudgedPlan<'a> {
         }
         let nodes = format!("its limit of {} nodes (`max_instances`)", number(pool.max_nodes.into()));
         let nodes = nodes.replace(" 1 nodes", " 1 node");
+        let nodes = if pool.is_paid { nodes.replace(" (`max_instances`)", "") } else { nodes };
         let what = match (limit, self.full_quota(pool)) {
             (Limit::Quota, None) if !self.scenario.run_quotas.is_empty() => "the quota of runs".to_owned(),
             (Limit::Quota, quota) => quota.unwrap_or_else(|| "a quota that it shares with others".to_owned()),

@@ -43,6 +43,7 @@ impl PlannedRunQuota {
             QuotaUnit::GpusOfModel(_) if !self.names_model_of(size) => 0,
             QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) => instances * u64::from(each.gpu_milli),
             QuotaUnit::Vcpus => instances * u64::from(each.vcpu),
+            QuotaUnit::MemoryGib => instances * each.memory_mib,
             QuotaUnit::RunningRuns | QuotaUnit::QueuedRuns => 1,
             _ => 0,
         }

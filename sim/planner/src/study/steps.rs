@@ -1,6 +1,7 @@
 //! Builds variations of a plan with one node more or less, and with the quota adjusted to match.
 
 use super::Case;
+use crate::scenario::{Commitment, CommitmentKind};
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
 use tidegate_scheduler::sorting::CompactSort;
 
@@ -46,6 +47,10 @@ fn apply_step(scenario: &Scenario, at: usize, more: bool) -> Option<Scenario> {
     }
     pool.min_nodes = pool.min_nodes.min(nodes);
     pool.max_nodes = nodes;
+    // Only today's machines are paid for, and the price of another one is unknown here.
+    if more && pool.is_paid && pool.commitment.is_none() {
+        pool.commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly: None });
+    }
     let pool = scenario.pools.get(at)?;
     let size = scenario.size(&scenario.pools[at].size)?;
     for quota in changed.quotas.iter_mut().filter(|quota| quota.counts(pool, size)) {

@@ -86,6 +86,7 @@ fn inquiry<'a>(scenario: &'a Scenario, jobs: &'a Jobs) -> Inquiry<'a> {
         jobs,
         offers: &[],
         new_server: None,
+        servers: &[],
         is_new: false,
         is_size_open: false,
         has_today: true,

@@ -29,6 +29,7 @@ impl BookingsAreRespected {
     ) -> Option<(&'static str, String)> {
         let run = at.before.run(id)?;
         let choice = at.before.settings(id).and_then(|settings| settings.crosses_bookings);
+        let choice = if at.before.starts_once(id) { Some(false) } else { choice };
         let is_sheltered = bookings.iter().any(|booking| booking.shelters(id, node, devices));
         // A holder's run within its own booking may cross later bookings.
         let may_cross =

@@ -8,6 +8,7 @@ use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::run_rules::NaiveRules;
 use crate::naive::runs::{self, requestable_nodes};
 use std::collections::BTreeSet;
+use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::command::{Command, PlanCommand};
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
 use tidegate_scheduler::machine;
@@ -80,9 +81,13 @@ fn fits(state: &State, id: RunId, to: PoolId, silent: &BTreeSet<NodeId>, new_nod
 
 fn exceeds_limits(state: &State, id: RunId, run: &Run, pool: PoolId) -> bool {
     state.settings(id).is_some_and(|settings| {
-        NaiveRules::of(state, pool, settings)
-            .find_excess(run.need, run.priority, run.is_protected(), settings)
-            .is_some()
+        let (rules, mut settings) = (NaiveRules::of(state, pool, settings), settings.clone());
+        let mut submit = Submit { priority: run.priority, ..Submit::new("", run.need, run.digest) };
+        submit.scheduling.protected = run.is_protected();
+        if state.version() >= version::HELD_LIMITS {
+            rules.apply_defaults(&mut submit, &mut settings);
+        }
+        rules.find_excess(submit.need, submit.priority, submit.scheduling.protected, &settings).is_some()
     })
 }
 

@@ -82,6 +82,7 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::Resize { .. }
         | PlanCommand::Rearrange(_)
         | PlanCommand::Pin { .. }
+        | PlanCommand::RecordOverrun { .. }
         | PlanCommand::Move { .. } => DecisionDeadline::Soon,
         PlanCommand::Forget { .. }
         | PlanCommand::Vacate { .. }

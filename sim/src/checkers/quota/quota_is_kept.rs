@@ -174,6 +174,14 @@ fn set_quota(command: &Command) -> Option<&QuotaKey> {
     }
 }
 
+/// Returns whether the wall clock is set into or out of another period than that of `known`, which the budget follows.
+fn steps_out_of_period(at: &AppliedEntry<'_>, known: &BudgetSpending) -> bool {
+    let walls = [at.before.wall().after(at.after.now().since(at.before.now())), at.after.wall()];
+    at.before.version() >= tidegate_scheduler::version::CLOCK_STEPS
+        && walls[0].0.abs_diff(walls[1].0) > 60_000_000
+        && walls.iter().any(|wall| known.budget.period.around(*wall).1 != known.next)
+}
+
 impl QuotaIsKept {
     /// Adds up the spending of budgets: the use before an entry, for the time since the entry before.
     fn spend(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, broken: &mut Vec<String>) {
@@ -198,6 +206,7 @@ impl QuotaIsKept {
                 .spent
                 .get(&key)
                 .filter(|known| before_it == Some(known.budget) && known.budget.period == is.budget.period)
+                .filter(|known| !steps_out_of_period(at, known))
                 .filter(|_| !set.contains(&key));
             let (_, next) = is.budget.period.around(wall);
             let by_us = match known {

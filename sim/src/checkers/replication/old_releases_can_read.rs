@@ -28,7 +28,9 @@ fn unreadable<'a>(
             PlanCommand::Displace { .. } | PlanCommand::AssignBooking { .. } | PlanCommand::Begin { .. },
         ) => version < BOOKINGS,
         Command::Plan(PlanCommand::Resize { .. }) => version < ELASTIC_RUNS,
-        Command::Plan(PlanCommand::Rearrange(_) | PlanCommand::Pin { .. }) => version < REARRANGEMENTS,
+        Command::Plan(
+            PlanCommand::Rearrange(_) | PlanCommand::Pin { .. } | PlanCommand::RecordOverrun { .. },
+        ) => version < REARRANGEMENTS,
         Command::Observed(Observation::GpusReported { .. }) => version < GPU_RECORDS,
         Command::Plan(_) | Command::Observed(_) => false,
     };

@@ -40,9 +40,7 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
             check_pool_drain(id, matches!(command, Cmd::DrainPool { .. }), after)
         }
         Cmd::SetPoolOptions { workspace, pool, options } => check_options(workspace, pool, options, after),
-        Cmd::SetSecret { workspace, name, value, .. } => {
-            check_stored_secret(workspace, name, value, before, after)
-        }
+        Cmd::SetSecret { workspace, name, value, .. } => check_secret(workspace, name, value, before, after),
         Cmd::DeleteSecret { workspace, name } => deleted_secret(workspace, name, after),
         Cmd::Asset(_)
         | Cmd::Rental(_)
@@ -54,6 +52,7 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         | Cmd::Track(_)
         | Cmd::Tree(_)
         | Cmd::Lend(_)
+        | Cmd::Kill(_)
         | Cmd::AddEnvironment { .. }
         | Cmd::DeleteEnvironment { .. } => check_asset_change(command, before, after),
         Cmd::Submit(_)
@@ -171,7 +170,7 @@ fn check_pool_drain(id: PoolId, drains: bool, after: &State) -> (Difference, boo
 }
 
 /// Returns what storing a secret may change, and whether the secret is stored with `value`.
-fn check_stored_secret(
+fn check_secret(
     workspace: &str,
     name: &str,
     value: &[u8],
@@ -201,6 +200,9 @@ fn has(run: &Run, more: Option<&JobSettings>, setting: &RunSetting) -> bool {
         RunSetting::Resume { element, from } => {
             let mut kept = settings.iter().flat_map(|settings| &settings.checkpoints);
             kept.all(|(of, checkpoint)| checkpoint.resume == *from || element.is_some_and(|only| only != *of))
+        }
+        RunSetting::Repair(repair) => {
+            repair.begin.is_none() || more.and_then(|more| more.begin) == repair.begin
         }
         RunSetting::TimeLimit(limit) => more.and_then(|more| more.attempts.time_limit) == Some(*limit),
     }

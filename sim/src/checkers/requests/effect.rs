@@ -74,6 +74,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | Cmd::Track(_)
         | Cmd::Tree(_)
         | Cmd::Lend(_)
+        | Cmd::Kill(_)
         | Cmd::AddEnvironment { .. }
         | Cmd::DeleteEnvironment { .. }
         | Cmd::RemoveJoinToken { .. }
@@ -124,6 +125,10 @@ fn check_keep(
 
 /// Returns `true` if `run` matches what its client requested in `submit`.
 pub(super) fn is_as_requested(submit: &Submit, run: &Run, state: &State) -> bool {
+    // A guest has the defaults of its current pool, but must get back what was requested.
+    let at_home = find(state, &submit.workspace, &submit.name)
+        .and_then(|(id, _)| naive::run_rules::restore_guest(state, id));
+    let run = at_home.as_ref().unwrap_or(run);
     let pool = state.pool(run.pool);
     // The pool of an ended run may be gone.
     let there = submit

@@ -64,6 +64,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | Cmd::Track(_)
         | Cmd::Tree(_)
         | Cmd::Lend(_)
+        | Cmd::Kill(_)
         | Cmd::AddEnvironment { .. }
         | Cmd::DeleteEnvironment { .. } => {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))
@@ -152,6 +153,7 @@ pub(super) fn may_refuse_change(run: &Run, settings: &[RunSetting]) -> bool {
     let deadline = run.terms.as_ref().and_then(|settings| settings.deadline);
     let is_odd = |setting: &RunSetting| match setting {
         RunSetting::Priority(_) | RunSetting::TimeLimit(_) | RunSetting::Resume { .. } => false,
+        RunSetting::Repair(_) => run.elements.counts().placed > 0,
         RunSetting::Team(team) => {
             let moves = team.as_deref().unwrap_or_default() != run.team();
             team.as_ref().is_some_and(|team| !is_name(team))

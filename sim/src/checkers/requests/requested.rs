@@ -76,7 +76,7 @@ impl RequestedRun {
                 RunSetting::Team(team) => submit.scheduling.team.clone_from(team),
                 RunSetting::ExpectedTime(time) => submit.scheduling.expected_time = *time,
                 RunSetting::MaxConcurrent(max) => submit.scheduling.max_concurrent = *max,
-                RunSetting::TimeLimit(_) | RunSetting::Resume { .. } => {}
+                RunSetting::TimeLimit(_) | RunSetting::Resume { .. } | RunSetting::Repair(_) => {}
             }
         }
         submit

@@ -74,10 +74,13 @@ impl CompletedSubmission {
         let objection = find_objection(&job.submit, &job.settings, state);
         // The state records that a time limit was explicit only if the limits of other pools may need that information.
         let pool = find_pool_with_rules(&job.submit, state);
-        let time_limit = std::mem::take(&mut job.settings.stated).time_limit;
+        let stated = std::mem::take(&mut job.settings.stated);
         let has_options = state.pools().any(|(id, _)| !state.pool_options(id).is_empty());
-        if has_options || pool.is_some_and(|(_, pool)| !pool.settings.policy.fallbacks.is_empty()) {
-            job.settings.stated.time_limit = time_limit;
+        let may_move = pool.is_some_and(|(_, pool)| !pool.settings.policy.fallbacks.is_empty());
+        if may_move && state.version() >= version::HELD_LIMITS {
+            job.settings.stated = stated;
+        } else if has_options || may_move {
+            job.settings.stated.time_limit = stated.time_limit;
         }
         Some(CompletedSubmission { command: ClientCommand::SubmitJob(Box::new(job)), objection })
     }

@@ -34,10 +34,7 @@ impl HoldsAreKept {
             let found = |state: &State| state.find_run(workspace, name).map(|(run, _)| run);
             found(at.before).or_else(|| found(at.after))
         };
-        let find_pool = |workspace: &str, name: &str| {
-            let found = |state: &State| Some(state.find_pool(state.workspace(workspace)?, name)?.0);
-            found(at.before).or_else(|| found(at.after))
-        };
+        let find_pool = |workspace: &str, name: &str| find_pool_around(at, workspace, name);
         match command {
             Cmd::Hold { workspace, run, held } => set(&mut self.runs, find_run(workspace, run), *held),
             Cmd::DrainNode { node, .. } | Cmd::DrainNodeWithin { node, .. } => {
@@ -73,6 +70,7 @@ impl HoldsAreKept {
             | Cmd::Track(_)
             | Cmd::Tree(_)
             | Cmd::Lend(_)
+            | Cmd::Kill(_)
             | Cmd::AddEnvironment { .. }
             | Cmd::DeleteEnvironment { .. }
             | Cmd::ApplyMachinePool(_)
@@ -98,6 +96,11 @@ impl HoldsAreKept {
             | Cmd::EndAuthorityRenewal { .. } => {}
         }
     }
+}
+
+fn find_pool_around(at: &AppliedEntry<'_>, workspace: &str, name: &str) -> Option<PoolId> {
+    let find = |state: &State| Some(state.find_pool(state.workspace(workspace)?, name)?.0);
+    find(at.before).or_else(|| find(at.after))
 }
 
 impl Checker for HoldsAreKept {

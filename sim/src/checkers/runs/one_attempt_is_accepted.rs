@@ -6,6 +6,7 @@ use crate::coverage::{Coverage, Mark};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::command::{Command, Observation};
 use tidegate_scheduler::event::What;
+use tidegate_scheduler::gpu_record::GpuHealth;
 use tidegate_scheduler::ids::{Fence, Slot};
 use tidegate_scheduler::message::{End, Report, StopCause};
 
@@ -14,6 +15,37 @@ pub(crate) struct OneAttemptIsAccepted {
     /// The newest attempt of each element, and whether its report may still be accepted.
     newest: BTreeMap<Slot, (Fence, bool)>,
     accepted: BTreeSet<Fence>,
+}
+
+/// Returns whether `accepted` is the failure `sent` with a system failure as its end or with another note, and the
+/// attempt or its gang held a GPU that was reported as unhealthy.
+fn is_blamed_on_gpu(sent: &Report, accepted: &Report, at: &AppliedEntry<'_>) -> bool {
+    let restored = match accepted.end {
+        End::System { .. } => Report { end: sent.end.clone(), ..accepted.clone() },
+        _ => Report { notes: sent.notes.clone(), ..accepted.clone() },
+    };
+    let Some(failed) = at.before.attempt(sent.fence).filter(|_| restored == *sent) else { return false };
+    let is_gang = at.before.run(failed.slot.run).is_some_and(|run| run.gang().is_some());
+    let mut members = at
+        .before
+        .attempts()
+        .filter(|(_, other)| other.slot == failed.slot || (is_gang && other.slot.run == failed.slot.run));
+    sent.end.may_be_caused_by_gpu()
+        && members.any(|(_, member)| {
+            let reported = at.commands.iter().filter_map(|command| match command {
+                Command::Observed(Observation::GpusReported { node, records }) if *node == member.node => {
+                    Some(records.as_slice())
+                }
+                _ => None,
+            });
+            reported
+                .chain([at.before.gpu_records(member.node)])
+                .flat_map(|records| records.iter().enumerate())
+                .any(|(device, record)| {
+                    member.granted_devices().contains(device)
+                        && matches!(record.health, GpuHealth::Unhealthy(_))
+                })
+        })
 }
 
 impl OneAttemptIsAccepted {
@@ -44,7 +76,8 @@ impl OneAttemptIsAccepted {
             Command::Observed(Observation::Ended { node, report: reported }) => {
                 let end =
                     if is_stalled && reported.end != End::Succeeded { &reported.end } else { &report.end };
-                **reported == Report { end: end.clone(), ..report.clone() } && Some(*node) == on
+                let is_same = **reported == Report { end: end.clone(), ..report.clone() };
+                (is_same || is_blamed_on_gpu(reported, report, at)) && Some(*node) == on
             }
             _ => false,
         };

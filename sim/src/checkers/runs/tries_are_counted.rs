@@ -1,6 +1,6 @@
 //! Checks how tries are counted. Failures of the program use up the run's retries, and failures of the system use up
 //! the agreed number of tries. Evictions, preemptions, rejections and attempts that are given back use up neither. An
-//! element fails exactly when its tries are used up.
+//! element fails exactly when its tries are used up. A run that starts once has no tries but its retries.
 //!
 //! The members of a gang share one count: the first failure counts, and the other members restart because of it.
 
@@ -24,6 +24,7 @@ struct CountedTries {
 struct RunTries {
     retries: u16,
     is_gang: bool,
+    starts_once: bool,
     /// Whether a member of the gang has failed, so that the other members are stopped and restart with it.
     restarts: bool,
     is_over: bool,
@@ -91,8 +92,13 @@ impl TriesAreCounted {
         let for_others = self.attempt_ended(slot);
         let others = self.live.values().any(|live| live.slot.run == slot.run);
         let run = self.runs.get_mut(&slot.run)?;
-        let RunTries { retries, is_gang, restarts, .. } = *run;
+        let RunTries { retries, is_gang, restarts, starts_once, .. } = *run;
         run.restarts = is_gang && others;
+        let is_own =
+            is_of_the_program(report) == Some(true) || report.is_some_and(|report| is_rejection(&report.end));
+        if starts_once && !restarts && !is_own {
+            return Some(format!("{slot:?} starts once, but is queued again after {report:?}"));
+        }
         let is_free =
             |report: &Report| matches!(report.end, End::GivenBack { .. }) || is_rejection(&report.end);
         if for_others || restarts || report.is_some_and(is_free) {
@@ -114,14 +120,16 @@ impl TriesAreCounted {
     fn check_failure(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
         let is_stalled = self.live.values().any(|live| live.slot == slot && live.is_stalled);
         let for_others = self.attempt_ended(slot);
-        let RunTries { retries, restarts, .. } = self.runs.get(&slot.run).copied().unwrap_or_default();
+        let RunTries { retries, restarts, starts_once, .. } =
+            self.runs.get(&slot.run).copied().unwrap_or_default();
         let tries = self.tries.get(&self.counted_slot(slot)).copied().unwrap_or_default();
         let used_up = match is_of_the_program(report) {
             Some(true) => tries.user >= retries,
             Some(false) => tries.system + 1 >= agreed::SYSTEM_TRIES,
             None => report.is_some_and(|report| matches!(report.end, End::CannotStart { .. })),
         };
-        let right = (is_stalled || (used_up && !for_others)) && !restarts;
+        let is_interrupted = for_others || is_of_the_program(report) != Some(true);
+        let right = (is_stalled || (starts_once && is_interrupted) || (used_up && !for_others)) && !restarts;
         (!right).then(|| {
             format!("{slot:?} failed for good before its tries were used up: {tries:?}, {retries} retries")
         })
@@ -157,11 +165,18 @@ impl TriesAreCounted {
         self.live.retain(|_, live| live.slot.run != run || !elements.contains(&live.slot.element));
     }
 
+    fn record_move(&mut self, fence: Fence, at: &AppliedEntry<'_>) {
+        if let Some(live) = self.live.get_mut(&fence) {
+            live.for_others |= at.before.attempt(fence).is_some_and(moves);
+        }
+    }
+
     fn follow(&mut self, what: &What, at: &AppliedEntry<'_>) -> Option<String> {
         match what {
             What::Submitted { run, submit, .. } => {
                 let is_gang = super::is_submitted_gang(at, *run, submit);
-                self.runs.insert(*run, RunTries { retries: submit.retries, is_gang, ..RunTries::default() });
+                let (retries, starts_once) = (submit.retries, at.after.starts_once(*run));
+                self.runs.insert(*run, RunTries { retries, is_gang, starts_once, ..RunTries::default() });
             }
             What::Started { slot, fence, node, .. } => {
                 let live = LiveAttempt { slot: *slot, node: *node, for_others: false, is_stalled: false };
@@ -180,12 +195,11 @@ impl TriesAreCounted {
                 }
             }
             What::Requeued { slot, fence, report, .. } => {
-                if let Some(live) = self.live.get_mut(fence) {
-                    live.for_others |= at.before.attempt(*fence).is_some_and(moves);
-                }
+                self.record_move(*fence, at);
                 return self.check_requeue(*slot, report.as_deref());
             }
             What::Ended { slot, ending: Ending::Failed, report, .. } => {
+                self.record_move(report.fence, at);
                 return self.check_failure(*slot, Some(report));
             }
             What::Abandoned { slot, .. } => return self.check_failure(*slot, None),

@@ -56,7 +56,10 @@ fn find_wrong_spending(
 
 impl Checker for RunQuotaIsCounted {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
-        let is_same_day = Period::Day.around(at.before.wall()) == Period::Day.around(at.after.wall());
+        // A day may have ended just before the clock was set back into it.
+        let unset = at.before.wall().after(at.after.now().since(at.before.now()));
+        let is_same_day = [unset, at.after.wall()].map(|wall| Period::Day.around(wall))
+            == [Period::Day.around(at.before.wall()); 2];
         self.has_changed_day = !at.before.run_quota().is_empty() && (self.has_changed_day || !is_same_day);
         if !is_due(at.index, at.after) {
             return;

@@ -55,7 +55,10 @@ impl YieldsAreJustified {
             _ => return None,
         });
         let stops = self.unconfirmed.get(&slot).copied().unwrap_or(0) + stop.attempt.tries.preempted;
-        let is_attended = at.before.settings(slot.run).is_some_and(|job| job.is_session || job.is_service);
+        let is_attended = at
+            .before
+            .settings(slot.run)
+            .is_some_and(|job| job.is_session || job.is_service || job.starts_once);
         let (title, why) = if stops >= agreed::PREEMPTIONS {
             ("runs give way by the rules", "it has been stopped too often")
         } else if is_attended || stop.run.terms.as_ref().is_some_and(|terms| terms.deadline.is_some()) {

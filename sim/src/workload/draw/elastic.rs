@@ -33,6 +33,7 @@ fn add_range(job: &mut Job, extra: u32, random: &mut Random) {
     range.step = step;
     range.restart_time = Millis::seconds(random.scale(1..=10));
     job.settings.elasticity = Some(range);
+    job.settings.starts_once = false;
     job.submit.scheduling.gang.get_or_insert_default();
     job.submit.scheduling.max_concurrent = None;
 }

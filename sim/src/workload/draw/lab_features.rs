@@ -88,7 +88,10 @@ impl LabFeatures {
         let gives_way = self.yield_after.is_some() || self.defragments;
         if random.below(6) < if gives_way { 4 } else { self.has_bookings.into() } {
             submit.name.push_str(SAVING);
-            settings.is_service = random.below(12) == 0;
+            let kind = random.below(12);
+            settings.is_service = kind == 0;
+            settings.starts_once =
+                kind == 1 && submit.scheduling.gang.is_none() && submit.scheduling.deadline.is_none();
         }
         // Only a single-element run is moved, and only if the move saves more waiting time than the restart costs.
         if self.defragments && submit.scheduling.gang.is_none() && submit.scheduling.deadline.is_none() {

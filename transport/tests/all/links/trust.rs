@@ -52,7 +52,10 @@ fn expect_dialer_is_refused(error: &ConnectError) -> &str {
 #[tokio::test]
 async fn each_side_identifies_the_other_by_its_certificate() {
     let config = Config { build: "b1".into(), payload: vec![1, 2], ..Config::default() };
-    let pair = EndpointPair::with(config, Config { protocol_max: 8, ..Config::default() });
+    let pair = EndpointPair::with(
+        config,
+        Config { protocol_max: Config::default().protocol_max + 1, ..Config::default() },
+    );
     let (near, far) = pair.link().await;
     assert_eq!(near.peer(), &PeerId::new("test", PeerRole::Controller, "c-1").unwrap());
     assert_eq!(far.peer(), &PeerId::new("test", PeerRole::Worker, "w-1").unwrap());

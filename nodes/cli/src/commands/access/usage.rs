@@ -2,6 +2,7 @@
 
 mod storage;
 mod totals;
+mod waste;
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
@@ -9,6 +10,9 @@ use crate::table::table;
 use clap::Args;
 use tidegate_api::{BookingUsageView, GroupGoodput, UsageView};
 use tidegate_client::{Client, ClientError};
+
+/// The options that exclude `--waste` and its own options.
+const OTHER_REPORTS: [&str; 4] = ["storage", "goodput", "totals", "bookings"];
 
 #[derive(Debug, Args)]
 pub(crate) struct UsageArgs {
@@ -30,12 +34,31 @@ pub(crate) struct UsageArgs {
     /// Only show bookings, and how much of each was used
     #[arg(long, conflicts_with_all = ["user", "storage", "goodput", "totals"])]
     bookings: bool,
+    /// Compare reserved with used resources, by team, user and run
+    #[arg(long, conflicts_with_all = OTHER_REPORTS)]
+    waste: bool,
+    /// With --waste, only count this team's runs
+    #[arg(long, value_name = "NAME", requires = "waste", conflicts_with_all = OTHER_REPORTS)]
+    team: Option<String>,
+    /// With --waste, how many runs to name [default: 10]
+    #[arg(long, value_name = "N", requires = "waste", conflicts_with_all = OTHER_REPORTS)]
+    limit: Option<u32>,
+    /// With --waste, print CSV
+    #[arg(long, requires = "waste", conflicts_with_all = OTHER_REPORTS)]
+    csv: bool,
 }
 
 impl UsageArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         if self.storage {
             return storage::show(format, client);
+        }
+        if self.waste {
+            let report = client.report_waste(self.month, self.user, self.team, self.limit)?;
+            if self.csv {
+                return crate::csv::print_csv(format, waste::list_csv_rows(&report));
+            }
+            return format.print(&report, waste::format_tables);
         }
         if self.goodput {
             return format.print(&client.goodput(self.month, self.user)?, |report| {

@@ -1,5 +1,6 @@
 //! `tidegate user` creates users, gives them roles, and makes their tokens.
 
+mod leaving;
 mod tokens;
 
 use crate::duration::parse_duration_arg;
@@ -41,7 +42,7 @@ pub(crate) enum UserCommand {
     Limit(UserLimitArgs),
     /// Set the Unix account for a user's runs
     Map(UserMapArgs),
-    /// Delete users; their runs and endpoints remain, but lose their rights
+    /// Delete users, and list or remove what they leave behind
     Delete(UserDeleteArgs),
 }
 
@@ -144,6 +145,9 @@ pub(crate) struct UserDeleteArgs {
     /// Names of the users; the cluster's first token belongs to `admin`
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
+    /// Also cancel their unfinished runs, and delete their bookings, schedules and quotas
+    #[arg(long)]
+    purge: bool,
 }
 
 impl UserCommand {
@@ -180,13 +184,9 @@ impl UserCommand {
                 let user = client.set_unix_user(&name, &wanted)?;
                 format.print(&user, |user| table(COLUMNS, [row(user)]))
             }
-            UserCommand::Delete(UserDeleteArgs { names }) => {
-                format.delete_each(&names, Some(client), |name| {
-                    client.delete_user(name)?;
-                    note(format_args!("user {name} is deleted, and its token is refused from now on"));
-                    warn_of_remains(client, name, |_| true);
-                    Ok(())
-                })
+            UserCommand::Delete(UserDeleteArgs { names, purge }) => {
+                let delete = if purge { leaving::purge_user } else { leaving::delete_user };
+                format.delete_each(&names, Some(client), |name| delete(client, name))
             }
         }
     }
@@ -310,6 +310,19 @@ fn name_remains(client: &Client, user: &str, workspace: &str) -> Result<(), CliE
              requests, such as for logging a metric, are refused. `tidegate --workspace {workspace} cancel NAME` ends one"
         ));
     }
+    name_endpoints(&client, user, workspace)?;
+    for schedule in
+        client.schedule_statuses()?.items.iter().filter(|schedule| principal::covers(user, &schedule.owner))
+    {
+        note(format_args!(
+            "warning: schedule {} in workspace {workspace} belongs to {user}, and submits nothing now; an operator takes it over by applying it again",
+            schedule.name
+        ));
+    }
+    Ok(())
+}
+
+fn name_endpoints(client: &Client, user: &str, workspace: &str) -> Result<(), CliError> {
     for endpoint in
         client.endpoints()?.items.iter().filter(|endpoint| principal::covers(user, &endpoint.owner))
     {
@@ -317,14 +330,6 @@ fn name_remains(client: &Client, user: &str, workspace: &str) -> Result<(), CliE
             "warning: endpoint {0} of {user} stays, and its keys stay valid; `tidegate --workspace {workspace} endpoint show {0}` \
              lists them. A deployment of {user} gets no new instance until an operator applies it again",
             endpoint.name
-        ));
-    }
-    for schedule in
-        client.schedule_statuses()?.items.iter().filter(|schedule| principal::covers(user, &schedule.owner))
-    {
-        note(format_args!(
-            "warning: schedule {} in workspace {workspace} belongs to {user}, and submits nothing now; an operator takes it over by applying it again",
-            schedule.name
         ));
     }
     Ok(())

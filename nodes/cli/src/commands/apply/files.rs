@@ -1,6 +1,7 @@
 //! Finds the files to apply, and reads each as its kind demands.
 
 use super::item::{ApplyItem, BOOKING, Content};
+use super::policy::PolicyFiles;
 use super::quota;
 use crate::commands::assets::kind_of_file;
 use crate::commands::capacity::{booking, pool};
@@ -11,7 +12,7 @@ use serde::Serialize;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use tidegate_scheduler::sorting::CompactSort;
-use tidegate_spec::{FileKind, detect_file_kind, read_keys, suggest_kind_key};
+use tidegate_spec::{FileKind, POLICY_TYPE, detect_file_kind, read_keys, suggest_kind_key};
 
 pub(super) struct PathToApply {
     pub(super) path: PathBuf,
@@ -100,10 +101,12 @@ fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> a
     Ok(())
 }
 
-/// Reads a file without a server. Only a file that was found in a folder is ever skipped.
+/// Reads a file without a server. Only a file that was found in a folder is ever skipped. A policy file is added to
+/// `policy`, and gives no item.
 pub(super) fn read(
     PathToApply { path, is_named, is_code, is_scheduled }: &PathToApply,
-) -> Result<Result<ApplyItem, Skipped>, CliError> {
+    policy: &mut PolicyFiles,
+) -> Result<Result<Option<ApplyItem>, Skipped>, CliError> {
     let file = path.display().to_string();
     let skip = |reason: &str, advice: &str| {
         if *is_named {
@@ -127,6 +130,9 @@ pub(super) fn read(
             );
         }
         (_, Some(FileKind::Job)) => Content::Job(Box::new(JobFile::read(path)?)),
+        (_, Some(FileKind::Other(kind))) if kind == POLICY_TYPE => {
+            return policy.read(path).map(|()| Ok(None));
+        }
         (_, Some(FileKind::Other(kind))) if kind == quota::QUOTA => quota::read(path)?,
         (_, Some(FileKind::Other(kind))) if kind == BOOKING => {
             let (name, keys) = booking::read_file(path)?;
@@ -146,7 +152,7 @@ pub(super) fn read(
             Content::Pool(pool.name.clone(), serde_json::to_value(&pool).map_err(anyhow::Error::from)?)
         }
     };
-    Ok(Ok(ApplyItem { path: path.clone(), content }))
+    Ok(Ok(Some(ApplyItem { path: path.clone(), content })))
 }
 
 fn typo_hint(path: &Path) -> Option<String> {
@@ -163,7 +169,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("file.yml"), text).unwrap();
         let found = find([folder.path().to_owned()].iter(), false).unwrap();
-        let Ok(Err(skipped)) = read(&found[0]) else { panic!("{text} was not skipped") };
+        let Ok(Err(skipped)) = read(&found[0], &mut PolicyFiles::new(false)) else {
+            panic!("{text} was not skipped")
+        };
         skipped.reason
     }
 

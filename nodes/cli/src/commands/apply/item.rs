@@ -38,12 +38,12 @@ pub(super) enum Content {
 /// The report of what applying an item does, or would do.
 #[derive(Serialize)]
 pub(super) struct ItemReport {
-    file: String,
-    kind: &'static str,
+    pub(super) file: String,
+    pub(super) kind: &'static str,
     /// The item's name. `None` in a dry run of a job without a name.
-    name: Option<String>,
+    pub(super) name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<String>,
+    pub(super) version: Option<String>,
     pub(super) result: ItemResult,
 }
 
@@ -54,6 +54,8 @@ pub(super) enum ItemResult {
     Changed,
     Unchanged,
     Submitted,
+    Deleted,
+    Skipped,
 }
 
 impl fmt::Display for ItemReport {
@@ -69,6 +71,8 @@ impl fmt::Display for ItemReport {
             ItemResult::Changed => "changed",
             ItemResult::Unchanged => "unchanged",
             ItemResult::Submitted => "submitted",
+            ItemResult::Deleted => "deleted",
+            ItemResult::Skipped => "skipped",
         };
         write!(f, "{} {name}{version} {result}", self.kind)
     }

@@ -46,6 +46,11 @@ impl ApplyStage {
     }
 }
 
+/// Returns whether `item` is applied before pools.
+pub(super) fn precedes_pools(item: &ApplyItem) -> bool {
+    ApplyStage::of(&item.content) < ApplyStage::Pool
+}
+
 /// Sorts by stage, and puts jobs in the order of their `after`.
 pub(super) fn sort_by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem>, CliError> {
     refuse_duplicates(&items)?;

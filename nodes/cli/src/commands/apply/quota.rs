@@ -14,6 +14,11 @@ pub(super) fn read(path: &Path) -> Result<Content, CliError> {
     let refuse = |what: &str| CliError::Usage(format!("{}: {what}", path.display()));
     let mut keys = read_keys(path)?;
     keys.remove("type");
+    if keys.contains_key("unit") {
+        return Err(refuse(
+            "`type: quota` is for VMs; list a quota of runs under `quotas` in a file with `type: policy`",
+        ));
+    }
     let mut quota: QuotaPut =
         serde_json::from_value(Value::Object(keys)).map_err(|error| refuse(&error.to_string()))?;
     // Require exactly one of the two keys. With neither, the server would remove the quota, but `apply` never deletes.

@@ -55,7 +55,7 @@ impl BookingSubcommand {
 #[derive(Debug, Args)]
 pub(crate) struct BookingApplyArgs {
     /// Booking file to use instead of the options
-    #[arg(value_name = "FILE", required_unless_present_any = ["name", "file_option"], conflicts_with = "BookingOptions")]
+    #[arg(value_name = "FILE", required_unless_present_any = ["BookingOptions", "file_option"], conflicts_with = "BookingOptions")]
     file: Option<PathBuf>,
     /// Same as FILE, as in the `az` command line
     #[arg(
@@ -85,6 +85,9 @@ struct BookingOptions {
     /// Number of GPUs to book, such as `16` or `A100:16`
     #[arg(long, value_name = "[MODEL:]N", value_parser = parse_gpus)]
     gpus: Option<(Option<String>, u32)>,
+    /// Most booked GPUs that one user may hold
+    #[arg(long, value_name = "N")]
+    gpus_per_user: Option<u32>,
     /// Machines to book
     #[arg(long, value_name = "A,B,...", value_delimiter = ',', alias = "machine")]
     machines: Vec<String>,
@@ -97,6 +100,9 @@ struct BookingOptions {
     /// Users who may use the booking
     #[arg(long, value_name = "A,B,...", value_delimiter = ',', aliases = ["for-user", "users"])]
     for_users: Vec<String>,
+    /// Book for yourself, within the pool's limits and your quota
+    #[arg(long, alias = "personal")]
+    for_me: bool,
     /// Book for maintenance, allowing no runs
     #[arg(long)]
     maintenance: bool,
@@ -147,10 +153,11 @@ impl BookingOptions {
                 1 => Ok(()),
                 _ => Err(CliError::Usage(format!("a booking needs {options}"))),
             };
+        require_one(&[self.name.is_some()], "a name, as in --name paper")?;
         let resources = [self.gpus.is_some(), !self.machines.is_empty(), self.whole_pool];
         require_one(&resources, "exactly one of --gpus, --machines and --whole-pool")?;
-        let holders = [self.for_team.is_some(), !self.for_users.is_empty(), self.maintenance];
-        require_one(&holders, "exactly one of --for-team, --for-users and --maintenance")?;
+        let holders = [self.for_team.is_some(), !self.for_users.is_empty(), self.for_me, self.maintenance];
+        require_one(&holders, "exactly one of --for-team, --for-users, --for-me and --maintenance")?;
         require_one(&[self.at.is_some()], "a start, as in --at 'friday 09:00' or --at now")?;
         require_one(&[self.duration.is_some(), self.until.is_some()], "either --for or --until")?;
         let (gpu_model, gpus) = self.gpus.unzip();
@@ -158,10 +165,12 @@ impl BookingOptions {
             pool: self.pool,
             gpus,
             gpu_model: gpu_model.flatten(),
+            gpus_per_user: self.gpus_per_user,
             machines: self.machines,
             whole_pool: self.whole_pool,
             team: self.for_team,
             users: self.for_users,
+            personal: self.for_me,
             maintenance: self.maintenance,
             start: self.at.unwrap_or_default(),
             end: self.until,
@@ -201,6 +210,9 @@ pub(crate) fn send(
     // Require a known local time zone. Falling back to UTC is fine for displaying times, but not for parsing them.
     if keys.time_zone.is_none() {
         NamedZone::find_local().map_err(|error| CliError::Usage(error.to_string()))?;
+    }
+    if let Some(warning) = keys.duration.as_deref().and_then(tidegate_spec::describe_bare_duration) {
+        note(format_args!("warning: booking {name}: duration: {warning}"));
     }
     let call = if is_dry_run { Client::dry_run_booking } else { Client::apply_booking };
     Ok(call(client, name, keys, DISPLAY_ZONE.name())?)
@@ -311,6 +323,7 @@ fn format_page(booking: &BookingView) -> String {
         ("pool", Some(booking.pool.clone())),
         ("holds", Some(booking.resources.clone())),
         ("for", Some(booking.holder.clone())),
+        ("GPUs per user", booking.definition.gpus_per_user.map(|max| max.to_string())),
         ("reason", Some(crate::printable::one_line(&booking.definition.reason).into_owned())),
         ("repeats", describe_repeat(booking)),
         ("windows", Some(windows.join("\n"))),

@@ -315,10 +315,6 @@ fn sizes(pool: &PoolView) -> String {
 }
 
 fn pool_table(pool: &PoolView) -> String {
-    let failing = pool.last_failure.as_ref().map(|error| match pool.boot_failures {
-        1 => error.clone(),
-        failures => format!("{failures} times in a row: {error}"),
-    });
     let rental = pool.rental.as_ref();
     let of_vms = |text: String| (!has_machines(pool)).then_some(text);
     pairs([
@@ -356,6 +352,7 @@ fn pool_table(pool: &PoolView) -> String {
         ("backfill", Some(pool.backfill.clone())),
         ("preemption", Some(preemption(pool))),
         ("yield after", pool.tidegate["yield_after"].as_f64().map(span)),
+        ("short first", pool.tidegate["short_first"].as_bool().map(on_or_off)),
         ("defragment", pool.tidegate["defragment"].as_bool().map(on_or_off)),
         ("foreign GPUs", pool.tidegate["foreign_gpus"].as_str().map(str::to_owned)),
         ("isolate GPUs", pool.tidegate["isolate_gpus"].as_bool().map(on_or_off)),
@@ -363,6 +360,7 @@ fn pool_table(pool: &PoolView) -> String {
         ("defaults", format_run_values(&pool.tidegate["defaults"])),
         ("limits", format_run_values(&pool.tidegate["limits"])),
         ("classes", format_classes(&pool.tidegate["classes"])),
+        ("default class", pool.tidegate["default_class"].as_str().map(str::to_owned)),
         ("headroom", (pool.headroom > 0).then(|| format!("{} more than in use", pool.headroom))),
         ("fallbacks", Some(pool.fallbacks.join(", "))),
         ("fall back after", pool.tidegate["fallback_after"].as_f64().map(span)),
@@ -377,11 +375,18 @@ fn pool_table(pool: &PoolView) -> String {
         ("nodes", Some(nodes(&pool.nodes))),
         ("runs", Some(format!("{} open, {} elements queued", pool.open_runs, pool.queued_elements))),
         ("boot time", pool.boot_seconds.map(span)),
-        ("boot failed", failing),
+        ("boot failed", format_boot_failure(pool)),
         ("evictions", (pool.evictions > 0).then(|| format!("{} nodes", pool.evictions))),
         ("drained", pool.drained.as_ref().map(|why| describe_drain(pool, why))),
         ("deleting", pool.deleting.then(|| "yes, when its nodes are released".to_owned())),
     ])
+}
+
+fn format_boot_failure(pool: &PoolView) -> Option<String> {
+    pool.last_failure.as_ref().map(|error| match pool.boot_failures {
+        1 => error.clone(),
+        failures => format!("{failures} times in a row: {error}"),
+    })
 }
 
 fn on_or_off(is_on: bool) -> String {
@@ -399,7 +404,7 @@ fn describe_drain(pool: &PoolView, why: &str) -> String {
 fn format_run_values(values: &Value) -> Option<String> {
     let format_value = |(key, value): (&String, &Value)| {
         let text = match key.as_str() {
-            "time" => value.as_f64().map(span),
+            "time" | "grace_period" => value.as_f64().map(span),
             "on_idle_gpus" => stall_rule(value),
             _ => value.as_str().map(str::to_owned),
         };
@@ -413,7 +418,11 @@ fn format_classes(classes: &Value) -> Option<String> {
     let format_class = |(name, rules): (&String, &Value)| {
         let parts = ["defaults", "limits"].into_iter();
         let parts = parts.filter_map(|key| Some(format!("; {key}: {}", format_run_values(&rules[key])?)));
-        format!("{name}{}", parts.collect::<String>())
+        let access = ["teams", "users"].into_iter().filter_map(|key| {
+            let names = Vec::from_iter(rules[key].as_array()?.iter().filter_map(Value::as_str));
+            Some(format!("; {key}: {}", if names.is_empty() { "none".to_owned() } else { names.join(", ") }))
+        });
+        format!("{name}{}", parts.chain(access).collect::<String>())
     };
     Some(classes.as_object()?.iter().map(format_class).collect::<Vec<_>>().join("\n"))
 }

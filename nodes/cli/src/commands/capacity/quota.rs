@@ -39,7 +39,7 @@ impl QuotaCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct QuotaSetArgs {
-    /// What to count: `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions` of runs, or the vCPUs of a VM family or of
+    /// What to count: `gpus`, `gpus:MODEL`, `vcpus`, `memory` (GiB), `runs`, `queued` or `sessions` of runs, or the vCPUs of a VM family or of
     /// `all` VMs
     family: String,
     /// Maximum amount; `none` removes the quota

@@ -2,8 +2,10 @@
 
 mod checks;
 mod damage;
+mod fitness;
 mod gpus;
 mod ignored_quota;
+mod notifications;
 mod reconcilers;
 
 use crate::error::CliError;

@@ -7,9 +7,10 @@ use crate::error::CliError;
 use anyhow::Context as _;
 use clap::Subcommand;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tidegate_client::new_key;
 use tidegate_launch::enter;
+use tidegate_os::env_vars::TIDEGATE_CHECKPOINT_DIR;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum InsideCommand {
@@ -31,6 +32,15 @@ pub(crate) enum InsideCommand {
         #[arg(last = true)]
         command: Vec<String>,
     },
+    /// Keep a run alive as an interactive session, whose files are in its checkpoint directory
+    Session {
+        /// Start JupyterLab, for the run's owner to open in the portal
+        #[arg(long)]
+        jupyter: bool,
+        /// End the session when nobody has used it for this long, such as `1h`
+        #[arg(long, value_name = "SPAN", value_parser = crate::duration::parse_duration_arg)]
+        idle_timeout: Option<std::time::Duration>,
+    },
     /// Start a service, given as JSON, and write its address to standard output
     Service { service: String },
     /// Connect standard input and output to a port
@@ -44,18 +54,28 @@ impl InsideCommand {
             InsideCommand::Serve { command } => {
                 tidegate_launch::serve::supervise(command.clone()).map_err(Into::into)
             }
+            InsideCommand::Session { jupyter, idle_timeout } => {
+                tidegate_launch::serve::run_session(*jupyter, *idle_timeout).map_err(Into::into)
+            }
             InsideCommand::Ssh => enter::ssh::serve().context("the SSH connection broke"),
             InsideCommand::Sftp => enter::sftp::serve().context("the SFTP connection broke"),
             InsideCommand::Events => send_events(io::stdout().lock()).context("cannot send the event files"),
             InsideCommand::Service { service } => start_service(service),
             InsideCommand::Connect { port } => enter::service::connect(*port).map_err(Into::into),
-            InsideCommand::Pack { path } => {
-                pack(path, io::stdout().lock()).with_context(|| format!("cannot read {}", path.display()))
-            }
+            InsideCommand::Pack { path } => pack(&resolve_source(path), io::stdout().lock())
+                .with_context(|| format!("cannot read {}", path.display())),
             InsideCommand::Unpack { target, name } => unpack(io::stdin().lock(), target, name)
                 .with_context(|| format!("cannot write {}", target.display())),
         };
         Ok(done?)
+    }
+}
+
+/// Lets `checkpoint` stand for the checkpoint directory, unless the working directory has an entry of that name.
+fn resolve_source(path: &Path) -> PathBuf {
+    match (path.strip_prefix("checkpoint"), std::env::var_os(TIDEGATE_CHECKPOINT_DIR)) {
+        (Ok(rest), Some(directory)) if !Path::new("checkpoint").exists() => Path::new(&directory).join(rest),
+        _ => path.to_owned(),
     }
 }
 

@@ -56,6 +56,9 @@ pub(crate) struct RunCancelArgs {
     /// Cancel all runs of the workspace that have not ended
     #[arg(long, short_alias = 'a')]
     all: bool,
+    /// Kill the runs without a grace period; only for operators
+    #[arg(long)]
+    now: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -157,7 +160,8 @@ impl RunCancelArgs {
     }
 
     fn cancel(&self, client: &Client, name: &str) -> Result<Touched, CliError> {
-        Ok(client.cancel_run(name, resolve_element(client, name, self.element)?)?)
+        let element = resolve_element(client, name, self.element)?;
+        Ok(if self.now { client.kill_run(name, element)? } else { client.cancel_run(name, element)? })
     }
 
     fn report(&self, client: &Client, name: &str, touched: &Touched) {

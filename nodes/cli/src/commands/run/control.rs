@@ -285,7 +285,7 @@ mod tests {
             team: Some("nlp".into()),
             expected_time: Some(5400),
             max_concurrent: Some(0),
-            timeout: None,
+            ..RunChange::default()
         };
         assert_eq!(change.unwrap(), expected);
         for wrong in ["priority", "priority=101", "priority=none", "expected_time=soon", "max_concurrent=-1"]

@@ -36,6 +36,15 @@ pub(crate) struct RunDownloadArgs {
     /// Download the last stored checkpoint; with `--all`, in addition to the outputs
     #[arg(long, conflicts_with = "output_name")]
     checkpoint: bool,
+    /// Download this save of the checkpoint, as `run saves` numbers them
+    #[arg(long, value_name = "N", conflicts_with_all = ["output_name", "all", "attempt"])]
+    save: Option<u32>,
+    /// Only download this file or directory of the checkpoint
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["output_name", "all", "attempt"])]
+    file: Option<String>,
+    /// Replace the files of an earlier download of the checkpoint, without keeping copies
+    #[arg(long, conflicts_with_all = ["output_name", "all", "attempt", "update"])]
+    refresh: bool,
     /// Directory to write to [default: a new directory with the name of the run]
     #[arg(long = "out", alias = "path", short_alias = 'p', value_name = "DIR")]
     path: Option<PathBuf>,
@@ -52,6 +61,12 @@ pub(crate) struct RunDownloadArgs {
 
 impl RunDownloadArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        if !self.checkpoint && (self.file.is_some() || self.refresh) && self.save.is_none() {
+            return Err(CliError::Usage("--file and --refresh need --checkpoint or --save".to_owned()));
+        }
+        if !self.checkpoint && self.save.is_some() {
+            return RunDownloadArgs { checkpoint: true, ..self.clone() }.run(format, client);
+        }
         let run = match client.run(&self.name, None) {
             Err(error) if is_unknown_run(&error) => return self.run_tracked(format, client, error),
             run => run?,
@@ -104,6 +119,9 @@ impl RunDownloadArgs {
             output_name: None,
             all: true,
             checkpoint: false,
+            save: None,
+            file: None,
+            refresh: false,
             path: None,
             update: false,
             element: None,
@@ -158,13 +176,20 @@ impl RunDownloadArgs {
         folder: &Path,
         submitted: Option<&Timestamp>,
     ) -> Result<(), CliError> {
-        let trees = found.iter().map(|found| fetch_files(client, found)).collect::<Result<Vec<_>, _>>()?;
+        let trees = found
+            .iter_mut()
+            .map(|found| fetch_files(client, found, self.file.as_deref()))
+            .collect::<Result<Vec<_>, _>>()?;
         // Check all outputs before any file is written.
-        let missing = found
-            .iter()
-            .zip(&trees)
-            .map(|(found, files)| MissingEntries::compare(&files.tree, &found.place, self.update));
+        let missing = found.iter().zip(&trees).map(|(found, files)| {
+            MissingEntries::compare(&files.tree, &found.place, self.update || self.refresh)
+        });
         let missing = missing.collect::<Result<Vec<_>, _>>().map_err(|error| match &error {
+            MaterializeError::Exists(path)
+                if self.checkpoint && !self.all && !self.update && path.is_file() =>
+            {
+                anyhow::anyhow!("{error}, or add `--refresh` to replace it")
+            }
             MaterializeError::Exists(path) if !self.update && path.is_file() => {
                 anyhow::anyhow!("{error}, or replace it with `tidegate download {} --update`", self.name)
             }
@@ -176,7 +201,8 @@ impl RunDownloadArgs {
                 let show = |path: &Path| {
                     one_line(&path.strip_prefix(".").unwrap_or(path).to_string_lossy()).to_string()
                 };
-                let backup = local_edits::back_up_if_edited(path, submitted)?;
+                let backup =
+                    if self.refresh { None } else { local_edits::back_up_if_edited(path, submitted)? };
                 let kept = backup.map(|backup| {
                     format!("; it changed after the submission, and is kept as {}", show(&backup))
                 });
@@ -195,6 +221,9 @@ impl RunDownloadArgs {
         }
         bar.finish_and_clear();
         for (found, OutputFiles { tree, times, .. }) in found.iter().zip(&trees) {
+            if found.is_checkpoint && self.file.is_none() {
+                outputs::note_leftovers(tree, &found.place);
+            }
             let set = times.iter().try_for_each(|times| times.apply(tree, &found.place));
             set.with_context(|| format!("cannot set the file times in {}", found.place.display()))?;
         }
@@ -237,10 +266,7 @@ impl RunDownloadArgs {
             if let Some(run) = tracked_runs.get(&element).or(tracked_runs.get(&None)) {
                 found.extend(DownloadOutput::list_logged(client, run, &place)?);
             }
-            let list = client.outputs_of_attempt(name, element, self.attempt)?;
-            if self.attempt.is_some() && list.attempt != self.attempt {
-                return Err(CliError::Usage("--attempt needs a server of a later release".to_owned()));
-            }
+            let list = self.list_outputs(client, name, element)?;
             if run.gang.is_some() && element.is_none() && !list.combined {
                 note(
                     "this server's release sends only the outputs of instance 0; use --instance N for another",
@@ -277,6 +303,23 @@ impl RunDownloadArgs {
             }
             _ => Ok(found),
         }
+    }
+
+    /// Lists the outputs of the chosen attempt, with the chosen save as their checkpoint.
+    fn list_outputs(
+        &self,
+        client: &Client,
+        name: &str,
+        element: Option<u32>,
+    ) -> Result<OutputList, CliError> {
+        let mut list = client.outputs_of_attempt(name, element, self.attempt)?;
+        if self.attempt.is_some() && list.attempt != self.attempt {
+            return Err(CliError::Usage("--attempt needs a server of a later release".to_owned()));
+        }
+        if let Some(number) = self.save {
+            list.checkpoint = Some(client.get_save(name, element, number)?);
+        }
+        Ok(list)
     }
 
     /// Selects the outputs of the steps of pipeline `name` if `--all` was given. Otherwise only prints a hint about

@@ -41,7 +41,14 @@ pub(crate) fn advice(summary: &str, advice: &AdviceView) -> String {
     if !advice.reasons.is_empty() {
         text.push(':');
     }
+    let mut follows_capacity = false;
     for reason in &advice.reasons {
+        let kind = &reason.details["reason"];
+        if std::mem::replace(&mut follows_capacity, kind == "capacity") && kind == "shortage" {
+            // Both reasons describe one shortage, and the first has already given the amounts.
+            text.push_str(&format!("; {}", reason.text.split(" (").next().unwrap_or_default()));
+            continue;
+        }
         text.push_str(&format!("\n  - {}", reason.text));
         text.extend(format_times(reason, &DISPLAY_ZONE).map(|times| format!("\n      {times}")));
     }

@@ -9,6 +9,7 @@ use crate::table::{between, elements, table_without_empty};
 use clap::Args;
 use tidegate_api::{Page, RunSummary};
 use tidegate_client::{Client, ClientError, RunSelection};
+use tidegate_scheduler::duration::format_span;
 
 /// The number of runs to list if `--limit` is not given.
 const LIMIT: usize = 50;
@@ -176,6 +177,18 @@ fn state(run: &RunSummary) -> String {
     }
 }
 
+/// Formats the obstacle of a waiting run and its estimate. `run explain` has the details and the advice.
+fn summarize_wait(run: &RunSummary) -> Option<String> {
+    let obstacle = match run.waits_for.first()?.as_str() {
+        kind @ ("held" | "dependency") => kind,
+        kind => run.wait_reason.as_deref().unwrap_or(kind).split("; ").next()?.split(": ").next()?,
+    };
+    Some(match run.starts_in_ms.filter(|millis| *millis >= 1000 && run.deferred_until.is_none()) {
+        Some(millis) => format!("{obstacle}; starts in about {}", format_span(millis)),
+        None => obstacle.to_owned(),
+    })
+}
+
 fn row(run: &RunSummary) -> [String; 12] {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let duration = match run.started_at {
@@ -194,7 +207,7 @@ fn row(run: &RunSummary) -> [String; 12] {
             .unwrap_or_else(|| elements(run.count, &run.elements)),
         run.owner.clone(),
         or_dash(run.gpus.map(|gpus| gpus.to_string())),
-        or_dash((!run.waits_for.is_empty()).then(|| run.waits_for.join(","))),
+        or_dash(summarize_wait(run)),
         or_dash(run.command.clone()),
         or_dash(run.display_name.clone()),
     ]

@@ -20,16 +20,20 @@ pub(crate) struct RunRetryArgs {
     /// The checkpoint to resume from
     #[arg(long, value_name = "WHICH", value_parser = ["latest", "previous", "none"])]
     checkpoint: Option<String>,
+    /// Resume from this save, as `run saves` numbers them; later saves are then discarded
+    #[arg(long, value_name = "N", conflicts_with = "checkpoint")]
+    save: Option<u32>,
 }
 
 impl RunRetryArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut all = Touched::default();
+        let save = self.save.map(|number| number.to_string());
         for name in &self.names {
             let touched = client.retry_run_from(
                 name,
                 resolve_element(client, name, self.element)?,
-                self.checkpoint.as_deref(),
+                self.checkpoint.as_deref().or(save.as_deref()),
             )?;
             match touched.elements {
                 _ if let Some((kind, parts)) = kind_and_parts(client, name) => {

@@ -22,6 +22,7 @@ use tidegate_api::{
     RunGoodput, RunSettings, RunState, SweepView, Timestamp, TrackedRun,
 };
 use tidegate_client::{Client, ClientError, TrackedSelection};
+use tidegate_scheduler::event::requeue_reason;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_spec::{ArrayIndices, CommandJob, CommandReference, Literal, PipelineDocument, Template};
 
@@ -411,7 +412,7 @@ fn describe_retention(settings: &RunSettings) -> Option<String> {
     })
 }
 
-/// Describes how often the run was interrupted by evictions, preemptions and yields. Returns `None` if it never was.
+/// Describes how often the run was interrupted by evictions, preemptions, resizes and yields, if it ever was.
 fn interruptions(details: &RunDetails) -> Option<String> {
     let times = |times: u16| if times == 1 { "once".to_owned() } else { format!("{times} times") };
     let mut parts = Vec::new();
@@ -420,6 +421,11 @@ fn interruptions(details: &RunDetails) -> Option<String> {
     }
     if details.preemptions > 0 {
         parts.push(format!("{} by preemption for another run", times(details.preemptions)));
+    }
+    let causes =
+        details.attempts.iter().filter_map(|attempt| requeue_reason::cause(attempt.result.as_deref()?));
+    if let Ok(resizes @ 1..) = u16::try_from(causes.filter(|cause| cause.is_resize()).count()) {
+        parts.push(format!("{} by a resize", times(resizes)));
     }
     if details.unconfirmed_yields > 0 {
         let count = times(details.unconfirmed_yields);

@@ -2,6 +2,8 @@
 
 use crate::error::CliError;
 use crate::output::write_bytes;
+use clap::Args;
+use std::collections::BTreeMap;
 use tidegate_client::ClientError;
 
 /// Computes a cell. It may ask the server for what the row lacks so far.
@@ -38,6 +40,65 @@ fn print_line(line: &str) -> Result<(), CliError> {
 fn refuse_field(field: &str, known: impl Iterator<Item = String>) -> CliError {
     let known = known.collect::<Vec<_>>().join(" ");
     CliError::Usage(format!("the field `{field}` has no counterpart in Tidegate, which has {known}"))
+}
+
+/// Appends the fields that only Slurm knows, which stay empty. Each is written as `NAME` or `NAME:CODE:HEADING`.
+pub(super) fn add_empty_fields<T>(fields: &[CodedField<T>], empty: &'static str) -> Vec<CodedField<T>> {
+    let mut all = fields.to_vec();
+    for field in empty.split_whitespace() {
+        let mut parts = field.splitn(3, ':');
+        let name = parts.next().unwrap_or_default();
+        all.push((parts.next().unwrap_or_default(), name, parts.next().unwrap_or(name), |_| {
+            Ok(String::new())
+        }));
+    }
+    all
+}
+
+/// Returns fields without values of their own. Each is written as `NAME` or `NAME%WIDTH`.
+pub(super) fn list_named_fields<T>(names: &'static str) -> Vec<NamedField<T>> {
+    let mut all: Vec<NamedField<T>> = Vec::new();
+    for field in names.split_whitespace() {
+        let (name, width) = field.split_once('%').unwrap_or((field, ""));
+        all.push((name, width.parse().unwrap_or(10), |_| Ok(String::new())));
+    }
+    all
+}
+
+/// The cells of a row by their headings. A missing cell is empty.
+pub(super) type SlurmRow = BTreeMap<&'static str, String>;
+
+// The options that all of Slurm's accounting commands share.
+#[derive(Debug, Args)]
+pub(super) struct SlurmTableStyle {
+    #[arg(short, long)]
+    pub(super) noheader: bool,
+    #[arg(short, long)]
+    parsable: bool,
+    #[arg(short = 'P', long)]
+    parsable2: bool,
+    #[arg(long, default_value = "|")]
+    delimiter: String,
+}
+
+impl SlurmTableStyle {
+    pub(super) fn choose_columns<T>(
+        &self,
+        fields: &[NamedField<T>],
+        format: &str,
+    ) -> Result<SlurmColumns<T>, CliError> {
+        let delimiter = (self.parsable || self.parsable2).then_some(self.delimiter.as_str());
+        SlurmColumns::parse_sacct(fields, format, delimiter, self.parsable && !self.parsable2)
+    }
+
+    pub(super) fn print(
+        &self,
+        fields: &'static str,
+        format: &str,
+        rows: &[SlurmRow],
+    ) -> Result<(), CliError> {
+        self.choose_columns::<()>(&list_named_fields(fields), format)?.print_rows(rows, !self.noheader)
+    }
 }
 
 /// Splits `[.][WIDTH]` off a text. The dot aligns to the right.
@@ -98,7 +159,7 @@ impl<T> SlurmColumns<T> {
 
     /// Reads the `--format` of `sacct`: a list of `NAME[%[-]WIDTH]`, in which the start of a name is enough. With a delimiter,
     /// texts are neither padded nor cut.
-    pub(super) fn parse_sacct(
+    fn parse_sacct(
         fields: &[NamedField<T>],
         format: &str,
         delimiter: Option<&str>,
@@ -135,6 +196,14 @@ impl<T> SlurmColumns<T> {
         rows.iter().try_for_each(|row| print_line(&self.format_line(&|column| (column.value)(row))?))
     }
 
+    /// Prints rows whose cells are already known.
+    pub(super) fn print_rows(&self, rows: &[SlurmRow], has_headings: bool) -> Result<(), CliError> {
+        self.print(&[], has_headings)?;
+        rows.iter().try_for_each(|row| {
+            print_line(&self.format_line(&|column| Ok(row.get(column.heading).cloned().unwrap_or_default()))?)
+        })
+    }
+
     fn format_line(&self, text_of: &CellText<'_, T>) -> Result<String, ClientError> {
         let mut line = self.before.clone();
         for column in &self.columns {
@@ -142,6 +211,13 @@ impl<T> SlurmColumns<T> {
             let width = usize::from(column.width.unsigned_abs());
             line += &match column.width {
                 0 => text,
+                // Formats are written for Slurm's shorter IDs, and a cut ID would name another job.
+                _ if column.heading == "JOBID"
+                    && text.len() > width
+                    && text.starts_with(|c: char| c.is_ascii_digit()) =>
+                {
+                    text
+                }
                 _ if self.is_ruled && text.chars().count() > width => format!("{text:.0$}+", width - 1),
                 ..0 => format!("{text:<width$.width$}"),
                 _ => format!("{text:>width$.width$}"),

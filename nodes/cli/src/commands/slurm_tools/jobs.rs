@@ -19,12 +19,12 @@ use tidegate_scheduler::limits::agreed;
 /// The lower bound of the job IDs that `sbatch` assigns.
 const LOWEST_ID: u64 = 100_000_000;
 /// The Slurm states that filters accept, but that no run ever has.
-const UNUSED_STATES: &str = "BF BOOT_FAIL CF CONFIGURING DL DEADLINE NF NODE_FAIL PR PREEMPTED RD RESV_DEL_HOLD RF REQUEUE_FED RH \
+const UNUSED_STATES: &str = "BF BOOT_FAIL CF CONFIGURING DL DEADLINE RD RESV_DEL_HOLD RF REQUEUE_FED RH \
     REQUEUE_HOLD RQ REQUEUED RS RESIZING RV REVOKED SI SIGNALING SE SPECIAL_EXIT SO STAGE_OUT ST STOPPED S SUSPENDED";
 
 #[derive(Debug, Args)]
 pub(super) struct SlurmClusters {
-    #[arg(short = 'M', long = "clusters", alias = "cluster", value_name = "NAME", value_parser = ["all", "tidegate"])]
+    #[arg(short = 'M', long = "clusters", alias = "cluster", value_name = "NAME", id = "clusters")]
     _clusters: Option<String>,
 }
 
@@ -41,6 +41,7 @@ pub(super) struct JobFilter {
     pub(super) machines: Vec<String>,
     pub(super) accounts: Vec<String>,
     pub(super) qos: Vec<String>,
+    pub(super) reservations: Vec<String>,
     /// The ended runs to include. `None` excludes all ended runs.
     pub(super) history: Option<JobHistory>,
 }
@@ -83,11 +84,14 @@ impl JobFilter {
             let fits = allows(&self.names, job.name())
                 && (allows(&self.users, owner) || self.users.iter().any(|user| is_own_name(user)))
                 && (self.partitions.is_empty()
-                    || self.partitions.iter().any(|name| name.eq_ignore_ascii_case(pool)))
+                    || self.partitions.iter().any(|name| name.eq_ignore_ascii_case(pool))
+                    || has_name(&self.partitions, job.find_class_as_partition()?))
                 && (self.states.is_empty() || self.states.iter().any(|name| names_state(name, job.state())))
                 && (machines.is_empty() || job.list_machines()?.iter().any(|name| machines.contains(name)))
                 && (self.accounts.is_empty()
-                    || allows(&self.accounts, job.find_account()?.unwrap_or_default()))
+                    || has_name(&self.accounts, job.find_account()?)
+                    || has_name(&self.accounts, job.find_team()?))
+                && (self.reservations.is_empty() || has_name(&self.reservations, job.find_reservation()?))
                 && (self.qos.is_empty() || allows(&self.qos, job.find_qos()?));
             selected.extend(fits.then_some(job));
         }
@@ -142,8 +146,12 @@ impl JobFilter {
     }
 }
 
+fn has_name(list: &[String], name: Option<&str>) -> bool {
+    name.is_some_and(|name| list.iter().any(|one| one.eq_ignore_ascii_case(name)))
+}
+
 /// People write `-u $USER`, whatever their name is on the server.
-fn is_own_name(user: &str) -> bool {
+pub(super) fn is_own_name(user: &str) -> bool {
     env::var(USER).is_ok_and(|own| own == user)
 }
 

@@ -1,18 +1,22 @@
 //! The cluster that Slurm's commands ask, and its machines, which Slurm calls nodes.
 
+use super::policy::FetchedPolicy;
 use crate::commands::run::list::all_pages;
 use crate::commands::run::names::in_one_workspace;
 use crate::error::CliError;
-use crate::global_options::GlobalOptions;
+use crate::global_options::{GlobalOptions, find_calling_run};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use tidegate_api::{NodeState, NodeView};
+use tidegate_api::{GpuView, NodeState, NodeView, PoolView};
 use tidegate_client::{Client, ClientError, NodeSelection};
 
 /// One workspace of a cluster.
-pub(super) struct SlurmCluster {
+pub(crate) struct SlurmCluster {
     pub(super) client: Client,
+    pub(crate) pools: Vec<PoolView>,
+    pub(super) policy: FetchedPolicy,
+    gpus: OnceCell<Vec<GpuView>>,
     nodes: OnceCell<BTreeMap<String, NodeView>>,
 }
 
@@ -30,8 +34,47 @@ pub(super) fn fetch_once<T>(
 
 impl SlurmCluster {
     pub(super) fn connect(global: &GlobalOptions) -> Result<Rc<SlurmCluster>, CliError> {
-        let client = in_one_workspace(&global.for_slurm_command().client()?);
-        Ok(Rc::new(SlurmCluster { client, nodes: OnceCell::new() }))
+        SlurmCluster::open(&global.for_slurm_command().client()?)
+    }
+
+    pub(crate) fn open(client: &Client) -> Result<Rc<SlurmCluster>, CliError> {
+        let client = in_one_workspace(client);
+        let pools = match client.pools() {
+            // The token of a run that is no batch script can still follow and submit its children.
+            Err(ClientError::Refused(problem))
+                if problem.status == 401 && find_calling_run(&client).is_some() =>
+            {
+                Vec::new()
+            }
+            page => page?.items,
+        };
+        let levels = pools.iter().filter_map(|pool| pool.tidegate["slurm"]["defaults"].as_u64());
+        super::CLUSTER_DEFAULTS.get_or_init(|| levels.max().unwrap_or(0));
+        Ok(Rc::new(SlurmCluster {
+            client,
+            pools,
+            policy: FetchedPolicy::default(),
+            gpus: OnceCell::new(),
+            nodes: OnceCell::new(),
+        }))
+    }
+
+    /// Counts the GPUs that `is_wanted` selects, and lists their indexes, as in `3(IDX:0-2)`.
+    pub(super) fn format_gpu_indexes(
+        &self,
+        is_wanted: &dyn Fn(&GpuView) -> bool,
+    ) -> Result<String, ClientError> {
+        let all =
+            fetch_once(&self.gpus, || all_pages(&|cursor| self.client.list_gpus(None, None, None, cursor)))?;
+        let indexes: Vec<u32> =
+            all.iter().filter(|gpu| is_wanted(gpu)).map(|gpu| gpu.index.unwrap_or(gpu.device)).collect();
+        let format = |range: &[u32]| match range {
+            [first, .., last] => format!("{first}-{last}"),
+            _ => range[0].to_string(),
+        };
+        let ranges =
+            indexes.chunk_by(|a, b| a + 1 == *b).map(format).reduce(|all, next| format!("{all},{next}"));
+        Ok(format!("{}(IDX:{})", indexes.len(), ranges.as_deref().unwrap_or("N/A")))
     }
 
     /// Returns the nodes by their names, such as `n7`.
@@ -123,9 +166,8 @@ impl SlurmMachine {
     pub(super) fn format_gpus(&self, is_only_used: bool) -> String {
         let count = |amount: fn(&NodeView) -> f64| self.nodes.iter().map(amount).sum::<f64>().ceil();
         let all = count(|node| node.gpus);
-        let model = self.first().labels.get("gpu").map(|model| format!("{}:", format_gpu_model(model)));
         let shown = if is_only_used { count(|node| node.reserved_gpus) } else { all };
-        if all > 0.0 { format!("gpu:{}{shown}", model.unwrap_or_default()) } else { "(null)".to_owned() }
+        if all > 0.0 { format!("{}{shown}", format_gres_prefix(self.first())) } else { "(null)".to_owned() }
     }
 
     /// Formats the GPU model and the other labels.
@@ -141,4 +183,14 @@ impl SlurmMachine {
 /// Slurm's GPU types are single words in lower case.
 pub(super) fn format_gpu_model(model: &str) -> String {
     model.to_lowercase().replace(' ', "_")
+}
+
+/// Returns the type of a node's GPUs. The label `gres` has the name that they had in Slurm.
+pub(super) fn find_gpu_type(node: &NodeView) -> Option<String> {
+    node.labels.get("gres").or(node.labels.get("gpu")).map(|model| format_gpu_model(model))
+}
+
+/// Formats what precedes a number of the node's GPUs, such as `gpu:a100:`.
+pub(super) fn format_gres_prefix(node: &NodeView) -> String {
+    find_gpu_type(node).map_or("gpu:".to_owned(), |model| format!("gpu:{model}:"))
 }

@@ -2,16 +2,22 @@
 //!
 //! A list of runs has a job's name and state. Everything else is fetched when a field first needs it.
 
-use super::SCRIPT_PROPERTY;
-use super::machines::{SlurmCluster, fetch_once, format_gpu_model, name_machine};
+mod names;
+mod waiting;
+
+use super::machines::{
+    SlurmCluster, fetch_once, find_gpu_type, format_gpu_model, format_gres_prefix, name_machine,
+};
 use super::times::{now, to_seconds};
+use super::{SCRIPT_PROPERTY, is_strict};
 use crate::commands::run::list::all_pages;
 use serde_json::Value;
 use std::cell::OnceCell;
 use std::path::Path;
 use std::rc::Rc;
-use tidegate_api::{AttemptView, DependsOnName, ElementView, RunDetails, RunState, RunSummary};
+use tidegate_api::{AttemptView, DependsOnName, ElementView, Reason, RunDetails, RunState, RunSummary};
 use tidegate_client::{Client, ClientError};
+use tidegate_scheduler::event::requeue_reason;
 use tidegate_scheduler::message::End;
 use tidegate_spec::{ArrayIndices, compress_host_list};
 
@@ -26,28 +32,30 @@ pub(super) const CANCELLED: SlurmState = ["CANCELLED", "CA"];
 const FAILED: SlurmState = ["FAILED", "F"];
 const TIMEOUT: SlurmState = ["TIMEOUT", "TO"];
 const OUT_OF_MEMORY: SlurmState = ["OUT_OF_MEMORY", "OOM"];
-pub(super) const STATES: [SlurmState; 8] =
-    [PENDING, RUNNING, COMPLETING, COMPLETED, CANCELLED, FAILED, TIMEOUT, OUT_OF_MEMORY];
-
-/// Slurm's reason for the kinds of reasons that a run's explanation has, the most telling first. The rest are `Resources`.
-const REASONS: [(&str, &str); 5] = [
-    ("dependency milestones", "Dependency"),
-    ("concurrency", "JobArrayTaskLimit"),
-    (
-        "quota quota_lent quota_withheld run_quota run_budget budget workspace_limit",
-        "AssociationResourceLimit",
-    ),
-    ("labels machines named_machines nodes_drained pool_drained", "ReqNodeNotAvail"),
-    ("queue share personal_share", "Priority"),
+const PREEMPTED: SlurmState = ["PREEMPTED", "PR"];
+const NODE_FAIL: SlurmState = ["NODE_FAIL", "NF"];
+pub(super) const STATES: [SlurmState; 10] = [
+    PENDING,
+    RUNNING,
+    COMPLETING,
+    COMPLETED,
+    CANCELLED,
+    FAILED,
+    TIMEOUT,
+    OUT_OF_MEMORY,
+    PREEMPTED,
+    NODE_FAIL,
 ];
 
 /// A run, which the tasks of an array share.
 pub(super) struct JobRun {
-    cluster: Rc<SlurmCluster>,
+    pub(super) cluster: Rc<SlurmCluster>,
     pub(super) summary: RunSummary,
     details: OnceCell<RunDetails>,
     /// The kinds of reasons for which it waits.
     waits_for: OnceCell<Vec<String>>,
+    reasons: OnceCell<Vec<Reason>>,
+    estimated_start: OnceCell<Option<u64>>,
 }
 
 /// A job's place in its array.
@@ -80,12 +88,26 @@ pub(super) fn split_task_name(name: &str) -> Option<(&str, u32)> {
 impl JobRun {
     pub(super) fn from_list(cluster: &Rc<SlurmCluster>, summary: RunSummary) -> JobRun {
         let waits_for = summary.waits_for.clone().into();
-        JobRun { cluster: cluster.clone(), summary, details: OnceCell::new(), waits_for }
+        JobRun {
+            cluster: cluster.clone(),
+            summary,
+            details: OnceCell::new(),
+            waits_for,
+            reasons: OnceCell::new(),
+            estimated_start: OnceCell::new(),
+        }
     }
 
     pub(super) fn from_details(cluster: &Rc<SlurmCluster>, details: RunDetails) -> JobRun {
         let summary = details.summary.clone();
-        JobRun { cluster: cluster.clone(), summary, details: details.into(), waits_for: OnceCell::new() }
+        JobRun {
+            cluster: cluster.clone(),
+            summary,
+            details: details.into(),
+            waits_for: OnceCell::new(),
+            reasons: OnceCell::new(),
+            estimated_start: OnceCell::new(),
+        }
     }
 
     fn fetch_details(&self) -> Result<&RunDetails, ClientError> {
@@ -215,6 +237,23 @@ impl SlurmJob {
             RunState::Failed if self.has_ended_as(&End::Signaled { signal: 9, out_of_memory: true }) => {
                 OUT_OF_MEMORY
             }
+            RunState::Failed if self.progress.exit_code.is_none() && self.starts_once().unwrap_or(false) => {
+                let lacks_reason = |end: fn(String) -> End| !self.has_ended_as(&end(String::new()));
+                if self
+                    .progress
+                    .result
+                    .as_ref()
+                    .is_some_and(|result| result.starts_with(&End::Stopped.to_string()))
+                {
+                    PREEMPTED
+                } else if lacks_reason(|reason| End::CannotStart { reason })
+                    && lacks_reason(|reason| End::Stalled { reason })
+                {
+                    NODE_FAIL
+                } else {
+                    FAILED
+                }
+            }
             RunState::Failed => FAILED,
         }
     }
@@ -235,21 +274,7 @@ impl SlurmJob {
     /// Says why the job waits or has failed.
     pub(super) fn find_reason(&self) -> Result<&'static str, ClientError> {
         Ok(match self.state() {
-            PENDING if self.summary().held => "JobHeldUser",
-            PENDING if self.summary().deferred_until.is_some() => "BeginTime",
-            PENDING => {
-                let kinds = fetch_once(&self.run.waits_for, || {
-                    let reasons = self.client().wait_reasons(&self.summary().name)?.advice.reasons;
-                    Ok(reasons
-                        .iter()
-                        .filter_map(|one| one.details["reason"].as_str())
-                        .map(str::to_owned)
-                        .collect())
-                })?;
-                let fits = |known: &str| known.split(' ').any(|kind| kinds.iter().any(|own| own == kind));
-                let otherwise = if kinds.is_empty() { "None" } else { "Resources" };
-                REASONS.iter().find(|(known, _)| fits(known)).map_or(otherwise, |(_, reason)| reason)
-            }
+            PENDING => self.find_wait_reason()?,
             TIMEOUT => "TimeLimit",
             OUT_OF_MEMORY => "OutOfMemory",
             FAILED if self.progress.exit_code.is_some() => "NonZeroExitCode",
@@ -262,7 +287,7 @@ impl SlurmJob {
     pub(super) fn fetch_attempt(&self) -> Result<Option<&AttemptView>, ClientError> {
         match self.element() {
             _ if self.state() == PENDING => Ok(None),
-            None => Ok(self.details()?.attempts.last()),
+            None if self.attempt.get().is_none() => Ok(self.details()?.attempts.last()),
             element => {
                 let fetch = || Ok(self.client().run(&self.summary().name, element)?.attempts.pop());
                 Ok(fetch_once(&self.attempt, fetch)?.as_ref())
@@ -400,8 +425,78 @@ impl SlurmJob {
         Ok(self.details()?.job["environment_variables"][name].as_str())
     }
 
-    pub(super) fn find_account(&self) -> Result<Option<&str>, ClientError> {
-        self.find_variable("SLURM_JOB_ACCOUNT")
+    /// Returns whether the job has `--no-requeue`.
+    pub(super) fn starts_once(&self) -> Result<bool, ClientError> {
+        Ok(self.find_variable(tidegate_os::env_vars::SLURM_NO_REQUEUE)?.is_some())
+    }
+
+    /// Returns the job as it was in each attempt before the current one, with the state in which that attempt ended.
+    pub(super) fn list_earlier_attempts(&self) -> Result<Vec<(SlurmJob, &'static str)>, ClientError> {
+        let mut attempts = self.client().run(&self.summary().name, self.element())?.attempts;
+        if self.state() != PENDING {
+            attempts.pop();
+        }
+        let rewind = |attempt: AttemptView| {
+            let AttemptView { node, result, exit_code, started_at, ended_at, .. } = attempt.clone();
+            let is_preempted = result.as_deref().and_then(requeue_reason::cause).is_some();
+            let progress = ElementView {
+                element: self.progress.element,
+                state: RunState::Failed,
+                node: Some(node),
+                result,
+                exit_code: exit_code.or(Some(0)),
+                started_at,
+                ended_at,
+            };
+            (
+                SlurmJob { progress, attempt: Some(attempt).into(), ..self.clone() },
+                if is_preempted { "PREEMPTED" } else { "REQUEUED" },
+            )
+        };
+        Ok(attempts.into_iter().map(rewind).collect())
+    }
+
+    /// Formats the allocated resources. Slurm's form also has the billing weight and the type of the GPUs.
+    pub(super) fn format_allocation(&self) -> Result<String, ClientError> {
+        let Some(first) = self.list_nodes()?.first().copied() else { return Ok(String::new()) };
+        let mut list = self.format_resources()?;
+        if is_strict() {
+            let model = self.run.cluster.fetch_nodes()?.get(first).and_then(find_gpu_type);
+            if let Some((model, each)) = model.zip(self.summary().gpus) {
+                list = list.replace(
+                    "gres/gpu=",
+                    &format!("gres/gpu:{model}={},gres/gpu=", each * f64::from(self.count_nodes())),
+                );
+            }
+            list = format!("billing={},{list}", self.count_cpus()?);
+        }
+        Ok(list)
+    }
+
+    /// Returns the lines of `scontrol --details` that say which GPUs a running job has.
+    pub(super) fn describe_gpus(&self) -> Result<Vec<String>, ClientError> {
+        let (cluster, mut lines) = (&self.run.cluster, Vec::new());
+        let Some(each) = self.summary().gpus.filter(|_| self.state() == RUNNING) else { return Ok(lines) };
+        for name in self.list_nodes()? {
+            let Some(node) = cluster.fetch_nodes()?.get(name) else { continue };
+            let prefix = format_gres_prefix(node);
+            if lines.is_empty() {
+                lines.push(format!("JOB_GRES={prefix}{}", each * f64::from(self.count_nodes())));
+            }
+            let indexes = cluster.format_gpu_indexes(&|gpu| {
+                gpu.node == name
+                    && gpu.holders.iter().any(|holder| {
+                        holder.run == self.summary().name
+                            && self.element().is_none_or(|own| own == holder.element.unwrap_or(0))
+                    })
+            })?;
+            lines.push(format!(
+                "  Nodes={} Mem={} GRES={prefix}{indexes}",
+                name_machine(node),
+                self.details()?.need.memory_mib
+            ));
+        }
+        Ok(lines)
     }
 
     /// Returns the directory in which the script starts. That of a copy differs between nodes, so it is relative.
@@ -452,7 +547,14 @@ impl SlurmJob {
 
     /// Returns the class of the pool, which `--qos` selects.
     pub(super) fn find_qos(&self) -> Result<&str, ClientError> {
-        Ok(self.details()?.settings.class.as_deref().unwrap_or("normal"))
+        match &self.details()?.settings.class {
+            Some(class) => Ok(class),
+            // Slurm's default QOS must not be mistaken for a class whose limits the job does not have.
+            None if self.find_pool().is_some_and(|pool| pool.tidegate["classes"].get("normal").is_some()) => {
+                Ok("(null)")
+            }
+            None => Ok("normal"),
+        }
     }
 }
 

@@ -1,16 +1,18 @@
 //! `sacct` lists jobs, also those that have ended.
 
-use super::columns::{NamedField, SlurmColumns};
+use super::columns::{NamedField, SlurmColumns, SlurmRow, SlurmTableStyle, list_named_fields};
+use super::efficiency::JobUsage;
 use super::jobs::{JobFilter, JobHistory, SlurmClusters};
 use super::machines::SlurmCluster;
 use super::record::{CANCELLED, PENDING, SlurmJob};
-use super::times::{DAY, UNLIMITED, format_long, format_time, now, parse_time};
-use super::wants_slurm_defaults;
+use super::times::{DAY, UNLIMITED, format_long, format_time, now, parse_time_option, to_seconds};
+use super::{is_strict, wants_slurm_defaults};
 use crate::error::CliError;
 use crate::output::{note, print_line};
 use clap::Args;
 use std::rc::Rc;
 use tidegate_client::ClientError;
+use tidegate_launch::ranks::FailedStep;
 use tidegate_os::env_vars::{SACCT_FORMAT, TIDEGATE_SLURM_DEFAULTS};
 
 /// The default columns of `sacct`. Slurm also prints `Account` and `AllocCPUS`, but scripts rely on the positions of
@@ -25,16 +27,14 @@ const LONGEST_JOB: u64 = 31 * DAY;
 
 const FIELDS: &[NamedField<SlurmJob>] = &[
     ("JobID", -16, |job| Ok(job.id())),
-    // Snakemake expects `JOB_INDEX` in this field. Otherwise it takes one task's state for the state of the whole
-    // array.
-    ("JobIDRaw", -16, |job| Ok(job.id())),
+    ("JobIDRaw", -16, |job| Ok(if is_strict() { job.number() } else { job.id() })),
     ("JobName", 10, |job| Ok(job.name().to_owned())),
-    ("Partition", 10, |job| Ok(job.summary().pool.clone())),
+    ("Partition", 10, SlurmJob::find_partition),
     ("User", 9, |job| Ok(job.summary().owner.clone())),
-    // Leave the account empty, or Snakemake would adopt it as the user's account and fail to verify it with `sacctmgr`.
-    ("Account", 10, |_| Ok(String::new())),
+    // Snakemake adopts this account and verifies it with `sacctmgr`, to which users of earlier releases have no link.
+    ("Account", 10, |job| Ok(if is_strict() { job.find_team()?.unwrap_or_default() } else { "" }.to_owned())),
     ("QOS", 10, |job| job.find_qos().map(str::to_owned)),
-    ("Cluster", 10, |_| Ok("tidegate".to_owned())),
+    ("Cluster", 10, |job| Ok(job.run.cluster.name().to_owned())),
     ("Priority", 10, |job| Ok(job.details()?.priority.to_string())),
     ("State", 10, |job| Ok(job.state()[0].to_owned())),
     ("ExitCode", 8, |job| Ok(job.format_exit())),
@@ -60,18 +60,50 @@ const FIELDS: &[NamedField<SlurmJob>] = &[
     ("ReqCPUS", 8, format_cpus),
     ("ReqMem", 10, |job| job.format_memory(job.count_nodes())),
     ("ReqTRES", 10, SlurmJob::format_resources),
-    ("AllocTRES", 10, |job| {
-        if job.list_machines()?.is_empty() { Ok(String::new()) } else { job.format_resources() }
-    }),
+    ("AllocTRES", 10, SlurmJob::format_allocation),
     ("CPUTime", 10, |job| Ok(format_long(job.find_elapsed()? * job.count_cpus()?))),
     ("CPUTimeRAW", 10, |job| Ok((job.find_elapsed()? * job.count_cpus()?).to_string())),
-    ("TotalCPU", 10, |job| {
-        Ok(format_long(list_usage(job)?.iter().filter_map(|(cpu, _)| *cpu).sum::<f64>() as u64))
-    }),
-    ("MaxRSS", 10, format_peak_memory),
+    ("TotalCPU", 10, format_cpu_time),
+    ("MaxRSS", 10, |job| Ok(JobUsage::fetch(job)?.format_peak())),
     ("WorkDir", 20, |job| job.find_directory().map(str::to_owned)),
     ("Comment", 14, |job| Ok(job.details()?.description.clone().unwrap_or_default())),
+    ("Eligible", 19, |job| Ok(format_time(find_eligible_time(job)?, ABSENT))),
+    ("Reserved", 10, format_wait),
+    ("Planned", 10, format_wait),
+    ("Reservation", 20, |job| Ok(job.find_reservation()?.unwrap_or_default().to_owned())),
+    ("DerivedExitCode", 15, |job| {
+        Ok(format_step_exit(list_failed_steps(job)?.iter().map(|step| step.code).max().unwrap_or(0)))
+    }),
 ];
+
+const EMPTY_FIELDS: &str = "AdminComment AssocID BlockID Constraints Container DBIndex Flags GID Group Layout \
+    McsLabel QOSRAW ReservationId ResvCPU ResvCPURAW SubmitLine Suspended SystemComment \
+    SystemCPU UID UserCPU WCKey WCKeyID AveCPU AveCPUFreq AveDiskRead AveDiskWrite \
+    AvePages AveRSS AveVMSize ConsumedEnergy ConsumedEnergyRaw MaxDiskRead \
+    MaxDiskReadNode MaxDiskReadTask MaxDiskWrite MaxDiskWriteNode MaxDiskWriteTask \
+    MaxPages MaxPagesNode MaxPagesTask MaxRSSNode MaxRSSTask MaxVMSize MaxVMSizeNode \
+    MaxVMSizeTask MinCPU MinCPUNode MinCPUTask ReqCPUFreq ReqCPUFreqMin ReqCPUFreqMax \
+    ReqCPUFreqGov TRESUsageInAve TRESUsageInMax TRESUsageInMaxNode TRESUsageInMaxTask \
+    TRESUsageInMin TRESUsageInMinNode TRESUsageInMinTask TRESUsageInTot TRESUsageOutAve \
+    TRESUsageOutMax TRESUsageOutMaxNode TRESUsageOutMaxTask TRESUsageOutMin \
+    TRESUsageOutMinNode TRESUsageOutMinTask TRESUsageOutTot";
+const LONG_FORMAT: &str = "JobID JobIDRaw JobName Partition MaxVMSize MaxVMSizeNode MaxVMSizeTask AveVMSize \
+    MaxRSS MaxRSSNode MaxRSSTask AveRSS MaxPages MaxPagesNode MaxPagesTask AvePages \
+    MinCPU MinCPUNode MinCPUTask AveCPU NTasks AllocCPUS Elapsed State ExitCode \
+    AveCPUFreq ReqCPUFreqMin ReqCPUFreqMax ReqCPUFreqGov ReqMem ConsumedEnergy \
+    MaxDiskRead MaxDiskReadNode MaxDiskReadTask AveDiskRead MaxDiskWrite \
+    MaxDiskWriteNode MaxDiskWriteTask AveDiskWrite ReqTRES AllocTRES TRESUsageInAve \
+    TRESUsageInMax TRESUsageInMaxNode TRESUsageInMaxTask TRESUsageInMin \
+    TRESUsageInMinNode TRESUsageInMinTask TRESUsageInTot TRESUsageOutMax \
+    TRESUsageOutMaxNode TRESUsageOutMaxTask TRESUsageOutAve TRESUsageOutTot";
+/// The fields that are empty on the line of a step.
+const JOB_FIELDS: &str = "Partition User QOS Priority Reason Timelimit TimelimitRaw ReqMem ReqTRES WorkDir \
+    Comment Reservation DerivedExitCode";
+const MEMORY_UNITS: [&str; 5] = ["K", "M", "G", "T", "P"];
+
+pub(super) fn list_fields() -> Vec<NamedField<SlurmJob>> {
+    [FIELDS, &list_named_fields(EMPTY_FIELDS)[..]].concat()
+}
 
 #[derive(Debug, Args)]
 pub(super) struct SacctArgs {
@@ -93,10 +125,10 @@ pub(super) struct SacctArgs {
     accounts: Vec<String>,
     #[arg(short, long, value_delimiter = ',')]
     qos: Vec<String>,
-    #[arg(short = 'S', long, value_parser = parse_time)]
-    starttime: Option<u64>,
-    #[arg(short = 'E', long, value_parser = parse_time)]
-    endtime: Option<u64>,
+    #[arg(short = 'S', long)]
+    starttime: Option<String>,
+    #[arg(short = 'E', long)]
+    endtime: Option<String>,
     #[arg(short = 'o', long, alias = "fields")]
     format: Vec<String>,
     #[arg(short, long)]
@@ -104,15 +136,25 @@ pub(super) struct SacctArgs {
     /// List the fields of --format
     #[arg(short = 'e', long)]
     helpformat: bool,
+    #[command(flatten)]
+    style: SlurmTableStyle,
     #[arg(short, long)]
-    noheader: bool,
-    #[arg(short, long)]
-    parsable: bool,
-    #[arg(short = 'P', long)]
-    parsable2: bool,
-    #[arg(long, default_value = "|")]
-    delimiter: String,
-    /// Ignored: steps are never listed
+    long: bool,
+    /// Also list the earlier attempts of a job
+    #[arg(short = 'D', long)]
+    duplicates: bool,
+    /// Print the scripts of the jobs
+    #[arg(short = 'B', long, requires = "jobs")]
+    batch_script: bool,
+    #[arg(long, value_parser = MEMORY_UNITS, ignore_case = true)]
+    units: Option<String>,
+    /// Print requested memory in MiB
+    #[arg(long)]
+    noconvert: bool,
+    /// Ignored: there is one cluster
+    #[arg(short = 'L', long = "allclusters")]
+    _all_clusters: bool,
+    /// List no steps
     #[arg(short = 'X', long)]
     allocations: bool,
     #[command(flatten)]
@@ -122,49 +164,160 @@ pub(super) struct SacctArgs {
 impl SacctArgs {
     pub(super) fn run(self, cluster: &Rc<SlurmCluster>) -> Result<(), CliError> {
         if self.helpformat {
-            return FIELDS.iter().try_for_each(|(name, ..)| print_line(name));
+            return list_fields().iter().try_for_each(|(name, ..)| print_line(name));
         }
         let format = match &self.format[..] {
+            [] if self.long || self.batch_script => LONG_FORMAT.to_owned(),
             [] if self.brief => BRIEF_FORMAT.to_owned(),
             [] => std::env::var(SACCT_FORMAT).unwrap_or_else(|_| choose_default_format().to_owned()),
             lists => lists.join(","),
         };
-        let delimiter = (self.parsable || self.parsable2).then_some(self.delimiter.as_str());
-        let columns =
-            SlurmColumns::parse_sacct(FIELDS, &format, delimiter, self.parsable && !self.parsable2)?;
-        let ended_since = self.starttime.unwrap_or_else(|| now().saturating_sub(DAY));
+        let mut columns = self.style.choose_columns(&list_fields(), &format)?;
+        // In this query, Snakemake needs `JOB_INDEX`. Otherwise it takes one task's state for that of the whole array.
+        if format == "JobIdRaw,State" && !self.name.is_empty() {
+            columns.columns[0].value = |job| Ok(job.id());
+        }
+        let jobs = self.find_jobs(cluster)?;
+        if self.batch_script {
+            return jobs.iter().try_for_each(|job| {
+                print_line(&format!(
+                    "Batch Script for {}\n{:-<80}\n{}",
+                    job.id(),
+                    "",
+                    super::scontrol::find_script(job)?
+                ))
+            });
+        }
+        let has = |heading: &str| columns.columns.iter().any(|column| column.heading == heading);
+        // reportseff reads memory only from steps. It asks for `AdminComment`, which no earlier release accepted.
+        let lists_steps = !self.allocations && (is_strict() || has("AdminComment"));
+        let mut rows = Vec::new();
+        for job in &jobs {
+            for (earlier, state) in if self.duplicates { job.list_earlier_attempts()? } else { Vec::new() } {
+                let mut row = self.build_row(&earlier, &columns)?;
+                row.insert("State", state.to_owned());
+                rows.push(row);
+            }
+            let mut row = self.build_row(job, &columns)?;
+            let steps = if lists_steps { split_off_steps(job, &mut row)? } else { Vec::new() };
+            let is_named = |id: &str| self.jobs.iter().any(|list| list.split(',').any(|named| named == id));
+            if is_named(&job.id()) || !is_named(&format!("{}.batch", job.id())) {
+                rows.push(row);
+            }
+            rows.extend(steps);
+        }
+        columns.print_rows(&rows, !self.style.noheader)?;
+        // Tools poll `sacct`, so print a note only when this call's output differs from Slurm's.
         let names_step = self.jobs.iter().any(|id| id.contains(".batch"));
+        if !lists_steps
+            && (names_step || !self.allocations && !jobs.is_empty() && (has("MaxRSS") || has("TotalCPU")))
+        {
+            note("sacct: steps such as JOB.batch have no lines; MaxRSS and TotalCPU are on the job's line");
+        }
+        if !self.jobs.is_empty() && has("State") && jobs.iter().any(|job| job.state() == CANCELLED) {
+            note("sacct: the state CANCELLED is never followed by Slurm's `by UID`");
+        }
+        if let [job] = &jobs[..]
+            && !lists_steps
+            && !self.allocations
+        {
+            list_failed_steps(job)?.iter().for_each(|step| note(format_args!("sacct: {step}")));
+        }
+        Ok(())
+    }
+
+    fn find_jobs(&self, cluster: &Rc<SlurmCluster>) -> Result<Vec<SlurmJob>, CliError> {
+        let ended_since =
+            parse_time_option(self.starttime.as_deref())?.unwrap_or_else(|| now().saturating_sub(DAY));
         let filter = JobFilter {
-            ids: self.jobs,
-            users: self.user,
+            ids: self.jobs.iter().map(|list| list.replace(".batch", "")).collect(),
+            users: self.user.clone(),
             is_only_own: !self.allusers,
-            names: self.name,
-            partitions: self.partition,
-            states: self.state,
-            machines: self.nodelist,
-            accounts: self.accounts,
-            qos: self.qos,
+            names: self.name.clone(),
+            partitions: self.partition.clone(),
+            states: self.state.clone(),
+            machines: self.nodelist.clone(),
+            accounts: self.accounts.clone(),
+            qos: self.qos.clone(),
+            reservations: Vec::new(),
             history: Some(JobHistory {
                 submitted_since: ended_since.saturating_sub(LONGEST_JOB),
                 ended_since,
             }),
         };
         let mut jobs = filter.find(cluster)?;
+        jobs.dedup_by_key(|job| job.id());
         // Ignore an end time of about `now`, which would hide a job just submitted to a server whose clock is ahead.
-        if let Some(end) = self.endtime.filter(|end| end + 60 < now()) {
+        if let Some(end) = parse_time_option(self.endtime.as_deref())?.filter(|end| end + 60 < now()) {
             jobs.retain(|job| job.submit_time() <= Some(end));
         }
-        columns.print(&jobs, !self.noheader)?;
-        // Tools poll `sacct`, so print a note only when this call's output differs from Slurm's.
-        let has = |heading: &str| columns.columns.iter().any(|column| column.heading == heading);
-        if names_step || !self.allocations && !jobs.is_empty() && (has("MaxRSS") || has("TotalCPU")) {
-            note("sacct: steps such as JOB.batch have no lines; MaxRSS and TotalCPU are on the job's line");
-        }
-        if !filter.ids.is_empty() && has("State") && jobs.iter().any(|job| job.state() == CANCELLED) {
-            note("sacct: the state CANCELLED is never followed by Slurm's `by UID`");
-        }
-        Ok(())
+        Ok(jobs)
     }
+
+    fn build_row(&self, job: &SlurmJob, columns: &SlurmColumns<SlurmJob>) -> Result<SlurmRow, ClientError> {
+        let mut row = SlurmRow::new();
+        for column in &columns.columns {
+            let text = (column.value)(job)?;
+            let unit = match column.heading {
+                "ReqMem" => self.units.as_deref().or(self.noconvert.then_some("M")),
+                "MaxRSS" => self.units.as_deref(),
+                _ => None,
+            };
+            row.insert(column.heading, unit.and_then(|unit| convert_memory(&text, unit)).unwrap_or(text));
+        }
+        Ok(row)
+    }
+}
+
+/// Converts an amount such as `512M` to another unit.
+fn convert_memory(text: &str, unit: &str) -> Option<String> {
+    let find = |name: &str| MEMORY_UNITS.iter().position(|known| known.eq_ignore_ascii_case(name));
+    let (number, own) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let amount = number.parse::<f64>().ok()? * 1024_f64.powi(find(own)? as i32 - find(unit)? as i32);
+    Some(format!("{amount:.0$}{1}", if amount.fract() == 0.0 { 0 } else { 2 }, unit.to_uppercase()))
+}
+
+/// Returns the lines of a job's script and of its failed steps. The script's line takes over the usage of the whole job.
+fn split_off_steps(job: &SlurmJob, row: &mut SlurmRow) -> Result<Vec<SlurmRow>, ClientError> {
+    if job.fetch_attempt()?.is_none() {
+        return Ok(Vec::new());
+    }
+    let mut batch = row.clone();
+    batch.retain(|heading, _| !JOB_FIELDS.split(' ').any(|field| field == *heading));
+    row.remove("MaxRSS");
+    let raw_id = row.get("JobIDRaw").cloned().unwrap_or_default();
+    let describe = |step: &str, name: &str| {
+        // Memory is measured for each node, so a node counts as one task.
+        let tasks = job.count_nodes().to_string();
+        SlurmRow::from([
+            ("JobID", format!("{}.{step}", job.id())),
+            ("JobIDRaw", format!("{raw_id}.{step}")),
+            ("JobName", name.to_owned()),
+            ("NTasks", tasks),
+        ])
+    };
+    batch.extend(describe("batch", "batch"));
+    let mut rows = vec![batch];
+    for step in list_failed_steps(job)? {
+        let mut row = describe(&step.number.to_string(), &step.program);
+        row.insert("State", if step.code > 128 { "CANCELLED" } else { "FAILED" }.to_owned());
+        row.insert("ExitCode", format_step_exit(step.code));
+        rows.push(row);
+    }
+    Ok(rows)
+}
+
+fn list_failed_steps(job: &SlurmJob) -> Result<Vec<FailedStep>, ClientError> {
+    let parse = |lines: &[String]| lines.iter().filter_map(|line| FailedStep::parse(line)).collect();
+    Ok(match job.element() {
+        _ if !job.is_over() => Vec::new(),
+        None => parse(&job.details()?.notes),
+        element => parse(&job.client().run(&job.summary().name, element)?.notes),
+    })
+}
+
+fn format_step_exit(code: i32) -> String {
+    if code > 128 { format!("0:{}", code - 128) } else { format!("{code}:0") }
 }
 
 fn choose_default_format() -> &'static str {
@@ -181,18 +334,26 @@ fn format_cpus(job: &SlurmJob) -> Result<String, ClientError> {
     Ok(job.count_cpus()?.to_string())
 }
 
-/// The CPU time in seconds and the peak memory in MiB of an instance, once it has ended.
-type InstanceUsage = (Option<f64>, Option<f64>);
-
-fn list_usage(job: &SlurmJob) -> Result<Vec<InstanceUsage>, ClientError> {
-    let mut attempts: Vec<_> = job.fetch_attempt()?.cloned().into_iter().collect();
-    for instance in (1..job.count_nodes()).filter(|_| job.is_over()) {
-        attempts.extend(job.client().run(&job.summary().name, Some(instance))?.attempts.pop());
-    }
-    Ok(attempts.iter().map(|attempt| (attempt.cpu_seconds, attempt.max_rss_mib)).collect())
+fn format_cpu_time(job: &SlurmJob) -> Result<String, ClientError> {
+    let millis = (JobUsage::fetch(job)?.cpu_seconds * 1000.0) as u64;
+    Ok(match millis {
+        1..3_600_000 if is_strict() => {
+            format!("{:02}:{:02}.{:03}", millis / 60_000, millis / 1000 % 60, millis % 1000)
+        }
+        _ => format_long(millis / 1000),
+    })
 }
 
-fn format_peak_memory(job: &SlurmJob) -> Result<String, ClientError> {
-    let peak = list_usage(job)?.iter().filter_map(|(_, mebibytes)| *mebibytes).reduce(f64::max);
-    Ok(peak.map(|mebibytes| format!("{:.0}K", mebibytes * 1024.0)).unwrap_or_default())
+/// Returns the submission or the earliest start. It is unknown for a job that is held or has dependencies.
+fn find_eligible_time(job: &SlurmJob) -> Result<Option<u64>, ClientError> {
+    let run = job.details()?;
+    Ok(job
+        .submit_time()
+        .max(to_seconds(run.settings.begin.as_ref()))
+        .filter(|_| !run.summary.held && run.after.is_empty()))
+}
+
+fn format_wait(job: &SlurmJob) -> Result<String, ClientError> {
+    let until = job.find_start()?.or(job.end_time()).unwrap_or_else(now);
+    Ok(find_eligible_time(job)?.map(|since| format_long(until.saturating_sub(since))).unwrap_or_default())
 }

@@ -4,16 +4,19 @@ use super::expand_lists;
 use super::jobs::{JobFilter, JobFinder, SlurmClusters};
 use super::machines::SlurmCluster;
 use super::record::{RUNNING, SlurmJob};
+use super::saved_login::{call_as_owner, find_saved_login};
 use crate::commands::run::exec::exit_with;
 use crate::error::CliError;
 use crate::exec::{CommandStreams, EnteredRun, LocalSignals, exec};
 use crate::global_options::find_calling_run;
 use crate::output::note;
+use anyhow::Context;
 use clap::Args;
+use std::io::Read;
 use std::rc::Rc;
 use std::{env, io};
 use tidegate_api::{ExecStart, Problem};
-use tidegate_client::ClientError;
+use tidegate_client::{Client, ClientError};
 use tidegate_launch::ranks::{RankEnd, run_slurm_part};
 use tidegate_os::env_vars::{SLURM_ARRAY_TASK_ID, TIDEGATE_RANKS_LAUNCHER};
 use tidegate_spec::LimitSignal;
@@ -127,34 +130,80 @@ impl ScancelArgs {
         } else {
             "steps"
         };
-        if let Some(own) = find_calling_run(client) {
-            let index = job.task.as_ref().map(|task| task.index.to_string());
-            if own != *name || index != env::var(SLURM_ARRAY_TASK_ID).ok() {
-                return Err(CliError::Usage(format!(
-                    "a batch script can signal only itself; to signal job {}, set TIDEGATE_SERVER and TIDEGATE_TOKEN",
-                    job.id()
-                )));
-            }
-            let line = format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks slurm signal {number} {target}");
-            let args =
-                ["--overlap", "--mpi=none", "--ntasks-per-node=1", "sh", "-c", &line].map(str::to_owned);
+        let index = job.task.as_ref().map(|task| task.index.to_string());
+        if find_calling_run(client).as_ref() == Some(name) && index == env::var(SLURM_ARRAY_TASK_ID).ok() {
+            let line = format!(
+                "exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks slurm signal {number} {target} >/dev/null"
+            );
+            let args = ["--overlap", "--input=none", "--mpi=none", "--ntasks-per-node=1", "sh", "-c", &line]
+                .map(str::to_owned);
             return exit_with((run_slurm_part("srun", &args) != RankEnd::Code(0)).into());
         }
-        let command = ["ranks", "slurm", "signal", &number.to_string(), target].map(str::to_owned).to_vec();
-        for instance in 0..job.count_nodes() {
-            let run = EnteredRun { name, element: job.element().or(Some(instance)) };
+        run_in_instances(
+            &choose_entering_client(job)?,
+            job,
+            job.count_nodes(),
+            &["signal", &number.to_string(), target],
+        )
+    }
+}
+
+/// Returns a client that may start commands in a job, which the token of a run may not.
+pub(super) fn choose_entering_client(job: &SlurmJob) -> Result<Client, CliError> {
+    if find_calling_run(job.client()).is_none() {
+        return Ok(job.client().clone());
+    }
+    find_saved_login(job.client()).ok_or_else(|| {
+        CliError::Usage(format!(
+            "a batch script can signal only itself; to signal job {}, set TIDEGATE_SERVER and TIDEGATE_TOKEN",
+            job.id()
+        ))
+    })
+}
+
+/// Runs a part of the launcher in the first `count` instances of a job. Their input ends at the same moment, once each
+/// has printed something or has ended.
+pub(super) fn run_in_instances(
+    client: &Client,
+    job: &SlurmJob,
+    count: u32,
+    part: &[&str],
+) -> Result<(), CliError> {
+    let command: Vec<String> = ["ranks", "slurm"].iter().chain(part).map(|word| (*word).to_owned()).collect();
+    std::thread::scope(|scope| {
+        let (input, gate) = io::pipe().context("cannot create a pipe")?;
+        let mut instances = Vec::new();
+        for instance in 0..count {
+            let (ready, stdout) = io::pipe().context("cannot create a pipe")?;
+            let input = Box::new(input.try_clone().context("cannot create a pipe")?);
+            let streams = CommandStreams {
+                input,
+                stdout: Box::new(stdout),
+                reports_end: false,
+                ..CommandStreams::own()
+            };
+            let run = EnteredRun { name: &job.summary().name, element: job.element().or(Some(instance)) };
             let start = ExecStart { command: command.clone(), tidegate: true, terminal: None };
-            let streams =
-                CommandStreams { input: Box::new(io::empty()), reports_end: false, ..CommandStreams::own() };
-            match exec(client, &run, start, streams, LocalSignals::Default) {
-                // Accept 137 too: the signal may end the job before the command can report its exit code.
+            instances.push((
+                ready,
+                scope.spawn(move || exec(client, &run, start, streams, LocalSignals::Default)),
+            ));
+        }
+        for (ready, _) in &mut instances {
+            // An instance that has ended prints nothing, and its result says why.
+            drop(ready.read_exact(&mut [0]));
+        }
+        drop(gate);
+        for (instance, (_ready, thread)) in instances.into_iter().enumerate() {
+            match thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+                // Accept 137 too: the job may end before the command can report its exit code.
                 Ok(0 | 137) => {}
                 Err(CliError::Refused(problem)) if problem.status == 409 && instance > 0 => {}
                 code => exit_with(code?)?,
             }
         }
         Ok(())
-    }
+    })
 }
 
 /// Cancels these jobs of one run, with a single request if no other is left.
@@ -163,7 +212,7 @@ fn cancel(jobs: &[SlurmJob]) -> Result<(), CliError> {
     let is_all = jobs.len() as u64 >= u64::from(run.elements.queued) + u64::from(run.elements.running);
     let elements = if is_all { vec![None] } else { jobs.iter().map(SlurmJob::element).collect() };
     for element in elements {
-        match jobs[0].client().cancel_run(&run.name, element) {
+        match call_as_owner(jobs[0].client(), &|client| client.cancel_run(&run.name, element)) {
             // The job ended in the meantime.
             Err(ClientError::Refused(problem)) if problem.word() == "already-ended" => {}
             cancelled => drop(cancelled?),

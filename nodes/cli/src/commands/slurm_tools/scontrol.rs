@@ -1,25 +1,29 @@
 //! `scontrol` shows jobs, nodes, partitions and host lists, and holds, changes and requeues jobs.
 
-use super::expand_lists;
 use super::jobs::{JobFilter, JobFinder, SlurmClusters};
-use super::machines::{SlurmCluster, SlurmMachine};
-use super::record::{SlurmJob, or_null};
-use super::scancel::refuse_unknown_job;
-use super::sinfo::{find_time, format_names};
-use super::times::{UNLIMITED, format_long, format_time};
+use super::machines::{SlurmCluster, SlurmMachine, find_gpu_type};
+use super::policy::SlurmPartition;
+use super::record::{PENDING, RUNNING, SlurmJob, or_null};
+use super::saved_login::call_as_owner;
+use super::scancel::{choose_entering_client, refuse_unknown_job, run_in_instances};
+use super::sinfo::format_names;
+use super::times::{UNLIMITED, format_long, format_time, now};
+use super::{expand_lists, is_strict, reservations, update};
 use crate::error::CliError;
 use crate::global_options::{GlobalOptions, find_calling_run, is_in_batch_script};
-use crate::output::print_line;
+use crate::output::{print_line, write_bytes};
+use anyhow::Context;
 use clap::Args;
 use std::rc::Rc;
-use tidegate_api::{PoolView, Problem, RunChange};
+use tidegate_api::Problem;
 use tidegate_client::ClientError;
 use tidegate_launch::ranks::run_slurm_part;
 use tidegate_os::env_vars::SLURM_JOB_NODELIST;
-use tidegate_spec::{SlurmOption, compress_host_list};
+use tidegate_scheduler::limits::agreed;
+use tidegate_spec::compress_host_list;
 
-const KNOWN: &str =
-    "`show job`, `node`, `partition`, `hostnames` and `hostlist`, `hold`, `release`, `requeue` and `update`";
+const KNOWN: &str = "`show job`, `node`, `partition`, `reservation`, `config`, `hostnames` and `hostlist`, `hold`, \
+    `release`, `requeue`, `update`, `ping` and `write batch_script`";
 
 #[derive(Debug, Args)]
 pub(super) struct ScontrolArgs {
@@ -29,9 +33,9 @@ pub(super) struct ScontrolArgs {
     /// Print each record on one line
     #[arg(short, long)]
     oneliner: bool,
-    /// Ignored: all details are always shown
+    /// Also show the indexes of a job's GPUs
     #[arg(short = 'd', long = "details", action = clap::ArgAction::Count)]
-    _details: u8,
+    details: u8,
     /// Ignored: no pool is hidden
     #[arg(short = 'a', long = "all")]
     _all: bool,
@@ -44,6 +48,9 @@ impl ScontrolArgs {
         let rest = &self.words[1..];
         match self.words[0].to_lowercase().as_str() {
             "show" => self.show(global),
+            "requeue" if rest.is_empty() => {
+                Err(CliError::Usage("scontrol: `requeue` needs the ID of a job".to_owned()))
+            }
             "requeue" if is_in_batch_script() => run_slurm_part("requeue", rest).repeat(),
             verb @ ("hold" | "uhold" | "release" | "requeue") => {
                 let ids = rest
@@ -52,7 +59,14 @@ impl ScontrolArgs {
                 let cluster = SlurmCluster::connect(global)?;
                 expand_lists(&ids.collect::<Vec<_>>())?.iter().try_for_each(|id| control(&cluster, verb, id))
             }
-            "update" => update(&SlurmCluster::connect(global)?, rest),
+            "update" => update::run(&SlurmCluster::connect(global)?, rest),
+            "ping" => print_line(&format!(
+                "Slurmctld(primary) at {} is UP",
+                SlurmCluster::connect(global)?.client.current_server()
+            )),
+            "write" if rest.len() > 1 && rest[0] == "batch_script" => {
+                write_script(&SlurmCluster::connect(global)?, &rest[1], rest.get(2))
+            }
             _ => Err(self.refuse()),
         }
     }
@@ -74,7 +88,13 @@ impl ScontrolArgs {
         let records = match what.to_lowercase().as_str() {
             "hostname" | "hostnames" => return print_host_names(names),
             "hostlist" => return print_line(&compress_host_list(&names)),
-            "job" | "jobs" | "jobid" => describe_jobs(&SlurmCluster::connect(global)?, &names)?,
+            "job" | "jobs" | "jobid" => {
+                describe_jobs(&SlurmCluster::connect(global)?, &names, self.details > 0)?
+            }
+            "res" | "reservation" | "reservations" | "reservationname" => {
+                reservations::describe(&*SlurmCluster::connect(global)?, &names)?
+            }
+            "config" | "conf" => return print_configuration(&*SlurmCluster::connect(global)?),
             "node" | "nodes" | "nodename" => describe_machines(&*SlurmCluster::connect(global)?, &names)?,
             "partition" | "partitions" | "partitionname" => {
                 describe_pools(&*SlurmCluster::connect(global)?, &names)?
@@ -96,12 +116,12 @@ fn print_host_names(mut names: Vec<String>) -> Result<(), CliError> {
     names.iter().try_for_each(|name| print_line(name))
 }
 
-fn find_jobs(cluster: &Rc<SlurmCluster>, id: &str) -> Result<Vec<SlurmJob>, CliError> {
+pub(super) fn find_jobs(cluster: &Rc<SlurmCluster>, id: &str) -> Result<Vec<SlurmJob>, CliError> {
     JobFinder::new(cluster).find(id)?.filter(|jobs| !jobs.is_empty()).ok_or_else(|| refuse_unknown_job(id))
 }
 
 /// Finds a job whose run is to be changed as a whole.
-fn find_whole_run(cluster: &Rc<SlurmCluster>, id: &str) -> Result<SlurmJob, CliError> {
+pub(super) fn find_whole_run(cluster: &Rc<SlurmCluster>, id: &str) -> Result<SlurmJob, CliError> {
     let mut jobs = find_jobs(cluster, id)?;
     if jobs[0].element().is_some() && jobs.len() < jobs[0].summary().count as usize {
         let array = jobs[0].array_id();
@@ -117,74 +137,74 @@ fn control(cluster: &Rc<SlurmCluster>, verb: &str, id: &str) -> Result<(), CliEr
     if verb != "requeue" {
         let job = find_whole_run(cluster, id)?;
         let name = &job.summary().name;
-        return Ok(if verb == "release" { client.release_run(name) } else { client.hold_run(name) }?);
+        return Ok(call_as_owner(client, &|client| {
+            if verb == "release" { client.release_run(name) } else { client.hold_run(name) }
+        })?);
     }
-    for job in find_jobs(cluster, id)? {
-        if !job.is_over() || client.retry_run(&job.summary().name, job.element())?.elements == 0 {
-            return Err(CliError::Usage(format!(
-                "scontrol: job {} is {}; only its own script can requeue a job that has neither failed nor been cancelled",
-                job.id(),
-                job.state()[0]
-            )));
-        }
-    }
-    Ok(())
+    find_jobs(cluster, id)?.iter().filter(|job| job.state() != PENDING).try_for_each(requeue)
 }
 
-fn update(cluster: &Rc<SlurmCluster>, words: &[String]) -> Result<(), CliError> {
-    let refuse = |word: &str| {
-        let known = "`JobId` with `TimeLimit` and `ArrayTaskThrottle`";
-        CliError::Usage(format!(
-            "scontrol: `update {word}` has no counterpart in Tidegate, which has {known}"
-        ))
+fn requeue(job: &SlurmJob) -> Result<(), CliError> {
+    let refuse =
+        |why: &str| Err(CliError::Usage(format!("scontrol: job {} cannot be requeued: {why}", job.id())));
+    if job.state() != RUNNING {
+        let is_queued =
+            job.is_over() && job.client().retry_run(&job.summary().name, job.element())?.elements > 0;
+        return if is_queued {
+            Ok(())
+        } else {
+            refuse(&format!("it is {}; submit it again", job.state()[0]))
+        };
+    }
+    if job.starts_once()? {
+        return refuse("it has --no-requeue");
+    }
+    if !job.details()?.job["tidegate"]["slurm"].is_object() {
+        return refuse("it is no batch script; cancel and retry it");
+    }
+    run_in_instances(&choose_entering_client(job)?, job, 1, &["requeue"])
+}
+
+fn print_configuration(cluster: &SlurmCluster) -> Result<(), CliError> {
+    print_line(&format!("Configuration data as of {}", format_time(Some(now()), "")))?;
+    print_line(&format!("{:23} = {}", "ClusterName", cluster.name()))?;
+    print_line(&format!("{:23} = {}", "MaxArraySize", agreed::ELEMENTS))
+}
+
+pub(super) fn find_script(job: &SlurmJob) -> Result<String, CliError> {
+    let run = job.client().clone().escaping(|_| {}).run_json(&job.summary().name)?;
+    let script =
+        run["job"]["command"].as_str().filter(|_| run["job"]["tidegate"]["slurm"]["script_input"].is_null());
+    let refusal = || {
+        CliError::Usage(format!("job {0} keeps no script as text; see `tidegate show {0}`", job.array_id()))
     };
-    // Slurm also accepts `job 7` for `JobId=7`.
-    let line = words.join(" ").replacen("job ", "job=", 1);
-    let pairs = line.split_whitespace().map(|word| word.split_once('=').ok_or_else(|| refuse(word)));
-    let pairs = pairs.collect::<Result<Vec<_>, _>>()?;
-    let is_id = |key: &str| key.eq_ignore_ascii_case("jobid") || key.eq_ignore_ascii_case("job");
-    let (_, id) = pairs.iter().find(|(key, _)| is_id(key)).ok_or_else(|| refuse(&line))?;
-    let job = find_whole_run(cluster, id)?;
-    let mut change = RunChange::default();
-    for (key, value) in pairs.iter().filter(|(key, _)| !is_id(key)) {
-        match key.to_lowercase().as_str() {
-            "timelimit" => change.timeout = Some(parse_time_limit(&job, value)?),
-            "timelimit+" | "timelimit-" => {
-                change.timeout = Some(parse_time_limit(&job, &format!("{}{value}", &key[9..]))?)
-            }
-            "arraytaskthrottle" => change.max_concurrent = Some(value.parse().map_err(|_| refuse(&line))?),
-            _ => return Err(refuse(key)),
-        }
+    script.map(crate::printable::lines).map(|text| text.to_string()).ok_or_else(refusal)
+}
+
+fn write_script(cluster: &Rc<SlurmCluster>, id: &str, file: Option<&String>) -> Result<(), CliError> {
+    let script = find_script(&find_jobs(cluster, id)?[0])?;
+    let file = file.cloned().unwrap_or_else(|| format!("slurm-{id}.sh"));
+    if file == "-" {
+        return write_bytes(script.as_bytes(), &mut std::io::stdout().lock());
     }
-    Ok(cluster.client.change_run(&job.summary().name, &change)?)
+    std::fs::write(&file, script).with_context(|| format!("cannot write {file}"))?;
+    print_line(&format!("batch script for job {id} written to {file}"))
 }
 
-/// Returns the new limit in seconds, or 0 for none. A sign changes the present limit.
-fn parse_time_limit(job: &SlurmJob, text: &str) -> Result<u64, CliError> {
-    let option = SlurmOption { name: "time", value: text.trim_start_matches(['+', '-']).to_owned() };
-    let seconds = option.parse_seconds().map_err(|error| CliError::Usage(format!("scontrol: {error}")))?;
-    let changed = match text.as_bytes().first() {
-        Some(b'+') => job.find_time_limit()?.map(|limit| limit + seconds),
-        Some(b'-') => {
-            job.find_time_limit()?.and_then(|limit| limit.checked_sub(seconds)).filter(|limit| *limit > 0)
-        }
-        _ => Some(seconds),
-    };
-    changed.ok_or_else(|| {
-        CliError::Usage(format!("scontrol: job {} has no time limit that can change by {text}", job.id()))
-    })
-}
-
-fn describe_jobs(cluster: &Rc<SlurmCluster>, ids: &[String]) -> Result<Vec<Vec<String>>, CliError> {
+fn describe_jobs(
+    cluster: &Rc<SlurmCluster>,
+    ids: &[String],
+    has_details: bool,
+) -> Result<Vec<Vec<String>>, CliError> {
     let mut jobs = if ids.is_empty() { JobFilter::default().find(cluster)? } else { Vec::new() };
     for id in ids {
         jobs.extend(find_jobs(cluster, id)?);
     }
-    Ok(jobs.iter().map(describe_job).collect::<Result<_, _>>()?)
+    Ok(jobs.iter().map(|job| describe_job(job, has_details)).collect::<Result<_, _>>()?)
 }
 
 /// Scripts cut values out of these lines by position, so the keys share lines as they do in Slurm.
-fn describe_job(job: &SlurmJob) -> Result<Vec<String>, ClientError> {
+fn describe_job(job: &SlurmJob, has_details: bool) -> Result<Vec<String>, ClientError> {
     let run = job.details()?;
     let time = |time| format_time(time, "Unknown");
     let hosts = |names: &[String]| or_null((!names.is_empty()).then(|| compress_host_list(names)));
@@ -195,26 +215,28 @@ fn describe_job(job: &SlurmJob) -> Result<Vec<String>, ClientError> {
         format!("JobId={} {}JobName={}", job.number(), task.unwrap_or_default(), job.name()),
         format!("UserId={}", job.summary().owner),
         format!(
-            "Priority={} Nice=0 Account={} QOS={}",
+            "Priority={} Nice={} Account={} QOS={}",
             run.priority,
+            job.find_nice()?,
             or_null(job.find_account()?),
             job.find_qos()?
         ),
         format!(
             "JobState={} Reason={} Dependency={}",
             job.state()[0],
-            job.find_reason()?,
+            job.find_reason()?.replace(' ', "_"),
             or_null(job.format_dependencies()?)
         ),
         format!(
-            "Requeue=1 Restarts={} BatchFlag=1 Reboot=0 ExitCode={}",
+            "Requeue={} Restarts={} BatchFlag=1 Reboot=0 ExitCode={}",
+            u8::from(!job.starts_once()?),
             job.count_restarts()?,
             job.format_exit()
         ),
         format!("RunTime={} TimeLimit={limit} TimeMin=N/A", format_long(job.find_elapsed()?)),
         format!("SubmitTime={}", time(job.submit_time())),
         format!("StartTime={} EndTime={} Deadline=N/A", time(job.predict_start()?), time(job.predict_end()?)),
-        format!("Partition={}", job.summary().pool),
+        format!("Partition={}", job.find_partition()?),
         format!(
             "ReqNodeList={} ExcNodeList={}",
             hosts(&run.settings.machines),
@@ -239,6 +261,10 @@ fn describe_job(job: &SlurmJob) -> Result<Vec<String>, ClientError> {
     lines.push("StdIn=/dev/null".to_owned());
     lines.push(format!("StdOut={}", job.format_output_path(false)?));
     lines.extend(job.format_gpus()?.map(|gpus| format!("TresPerNode={gpus}")));
+    lines.extend(job.find_reservation()?.map(|name| format!("Reservation={name}")));
+    if has_details {
+        lines.extend(job.describe_gpus()?);
+    }
     Ok(lines)
 }
 
@@ -277,7 +303,13 @@ fn describe_machines(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec
 fn describe_machine(machine: &SlurmMachine, name: &str) -> Vec<String> {
     let (cpus, memory) = (machine.count_cpus(), machine.sum(|node| node.memory_mib));
     let (used_cpus, used_memory) = (machine.count_allocated_cpus(), machine.count_allocated_memory());
-    let gpus = |count: u64| if count > 0 { format!(",gres/gpu={count}") } else { String::new() };
+    let model = find_gpu_type(machine.first()).filter(|_| is_strict());
+    let gpus = |count: u64| match &model {
+        _ if count == 0 => String::new(),
+        Some(model) => format!(",gres/gpu={count},gres/gpu:{model}={count}"),
+        None => format!(",gres/gpu={count}"),
+    };
+    let billing = if is_strict() { format!(",billing={cpus}") } else { String::new() };
     let mut lines = vec![
         format!("NodeName={name}"),
         format!("CPUAlloc={used_cpus} CPUEfctv={cpus} CPUTot={cpus}"),
@@ -288,7 +320,7 @@ fn describe_machine(machine: &SlurmMachine, name: &str) -> Vec<String> {
         format!("RealMemory={memory} AllocMem={used_memory}"),
         format!("State={}", machine.find_state()[0].to_uppercase()),
         format!("Partitions={}", machine.first().pool),
-        format!("CfgTRES=cpu={cpus},mem={memory}M{}", gpus(machine.sum(|node| node.gpus as u64))),
+        format!("CfgTRES=cpu={cpus},mem={memory}M{billing}{}", gpus(machine.sum(|node| node.gpus as u64))),
         format!(
             "AllocTRES=cpu={used_cpus},mem={used_memory}M{}",
             gpus(machine.sum(|node| node.reserved_gpus.ceil() as u64))
@@ -299,16 +331,17 @@ fn describe_machine(machine: &SlurmMachine, name: &str) -> Vec<String> {
 }
 
 fn describe_pools(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec<String>>, CliError> {
-    let (pools, machines) = (cluster.client.pools()?.items, cluster.list_machines()?);
-    let describe = |pool: &PoolView| {
+    let (partitions, machines) = (cluster.list_partitions(names), cluster.list_machines()?);
+    let describe = |partition: &SlurmPartition| {
+        let pool = &partition.pool;
         let own: Vec<SlurmMachine> =
             machines.iter().filter(|machine| machine.first().pool == pool.name).cloned().collect();
-        let time = |key, absent: &str| find_time(pool, key).map_or(absent.to_owned(), format_long);
+        let time = |key, absent: &str| partition.find_time(key).map_or(absent.to_owned(), format_long);
         let state = if pool.drained.is_some() { "DOWN" } else { "UP" };
         let cpus: u64 = own.iter().map(SlurmMachine::count_cpus).sum();
         vec![
-            format!("PartitionName={}", pool.name),
-            format!("AllocNodes=ALL Default={}", if pool.is_default { "YES" } else { "NO" }),
+            format!("PartitionName={}", partition.name()),
+            format!("AllocNodes=ALL Default={}", if partition.is_default() { "YES" } else { "NO" }),
             format!("DefaultTime={}", time("defaults", "NONE")),
             format!("MaxNodes=UNLIMITED MaxTime={}", time("limits", UNLIMITED)),
             format!("Nodes={}", or_null(Some(format_names(&own)).filter(|list| !list.is_empty()))),
@@ -316,9 +349,10 @@ fn describe_pools(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec<St
         ]
     };
     if names.is_empty() {
-        return Ok(pools.iter().map(describe).collect());
+        return Ok(partitions.iter().map(describe).collect());
     }
-    let find = |name: &String| pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name));
+    let find =
+        |name: &String| partitions.iter().find(|partition| partition.name().eq_ignore_ascii_case(name));
     names
         .iter()
         .map(|name| find(name).map(describe).ok_or_else(|| refuse_unknown("Partition", name)))

@@ -1,23 +1,24 @@
 //! `sinfo` lists pools as partitions, with their machines.
 
-use super::columns::{CodedField, SlurmColumns};
+use super::columns::{CodedField, SlurmColumns, add_empty_fields};
 use super::jobs::SlurmClusters;
-use super::machines::{SlurmCluster, SlurmMachine};
+use super::machines::{SlurmCluster, SlurmMachine, format_gres_prefix};
+use super::policy::SlurmPartition;
 use super::times::{format_short, print_date};
-use super::{expand_lists, wants_slurm_defaults};
+use super::{expand_lists, is_strict, wants_slurm_defaults};
 use crate::error::CliError;
 use crate::output::note;
 use clap::Args;
 use std::collections::HashMap;
 use std::rc::Rc;
-use tidegate_api::PoolView;
 use tidegate_client::ClientError;
 use tidegate_os::env_vars::SINFO_FORMAT;
 use tidegate_spec::compress_host_list;
 
 /// The machines of a pool that share one line of output. A pool without machines also has a line.
 struct MachineGroup {
-    pool: Rc<PoolView>,
+    cluster: Rc<SlurmCluster>,
+    partition: Rc<SlurmPartition>,
     machines: Vec<SlurmMachine>,
 }
 
@@ -26,17 +27,17 @@ const SUMS: [&str; 5] = ["NODELIST", "NODES", "NODES(A/I)", "NODES(A/I/O/T)", "C
 
 const FIELDS: &[CodedField<MachineGroup>] = &[
     ("P", "Partition", "PARTITION", |group| {
-        Ok(format!("{}{}", group.pool.name, if group.pool.is_default { "*" } else { "" }))
+        Ok(format!("{}{}", group.partition.name(), if group.partition.is_default() { "*" } else { "" }))
     }),
-    ("R", "PartitionName", "PARTITION", |group| Ok(group.pool.name.clone())),
+    ("R", "PartitionName", "PARTITION", |group| Ok(group.partition.name().to_owned())),
     ("a", "Available", "AVAIL", |group| {
-        Ok(if group.pool.drained.is_some() { "down" } else { "up" }.to_owned())
+        Ok(if group.partition.pool.drained.is_some() { "down" } else { "up" }.to_owned())
     }),
     ("l", "Time", "TIMELIMIT", |group| {
-        Ok(find_time(&group.pool, "limits").map_or("infinite".to_owned(), format_short))
+        Ok(group.partition.find_time("limits").map_or("infinite".to_owned(), format_short))
     }),
     ("L", "DefaultTime", "DEFAULTTIME", |group| {
-        Ok(find_time(&group.pool, "defaults").map_or("n/a".to_owned(), format_short))
+        Ok(group.partition.find_time("defaults").map_or("n/a".to_owned(), format_short))
     }),
     ("N", "NodeList", "NODELIST", |group| Ok(format_names(&group.machines))),
     ("D", "Nodes", "NODES", |group| Ok(group.machines.len().to_string())),
@@ -56,13 +57,22 @@ const FIELDS: &[CodedField<MachineGroup>] = &[
     }),
     ("e", "FreeMem", "FREE_MEM", |group| group.describe(format_free_memory)),
     ("G", "Gres", "GRES", |group| group.describe(|machine| machine.format_gpus(false))),
-    ("", "GresUsed", "GRES_USED", |group| group.describe(|machine| machine.format_gpus(true))),
+    ("", "GresUsed", "GRES_USED", format_used_gpus),
     ("f", "Features", "AVAIL_FEATURES", |group| group.describe(SlurmMachine::format_features)),
     ("b", "features_act", "ACTIVE_FEATURES", |group| group.describe(SlurmMachine::format_features)),
     ("E", "Reason", "REASON", |group| {
         group.describe(|machine| machine.first().reason.clone().unwrap_or("none".to_owned()))
     }),
+    // Toil reads the tier as a number. No pool takes precedence over another.
+    ("p", "PriorityTier", "PRIO_TIER", |_| Ok("1".to_owned())),
 ];
+
+const EMPTY_FIELDS: &str = "MaxCPUsPerNode:B:MAX_CPUS_PER_NODE Disk:d:TMP_DISK Groups:g:GROUPS \
+    TimeStamp:H:TIMESTAMP OverSubscribe:h:OVERSUBSCRIBE \
+    PriorityJobFactor:I:PRIO_JOB_FACTOR PreemptMode:M:PREEMPT_MODE CPUsLoad:O:CPU_LOAD \
+    Root:r:ROOT AllocNodes:S:ALLOCNODES Size:s:JOB_SIZE UserLong:U:USER User:u:USER \
+    Version:v:VERSION Cluster:V:CLUSTER Weight:w:WEIGHT Sockets:X:SOCKETS Cores:Y:CORES \
+    Threads:Z:THREADS SocketCoreThread:z:S:C:T Comment Extra Port StateComplete";
 
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
@@ -83,6 +93,9 @@ pub(super) struct SinfoArgs {
     /// List the machines that are out of service, and why
     #[arg(short = 'R', long)]
     list_reasons: bool,
+    /// List the bookings
+    #[arg(short = 'T', long)]
+    reservation: bool,
     #[arg(short = 'o', long)]
     format: Option<String>,
     #[arg(short = 'O', long = "Format", value_name = "FIELDS")]
@@ -103,11 +116,15 @@ pub(super) struct SinfoArgs {
 
 impl SinfoArgs {
     pub(super) fn run(self, cluster: &Rc<SlurmCluster>) -> Result<(), CliError> {
+        if self.reservation {
+            return super::reservations::print_table(cluster, !self.noheader);
+        }
+        let fields = add_empty_fields(FIELDS, EMPTY_FIELDS);
         let rows = self.list_rows(cluster)?;
         let columns = match (&self.long_format, &self.format) {
-            (Some(names), _) => SlurmColumns::parse_names(FIELDS, names)?,
-            (None, Some(format)) => SlurmColumns::parse_codes(FIELDS, format)?,
-            (None, None) => SlurmColumns::parse_codes(FIELDS, &self.choose_format(&rows))?,
+            (Some(names), _) => SlurmColumns::parse_names(&fields, names)?,
+            (None, Some(format)) => SlurmColumns::parse_codes(&fields, format)?,
+            (None, None) => SlurmColumns::parse_codes(&fields, &self.choose_format(&rows))?,
         };
         let groups = if self.by_node { rows } else { merge_rows(rows, &columns)? };
         if self.long && !self.noheader {
@@ -117,7 +134,7 @@ impl SinfoArgs {
     }
 
     /// Returns a group for each machine, and for each pool without machines.
-    fn list_rows(&self, cluster: &SlurmCluster) -> Result<Vec<MachineGroup>, CliError> {
+    fn list_rows(&self, cluster: &Rc<SlurmCluster>) -> Result<Vec<MachineGroup>, CliError> {
         let names = expand_lists(&self.nodes)?;
         let fits = |machine: &SlurmMachine| {
             let has_state = |wanted: &String| {
@@ -134,30 +151,30 @@ impl SinfoArgs {
         };
         let machines = cluster.list_machines()?;
         let mut rows = Vec::new();
-        for pool in cluster.client.pools()?.items.into_iter().map(Rc::new) {
-            if !self.partition.is_empty()
-                && !self.partition.iter().any(|name| name.eq_ignore_ascii_case(&pool.name))
-            {
-                continue;
-            }
+        for partition in cluster.list_partitions(&self.partition).into_iter().map(Rc::new) {
             let own: Vec<_> = machines
                 .iter()
-                .filter(|machine| machine.first().pool == pool.name && fits(machine))
+                .filter(|machine| machine.first().pool == partition.pool.name && fits(machine))
                 .collect();
             if own.is_empty() && !self.by_node && !self.list_reasons {
-                rows.push(MachineGroup { pool: pool.clone(), machines: Vec::new() });
+                rows.push(MachineGroup {
+                    cluster: cluster.clone(),
+                    partition: partition.clone(),
+                    machines: Vec::new(),
+                });
             }
-            rows.extend(
-                own.into_iter()
-                    .map(|machine| MachineGroup { pool: pool.clone(), machines: vec![machine.clone()] }),
-            );
+            rows.extend(own.into_iter().map(|machine| MachineGroup {
+                cluster: cluster.clone(),
+                partition: partition.clone(),
+                machines: vec![machine.clone()],
+            }));
         }
         Ok(rows)
     }
 
     /// Returns the format that the flags select, with room for the longest names.
     fn choose_format(&self, rows: &[MachineGroup]) -> String {
-        let pool = rows.iter().map(|row| row.pool.name.len() + 1).fold(9, usize::max);
+        let pool = rows.iter().map(|row| row.partition.name().len() + 1).fold(9, usize::max);
         let node =
             rows.iter().flat_map(|row| &row.machines).map(|machine| machine.name.len()).fold(8, usize::max);
         match self {
@@ -248,7 +265,13 @@ pub(super) fn format_names(machines: &[SlurmMachine]) -> String {
     compress_host_list(&machines.iter().map(|machine| machine.name.clone()).collect::<Vec<_>>())
 }
 
-/// Returns the seconds that a pool has under `limits` or `defaults`.
-pub(super) fn find_time(pool: &PoolView, key: &str) -> Option<u64> {
-    pool.tidegate[key]["time"].as_f64().map(|seconds| seconds as u64)
+fn format_used_gpus(group: &MachineGroup) -> Result<String, ClientError> {
+    let Some(machine) = group.machines.first().filter(|machine| is_strict() && machine.first().gpus > 0.0)
+    else {
+        return group.describe(|machine| machine.format_gpus(true));
+    };
+    let indexes = group.cluster.format_gpu_indexes(&|gpu| {
+        !gpu.holders.is_empty() && machine.nodes.iter().any(|node| node.name == gpu.node)
+    })?;
+    Ok(format!("{}{indexes}", format_gres_prefix(machine.first())))
 }

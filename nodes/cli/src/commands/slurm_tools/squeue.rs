@@ -1,17 +1,19 @@
 //! `squeue` lists the jobs that wait or run.
 
-use super::columns::{CodedField, SlurmColumns};
+use super::columns::{CodedField, SlurmColumns, add_empty_fields};
 use super::jobs::{JobFilter, JobHistory, SlurmClusters};
 use super::json::print_jobs;
 use super::machines::SlurmCluster;
 use super::record::{PENDING, SlurmJob, or_null};
 use super::times::{DAY, UNLIMITED, format_short, format_time, now, print_date};
 use crate::error::CliError;
+use crate::output::note;
 use clap::Args;
 use std::cmp::Ordering;
 use std::rc::Rc;
 use tidegate_client::ClientError;
 use tidegate_os::env_vars::SQUEUE_FORMAT;
+use tidegate_spec::compress_host_list;
 
 const DEFAULT_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
 const LONG_FORMAT: &str = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R";
@@ -27,7 +29,7 @@ const FIELDS: &[CodedField<SlurmJob>] = &[
     }),
     ("j", "Name", "NAME", |job| Ok(job.name().to_owned())),
     ("u", "UserName", "USER", |job| Ok(job.summary().owner.clone())),
-    ("P", "Partition", "PARTITION", |job| Ok(job.summary().pool.clone())),
+    ("P", "Partition", "PARTITION", SlurmJob::find_partition),
     ("a", "Account", "ACCOUNT", |job| job.find_account().map(or_null)),
     ("q", "QOS", "QOS", |job| job.find_qos().map(str::to_owned)),
     ("Q", "PriorityLong", "PRIORITY", |job| Ok(job.details()?.priority.to_string())),
@@ -47,7 +49,7 @@ const FIELDS: &[CodedField<SlurmJob>] = &[
     }),
     ("L", "TimeLeft", "TIME_LEFT", format_time_left),
     ("V", "SubmitTime", "SUBMIT_TIME", |job| Ok(format_time(job.submit_time(), ABSENT))),
-    ("S", "StartTime", "START_TIME", |job| Ok(format_time(job.predict_start()?, ABSENT))),
+    ("S", "StartTime", "START_TIME", |job| Ok(format_time(job.estimate_start()?, ABSENT))),
     ("e", "EndTime", "END_TIME", |job| Ok(format_time(job.predict_end()?, ABSENT))),
     ("D", "NumNodes", "NODES", |job| Ok(job.count_nodes().to_string())),
     ("C", "NumCPUs", "CPUS", |job| Ok(job.count_cpus()?.to_string())),
@@ -65,8 +67,26 @@ const FIELDS: &[CodedField<SlurmJob>] = &[
     ("", "StdErr", "STDERR", |job| job.format_output_path(true)),
     ("", "RestartCnt", "RESTART_COUNT", |job| Ok(job.count_restarts()?.to_string())),
     ("", "exit_code", "EXIT_CODE", |job| Ok((job.find_exit().0 * 256 + job.find_exit().1).to_string())),
-    ("", "Cluster", "CLUSTER", |_| Ok("tidegate".to_owned())),
+    ("", "Cluster", "CLUSTER", |job| Ok(job.run.cluster.name().to_owned())),
+    ("v", "Reservation", "RESERVATION", |job| job.find_reservation().map(or_null)),
+    ("y", "Nice", "NICE", |job| Ok(job.find_nice()?.to_string())),
+    ("n", "ReqNodes", "REQ_NODES", |job| Ok(compress_host_list(&job.details()?.settings.machines))),
+    ("x", "ExcNodes", "EXC_NODES", |job| Ok(compress_host_list(&job.details()?.settings.exclude_machines))),
+    ("", "Requeue", "REQUEUE", |job| Ok(u8::from(!job.starts_once()?).to_string())),
 ];
+
+const EMPTY_FIELDS: &str = "MinTmpDisk:d:MIN_TMP_DISK Feature:f:FEATURES GroupID:G:GROUP GroupName:g:GROUP \
+    Sockets:H:SOCKETS_PER_NODE OverSubscribe:h:OVER_SUBSCRIBE Cores:I:CORES_PER_SOCKET \
+    Threads:J:THREADS_PER_CORE Contiguous:O:CONTIGUOUS SelectJobInfo:s: UserID:U:UID \
+    Licenses:W:LICENSES WCKey:w:WCKEY CoreSpec:X:CORE_SPEC SCT:z:S:C:T AccrueTime \
+    admin_comment AllocNodes AllocSID AssocID BatchFlag BoardsPerNode BurstBuffer \
+    BurstBufferState ClusterFeature Container CPUFreq cpus-per-tres Deadline DelayBoot \
+    DerivedEC EligibleTime HetJobID HetJobIDSet HetJobOffset LastSchedEval MaxCPUs \
+    MaxNodes MCSLabel mem-per-tres MinTime Network Nodes NTPerBoard NTPerCore NTPerNode \
+    NTPerSocket Origin OriginRaw PendingTime PreemptTime Prefer Profile Reboot ReqSwitch \
+    ResizeTime ResvPort SiblingsActive SiblingsActiveRaw SiblingsViable \
+    SiblingsViableRaw SPerBoard STDIN system_comment tres-bind tres-freq tres-per-job \
+    tres-per-socket tres-per-task Wait4Switch";
 
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
@@ -89,13 +109,15 @@ pub(super) struct SqueueArgs {
     account: Vec<String>,
     #[arg(short, long, value_delimiter = ',')]
     qos: Vec<String>,
+    #[arg(short = 'R', long, value_delimiter = ',')]
+    reservation: Vec<String>,
     #[arg(short = 'o', long)]
     format: Option<String>,
     #[arg(short = 'O', long = "Format", value_name = "FIELDS")]
     long_format: Option<String>,
     #[arg(short, long)]
     long: bool,
-    /// List pending jobs with their earliest start
+    /// List pending jobs with their expected start
     #[arg(long)]
     start: bool,
     /// Field codes to sort by, each with an optional `-` for descending order
@@ -125,9 +147,10 @@ impl SqueueArgs {
             .find(|(is_chosen, _)| *is_chosen);
         let format =
             self.format.or(chosen.map(|(_, format)| format.to_owned())).or(std::env::var(SQUEUE_FORMAT).ok());
+        let fields = add_empty_fields(FIELDS, EMPTY_FIELDS);
         let columns = match &self.long_format {
-            Some(names) => SlurmColumns::parse_names(FIELDS, names)?,
-            None => SlurmColumns::parse_codes(FIELDS, format.as_deref().unwrap_or(DEFAULT_FORMAT))?,
+            Some(names) => SlurmColumns::parse_names(&fields, names)?,
+            None => SlurmColumns::parse_codes(&fields, format.as_deref().unwrap_or(DEFAULT_FORMAT))?,
         };
         // Scripts wait until their job is no longer listed, so ended jobs appear only if states are named.
         let lists_ended = !self.states.is_empty();
@@ -145,9 +168,19 @@ impl SqueueArgs {
             machines: self.nodelist,
             accounts: self.account,
             qos: self.qos,
+            reservations: self.reservation,
             history: lists_ended.then_some(JobHistory { submitted_since: since, ended_since: since }),
         };
         let mut jobs = filter.find(cluster)?;
+        if let [job] = &jobs[..]
+            && !lists_ended
+            && job.has_missed_dependency()?
+        {
+            note(format_args!(
+                "squeue: job {0} is cancelled, because its dependency cannot be met; `scontrol update JobId={0} Dependency=...` queues it again",
+                job.id()
+            ));
+        }
         jobs.retain(|job| lists_ended || !job.is_over());
         for key in self.sort.iter().rev() {
             jobs = sort_jobs(jobs, key)?;

@@ -4,6 +4,7 @@
 
 use super::jobs::JobFinder;
 use super::machines::SlurmCluster;
+use super::saved_login::find_saved_login;
 use super::scancel::refuse_unknown_job;
 use crate::commands::run::exec::exit_with;
 use crate::error::CliError;
@@ -30,7 +31,7 @@ const STEP_OPTIONS: &str = "label input output error open-mode kill-on-bad-exit 
     cpu-bind cpu_bind mem-bind mem_bind accel-bind gpu-bind distribution preserve-env multi-prog prolog epilog task-prolog \
     task-epilog bcast whole external-launcher quit-on-interrupt";
 /// The options that this module obeys itself.
-const OWN_OPTIONS: [&str; 4] = ["pty", "jobid", "quiet", "verbose"];
+const OWN_OPTIONS: [&str; 5] = ["no-shell", "pty", "jobid", "quiet", "verbose"];
 /// The options of `sbatch` that make no sense for a command that waits.
 const BATCH_OPTIONS: [&str; 4] = ["array", "wrap", "parsable", "test-only"];
 /// The user is told about a job that waits longer than this.
@@ -57,11 +58,14 @@ pub(super) fn run(tool: &str, args: &[String], global: &GlobalOptions) -> Result
     if tool == "srun" && command.is_empty() {
         return Err(CliError::Usage("srun: no command is given".to_owned()));
     }
+    if call.find_option("no-shell").is_some() && !command.is_empty() {
+        return Err(CliError::Usage(format!("{tool}: --no-shell runs no command; give one or the other")));
+    }
     if let Some(name) = BATCH_OPTIONS.iter().find(|name| call.find_option(name).is_some()) {
         return Err(CliError::Usage(format!("{tool}: --{name} is an option of `sbatch`")));
     }
     let cluster = SlurmCluster::connect(global)?;
-    let client = &cluster.client;
+    let client = &find_saved_login(&cluster.client).unwrap_or_else(|| cluster.client.clone());
     if find_calling_run(client).is_some() {
         return Err(CliError::Usage(format!(
             "{tool} cannot start a job from a batch script; use `sbatch --wait`"
@@ -79,6 +83,10 @@ pub(super) fn run(tool: &str, args: &[String], global: &GlobalOptions) -> Result
     let name = call.submit(global)?;
     let is_attached = cancel_on_signal(client, &name)?;
     let code = call.run_in_job(client, &name, &is_attached).inspect_err(|_| cancel(client, &name))?;
+    if code.is_some() && call.find_option("no-shell").is_some() {
+        call.inform(format_args!("Granted job allocation {name}"));
+        return Ok(());
+    }
     exit_with(call.conclude(&client.wait(&name, drop)?, code))
 }
 
@@ -113,7 +121,13 @@ impl SrunCall<'_> {
             &format!("--job-name={program}"),
         ]);
         sbatch.args(self.format_options(|name| !is_step_option(name)));
-        sbatch.arg(format!("--wrap=exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks slurm hold"));
+        let is_shell = self.tool == "salloc" || self.find_option("pty").is_some();
+        let hold = if is_shell { tidegate_spec::CommandJob::SHELL_ALLOCATION } else { "ranks slurm hold" };
+        sbatch.arg(match self.find_option("no-shell") {
+            // The comment marks the job as a session, like any other `salloc`.
+            Some(_) => format!("--wrap=exec sleep {} # {hold}", i32::MAX),
+            None => format!("--wrap=exec \"${TIDEGATE_RANKS_LAUNCHER}\" {hold}"),
+        });
         let GlobalOptions { server, context, token, workspace, .. } = global;
         let choice = [
             (TIDEGATE_SERVER, server),
@@ -127,7 +141,7 @@ impl SrunCall<'_> {
         let output = sbatch.stdin(Stdio::null()).output().context("cannot start `tidegate sbatch`")?;
         String::from_utf8_lossy(&output.stderr).lines().for_each(note);
         exit_with(output.status.code().unwrap_or(1))?;
-        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+        Ok(String::from_utf8_lossy(&output.stdout).trim().split(';').next().unwrap_or_default().to_owned())
     }
 
     /// Waits for the job's start, and runs the command. `None` if the job has ended before that.
@@ -153,6 +167,9 @@ impl SrunCall<'_> {
             if state == RunState::Running
                 && client.run(name, None)?.attempts.last().is_some_and(|first| first.state == state)
             {
+                if self.find_option("no-shell").is_some() {
+                    return Ok(Some(0));
+                }
                 is_attached.store(true, Ordering::Relaxed);
                 return self.enter(client, &EnteredRun { name, element: None }, "attach").map(Some);
             }

@@ -2,11 +2,11 @@
 
 use crate::error::CliError;
 use crate::local_time::DISPLAY_ZONE;
-use crate::output::print_line;
+use crate::output::{note, print_line};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_api::Timestamp;
 use tidegate_scheduler::time::WallMicros;
-use tidegate_spec::LocalTimeError;
+use tidegate_spec::{LocalTimeError, resolve_slurm_begin};
 
 pub(super) const DAY: u64 = 86_400;
 pub(super) const UNLIMITED: &str = "UNLIMITED";
@@ -50,18 +50,33 @@ pub(super) fn print_date() -> Result<(), CliError> {
 
 /// Parses a time of `sacct`. `now-2hours` lies in the past, and a time of day is today's in the user's zone.
 ///
-/// `YYYY-MM-DD[THH:MM[:SS]]` is in UTC, because that is its released meaning.
+/// `YYYY-MM-DD[THH:MM[:SS]]` is in UTC, because that is its released meaning, unless Slurm is followed strictly.
 pub(super) fn parse_time(text: &str) -> Result<u64, LocalTimeError> {
     let padding = "YYYY-MM-DDT00:00:00Z".get(text.len()..).unwrap_or_default();
-    if let Some(seconds) = to_seconds(Some(&Timestamp(format!("{text}{padding}")))) {
-        return Ok(seconds);
-    }
     let now = now();
     let parse = |text: &str| DISPLAY_ZONE.parse_time(text, to_wall(now)).map(|time| time.0 / 1_000_000);
+    if let Some(in_utc) = to_seconds(Some(&Timestamp(format!("{text}{padding}")))) {
+        let local = parse(text);
+        if super::is_strict() {
+            return local;
+        }
+        if local.is_ok_and(|local| local != in_utc) {
+            note(format_args!(
+                "{text} is read as UTC; for local time as in Slurm, set TIDEGATE_SLURM_DEFAULTS=2"
+            ));
+        }
+        return Ok(in_utc);
+    }
+    let parse_slurm_date = |_| Ok(to_seconds(Some(&Timestamp(resolve_slurm_begin(text)?))).unwrap_or(now));
     match text.strip_prefix("now-") {
         Some(span) => parse(&format!("now+{span}")).map(|later| (2 * now).saturating_sub(later)),
-        None => parse(&format!("today {text}")).or_else(|_| parse(text)),
+        None => parse(&format!("today {text}")).or_else(|_| parse(text)).or_else(parse_slurm_date),
     }
+}
+
+/// Parses the value of an option that takes a time.
+pub(super) fn parse_time_option(text: Option<&str>) -> Result<Option<u64>, CliError> {
+    text.map(parse_time).transpose().map_err(|error| CliError::Usage(error.to_string()))
 }
 
 #[cfg(test)]

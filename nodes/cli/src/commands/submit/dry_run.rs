@@ -18,6 +18,7 @@ pub(super) fn run(
     obstacle: Option<&str>,
 ) -> Result<(), CliError> {
     let mut preview = client.dry_run(request)?;
+    super::sbatch::translate_suggestions(&mut preview.advice.suggestions);
     let typed_command =
         parse_typed_command(std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()));
     let commands = preview.advice.suggestions.iter_mut().flat_map(|suggestion| &mut suggestion.commands);

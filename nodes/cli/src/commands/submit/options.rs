@@ -71,6 +71,12 @@ pub(super) struct JobKeyOptions {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(hide_possible_values = true)]
     cross_bookings: Option<bool>,
+    /// Events to be told about, such as `started,failed`, or `none`
+    #[arg(long, value_name = "EVENTS", value_delimiter = ',')]
+    notify: Vec<String>,
+    /// Send this run's email to another address; can be repeated
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    notify_email: Vec<String>,
     /// Tag by which `tidegate list --tag` finds the run; can be repeated
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = tag)]
     tag: Vec<(String, Option<String>)>,
@@ -185,6 +191,12 @@ impl JobKeyOptions {
             ("--hold", "tidegate.hold", self.hold.then_some(true.into())),
             ("--begin", "tidegate.begin", self.begin.as_deref().map(Value::from)),
             ("--cross-bookings", "tidegate.cross_bookings", self.cross_bookings.map(Value::from)),
+            ("--notify", "tidegate.notify", (!self.notify.is_empty()).then(|| json!(self.notify))),
+            (
+                "--notify-email",
+                "tidegate.notify_email",
+                (!self.notify_email.is_empty()).then(|| json!(self.notify_email)),
+            ),
             ("--array", "tidegate.array", indices.map(Value::from)),
             ("--array", "tidegate.max_concurrent", at_once.flatten().map(Value::from)),
             ("--each", "tidegate.array", (!self.each.is_empty()).then(|| json!(self.each))),

@@ -198,6 +198,7 @@ impl SubmitArgs {
             let key = match option {
                 "--pool" => "settings.default_compute",
                 "--priority" | "--class" | "--hold" | "--begin" | "--team" | "--time" => key,
+                "--notify" | "--notify-email" => key,
                 "--retries" => "settings.default_step.tidegate.retries",
                 "--cross-bookings" => "settings.default_step.tidegate.cross_bookings",
                 "--array" | "--each" | "--each-line" => {

@@ -1,34 +1,36 @@
 //! `tidegate sbatch` submits a script with the command line of Slurm's `sbatch`.
 
+mod advice;
 mod dependencies;
 mod differences;
 mod directory;
 mod exit_code;
+mod names;
 mod script_text;
 mod shell;
 mod split_array;
 mod spread;
 
+pub(super) use advice::{print_held_notes, translate_suggestions, warn_about_quota};
 pub(super) use dependencies::{CorrespondingArray, resolve_dependencies, submit_or_cancel};
 pub(super) use exit_code::repeat_exit_code;
+pub(super) use names::resolve_names_for_submit;
 pub(super) use split_array::SplitArray;
 
 use super::{JobSource, SubmitArgs};
-use crate::commands::run::names::in_one_workspace;
-use crate::commands::slurm_tools::SCRIPT_PROPERTY;
+use crate::commands::slurm_tools::{SCRIPT_PROPERTY, SlurmCluster};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, hold_notes, note_at_once, release_notes};
 use clap::Args;
 use script_text::ScriptText;
 use std::ffi::OsString;
+use std::io::IsTerminal;
 use std::path::Path;
-use tidegate_client::{Client, ClientError};
+use tidegate_client::Client;
 use tidegate_os::env_vars::TIDEGATE_SHELL;
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_spec::{
-    CommandJob, Converted, SbatchCall, SlurmOption, SpecError, compute_name, parse_slurm_options,
-    split_exports,
+    CommandJob, Converted, SbatchCall, SlurmOption, SpecError, parse_slurm_options, split_exports,
 };
 
 const NAME: &str = "sbatch";
@@ -59,20 +61,19 @@ impl SbatchArgs {
     }
 
     pub(crate) fn run(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
-        let global = &global.for_slurm_command();
-        let (mut options, rest) =
+        // Tools such as batchtools join both streams, and take the job's ID from the first line.
+        hold_notes();
+        let result = self.submit(format, &global.for_slurm_command());
+        release_notes();
+        result
+    }
+
+    fn submit(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let (options, rest) =
             parse_slurm_options(&self.words, false).map_err(|error| CliError::Usage(error.to_string()))?;
-        let wrapped = options.extract_if(.., |option| option.name == "wrap").last();
         let arguments = rest.iter().skip(1).cloned().collect();
-        let mut call = SbatchCall { options, arguments, classes: Vec::new(), is_sbatch: true };
-        let (source, name) = match (wrapped, rest.first()) {
-            (Some(_), Some(_)) => return Err(CliError::Usage("give either --wrap or a script".to_owned())),
-            (Some(line), None) => {
-                (ScriptText::from_bytes(format!("#!/bin/sh\n{}\n", line.value).into())?, "wrap")
-            }
-            (None, Some(file)) => (ScriptText::read_file(&call, Path::new(file))?, file.as_str()),
-            (None, None) => (ScriptText::read_stdin()?, NAME),
-        };
+        let mut call = SbatchCall { options, arguments, is_sbatch: true, ..SbatchCall::default() };
+        let (source, name) = read_script(&mut call, rest.first())?;
         let text = source.text.as_str();
         // Convert the script before connecting, so that its errors are reported even without a server.
         let as_written = call.convert_text(text, name)?;
@@ -87,17 +88,20 @@ impl SbatchArgs {
             ..SubmitArgs::default()
         };
         warn_about_option_variables();
-        fetch_classes(&mut call, &as_written, None, global)?;
-        let client = global.client()?;
+        let client = connect(global)?;
+        let cluster = SlurmCluster::open(&client)?;
+        let names = names::resolve_names(&mut call, text, None, &cluster)?;
+        if let Some(name) = &names.cluster {
+            submit.after_name = if is_parsable { format!(";{name}") } else { format!(" on cluster {name}") };
+        }
         let dependencies = resolve_dependencies(&mut call, &as_written, global)?;
-        let pools = in_one_workspace(&client).pools()?.items;
-        let pool = directory::find_pool(&client, &pools, &as_written.keys);
+        let pool = names.pool.clone();
         if let Some(pool) = &pool {
             spread::add_nodes(&mut call, &as_written, pool, &client)?;
             submit.has_pool_without_rules =
                 ["defaults", "limits", "classes"].iter().all(|key| pool.tidegate[*key].is_null());
         }
-        if let Some(value) = directory::in_place(&client, &as_written.keys, pool.as_ref(), &pools)? {
+        if let Some(value) = directory::in_place(&client, &as_written.keys, pool.as_ref(), &cluster.pools)? {
             directory::warn_about_output(&as_written.keys, Path::new(&value));
             if !submit.dry_run {
                 directory::make_expected(text, Path::new(&value))?;
@@ -107,6 +111,7 @@ impl SbatchArgs {
         let exports_all = take_export_all(&mut call, text)?;
         let shell = if exports_all { shell::store(&client, submit.dry_run)? } else { None };
         let mut script = call.convert_text(text, name)?;
+        names.add_to(&mut script);
         differences::warn(text, &script.keys, exports_all);
         let _input_directory = source.move_to_input(&mut script)?;
         submit.counterparts = dependencies.add_to(&mut script);
@@ -136,33 +141,26 @@ fn warn_about_option_variables() {
     }
 }
 
-/// Fetches the classes of the script's pool and stores them in `call`, if the call has `--qos`. `pool` overrides the
-/// script's partition.
-pub(super) fn fetch_classes(
-    call: &mut SbatchCall,
-    script: &Converted,
-    pool: Option<&str>,
-    global: &GlobalOptions,
-) -> Result<(), CliError> {
-    if call.find_option(&text_of(script), "qos")?.is_none() {
-        return Ok(());
-    }
+fn connect(global: &GlobalOptions) -> Result<Client, CliError> {
     let client = global.client()?;
-    let workspace = client.workspace().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
-    let found = match pool.or(script.keys["compute"].as_str()) {
-        Some(name) => client.pool(compute_name(name)).map(Some),
-        None => client
-            .pools()
-            .map(|page| page.items.into_iter().find(|pool| pool.is_default && pool.workspace == workspace)),
-    };
-    let found = match found {
-        // Ignore an unknown pool, which is reported on submission.
-        Err(ClientError::Refused(problem)) if problem.status < 500 => None,
-        found => found?,
-    };
-    let classes = found.as_ref().and_then(|pool| pool.tidegate["classes"].as_object());
-    call.classes = classes.into_iter().flat_map(|classes| classes.keys().cloned()).collect();
-    Ok(())
+    // A person should learn at once that the server does not answer.
+    Ok(if std::io::stderr().is_terminal() { client.notifying(note_at_once) } else { client })
+}
+
+/// Reads the script from `--wrap`, a file or standard input, and returns it with its name.
+fn read_script<'a>(
+    call: &mut SbatchCall,
+    file: Option<&'a String>,
+) -> Result<(ScriptText, &'a str), CliError> {
+    let wrapped = call.options.extract_if(.., |option| option.name == "wrap").last();
+    Ok(match (wrapped, file) {
+        (Some(_), Some(_)) => return Err(CliError::Usage("give either --wrap or a script".to_owned())),
+        (Some(line), None) => {
+            (ScriptText::from_bytes(format!("#!/bin/sh\n{}\n", line.value).into())?, "wrap")
+        }
+        (None, Some(file)) => (ScriptText::read_file(call, Path::new(file))?, file.as_str()),
+        (None, None) => (ScriptText::read_stdin()?, NAME),
+    })
 }
 
 fn text_of(script: &Converted) -> String {

@@ -6,10 +6,12 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiResult, bad_request, not_found};
 use crate::routes::parameters::WorkspaceQuery;
-use actix_web::{HttpResponse, delete, get, put, web};
+use actix_web::{HttpResponse, delete, get, post, put, web};
 use tidegate_api::{Page, TeamPut, TeamView, UserView};
 use tidegate_scheduler::State;
+use tidegate_scheduler::access::principal;
 use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::run_quota::TeamChange;
 
 /// The maximum number of users that one request adds, or removes.
@@ -39,10 +41,10 @@ pub(crate) async fn put(
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<TeamPut>,
 ) -> ApiResult {
-    let TeamPut { add, remove, closed } = wanted.into_inner().0;
-    if add.len().max(remove.len()) > MAX_USERS {
+    let TeamPut { add, remove, closed, default_for } = wanted.into_inner().0;
+    if add.len().max(remove.len()).max(default_for.len()) > MAX_USERS {
         return Err(bad_request(format!(
-            "`add` and `remove` take at most {MAX_USERS} users each; send several requests"
+            "`default_for`, `add` and `remove` take at most {MAX_USERS} users each; send several requests"
         )));
     }
     if let Some(user) = add.iter().find(|user| remove.contains(user)) {
@@ -52,8 +54,39 @@ pub(crate) async fn put(
     }
     let mut change = TeamChange::new(scope.name(), name.into_inner());
     (change.add, change.remove, change.is_closed) = (add, remove, closed);
+    change.default_for = default_for;
+    apply_change(&app, &caller, key, change).await
+}
+
+/// Makes one of the caller's teams the default for the caller's later runs.
+#[utoipa::path(operation_id = "choose_default_team", tag = "users", params(("name" = String, Path, description = "The name of the team."), WorkspaceQuery), responses(
+    (status = 200, description = "The team after the change.", body = TeamView),
+))]
+#[post("/api/v1/teams/{name}/default")]
+pub(crate) async fn choose_default(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let mut change = TeamChange::new(scope.name(), name.into_inner());
+    change.default_for.push(principal::user_of(caller.user()).to_owned());
+    apply_change(&app, &caller, key, change).await
+}
+
+async fn apply_change(app: &App, caller: &Caller, key: IdempotencyKey, change: TeamChange) -> ApiResult {
     let before = app.read(|core| core.state().fork()).await?;
-    app.execute(&caller, key, ClientCommand::ChangeTeam(Box::new(change.clone()))).await?;
+    let TeamChange { workspace, team, add, default_for, .. } = &change;
+    let is_member =
+        |user: &String| add.contains(user) || before.list_teams_of(user, workspace).contains(&team.as_str());
+    if let Some(user) = default_for.iter().find(|user| !is_member(user)) {
+        let detail = format!(
+            "user {user:.300} is no member of team {team:.300}, so it cannot be their default; an operator can add them"
+        );
+        return Err(bad_request(detail));
+    }
+    app.execute(caller, key, ClientCommand::ChangeTeam(Box::new(change.clone()))).await?;
     let after = app.read(|core| core.state().fork()).await?;
     let team = find_team(&after, &change)?;
     Ok(HttpResponse::Ok().json(TeamView { warnings: list_warnings(&before, &after, &change), ..team }))
@@ -86,6 +119,7 @@ fn list_views(state: &State, workspace: &str) -> Vec<TeamView> {
         workspace: workspace.to_owned(),
         members: team.members.iter().cloned().collect(),
         closed: team.is_closed,
+        default_for: team.default_for.iter().cloned().collect(),
         warnings: Vec::new(),
     });
     views.collect()
@@ -111,6 +145,14 @@ fn list_warnings(before: &State, after: &State, change: &TeamChange) -> Vec<Stri
         if let Some(first) = after.list_teams_of(user, workspace).first().filter(|first| *first != team) {
             warnings
                 .push(format!("the runs of {user} belong to team {first}, unless they have `--team {team}`"));
+        } else if let Some(old) = before.list_teams_of(user, workspace).first().filter(|old| *old != team)
+            && !change.default_for.contains(user)
+        {
+            let text = format!(
+                "the runs of {user} now belong to team {team} instead of {old}; to keep {old}, run \
+                 `tidegate team set {old} --default-for {user}`"
+            );
+            warnings.push(in_workspace(&text, workspace));
         }
     }
     for user in remove {

@@ -189,7 +189,7 @@ fn require_cluster_owner(app: &App, caller: &Caller) -> ApiResult<()> {
 
 /// Fails if the user `name` is the only owner of `workspace`. This keeps the user from giving up a role that only an
 /// owner of the cluster could give back.
-fn check_not_last_owner(users: &Users, name: &str, workspace: &str) -> ApiResult<()> {
+pub(crate) fn check_not_last_owner(users: &Users, name: &str, workspace: &str) -> ApiResult<()> {
     let owners =
         users.iter().filter(|(_, user)| user.roles.workspaces.get(workspace) == Some(&AccessRole::Owner));
     if users.check_owns(name, None).is_ok() || owners.map(|(owner, _)| owner).ne([name]) {

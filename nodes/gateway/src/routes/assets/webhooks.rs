@@ -11,6 +11,7 @@ use tidegate_api::{Timestamp, WebhookDefinition, WebhookFormat, WebhookStatus, W
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, WebhookKind};
 use tidegate_scheduler::command::WebhookEvent;
+use tidegate_scheduler::notification::EVENTS;
 use tidegate_scheduler::state::webhooks::WebhookQueue;
 use tidegate_spec::fill_secrets;
 
@@ -52,10 +53,14 @@ impl KindHandler for WebhookKind {
                        `signing_key: ${{secrets.NAME}}`";
             return wrong(".signing_key", why);
         }
-        let is_known =
-            |wanted: &&String| WebhookEvent::KINDS.iter().any(|kind| WebhookDefinition::covers(wanted, kind));
+        let named: Vec<&str> =
+            EVENTS.iter().map(|(name, _)| *name).filter(|name| !WebhookEvent::KINDS.contains(name)).collect();
+        let is_known = |wanted: &&String| {
+            named.contains(&wanted.as_str())
+                || WebhookEvent::KINDS.iter().any(|kind| WebhookDefinition::covers(wanted, kind))
+        };
         if let Some(unknown) = webhook.events.iter().find(|wanted| !is_known(wanted)) {
-            let kinds = WebhookEvent::KINDS.join(", ");
+            let kinds = [&WebhookEvent::KINDS[..], &named[..]].concat().join(", ");
             return wrong(".events", &format!("there is no event `{unknown:.40}`; there are {kinds}"));
         }
         CheckedDefinition::new(&webhook, Vec::new())

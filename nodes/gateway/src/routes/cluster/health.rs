@@ -20,7 +20,7 @@ pub(crate) fn healthy() -> HttpResponse {
 /// Checks whether this controller can serve requests. Needs no token.
 ///
 /// A controller is ready if it has loaded its stored state, is a member of its cluster and knows the leader, and if its
-/// disk responds.
+/// disk responds. A follower that has run out of inodes or file descriptors is not ready.
 #[utoipa::path(tag = "server", security(()), responses(
     (status = 200, description = "The controller can serve requests."),
     (status = 503, description = "The controller cannot serve requests at the moment.", body = tidegate_api::Problem),
@@ -31,6 +31,14 @@ pub(crate) async fn readyz(app: web::Data<App>) -> ApiResult {
         return Err(problem::disk_hangs());
     }
     let (member, leader) = app.read(|core| (core.members().contains(core.id().0), core.leader())).await?;
+    if app
+        .read(|core| !core.is_leading() && core.pressure().is_none() && core.describe_unfitness().is_some())
+        .await?
+    {
+        return Err(problem::no_leader(
+            "this controller cannot store files; `tidegate doctor` names the cause",
+        ));
+    }
     match (member, leader) {
         (true, Some(_)) => Ok(HttpResponse::Ok().content_type("text/plain").body("ready\n")),
         (true, None) => {

@@ -1,12 +1,14 @@
 //! Serves the controller's readings in the text format of Prometheus. `docs/reference/monitoring.md` has each name.
 
+mod gpus;
+
 use super::vitals;
 use crate::app::App;
 use crate::problem::ApiResult;
 use crate::routes::assets::endpoints;
 use actix_web::{HttpResponse, get, web};
 use std::collections::BTreeMap;
-use tidegate_api::{ControllerRole, NodeState, RepairState, SpendingView, VitalsView};
+use tidegate_api::{ControllerRole, GpuView, NodeState, RepairState, SpendingView, VitalsView};
 
 const STATES: [NodeState; 9] = {
     use NodeState::{Booting, Drained, Draining, Idle, Leaving, Requested, Running, Silent, Unusable};
@@ -73,7 +75,9 @@ const FAMILIES: [(&str, &str); 40] = [
 ))]
 #[get("/metrics")]
 pub(crate) async fn metrics(app: web::Data<App>) -> ApiResult {
-    let text = render(&vitals::read(&app).await?) + &endpoints::status::metrics(&app.serving.table());
+    let vitals = vitals::read(&app).await?;
+    let gpus = if vitals.leader == Some(vitals.controller) { gpus::read(&app).await? } else { Vec::new() };
+    let text = render(&vitals, &gpus) + &endpoints::status::metrics(&app.serving.table());
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4; charset=utf-8").body(text))
 }
 
@@ -84,7 +88,7 @@ struct MetricSeries(BTreeMap<&'static str, BTreeMap<String, f64>>);
 
 impl MetricSeries {
     fn add(&mut self, name: &'static str, labels: &[(&str, &str)], value: f64) {
-        debug_assert!(FAMILIES.iter().any(|(known, _)| *known == name), "{name}");
+        debug_assert!(FAMILIES.iter().chain(&gpus::FAMILIES).any(|(known, _)| *known == name), "{name}");
         let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
         let labels: Vec<String> =
             labels.iter().map(|(key, text)| format!("{key}=\"{}\"", escape(text))).collect();
@@ -229,7 +233,7 @@ impl MetricSeries {
     }
 }
 
-fn render(vitals: &VitalsView) -> String {
+fn render(vitals: &VitalsView, gpus: &[GpuView]) -> String {
     let mut all = MetricSeries::default();
     all.add_own(vitals);
     all.add_damage(vitals);
@@ -238,6 +242,7 @@ fn render(vitals: &VitalsView) -> String {
     if vitals.leader == Some(vitals.controller) {
         all.add_members(vitals);
         all.add_capacity(vitals);
+        gpus.iter().for_each(|gpu| all.add_gpu(gpu));
     }
     let family = |(name, help): (&str, &str)| {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
@@ -246,7 +251,7 @@ fn render(vitals: &VitalsView) -> String {
             series.map(|(labels, value)| format!("tidegate_{name}{labels} {value}\n")).collect();
         format!("# HELP tidegate_{name} {help}.\n# TYPE tidegate_{name} {kind}\n{series}")
     };
-    FAMILIES.map(family).concat()
+    FAMILIES.into_iter().chain(gpus::FAMILIES).map(family).collect()
 }
 
 #[cfg(test)]
@@ -255,7 +260,7 @@ mod tests {
 
     #[test]
     fn metric_label_values_are_escaped() {
-        let text = render(&VitalsView { version: "a\"} 1\n\\".to_owned(), ..VitalsView::default() });
+        let text = render(&VitalsView { version: "a\"} 1\n\\".to_owned(), ..VitalsView::default() }, &[]);
         assert!(
             text.contains("\ntidegate_build_info{controller=\"c0\",version=\"a\\\"} 1\\n\\\\\"} 1\n"),
             "{text}"

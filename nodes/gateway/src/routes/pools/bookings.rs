@@ -1,7 +1,8 @@
 //! Lists, shows, applies and deletes bookings.
 
 pub(crate) mod maintenance;
-mod request;
+mod personal;
+pub(super) mod request;
 pub(crate) mod usage;
 pub(crate) mod view;
 
@@ -74,6 +75,8 @@ pub(crate) async fn show(
 }
 
 /// Creates or changes a booking. An unchanged one is accepted even if it has started or ended.
+///
+/// Only a `personal` booking can be made without the role `operator`.
 #[utoipa::path(operation_id = "put_booking", tag = "bookings",
     params(("name" = String, Path, description = "The name of the booking."), BookingZoneQuery, WorkspaceQuery),
     request_body = BookingPut, responses(
@@ -118,6 +121,8 @@ pub(crate) async fn dry_run(
 }
 
 /// Deletes a booking. If it is active, its holder's runs continue as ordinary runs.
+///
+/// Without the role `operator`, users can delete only their own personal bookings.
 #[utoipa::path(operation_id = "delete_booking", tag = "bookings", params(("name" = String, Path, description = "The name of the booking."), WorkspaceQuery), responses(
     (status = 204, description = "The booking was deleted."),
 ))]
@@ -135,12 +140,21 @@ pub(crate) async fn delete(
 }
 
 /// A request to create or change a booking.
-struct BookingRequest {
-    workspace: String,
-    name: String,
-    keys: BookingPut,
+pub(super) struct BookingRequest {
+    pub(super) workspace: String,
+    pub(super) name: String,
+    pub(super) keys: BookingPut,
     /// The caller's time zone.
-    zone: NamedZone,
+    pub(super) zone: NamedZone,
+    /// Whether the first start may lie in the past, as it does in a policy that was written earlier.
+    pub(super) may_have_started: bool,
+}
+
+impl BookingZoneQuery {
+    pub(super) fn find_zone(&self) -> ApiResult<NamedZone> {
+        let zone = self.time_zone.as_deref().map_or(Ok(NamedZone::utc()), NamedZone::find);
+        zone.map_err(|error| bad_request(error.to_string()).at("time_zone"))
+    }
 }
 
 impl BookingRequest {
@@ -150,9 +164,13 @@ impl BookingRequest {
         query: &BookingZoneQuery,
         keys: BookingPut,
     ) -> ApiResult<Self> {
-        let zone = query.time_zone.as_deref().map_or(Ok(NamedZone::utc()), NamedZone::find);
-        let zone = zone.map_err(|error| bad_request(error.to_string()).at("time_zone"))?;
-        Ok(BookingRequest { workspace: scope.name(), name, keys, zone })
+        Ok(BookingRequest {
+            workspace: scope.name(),
+            name,
+            keys,
+            zone: query.find_zone()?,
+            may_have_started: false,
+        })
     }
 }
 
@@ -160,9 +178,10 @@ impl BookingRequest {
 async fn preview(
     app: &App,
     caller: &Caller,
-    request: BookingRequest,
+    mut request: BookingRequest,
 ) -> ApiResult<(BookingApplied, Option<ClientCommand>)> {
     let ((mut state, now), limits) = app.read(|core| (fork_with_time(core), core.limits().clone())).await?;
+    personal::prepare_request(app, caller, &state, &mut request)?;
     let requester = caller.requester();
     run_blocking(move || {
         let booking = request::build_booking(&state, &request, now.wall)?;
@@ -172,12 +191,18 @@ async fn preview(
             (Some(_), None) => PutEffect::Created,
         };
         let command = booking.map(|booking| ClientCommand::Booking(Box::new(BookingCommand::Put(booking))));
+        apply_now(&mut state, now, None, None)?;
+        let before = request.keys.personal.then(|| Fork::of_state(&state, limits.clone()));
         apply_now(&mut state, now, command.clone(), requester)
             .map_err(|refusal| describe_refusal(refusal, &request.zone))?;
         let stored = state
             .find_booking(&request.workspace, &request.name)
             .ok_or_else(|| internal("the booking was not stored"))?;
-        let stops = view::list_stops(&Fork::of_state(&state, limits), &stored.booking);
+        let after = Fork::of_state(&state, limits);
+        if let Some(before) = before {
+            personal::refuse_stops(&before, &after, stored)?;
+        }
+        let stops = view::list_stops(&after, &stored.booking);
         let mut booking = BookingView { stops, ..view::build(&state, stored, now.wall)? };
         booking.warnings.extend(view::predict_shortage(&state, stored, now.wall));
         ApiResult::Ok((BookingApplied { effect, booking }, command))
@@ -187,7 +212,7 @@ async fn preview(
 
 /// Advances the forked `state` to `now`, and applies `command` to it. The last entry of an idle cluster may be hours
 /// old.
-fn apply_now(
+pub(super) fn apply_now(
     state: &mut State,
     now: Now,
     command: Option<ClientCommand>,
@@ -201,7 +226,7 @@ fn apply_now(
 
 /// Converts `refusal` to an error, and adds the time in `zone` to a booking conflict. The core cannot format that time,
 /// because it knows no time zones.
-fn describe_refusal(mut refusal: Refusal, zone: &NamedZone) -> ApiError {
+pub(super) fn describe_refusal(mut refusal: Refusal, zone: &NamedZone) -> ApiError {
     if let Refusal::BookingConflict { at, reason, .. } = &mut refusal {
         *reason = format!("at {}, {reason}", zone.format_time(*at));
     }

@@ -25,7 +25,9 @@ pub(super) async fn change(
     }
     // Check the version up front, because the core would refuse this command only after the other settings had been
     // applied.
-    if state.version() < version::POOL_OPTIONS {
+    if state.version() < version::POOL_OPTIONS
+        || (spec.options().needs_held_limits() && state.version() < version::HELD_LIMITS)
+    {
         return Err(Refusal::NotUpgraded.into());
     }
     let options = Box::new(spec.options().clone());
@@ -38,8 +40,19 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
     if options.fallback_after.0 > 0 {
         settings["fallback_after"] = (options.fallback_after.0 / 1000).into();
     }
+    if let Some(limits) = options.personal_bookings {
+        settings["personal_bookings"] = serde_json::json!({"gpus": limits.gpus, "duration": limits.duration.0 / 1000, "ahead": limits.ahead.0 / 1000});
+    }
+    if options.slurm.defaults > 0 {
+        settings["slurm"]["defaults"] = options.slurm.defaults.into();
+    }
+    if let Some(name) = &options.slurm.cluster_name {
+        settings["slurm"]["cluster_name"] = name.as_str().into();
+    }
     let stated = [
         ("yield_after", options.yield_after.map(|time| Value::from(time.0 / 1000))),
+        ("default_class", options.default_class.as_deref().map(Value::from)),
+        ("short_first", options.short_first.then_some(true.into())),
         ("defragment", options.defragments.then_some(true.into())),
         ("foreign_gpus", options.gpus.excludes_foreign.then(|| "exclude".into())),
         ("isolate_gpus", options.gpus.is_isolated.then_some(true.into())),
@@ -53,6 +66,15 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
     }
     for (name, rules) in &options.classes {
         settings["classes"][name] = format_rules(rules).into();
+    }
+    for (name, access) in &options.class_access {
+        if !access.teams.is_empty() {
+            settings["classes"][name]["teams"] = access.teams.iter().map(String::as_str).collect();
+        }
+        // An empty list reserves the class for operators.
+        if !access.users.is_empty() || access.teams.is_empty() {
+            settings["classes"][name]["users"] = access.users.iter().map(String::as_str).collect();
+        }
     }
     settings
 }
@@ -72,6 +94,10 @@ fn format_values(values: &RunValues) -> Value {
         ("cpus_per_gpu", values.cpus_per_gpu.map(Value::from)),
         ("memory_per_gpu", values.memory_mib_per_gpu.map(|mib| format_memory(mib).into())),
         ("on_idle_gpus", values.on_idle_gpus.map(format_rule)),
+        ("memory_per_cpu", values.memory_mib_per_cpu.map(|mib| format_memory(mib).into())),
+        ("gpus", values.gpus.map(Value::from)),
+        ("nodes", values.nodes.map(Value::from)),
+        ("grace_period", values.grace.map(|time| Value::from(time.0 / 1000))),
     ];
     all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }

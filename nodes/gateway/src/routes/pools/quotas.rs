@@ -58,7 +58,7 @@ fn list_machines_keys(state: &State) -> impl Iterator<Item = QuotaKey> {
 
 /// Returns `true` if `user` may see the quota `key`. The family of a pool of machines has the pool's name, which users
 /// without a role in its workspace must not learn.
-fn is_visible(state: &State, user: &str, key: &QuotaKey) -> bool {
+pub(super) fn is_visible(state: &State, user: &str, key: &QuotaKey) -> bool {
     let Some(family) = key.family.as_ref().filter(|_| key.region == MACHINES_REGION) else { return true };
     let pools = state.pools().map(|(_, pool)| &pool.settings);
     let mut of_family = pools.filter(|pool| pool.region == MACHINES_REGION && pool.size.family == *family);
@@ -93,13 +93,29 @@ pub(crate) async fn put(
     key: IdempotencyKey,
     wanted: JsonBody<QuotaPut>,
 ) -> ApiResult {
-    let QuotaPut { family, tier, region, workspace, team, limit, allowance } = wanted.into_inner().0;
+    let state = app.read(|core| core.state().fork()).await?;
+    let (granted_to, granted) = parse_change(&app, &state, wanted.into_inner().0).await?;
+    app.execute(&caller, key, ClientCommand::SetQuota { key: granted_to.clone(), allowance: granted })
+        .await?;
+    let response = app.read(move |core| QuotaView {
+        warnings: list_warnings(core.state(), &granted_to),
+        ..view(core.state(), &granted_to)
+    });
+    Ok(HttpResponse::Ok().json(response.await?))
+}
+
+pub(super) async fn parse_change(
+    app: &App,
+    state: &State,
+    wanted: QuotaPut,
+) -> ApiResult<(QuotaKey, Option<Allowance>)> {
+    let QuotaPut { family, tier, region, workspace, team, limit, allowance } = wanted;
     let bad = |detail: String| ApiError::new(422, "bad-quota", "The quota is invalid", detail);
     let region = read_region(region.as_deref());
     let family = match family {
         None => None,
         Some(family) if app.controller.accounts().contains_key(&region) => {
-            let offers = super::providers::fetch_offers(&app, &region).await?;
+            let offers = super::providers::fetch_offers(app, &region).await?;
             let known = offers
                 .into_iter()
                 .flat_map(|offer| offer.low_priority_family.into_iter().chain([offer.size.family]))
@@ -111,7 +127,7 @@ pub(crate) async fn put(
                 ApiError::new(422, "unknown-family", "There is no such VM family", unknown).at("family")
             })?)
         }
-        Some(family) => Some(find_family(&app, &region, &family).await?),
+        Some(family) => Some(find_family(app, state, &region, &family)?),
     };
     let tier = read_tier(tier.as_deref()).map_err(|error| bad(error.to_string()).at("tier"))?;
     let granted = match (limit, allowance) {
@@ -122,24 +138,16 @@ pub(crate) async fn put(
         (Some(limit), None) => Some(Allowance::capped(limit)),
         (None, allowance) => allowance.map(allowance_from),
     };
-    let granted_to = QuotaKey { region, family, tier, workspace, team };
-    app.execute(&caller, key, ClientCommand::SetQuota { key: granted_to.clone(), allowance: granted })
-        .await?;
-    let response = app.read(move |core| QuotaView {
-        warnings: list_warnings(core.state(), &granted_to),
-        ..view(core.state(), &granted_to)
-    });
-    Ok(HttpResponse::Ok().json(response.await?))
+    Ok((QuotaKey { region, family, tier, workspace, team }, granted))
 }
 
 /// Returns the canonical spelling of `family`: that of a static pool's family in the region `machines`, or else the
 /// catalogue's. Fails if the family is unknown.
-async fn find_family(app: &App, region: &str, family: &str) -> ApiResult<String> {
-    let state = app.read(|core| core.state().fork()).await?;
+fn find_family(app: &App, state: &State, region: &str, family: &str) -> ApiResult<String> {
     let of_machines =
         state.pools().map(|(_, pool)| &pool.settings).filter(|pool| pool.region == MACHINES_REGION);
     // Include the families of existing quotas, because a quota may outlive its pool and must remain removable.
-    let granted = list_machines_keys(&state).filter_map(|key| key.family);
+    let granted = list_machines_keys(state).filter_map(|key| key.family);
     let mut machine_family = of_machines.map(|pool| pool.size.family.clone()).chain(granted);
     let machine_family =
         machine_family.find(|known| region == MACHINES_REGION && known.eq_ignore_ascii_case(family));
@@ -148,7 +156,7 @@ async fn find_family(app: &App, region: &str, family: &str) -> ApiResult<String>
         .ok_or_else(|| unknown_family(app, family))
 }
 
-fn list_warnings(state: &State, key: &QuotaKey) -> Vec<String> {
+pub(super) fn list_warnings(state: &State, key: &QuotaKey) -> Vec<String> {
     let Some(of_runs) = RunQuotaKey::from_machines_key(key) else {
         return warn_unlimited_tier(state, key).into_iter().collect();
     };

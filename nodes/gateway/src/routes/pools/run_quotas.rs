@@ -73,12 +73,15 @@ pub(crate) fn fork_with_time(core: &Core) -> (State, Now) {
     (core.state().fork(), Now { time: core.cluster_now(), wall: tidegate_controller::wall() })
 }
 
-fn parse_change(workspace: String, wanted: RunQuotaPut) -> ApiResult<RunQuotaChange> {
+pub(super) fn parse_change(workspace: String, wanted: RunQuotaPut) -> ApiResult<RunQuotaChange> {
     let RunQuotaPut { unit, team, user, each_user, pool, class, limit, allowance } = wanted;
     let refuse =
         |detail: &str, key: &str| ApiError::new(422, "bad-quota", "The quota is invalid", detail).at(key);
     let unit = parse_quota_unit(&unit).ok_or_else(|| {
-        refuse("the units are `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` and `sessions`", "unit")
+        refuse(
+            "the units are `gpus`, `gpus:MODEL`, `vcpus`, `memory`, `runs`, `queued` and `sessions`",
+            "unit",
+        )
     })?;
     let holder = match (team, user, each_user) {
         (None, None, false) => QuotaHolder::Everyone,
@@ -115,7 +118,7 @@ pub(super) fn view(account: &RunQuotaAccount) -> RunQuotaView {
 }
 
 /// Builds the view of a quota key that has neither an allowance nor usage.
-fn view_unused(RunQuotaKey { scope, holder, .. }: &RunQuotaKey) -> RunQuotaView {
+pub(super) fn view_unused(RunQuotaKey { scope, holder, .. }: &RunQuotaKey) -> RunQuotaView {
     RunQuotaView {
         unit: format_quota_unit(&scope.unit),
         workspace: scope.workspace.clone().unwrap_or_default(),

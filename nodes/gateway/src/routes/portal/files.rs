@@ -50,20 +50,24 @@ pub(crate) fn is_page(request: &HttpRequest) -> bool {
 
 /// Serves a page or a file of the portal. Returns `None` if `request` is for neither.
 pub(super) async fn try_serve(app: &App, request: &HttpRequest) -> Option<ApiResult> {
-    let files = FILES.get().filter(|_| [Method::GET, Method::HEAD].contains(request.method()))?;
+    FILES.get().filter(|_| [Method::GET, Method::HEAD].contains(request.method()))?;
     let name =
         request.path().strip_prefix("/assets/").or_else(|| is_page(request).then_some("index.html"))?;
-    Some(serve_file(app, request.headers(), name, *files).await)
+    Some(match app.guard.check_host(request.headers()) {
+        Ok(()) => serve_file(request.headers(), name, PAGE_POLICY).await,
+        Err(problem) => Err(problem),
+    })
 }
 
-async fn serve_file(app: &App, headers: &HeaderMap, name: &str, files: PortalFiles) -> ApiResult {
-    app.guard.check_host(headers)?;
-    let content = files(name).ok_or_else(|| not_found("the portal has no such file; reload the page"))?;
+/// Serves the file `name` with the content security policy `policy`.
+pub(crate) async fn serve_file(headers: &HeaderMap, name: &str, policy: &'static str) -> ApiResult {
+    let content = FILES.get().and_then(|files| files(name));
+    let content = content.ok_or_else(|| not_found("the portal has no such file; reload the page"))?;
     let digest = Digest::of(&content);
     let tag = format!("W/\"{digest}\"");
     let mut response = HttpResponse::Ok();
     response
-        .insert_header((header::CONTENT_SECURITY_POLICY, PAGE_POLICY))
+        .insert_header((header::CONTENT_SECURITY_POLICY, policy))
         .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
         .insert_header((header::REFERRER_POLICY, "no-referrer"))
         .insert_header((header::CROSS_ORIGIN_OPENER_POLICY, "same-origin"))

@@ -29,15 +29,23 @@ pub(crate) struct ChangeQuery {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct RetryQuery {
-    /// The checkpoint from which the run resumes until it saves a new one: `latest`, `previous` or `none`.
+    /// The checkpoint from which the run resumes until it saves a new one: `latest`, `previous`, `none`, or the number
+    /// of a kept save.
     checkpoint: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct CancelQuery {
+    /// Whether to kill the command at once, even if it is already in its grace period. Only operators may.
+    now: Option<bool>,
 }
 
 /// Cancels a run or one of its elements.
 ///
 /// The command gets SIGTERM, and SIGKILL after its grace period. While the run is being stopped, another request
 /// changes 0 elements; after its end, the request is refused (409).
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), ChangeQuery, WorkspaceQuery), responses(
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), ChangeQuery, WorkspaceQuery, CancelQuery), responses(
     (status = 200, description = "The number of elements that were cancelled.", body = Touched),
 ))]
 #[post("/api/v1/runs/{name}/cancel")]
@@ -48,9 +56,13 @@ pub(crate) async fn cancel(
     name: web::Path<String>,
     query: web::Query<ChangeQuery>,
     scope: web::Query<WorkspaceQuery>,
+    choice: web::Query<CancelQuery>,
 ) -> ApiResult {
     run_token::check_control(&app, &caller, &scope.name(), &name).await?;
-    let elements = touch(&app, &caller, key, ClientCommand::Cancel(selector(name, &query, &scope))).await?;
+    let which = selector(name, &query, &scope);
+    let command =
+        if choice.now == Some(true) { ClientCommand::Kill(which) } else { ClientCommand::Cancel(which) };
+    let elements = touch(&app, &caller, key, command).await?;
     Ok(HttpResponse::Ok().json(Touched { elements, ..Touched::default() }))
 }
 
@@ -98,7 +110,12 @@ async fn choose_checkpoint(
         "latest" => ResumeFrom::Latest,
         "previous" => ResumeFrom::Previous,
         "none" => ResumeFrom::Nothing,
-        _ => return Err(bad_request("`checkpoint` is one of `latest`, `previous` and `none`")),
+        _ if let Ok(number) = choice.parse() => ResumeFrom::Save(number),
+        _ => {
+            return Err(bad_request(
+                "`checkpoint` is one of `latest`, `previous` and `none`, or a save's number",
+            ));
+        }
     };
     // Change nothing if the retry would be refused. The retry command then returns the reason, or the original response
     // to a repeated request.
@@ -117,6 +134,9 @@ async fn choose_checkpoint(
         return Err(bad_request(format!(
             "run {name} has no previous checkpoint; `--checkpoint none` starts it from the beginning"
         )));
+    }
+    if let ResumeFrom::Save(number) = from {
+        RunCheckpoints::of(app, &run, slot.element).await?.select(&name, number)?;
     }
     let settings = vec![RunSetting::Resume { element, from }];
     app.execute(caller, key, ClientCommand::SetRun { workspace, run: name, settings }).await.map(drop)

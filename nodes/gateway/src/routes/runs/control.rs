@@ -9,10 +9,10 @@ use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
 use crate::{history_view, live_view};
 use actix_web::{HttpResponse, delete, post, web};
-use tidegate_api::RunChange;
+use tidegate_api::{DependsOnName, RunChange, RunDependency};
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_scheduler::job::RunSetting;
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::job::{After, DependsOn, RunRepair, RunSetting};
+use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::CommandJob;
 
 /// The highest priority of a run, as in job files.
@@ -111,8 +111,25 @@ async fn expects_its_limit(app: &App, workspace: &str, name: &str) -> ApiResult<
     Ok(job.tidegate.expected_time.is_none() && run.expected == limit.filter(|limit| limit.0 > 0))
 }
 
+fn convert_dependency(RunDependency { run, on }: RunDependency) -> After {
+    let on = match on {
+        DependsOnName::Completed => DependsOn::Completed,
+        DependsOnName::Failed => DependsOn::Failed,
+        DependsOnName::Ended => DependsOn::Ended,
+    };
+    After { run, on }
+}
+
 fn parse_settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
-    let RunChange { priority, team, expected_time, max_concurrent, timeout } = change;
+    let RunChange { priority, team, expected_time, max_concurrent, timeout, pool, class, begin, after } =
+        change;
+    let mut repair = RunRepair::default();
+    (repair.pool, repair.class) = (pool, class);
+    repair.after = after.map(|after| after.into_iter().map(convert_dependency).collect());
+    if let Some(begin) = begin {
+        let invalid = || bad_request("`begin` must be a time such as 2027-03-31T16:00:00Z").at("begin");
+        repair.begin = Some(WallMicros(begin.micros().ok_or_else(invalid)?));
+    }
     if priority.is_some_and(|priority| priority > PRIORITY_MAX) {
         return Err(bad_request(format!("`priority` must be 0 to {PRIORITY_MAX}")).at("priority"));
     }
@@ -122,6 +139,7 @@ fn parse_settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
         expected_time.map(|time| RunSetting::ExpectedTime((time > 0).then(|| Millis::seconds(time)))),
         max_concurrent.map(|max| RunSetting::MaxConcurrent((max > 0).then_some(max))),
         timeout.map(|limit| RunSetting::TimeLimit(Millis::seconds(limit))),
+        (repair != RunRepair::default()).then(|| RunSetting::Repair(Box::new(repair))),
     ];
     let settings: Vec<RunSetting> = settings.into_iter().flatten().collect();
     if settings.is_empty() { Err(bad_request("name at least one setting to change")) } else { Ok(settings) }
@@ -157,7 +175,7 @@ mod tests {
             team: Some(String::new()),
             expected_time: Some(90),
             max_concurrent: Some(0),
-            timeout: None,
+            ..RunChange::default()
         };
         let expected = vec![
             RunSetting::Priority(80),

@@ -33,7 +33,8 @@ pub(super) fn list_defaults(run: &LiveRun, job: &CommandJob) -> BTreeMap<String,
         });
     let is_exclusive = job.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.exclusive);
     let has_cpus = is_raised(part.vcpu.into(), stated.cpus.unwrap_or(0).into()) && !is_exclusive;
-    let has_memory = is_raised(part.memory_mib, stated_memory) && !is_exclusive;
+    let is_per_cpu = defaults.memory_mib_per_cpu.is_some() && part.memory_mib > stated_memory;
+    let has_memory = (is_per_cpu || is_raised(part.memory_mib, stated_memory)) && !is_exclusive;
     let all = [
         ("time", find_default_time(run, job).map(format_time)),
         ("priority", has_priority.then(|| run.priority.to_string())),

@@ -3,7 +3,7 @@
 use super::growth::explain_growth;
 use crate::app::{App, run_blocking};
 use crate::caller::Caller;
-use crate::live_view::blockage_notes;
+use crate::live_view::{blockage_notes, list_node_warnings};
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
 use crate::vocabulary;
@@ -23,6 +23,9 @@ use utoipa::IntoParams;
 
 const PLAIN_SHARE: &str = "a run without `--cpus`, `--memory` or `--gpus` reserves a quarter of the machine, so four run at a time; \
     runs that name smaller amounts fit more";
+
+const STATED_TIMES: &str = "the estimate assumes that the runs before it use their whole time limit, or their \
+    `tidegate.expected_time` if they state one";
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -75,9 +78,13 @@ pub(crate) async fn explain(
     notes.extend(app.read(move |core| explain_growth(core, id)).await?);
     let (id, held_up_by, summary) =
         holder.map_or((id, None, summary), |(run, name, summary)| (run, Some(name), summary));
+    notes.extend(app.read(move |core| list_node_warnings(core, id)).await?);
     let cluster = fork.state().fork();
     let has_share = waits_for_plain_share(&cluster, id);
     let mut advice = run_blocking(move || Ok::<Advice, ApiError>(advise(fork, id, &query))).await?;
+    if advice.range.as_ref().is_some_and(|range| range.follows_stated_time) {
+        notes.push(STATED_TIMES.to_owned());
+    }
     if has_share {
         // A smaller share does not help a run that waits for its earliest start time or for a booking.
         let is_by_calendar =

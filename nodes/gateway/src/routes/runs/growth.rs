@@ -43,5 +43,5 @@ pub(super) fn warn_of_unsaved_work(core: &Core, id: RunId) -> Option<String> {
     let run = core.state().run(id).filter(|run| run.list_borrowed_members().next().is_some())?;
     let warning = "it has never saved a checkpoint, so it shrinks at once and loses its work if another run needs its \
                    borrowed instances; save early to `$TIDEGATE_CHECKPOINT_DIR`";
-    (0..run.elements.count()).all(|rank| run.checkpoint(rank).is_none()).then(|| warning.to_owned())
+    (!run.has_save()).then(|| warning.to_owned())
 }

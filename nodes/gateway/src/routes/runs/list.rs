@@ -32,7 +32,7 @@ pub(crate) struct RunListQuery {
     /// absent. With any other order, or with `team` or `names`, pages can overlap or miss a run if runs change between
     /// two requests.
     sort: Option<String>,
-    /// Adds `command`, `command_inputs`, `steps`, `waits_for`, `wait_reason`, `warnings` and `total_cost`, which takes longer.
+    /// Adds `command`, `command_inputs`, `steps`, `waits_for`, `wait_reason`, `starts_in_ms`, `warnings` and `total_cost`, which takes longer.
     #[serde(default)]
     details: bool,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.

@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
+use tidegate_reconcile::runs::checkpoints::count_saves;
 use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, clash_notes};
 use tidegate_reconcile::trees;
@@ -58,6 +59,8 @@ pub(crate) async fn show(
     details.preemptions = interruptions.preemptions;
     details.unconfirmed_yields = interruptions.unconfirmed_yields;
     details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
+    // A damaged checkpoint must not hide the run. The list of saves reports the error.
+    details.save_count = count_saves(&app, &run, slot.element).await.ok().flatten();
     details.cost = costs::load_for_run(&app, run.id).await?;
     details.summary.children = app.read(move |core| live_view::children(core, slot.run)).await?;
     if run.settings.tree.has_steps {
@@ -86,9 +89,11 @@ pub(crate) async fn show(
     }
     let reuse = app.read(move |core| core.state().trees().step(slot.run).and_then(trees::reuse::note));
     details.notes.extend(reuse.await?);
+    details.notes.extend(app.read(move |core| live_view::list_node_warnings(core, slot.run)).await?);
     details.notes.extend(live_view::storage_note(&app, run.state));
     details.notes.extend(live_view::blockage_notes(&app, &run.workspace, &run.name));
     details.notes.extend(app.read(move |core| stall_view::notes(core.state(), slot)).await?);
+    use_view::add_live_notes(&app, slot, &mut details.notes).await?;
     details.notes.extend(over_reservation::build_notes(&app, &run).await?);
     if run.instance_range.is_some() {
         add_sizes(&app, run.id, &mut details).await?;
@@ -235,6 +240,7 @@ fn details(
         preemptions: 0,
         unconfirmed_yields: 0,
         checkpointed_at: None,
+        save_count: None,
         cost: None,
         attempts: on_nodes().map(|attempt| view(run, attempt, position)).collect(),
         outputs: accepted.map(HistoryAttempt::outputs).into_iter().flatten().map(|(name, _)| name).collect(),
@@ -301,6 +307,7 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         last_error: None,
         waits_for: Vec::new(),
         wait_reason: None,
+        starts_in_ms: None,
         total_cost: None,
         warnings: Vec::new(),
     }

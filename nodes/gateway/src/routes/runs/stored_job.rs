@@ -84,6 +84,11 @@ fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     if let Some(timeout) = settings.timeout.filter(|_| find_default_time(run, &job).is_none()) {
         job.limits.get_or_insert_default().timeout = Some(timeout);
     }
+    // The addresses are left out, because every reader sees this job and anyone may repeat it.
+    if let Some(events) = run.settings.notifications.as_ref().and_then(|own| own.events.as_ref()) {
+        job.tidegate.notify =
+            if events.is_empty() { vec!["none".to_owned()] } else { events.iter().cloned().collect() };
+    }
     if run.settings.survives_silence {
         job.tidegate.on_disconnect = Some(tidegate_spec::OnDisconnect::Continue);
     }

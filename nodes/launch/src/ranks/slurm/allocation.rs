@@ -23,7 +23,7 @@ use crate::ranks::{
 pub(in crate::ranks) const FOLDER: &str = "slurm";
 const FILE: &str = "allocation";
 /// The names under which a script finds `programs.sh`, beside `srun`.
-const PROGRAMS: &str = "sbatch salloc squeue sacct sinfo scancel scontrol sbcast seff sstat mpirun mpiexec";
+const PROGRAMS: &str = "sbatch salloc squeue sacct sinfo scancel scontrol sbcast seff sstat sshare sprio sacctmgr sreport mpirun mpiexec";
 /// The files in which Lmod and Environment Modules define `module` for login shells.
 const MODULE_PROFILES: [&str; 3] =
     ["/etc/profile.d/z00_lmod.sh", "/etc/profile.d/lmod.sh", "/etc/profile.d/modules.sh"];
@@ -124,6 +124,11 @@ impl SlurmAllocation {
             .max(self.slurm.cpus)
     }
 
+    /// Returns the memory of each instance in MiB, or `None` if the run has reserved none.
+    pub(super) fn find_memory(&self) -> Option<u64> {
+        Some(self.slurm.memory_mib).filter(|mebibytes| *mebibytes > 0)
+    }
+
     fn add_programs(&mut self) -> io::Result<()> {
         let programs = self.folder.join("bin");
         fs::create_dir_all(&programs)?;
@@ -194,6 +199,10 @@ impl SlurmAllocation {
             .chain(node_names::for_torchrun(plan));
         let all = make_variables(of_slurm).chain(others.map(|(name, value)| (name.to_owned(), value)));
         self.variables.extend(all.filter(|(name, _)| env::var_os(name).is_none()));
+        // Runs share the cores of a node instead of being bound to some, so only this variable can tell `nproc`.
+        if env::var_os(env_vars::TIDEGATE_SLURM_DEFAULTS).is_some_and(|level| level == "2") {
+            self.variables.insert(env_vars::OMP_THREAD_LIMIT.to_owned(), self.cpus().to_string());
+        }
     }
 }
 

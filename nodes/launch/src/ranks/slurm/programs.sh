@@ -3,12 +3,10 @@ name=${0##*/}
 case $name in
   srun) exec "$TIDEGATE_RANKS_LAUNCHER" ranks slurm -- srun "$@" ;;
   sbatch) exec "$TIDEGATE_RANKS_LAUNCHER" sbatch "$@" ;;
-  salloc | squeue | sacct | sinfo | scancel | scontrol)
+  salloc | squeue | sacct | sinfo | scancel | scontrol | seff | sstat | sshare | sprio | sacctmgr | sreport)
     # `requeue` stops the run at once, but its program must learn that the call has succeeded.
     if [ "$name $1" = 'scontrol requeue' ]; then trap '' TERM; fi
     exec "$TIDEGATE_RANKS_LAUNCHER" as-slurm -- "$name" "$@" ;;
-  # Scripts end with these reports, and must not fail for them.
-  seff | sstat) echo "$name: there is no report here; see \`tidegate show $TIDEGATE_RUN\`" >&2 ;;
   sbcast)
     while case $1 in -[fp] | -fp | -pf | --force | --preserve) ;; *) false ;; esac; do shift; done
     [ $# = 2 ] || { echo 'sbcast: Tidegate has only `sbcast [-f] [-p] FILE TARGET`' >&2; exit 1; }

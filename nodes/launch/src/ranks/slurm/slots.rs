@@ -1,4 +1,4 @@
-//! Divides the CPUs and GPUs of a run among the steps that run at once. Each CPU and GPU is a locked file, so it is
+//! Divides the CPUs, GPUs and memory of a run among the steps that run at once. Each CPU and GPU is a locked file, so it is
 //! freed when `srun` ends.
 
 use std::{
@@ -13,6 +13,8 @@ use tidegate_spec::GpuBinding;
 use super::{SlurmAllocation, SlurmError, step::JobStep};
 
 const PAUSE: Duration = Duration::from_millis(50);
+/// The number of parts in which steps reserve the memory of a node.
+const MEMORY_PARTS: u32 = 120;
 
 /// A step's share of one instance.
 #[derive(Debug)]
@@ -21,6 +23,7 @@ pub(super) struct NodeShare {
     pub(super) tasks: u32,
     cpus: Vec<(u32, Option<File>)>,
     gpus: Vec<(u32, Option<File>)>,
+    memory: Vec<(u32, Option<File>)>,
 }
 
 impl NodeShare {
@@ -40,14 +43,14 @@ impl NodeShare {
 
 /// Blocks until enough CPUs and GPUs are free for `step`, and reserves them. Returns the step's number and its shares.
 pub(super) fn reserve(job: &SlurmAllocation, step: &JobStep) -> Result<(u64, Vec<NodeShare>), SlurmError> {
-    let alone = place(step, free(job, step, false)?).ok_or(SlurmError::TooLarge)?;
+    let alone = place(job, step, free(job, step, false)?).ok_or(SlurmError::TooLarge)?;
     let shares = if step.overlaps {
         alone
     } else {
         let queue = File::create(job.folder.join("queue"))?;
         loop {
             queue.lock()?;
-            if let Some(shares) = place(step, free(job, step, true)?) {
+            if let Some(shares) = place(job, step, free(job, step, true)?) {
                 break shares;
             }
             queue.unlock()?;
@@ -84,6 +87,11 @@ fn free(job: &SlurmAllocation, step: &JobStep, lock: bool) -> io::Result<Vec<Nod
             tasks: 0,
             cpus: slots(instance, "cpu", job.cpus())?,
             gpus: slots(instance, "gpu", job.slurm.gpus)?,
+            memory: slots(
+                instance,
+                "memory",
+                if step.memory_per_node + step.memory_per_cpu > 0 { MEMORY_PARTS } else { 0 },
+            )?,
         })
     };
     step.candidates.iter().map(share).collect()
@@ -91,7 +99,7 @@ fn free(job: &SlurmAllocation, step: &JobStep, lock: bool) -> io::Result<Vec<Nod
 
 /// Spreads the tasks evenly over the nodes with the most free capacity, and releases the rest. Returns `None` if the
 /// tasks do not fit.
-fn place(step: &JobStep, mut nodes: Vec<NodeShare>) -> Option<Vec<NodeShare>> {
+fn place(job: &SlurmAllocation, step: &JobStep, mut nodes: Vec<NodeShare>) -> Option<Vec<NodeShare>> {
     let wanted = step.nodes.unwrap_or(nodes.len() as u32).min(step.tasks).max(1);
     let cpus = if step.overcommits { 0 } else { step.cpus_per_task };
     let gpus = step.gpus_per_node.max(step.gpus.div_ceil(wanted));
@@ -103,7 +111,15 @@ fn place(step: &JobStep, mut nodes: Vec<NodeShare>) -> Option<Vec<NodeShare>> {
         ];
         limits.into_iter().flatten().min().unwrap_or(u32::MAX)
     };
-    nodes.retain(|node| capacity(node) > 0 && node.gpus.len() as u32 >= gpus);
+    // Round down, so that steps which fit together never wait for each other.
+    let count_parts = |tasks: u32| {
+        let mebibytes =
+            step.memory_per_node.max(step.memory_per_cpu.saturating_mul(u64::from(tasks) * u64::from(cpus)));
+        job.find_memory().map_or(0, |all| (mebibytes.min(all) * u64::from(MEMORY_PARTS) / all) as usize)
+    };
+    nodes.retain(|node| {
+        node.memory.len() >= count_parts(1) && capacity(node) > 0 && node.gpus.len() as u32 >= gpus
+    });
     if (step.nodes.is_some() || step.gpus > 0) && nodes.len() < wanted as usize {
         return None;
     }
@@ -114,6 +130,10 @@ fn place(step: &JobStep, mut nodes: Vec<NodeShare>) -> Option<Vec<NodeShare>> {
         nodes.iter_mut().filter(|node| node.tasks < capacity(node)).min_by_key(|node| node.tasks)?.tasks += 1;
     }
     for node in &mut nodes {
+        if node.memory.len() < count_parts(node.tasks) {
+            return None;
+        }
+        node.memory.truncate(count_parts(node.tasks));
         node.cpus.truncate((node.tasks * cpus) as usize);
         node.gpus.truncate(gpus.max(node.tasks * step.gpus_per_task) as usize);
     }

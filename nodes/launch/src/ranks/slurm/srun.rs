@@ -90,6 +90,12 @@ pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd,
         tokio::spawn(receive_from_task(rank, from, events.clone()));
     }
     let code = supervise(&step, running, received, read_input(input, events)).await?;
+    if code != 0 && !step.is_daemon {
+        let program = step.command[0].rsplit('/').next().unwrap_or_default().to_owned();
+        if let Err(error) = (super::FailedStep { number, program, code }).record(job) {
+            eprintln!("srun: warning: cannot record the end of step {number}: {error}");
+        }
+    }
     Ok(match mpirun {
         // Prefer the exit status of `mpirun`, which knows which rank failed first and has killed the others.
         Some(mut mpirun) => mpirun.wait().await?.into(),
@@ -129,7 +135,7 @@ fn describe(
             ("LAUNCH_NODE_IPADDR SRUN_COMM_HOST", Some(job.plan.own_address().to_owned())),
         ]);
         tasks.push(StepTask {
-            command: step.command.clone(),
+            command: step.find_command(rank)?,
             folder: step.folder.display().to_string(),
             variables: step.variables.clone(),
             start: start.clone(),

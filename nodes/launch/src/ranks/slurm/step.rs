@@ -19,7 +19,7 @@ use super::{
 use crate::ranks::{mpi, own_variables};
 
 /// Options that are accepted silently: every step behaves that way anyway, or Slurm too ignores them within a job.
-const AS_ALWAYS: &str = "exact exclusive unbuffered quiet verbose job-name partition account qos jobid external-launcher quit-on-interrupt";
+const AS_ALWAYS: &str = "exact exclusive unbuffered quiet verbose job-name partition account qos reservation jobid external-launcher quit-on-interrupt";
 /// Options on which no result depends.
 const WITHOUT_EFFECT: &str = "cpu-bind cpu_bind mem-bind gpu-bind hint distribution threads-per-core ntasks-per-core \
     ntasks-per-socket cpu-freq gpu-freq gres-flags mem mem-per-cpu mem-per-gpu cpus-per-gpu whole pty no-kill propagate \
@@ -50,6 +50,11 @@ pub(super) struct JobStep {
     pub(super) gpus_per_task: u32,
     pub(super) gpus_per_node: u32,
     pub(super) gpus: u32,
+    /// The memory of `--mem` and of `--mem-per-cpu` in MiB, or 0.
+    pub(super) memory_per_node: u64,
+    pub(super) memory_per_cpu: u64,
+    /// The content of the file of `--multi-prog`.
+    pub(super) programs: Option<String>,
     pub(super) gpu_binding: Option<GpuBinding>,
     /// The ranks go round the nodes, and do not fill one after the other.
     pub(super) is_cyclic: bool,
@@ -108,6 +113,13 @@ impl JobStep {
             step.is_cyclic = false;
         }
         Ok(step)
+    }
+
+    /// Returns the command of the task `rank`.
+    pub(super) fn find_command(&self, rank: usize) -> Result<Vec<String>, SlurmError> {
+        let Some(file) = &self.programs else { return Ok(self.command.clone()) };
+        let own = super::multi_prog::find_command(file, rank).ok_or(SlurmError::NoProgram(rank))?;
+        Ok([&own[..], &self.command[1..]].concat())
     }
 
     /// Creates the step that runs `line` on `host`, for a `mpirun` that calls `ssh` to start a daemon.
@@ -200,6 +212,13 @@ impl JobStep {
             "ntasks-per-gpu" => self.gpu_binding = Some(GpuBinding::Single(option.count()?)),
             "gpu-bind" if let Some(binding) = option.parse_gpu_binding()? => self.gpu_binding = Some(binding),
             "distribution" if value == "block" || value == "cyclic" => self.is_cyclic = value == "cyclic",
+            "mem" if job.find_memory().is_some() => self.memory_per_node = option.parse_mebibytes()?,
+            "mem-per-cpu" if job.find_memory().is_some() => self.memory_per_cpu = option.parse_mebibytes()?,
+            "multi-prog" => {
+                let path = self.command[0].clone();
+                let text = File::open(&path).and_then(|file| std::io::read_to_string(file.take(HEAD_BYTES)));
+                self.programs = Some(text.map_err(|error| SlurmError::Path { path, error })?);
+            }
             "task-prolog" => {
                 self.variables.insert(TASK_PROLOG.to_owned(), value.clone());
             }

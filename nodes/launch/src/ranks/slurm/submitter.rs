@@ -75,7 +75,7 @@ pub(super) fn adopt_limits() -> io::Result<()> {
         // A login shell often allows fewer open files than training needs, so by default only raise that limit, and
         // never lower it.
         let only_rises = resource == Resource::Nofile
-            && env::var_os(TIDEGATE_SLURM_DEFAULTS).is_none_or(|value| value != "1");
+            && env::var_os(TIDEGATE_SLURM_DEFAULTS).is_none_or(|value| value != "1" && value != "2");
         let floor = if only_rises { current.unwrap_or(u64::MAX) } else { 0 };
         let limit = wanted.max(floor).min(maximum.unwrap_or(u64::MAX));
         setrlimit(resource, Rlimit { current: (limit != u64::MAX).then_some(limit), maximum })?;

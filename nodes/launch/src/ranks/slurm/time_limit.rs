@@ -105,7 +105,7 @@ pub(super) fn send_signal(process: Option<u32>, number: i32) -> io::Result<()> {
     }
 }
 
-/// Implements `scontrol requeue` for the job or the array task that calls it.
+/// Implements `scontrol requeue` for the job or the array task that calls it, or in which it is entered without an ID.
 pub(super) fn requeue(job: &SlurmAllocation, args: &[String]) -> Result<RankEnd, SlurmError> {
     // Check the job's variables first: an array task that runs as a separate run gets its array variables from there.
     let get =
@@ -114,8 +114,11 @@ pub(super) fn requeue(job: &SlurmAllocation, args: &[String]) -> Result<RankEnd,
     let task = format!("{}_{}", get("SLURM_ARRAY_JOB_ID"), get("SLURM_ARRAY_TASK_ID"));
     let named = args.join(" ").to_lowercase();
     let named = named.trim_start_matches("jobid=").trim_start_matches("job=");
-    if named != job_id && named != task {
+    if !args.is_empty() && named != job_id && named != task {
         return Err(SlurmError::OtherJob(job_id));
     }
-    Ok(stand_in::send_request(&StandInRequest::Requeue)?)
+    if !get(tidegate_os::env_vars::SLURM_NO_REQUEUE).is_empty() {
+        return Err(SlurmError::NoRequeue);
+    }
+    Ok(stand_in::send_request_to(job.attempt_folder(), &StandInRequest::Requeue)?)
 }

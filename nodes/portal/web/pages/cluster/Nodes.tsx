@@ -30,7 +30,7 @@ import {
   useGet,
   workspace,
 } from "../../parts";
-import { NodeGpus } from "./Gpus";
+import { NodeGpus } from "../lab/Gpus";
 import { NodeMap } from "./NodeMap";
 import { capitalize, Drain, Events, NODE_TONES, NodeBadge, NodeLink, PoolLink, RunLinks } from "./shared";
 
@@ -98,7 +98,7 @@ export function NodeList({ of, boot }: { of: Query; boot?: number | null }) {
               <NodeMap groups={items} marked={marked} />
               {chosen && (
                 <p class="row">
-                  <NodeLink name={chosen.name} /> <NodeBadge state={chosen.state} />
+                  <NodeLink name={chosen.name} label={chosen.machine} /> <NodeBadge state={chosen.state} />
                   <RunLinks names={chosen.runs} workspace={chosen.workspace} />
                   {marked && marked.size > 1 && <span class="muted">{`${run} is on ${plural(marked.size, "node")}`}</span>}
                 </p>
@@ -178,7 +178,7 @@ export function NodePage({ name }: { name: string }) {
   const isNumber = /^n\d+$/.test(name);
   return (
     <Page
-      title={name}
+      title={node?.machine ? `${node.machine} (${name})` : name}
       above={[["Nodes", "/nodes"]]}
       badge={node && <NodeBadge state={node.state} />}
       actions={node && <Drain kind="node" name={name} workspace={node.workspace} isDrained={node.state === "drained"} />}

@@ -25,6 +25,7 @@ import {
   useGet,
   workspace,
 } from "../../parts";
+import { WaitReason } from "../run/cells";
 import { NodeList } from "./Nodes";
 import { capitalize, Drain, Events, PoolLink, sum, tierName } from "./shared";
 
@@ -32,8 +33,15 @@ type Pool = Schema<"PoolView">;
 
 const countNodes = (pool: Pool) => sum(Object.values(pool.nodes), (amount) => amount);
 const hasMachines = (pool: Pool) => pool.provider === "static";
-const offers = (pool: Pool) =>
+const offers = (pool: Pick<Pool, "vcpu" | "memory_mib" | "gpus">) =>
   [`${pool.vcpu} vCPU`, bytes(pool.memory_mib * 2 ** 20), pool.gpus > 0 && plural(pool.gpus, "GPU")].filter(Boolean).join(", ");
+
+function describeSize(pool: Pool) {
+  const sizes = pool.machine_sizes ?? [];
+  if (sizes.length === 0) return `${pool.size || "Machines"}: ${offers(pool)} per node, ${tierName(pool.tier)}`;
+  const total = (key: "vcpu" | "memory_mib" | "gpus") => sizes.reduce((all, size) => all + size.count * size[key], 0);
+  return `Machines with ${offers({ vcpu: total("vcpu"), memory_mib: total("memory_mib"), gpus: total("gpus") })} in total`;
+}
 
 /** Only what the server says. Why a run waits is on the run's page. */
 function condition(pool: Pool): [Tone, string] {
@@ -125,7 +133,7 @@ export function PoolPage({ name }: { name: string }) {
       title={name}
       above={[["Pools", "/pools"]]}
       badge={pool && <Condition pool={pool} />}
-      about={pool && pool.vcpu > 0 && `${pool.size || "Machines"}: ${offers(pool)}, ${tierName(pool.tier)}`}
+      about={pool && pool.vcpu > 0 && describeSize(pool)}
       actions={pool && <Drain kind="pool" name={name} workspace={pool.workspace} isDrained={pool.drained != null} />}
     >
       <Show of={loaded}>
@@ -169,7 +177,7 @@ function Blockers({ pool }: { pool: Pool }) {
         <Notice tone="wait">
           The newest run in its queue,{" "}
           <a href={link(route`/runs/${waiting.name}`, { workspace: pool.workspace })}>{waiting.name}</a>, waits:{" "}
-          <Sentence text={waiting.wait_reason} />
+          <WaitReason run={waiting} />
         </Notice>
       )}
     </>
@@ -242,7 +250,10 @@ function Settings({ pool }: { pool: Pool }) {
           ["Spare nodes", pool.headroom || undefined],
           ["Falls back to", pool.fallbacks?.join(", ")],
           ["Order", `${pool.order}, backfill ${pool.backfill}`],
-          ["Preemption", pool.preemption],
+          [
+            "Preemption",
+            pool.preemption === "none" ? "not by priority; guarantees and bookings can still stop runs" : pool.preemption,
+          ],
           ["Runs yield", keys.yield_after != null && `after ${duration(keys.yield_after)}, at a checkpoint`],
           ["Defragments", keys.defragment && "by moving runs that have a checkpoint"],
           ["Foreign GPUs", keys.foreign_gpus === "exclude" && "get no run"],

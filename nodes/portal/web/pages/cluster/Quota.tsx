@@ -20,6 +20,7 @@ import {
   useGet,
   workspace,
 } from "../../parts";
+import { Limits, SetQuota } from "../lab/Limits";
 import { PoolLink, RunLinks, sum, tierName } from "./shared";
 
 type Account = Schema<"QuotaView">;
@@ -40,12 +41,19 @@ const isChargedFor = (account: Account, pool: Pool) =>
 export function Quota() {
   const quotas = useGet<Paged<Account>>("/quotas", { workspace: workspace.value });
   const holders = useGet<Paged<Pool>>("/quotas:holders", { workspace: workspace.value }, { live: 2 });
+  const limits = useGet<Paged<Schema<"RunQuotaView">>>("/run-quotas", { workspace: workspace.value ?? "default" });
   return (
     <Page
       title="Quota"
-      about="The vCPU that regions, workspaces and teams may have, and who has them now."
-      actions={<Switch name="unused" label="Show unused" />}
+      about="The GPUs, runs and VMs that teams and users may have, and who has them now."
+      actions={
+        <>
+          <Switch name="unused" label="Show unused" />
+          {limits.data && <SetQuota quotas={limits.data.items} />}
+        </>
+      }
     >
+      <Show of={limits}>{({ items }) => items.length > 0 && <Limits quotas={items} />}</Show>
       <Show of={quotas}>
         {({ items }) => (
           <Show of={holders}>
@@ -57,11 +65,10 @@ export function Quota() {
               const ledgers = [...new Set(items.filter(isShown).map(formatLedger))];
               return (
                 <>
-                  {!items.some((account) => account.allowance) && (
+                  {limits.data?.items.length === 0 && !items.some((account) => account.allowance) && (
                     <Card>
                       <Empty title="No limits" commands={["tidegate quota set all 64"]}>
-                        Each pool grows to its <code>max_instances</code>. <a href={link("/share")}>Share</a> shows the limits on
-                        GPUs and runs.
+                        Each pool grows to its <code>max_instances</code>.
                       </Empty>
                     </Card>
                   )}

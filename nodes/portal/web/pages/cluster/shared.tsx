@@ -49,7 +49,7 @@ export function PoolLink({ name, workspace }: Named) {
 }
 
 export function NodeLink({ name, label }: Named & { label?: string | null }) {
-  return <a href={link(route`/nodes/${name}`)}>{escapeInvisible(label ? `${label} (${name})` : name)}</a>;
+  return <a href={link(route`/nodes/${name}`)}>{escapeInvisible(label ?? name)}</a>;
 }
 
 /** Links to the first runs of a list. A name may end with `[ELEMENT]`, which is not shown: only the job knows its index. */

@@ -14,6 +14,7 @@ import {
   ModelLink,
   money,
   Notice,
+  type Paged,
   type Paint,
   plural,
   RunBadge,
@@ -34,6 +35,7 @@ import { Goodput } from "./Goodput";
 import { FailureLines, LastLines } from "./LastLines";
 import { collectTags, EditTags, Keep } from "./Manage";
 import { useModelLinks, useResultRuns } from "./Register";
+import { Saves } from "./Saves";
 import { Stall } from "./Stall";
 import { Steps } from "./Steps";
 import { Why } from "./Why";
@@ -67,6 +69,7 @@ export function Overview({ run }: Props) {
         <div class="stack wide">
           {kind !== "sweep" && kind !== "pipeline" && <Timeline run={run} />}
           <Goodput run={run} />
+          <Saves run={run} />
           {run.attempts.length > 0 && run.state !== "Failed" && <LastLines run={run} />}
           {run.attempts.length > 0 && <Attempts run={run} />}
           <Events run={run} />
@@ -125,6 +128,12 @@ function Timeline({ run }: Props) {
   );
 }
 
+/** Links to a node by the name of its machine, if it has one and still exists. */
+function MachineLink({ node }: { node: string }) {
+  const machine = useGet<Schema<"NodeView">>(route`/nodes/${node}`, {}, { live: false }).data?.machine;
+  return <a href={link(route`/nodes/${node}`)}>{escapeInvisible(machine ?? node)}</a>;
+}
+
 function Attempts({ run }: Props) {
   return (
     <Card title="Attempts">
@@ -138,7 +147,7 @@ function Attempts({ run }: Props) {
           ...(run.instance_range
             ? [{ title: "Instances", kind: "number" as const, cell: ({ instances }: Schema<"AttemptView">) => instances }]
             : []),
-          { title: "Node", minor: true, cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
+          { title: "Node", minor: true, cell: ({ node }) => <MachineLink node={node} /> },
           { title: "Result", kind: "text", cell: ({ stop_reason, result }) => <Sentence text={stop_reason ?? result ?? ""} /> },
           { title: "Duration", kind: "number", minor: true, cell: formatRunDuration },
           {
@@ -193,6 +202,13 @@ function About({ run }: Props) {
   const models = useModelLinks(results, run.workspace);
   const inputs = Object.entries(tracked?.params ?? {}).filter(([name]) => tracked?.input_params?.includes(name));
   const endpoint = run.tags["tidegate.endpoint"];
+  const timeLimit = run.timeout ?? Number(job["limits.timeout"]);
+  const node = need.gpus > 0 || need.whole_node ? run.attempts.at(-1)?.node : undefined;
+  const gpus =
+    useGet<Paged<Schema<"GpuView">>>(node && "/gpus", { workspace: run.workspace, node }, { live: false }).data?.items ?? [];
+  const held = gpus.filter((gpu) => gpu.holders.some((holder) => holder.run === run.name));
+  // After the run has ended, only the models of its node are known.
+  const gpuModels = [...new Set((held.length > 0 ? held : gpus).flatMap((gpu) => gpu.model ?? []))];
   const sizes = [
     need.vcpu && `${need.vcpu} vCPU`,
     need.memory_mib && bytes(need.memory_mib * 2 ** 20),
@@ -233,6 +249,7 @@ function About({ run }: Props) {
             "Resources",
             run.pool && `${need.whole_node ? "a whole node" : sizes.filter(Boolean).join(", ")}${run.count > 1 ? ", each" : ""}`,
           ],
+          ["GPU model", gpuModels.join(held.length > 0 ? ", " : " or ") || run.require?.gpu],
           ["Instances", run.instance_range && `${run.count} (elastic: ${run.instance_range.min} to ${run.instance_range.max})`],
           ["Priority", `${run.priority} (${run.band})`],
           ["Class", run.class],
@@ -263,7 +280,7 @@ function About({ run }: Props) {
               .join(", "),
           ],
           ["Earliest start", run.begin && <Time at={run.begin} />],
-          ["Time limit", run.timeout && duration(run.timeout)],
+          ["Time limit", timeLimit > 0 && duration(timeLimit)],
           ["Checkpoint", run.checkpointed_at && <Time at={run.checkpointed_at} />],
           ["Depends on", runs((run.after ?? []).map((after) => after.run))],
           ["Expires", expiry(run.removed_after ?? run.keep_until)],

@@ -12,9 +12,9 @@ import {
   plural,
   RunBadge,
   RunLink,
+  roughDuration,
   type Schema,
   Sentence,
-  type Series,
   toText,
   workspace,
 } from "../../parts";
@@ -144,3 +144,19 @@ export function flatten(value: unknown, prefix = ""): Record<string, string> {
 }
 
 export const isVariable = (key: string) => key.includes("environment_variables.");
+
+/** Why a run waits, and when it should start. Every list shows it with this component. */
+export function WaitReason({ run, isBrief }: { run: RunRow; isBrief?: boolean }) {
+  const { starts_in_ms: wait, wait_reason: reason } = run;
+  return (
+    <span>
+      {wait != null && (
+        <b>
+          {wait < 1000 ? "Starts now" : `Starts in about ${roughDuration(wait / 1000)}`}
+          {reason && ": "}
+        </b>
+      )}
+      <Sentence text={(isBrief ? reason?.split(/[:;] /)[0] : reason) ?? ""} />
+    </span>
+  );
+}

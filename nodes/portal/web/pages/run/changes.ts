@@ -16,3 +16,36 @@ export function formatChange(key: string, before: unknown, typed: string): strin
   if (typeof before !== "string") return `${key}=${typed.trim()}`;
   return `${key}=${isJson(typed) ? JSON.stringify(typed) : typed}`;
 }
+
+/** Splits a value of `--gpus`, such as `2`, `A100:2` or `A100`, as the command line does. */
+export function splitGpus(typed: string): { model?: string; amount: string } {
+  const [, first = "", second] = /^(?:gpu:)?([^:]*)(?::(.*))?$/.exec(typed.trim()) ?? [];
+  if (second !== undefined) return { model: first, amount: second };
+  return /^[a-z].*\d/i.test(first) ? { model: first, amount: "1" } : { amount: first };
+}
+
+/** Converts Slurm's forms of a time limit, which `--time` accepts and job files do not, to seconds. */
+export function normalizeTime(typed: string): string {
+  const text = typed.trim();
+  if (!/^\d+(-\d+(:\d+){0,2}|(:\d+){1,2})$/.test(text)) return text;
+  const parts = text.split(/[-:]/);
+  const units = [86400, 3600, 60, 1].slice(text.includes("-") ? 0 : -parts.length);
+  return String(parts.reduce((sum, part, at) => sum + Number(part) * (units[at] ?? 0), 0));
+}
+
+/** Formats seconds exactly, as `--time` takes them. */
+export function formatTime(seconds: number): string {
+  const parts = { d: seconds / 86400, h: (seconds / 3600) % 24, m: (seconds / 60) % 60, s: seconds % 60 };
+  return (
+    Object.entries(parts)
+      .map(([unit, amount]) => (amount >= 1 ? Math.floor(amount) + unit : ""))
+      .join("") || "0"
+  );
+}
+
+/** Returns the changes for an edited field. GPUs and the time limit take what the options of `submit` take. */
+export function formatChanges(key: string, before: unknown, typed: string): string[] {
+  if (key !== "resources.gpus") return [formatChange(key, before, key === "limits.timeout" ? normalizeTime(typed) : typed)];
+  const { model, amount } = splitGpus(typed);
+  return [formatChange(key, before, amount), ...(model ? [formatChange("tidegate.require.gpu", "", model)] : [])];
+}

@@ -49,8 +49,8 @@ pub(crate) async fn fill(
             addressed.check_whole()?;
             extract_part(&stored.load_files(app, known).await?.tree, &joined(directory, path))?
         }
-        None if output == checkpoints::NAME && !addressed.is_whole_array() => {
-            checkpoint_part(app, caller, run, element.unwrap_or(0), path).await?
+        None if output.split('@').next() == Some(checkpoints::NAME) && !addressed.is_whole_array() => {
+            checkpoint_part(app, caller, run, element.unwrap_or(0), output, path).await?
         }
         None => None,
     };
@@ -108,9 +108,15 @@ async fn checkpoint_part(
     caller: &Requester,
     run: &live::LiveRun,
     element: u32,
+    output: &str,
     path: &str,
 ) -> ReconcileResult<Option<(FolderTree, bool)>> {
-    let checkpoints = RunCheckpoints::of(app, run, element).await?;
+    let mut checkpoints = RunCheckpoints::of(app, run, element).await?;
+    if let Some((_, number)) = output.split_once('@') {
+        let number =
+            number.parse().map_err(|_| invalid("write the number of a save, as in `checkpoint@3`"))?;
+        checkpoints = checkpoints.select(&run.name, number)?;
+    }
     let Some(latest) = checkpoints.saves.first() else { return Ok(None) };
     let part = extract_part(&latest.directory_tree().map_err(internal)?.0, path)?;
     if let Some((tree, _)) = &part {

@@ -34,6 +34,8 @@ const ADMISSION_HOLDS: Duration = Duration::from_secs(1);
 pub(super) struct TrialStarter {
     sampler: Option<Sampler>,
     admitted: Option<AdmittedTrial>,
+    /// Whether a limit on queued runs held back trials at the last start.
+    pub(super) is_throttled: bool,
 }
 
 struct AdmittedTrial {
@@ -56,19 +58,27 @@ impl TrialStarter {
         parent: &OpenPipeline<'_>,
         now: &SweepSnapshot,
         curves: &[Curve],
-        positions: Vec<u32>,
+        mut positions: Vec<u32>,
     ) -> ReconcileResult<()> {
         let (sweep, planned) = parent.plan.sweep().ok_or_else(|| internal("the plan has no sweep"))?;
+        let admitted = match self.admitted.take().filter(|admitted| admitted.at.elapsed() < ADMISSION_HOLDS) {
+            Some(admitted) => Ok(admitted),
+            None => AdmittedTrial::of(parent, sweep, planned, &now.state).await,
+        };
+        // Trials that resume were admitted before, so only new ones depend on this admission.
+        let admitted = admitted.map(|admitted| &*self.admitted.insert(admitted));
+        let room = admitted.as_ref().ok().and_then(|trial| now.state.count_queue_room(parent.id, &trial.job));
+        let room = room.and_then(|room| usize::try_from(room).ok()).unwrap_or(usize::MAX);
+        self.is_throttled = room < positions.len();
+        positions.truncate(room);
         let (again, mut new): (Vec<u32>, Vec<u32>) =
             positions.into_iter().partition(|at| now.phases.get(*at as usize) == Some(&TrialPhase::Again));
         if !again.is_empty() {
             return send(parent.app, TreeCommand::Resume { parent: parent.id, positions: again }).await;
+        } else if new.is_empty() {
+            return Ok(());
         }
-        let admitted = match self.admitted.take().filter(|admitted| admitted.at.elapsed() < ADMISSION_HOLDS) {
-            Some(admitted) => admitted,
-            None => AdmittedTrial::of(parent, sweep, planned, &now.state).await?,
-        };
-        let admitted = &*self.admitted.insert(admitted);
+        let admitted = admitted?;
         let check = &FreshnessCheck::new(parent.app);
         let mut sampler = self.sampler.take().unwrap_or_else(|| sweep.sampler());
         let points: Vec<Value> = if sweep.sampling == Sampling::Bayesian {

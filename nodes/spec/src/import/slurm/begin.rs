@@ -17,7 +17,7 @@ pub fn resolve_begin(text: &str) -> Result<String, LocalTimeError> {
 }
 
 /// Converts a time like [`resolve_begin`], but also accepts Slurm's dates, in which the month comes first.
-pub(super) fn resolve_slurm_begin(text: &str) -> Result<String, LocalTimeError> {
+pub fn resolve_slurm_begin(text: &str) -> Result<String, LocalTimeError> {
     resolve_locally(text, |zone, now| rewrite_dates(text, zone.to_local(to_seconds(now))))
 }
 

@@ -18,12 +18,18 @@ use crate::import::conversion::Converted;
 /// The options on which no result depends, each group with a note on what Tidegate has in its place. All other options
 /// that are not translated are refused.
 const WITHOUT_EFFECT: [(&str, &str); 9] = [
-    ("mail-type mail-user", "a webhook can tell of a run's end"),
-    ("account wckey", "a run counts for its workspace, and for `tidegate submit --team`"),
-    ("qos", "only `tidegate submit` and `tidegate sbatch` use it, if the pool has a class of that name"),
+    ("account", "only `tidegate submit` and `tidegate sbatch` use it, if it names a team that you may use"),
+    (
+        "reservation",
+        "only `tidegate submit` and `tidegate sbatch` use it, if it names a booking that you may use",
+    ),
+    (
+        "qos",
+        "only `tidegate submit` and `tidegate sbatch` use it, if the pool has a class of that name that you may use",
+    ),
     ("nice priority deadline time-min", "see `tidegate submit --priority`"),
     (
-        "prefer nodefile reservation clusters cluster-constraint batch contiguous switches network spread-job",
+        "prefer nodefile clusters cluster-constraint batch contiguous switches network spread-job",
         "choose machines with --partition, --constraint, --nodelist and --exclude",
     ),
     (
@@ -31,10 +37,10 @@ const WITHOUT_EFFECT: [(&str, &str); 9] = [
          mem-bind gpu-bind tres-bind gres-flags core-spec thread-spec cpu-freq gpu-freq oversubscribe overcommit",
         "tasks are numbered node by node, and share the CPUs that the run has reserved",
     ),
-    ("no-requeue no-kill", "a run starts again if one of its nodes is lost"),
+    ("no-kill", "a run starts again if one of its nodes is lost"),
     ("kill-on-invalid-dep", "a run whose dependency cannot be met is always cancelled"),
     (
-        "tmp licenses profile acctg-freq propagate get-user-env reboot delay-boot mcs-label extra verbose quiet",
+        "wckey tmp licenses profile acctg-freq propagate get-user-env reboot delay-boot mcs-label extra verbose quiet",
         "Tidegate has no such setting",
     ),
 ];
@@ -65,6 +71,8 @@ pub(super) struct ScriptJob<'a> {
     cpus_per_gpu: u32,
     tasks_per_gpu: Option<u32>,
     min_cpus: u32,
+    starts_once: bool,
+    mail_users: Vec<String>,
 }
 
 impl<'a> ScriptJob<'a> {
@@ -87,12 +95,21 @@ impl<'a> ScriptJob<'a> {
             cpus_per_gpu: 0,
             tasks_per_gpu: None,
             min_cpus: 0,
+            starts_once: false,
+            mail_users: Vec::new(),
         };
         for (at, (option, place)) in options.iter().enumerate() {
             // If an option is repeated, the last occurrence wins.
             if options[at + 1..].iter().all(|(later, _)| later.name != option.name) {
                 job.take(option, place).map_err(|error| job.script.error(place, error))?;
             }
+        }
+        // As in Slurm, an address alone asks for no mail.
+        if !job.mail_users.is_empty() && job.keys["tidegate"]["notify"].is_array() {
+            job.keys["tidegate"]["notify_email"] = json!(job.mail_users);
+        }
+        if job.starts_once {
+            job.set_variable("no-requeue", 1);
         }
         let nodes = job.count_nodes()?;
         job.reserve(nodes);
@@ -109,6 +126,7 @@ impl<'a> ScriptJob<'a> {
     fn take(&mut self, option: &SlurmOption, place: &OptionPlace) -> Result<(), SlurmOptionError> {
         let SlurmOption { name, value } = option;
         match *name {
+            _ if self.call.obeyed.contains(name) => {}
             "job-name" => self.keys["display_name"] = json!(value),
             "comment" => self.keys["description"] = json!(value),
             "partition" => {
@@ -134,6 +152,10 @@ impl<'a> ScriptJob<'a> {
             "gpus" => self.take_gpus(option, place, AmountPer::Job)?,
             "gres" | "gpus-per-node" => self.take_gpus(option, place, AmountPer::Node)?,
             "gpus-per-task" => self.take_gpus(option, place, AmountPer::Task)?,
+            "exclusive" if value == "user" || value == "mcs" => self.script.warn(
+                place,
+                format!("--exclusive={value} does not keep other users off the node; for a whole node, use --exclusive"),
+            ),
             "exclusive" => self.settings.exclusive = true,
             "array" => {
                 self.keys["tidegate"]["array"] =
@@ -184,6 +206,12 @@ impl<'a> ScriptJob<'a> {
             "nodelist" | "exclude" => self
                 .script
                 .warn(place, format!("--{name} has no effect with a file; give the names themselves")),
+            "mail-type" => {
+                let (events, warnings) = super::mail::translate_mail_types(value);
+                self.keys["tidegate"]["notify"] = json!(events);
+                warnings.into_iter().for_each(|warning| self.script.warn(place, warning));
+            }
+            "mail-user" => self.mail_users = value.split(',').map(str::to_owned).collect(),
             "constraint" => self.settings.constraint = Some(value.clone()).filter(|value| !value.is_empty()),
             "gpu-bind" if option.parse_gpu_binding()?.is_some() => self.set_variable(name, value),
             "account" => {
@@ -191,8 +219,9 @@ impl<'a> ScriptJob<'a> {
                 self.report_untranslated(name, place);
             }
             "wait" | "parsable" | "quiet" | "test-only" if self.call.is_sbatch => {}
+            "requeue" | "no-requeue" => self.starts_once = *name == "no-requeue",
             // Ignore these options, because every run already behaves that way.
-            "requeue" | "wait-all-nodes" | "use-min-nodes" | "ignore-pbs" => {}
+            "wait-all-nodes" | "use-min-nodes" | "ignore-pbs" => {}
             "begin" if value == "now" => {}
             "begin" => self.keys["tidegate"]["begin"] = json!(resolve_slurm_begin(value)?),
             _ => self.report_untranslated(name, place),

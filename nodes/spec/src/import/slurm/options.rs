@@ -14,7 +14,7 @@ const WITH_VALUE: &str = "account/A acctg-freq array/a batch bb bbf begin/b chdi
     workdir wrap accel-bind mem_bind tres-bind";
 /// The options that have a value only if it is attached, as in `--nice=5`.
 const MAYBE_WITH_VALUE: &str = "bcast exclusive get-user-env kill-on-bad-exit/K nice no-kill/k propagate";
-const WITHOUT_VALUE: &str = "contiguous exact external-launcher hold/H ignore-pbs label/l multi-prog no-requeue overcommit/O \
+const WITHOUT_VALUE: &str = "contiguous exact external-launcher hold/H ignore-pbs label/l multi-prog no-requeue no-shell overcommit/O \
     overlap oversubscribe/s parsable preserve-env/E pty quiet/Q quit-on-interrupt reboot requeue spread-job test-only unbuffered/u use-min-nodes \
     verbose/v whole";
 
@@ -104,7 +104,7 @@ fn find(written: &str, is_srun: bool) -> Result<(&'static str, OptionValue), Slu
         .flat_map(|(list, takes)| {
             list.split(' ').map(move |entry| (entry.split_once('/').unwrap_or((entry, "")), takes))
         })
-        .filter(|((name, _), _)| is_srun || !["jobid", "quit-on-interrupt"].contains(name));
+        .filter(|((name, _), _)| is_srun || !["jobid", "no-shell", "quit-on-interrupt"].contains(name));
     let long = written.strip_prefix('-');
     let exact = all.clone().find(|((name, short), _)| Some(*name) == long || *short == written);
     let mut candidates = all.clone().filter(|((name, _), _)| long.is_some_and(|long| name.starts_with(long)));

@@ -21,6 +21,8 @@ pub struct SbatchCall {
     pub arguments: Vec<String>,
     /// The classes of the pool, of which `--qos` selects one.
     pub classes: Vec<String>,
+    /// The options that depend on the cluster, and that the caller translates itself.
+    pub obeyed: Vec<&'static str>,
     /// The caller is `sbatch`, which never rewrites a script, and obeys its `--wait`, `--parsable` and `--quiet`.
     pub is_sbatch: bool,
 }
@@ -111,7 +113,8 @@ impl<'a> BatchScript<'a> {
             }
             is_head &= text.is_empty() || text.starts_with('#');
             if let Some(rest) = line.strip_prefix(DIRECTIVE).filter(|_| is_head) {
-                let args = split_args(rest).ok_or_else(|| script.error(&place, "a quote is not closed"))?;
+                let args =
+                    split_slurm_words(rest).ok_or_else(|| script.error(&place, "a quote is not closed"))?;
                 let (options, rest) =
                     parse_slurm_options(&args, false).map_err(|error| script.error(&place, error))?;
                 match rest.first().map(String::as_str) {
@@ -155,7 +158,7 @@ impl<'a> BatchScript<'a> {
 }
 
 /// Splits a directive into its arguments, up to a comment. Returns `None` if a quote is not closed.
-fn split_args(line: &str) -> Option<Vec<String>> {
+pub fn split_slurm_words(line: &str) -> Option<Vec<String>> {
     let mut args = Vec::new();
     let mut arg = None::<String>;
     let mut quote = None;

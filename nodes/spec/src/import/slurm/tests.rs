@@ -38,12 +38,21 @@ fn sbatch_options_translate_to_job_keys() {
         ("--gres=scratch:9,gpu:a100:2", "/tidegate/require/gpu", json!("a100")),
         ("--exclusive", "/resources", json!({"instance_count": 1})),
         ("-n4 -G2 --exclusive", "/resources", json!({"instance_count": 1, "cpus": 4, "gpus": 2})),
+        ("-G2 --exclusive=user", "/resources", json!({"instance_count": 1, "cpus": 1, "gpus": 2})),
+        ("--requeue --no-requeue", "/environment_variables", json!({"SLURM_NO_REQUEUE": "1"})),
+        ("--no-requeue --requeue -A a", "/environment_variables", json!({"SLURM_JOB_ACCOUNT": "a"})),
         ("--mem=0", "/tidegate/slurm", json!({"exclusive": true})),
         ("-a 1-9:2%3", "/tidegate/max_concurrent", json!(3)),
         ("-d afterok:a:b,afternotok:c", "/tidegate/after/2", json!({"run": "c", "on": "failed"})),
         ("-d after:a", "/tidegate/after/0", json!({"run": "a", "on": "started"})),
         ("-w n[1-2] -x n3", "/tidegate/machines", json!(["n1", "n2"])),
         ("-w n[1-2] -x n3", "/tidegate/exclude_machines", json!(["n3"])),
+        ("--mail-type=begin,FAIL", "/tidegate/notify", json!(["started", "failed"])),
+        (
+            "--mail-user=ann,b@lab.test --mail-type=END",
+            "/tidegate/notify_email",
+            json!(["ann", "b@lab.test"]),
+        ),
         ("-w n[1-2]", "/resources/instance_count", json!(2)),
         ("-C 'a100|h100'", "/tidegate/slurm", json!({"constraint": "a100|h100"})),
         ("--gpu-bind=single:1", "/environment_variables", json!({"SLURM_GPU_BIND": "single:1"})),
@@ -59,7 +68,7 @@ fn sbatch_options_translate_to_job_keys() {
 #[test]
 fn unsupported_sbatch_options_are_reported_with_their_line() {
     for (options, is_refused) in [
-        ("--mail-type=END", false),
+        ("--mail-type=ARRAY_TASKS", false),
         ("--gres=ssd:1", false),
         ("--gpu-bind=closest", false),
         ("--input=data", true),

@@ -25,7 +25,8 @@ impl SlurmOption {
         Ok(minutes.ok_or_else(|| self.invalid("minutes, or a time such as 01:30:00 or 2-00:00"))? * 60)
     }
 
-    pub(super) fn parse_mebibytes(&self) -> Result<u64, SlurmOptionError> {
+    /// Parses the value as an amount of memory, whose default unit is MiB.
+    pub fn parse_mebibytes(&self) -> Result<u64, SlurmOptionError> {
         let invalid = || self.invalid("an amount such as 500M or 16G");
         let digits = self.value.trim_end_matches(char::is_alphabetic);
         let number = u64::from(digits.parse::<u32>().map_err(|_| invalid())?);
@@ -111,4 +112,19 @@ pub fn clock_time(text: &str) -> Option<u64> {
             _ => return None,
         };
     Some(numbers.into_iter().zip(units).map(|(number, unit)| u64::from(number) * unit).sum())
+}
+
+/// Rewrites the names of `sacctmgr`'s fields in lower case and in the short form of its headings, so that
+/// `MaxSubmitJobsPerUser` becomes `maxsubmitpu`.
+pub fn shorten_sacctmgr_names(names: &str) -> String {
+    let parts = [
+        ("peruser", "pu"),
+        ("peraccount", "pa"),
+        ("perjob", ""),
+        ("duration", ""),
+        ("submitjobs", "submit"),
+        ("fairshare", "share"),
+        ("qoslevel", "qos"),
+    ];
+    parts.iter().fold(names.to_lowercase(), |names, (long, short)| names.replace(long, short))
 }

@@ -199,3 +199,38 @@ async fn progress_and_the_nodes_address_are_reported() {
     std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
     node.controller.wait_ended(1).await;
 }
+
+#[actix_rt::test]
+async fn a_save_is_announced_before_its_upload_and_a_log_is_no_save() {
+    let mut node = AgentNode::new().await;
+    let place = "$TIDEGATE_CHECKPOINT_DIR";
+    let save = format!("echo 1 > {place}/.new; mv {place}/.new {place}/weights");
+    node.run(1, &format!("echo 1 > {place}/a.log; until [ -e go ]; do sleep 0.05; done; {save}; sleep 1000"))
+        .await;
+    let is_captured = |message: &FromNode| matches!(message, FromNode::Say(FromWorker::SaveCaptured { .. }));
+    node.controller.wait(|message| matches!(message, FromNode::Say(FromWorker::Snapshot { .. }))).await;
+    assert!(!node.controller.received().iter().any(is_captured));
+    std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
+    node.controller.wait(|message| matches!(message, FromNode::Say(FromWorker::Checkpoint { .. }))).await;
+    assert!(node.controller.received().iter().any(is_captured));
+}
+
+#[actix_rt::test]
+async fn a_mapped_file_is_stored_again_although_its_time_has_not_changed() {
+    let mut node = AgentNode::new().await;
+    let program = "import mmap, os, sys, time
+file = open(sys.argv[1], 'w+b'); file.truncate(1); rows = mmap.mmap(file.fileno(), 0)
+for row in b'12':
+    rows[0] = row; os.utime(sys.argv[1], (1, 1)); open(sys.argv[2], 'w').close()
+    while os.path.exists(sys.argv[2]): time.sleep(0.05)
+time.sleep(1000)";
+    node.run(
+        1,
+        &format!("python3 -c \"{program}\" $TIDEGATE_CHECKPOINT_DIR/rows $TIDEGATE_CHECKPOINT_MARKER"),
+    )
+    .await;
+    for row in ["1", "2"] {
+        let saved = node.controller.wait_saved(1).await;
+        assert_eq!(node.controller.files(&Digest::from(saved)), [("rows".to_owned(), row.to_owned())]);
+    }
+}

@@ -247,9 +247,11 @@ impl TestController {
 
     /// Waits for the next checkpoint of an attempt. Returns its content.
     pub(crate) async fn wait_saved(&mut self, fence: u64) -> ContentId {
-        let fits = |message: &FromNode| matches!(message, FromNode::Say(FromWorker::Checkpoint { fence: of, .. }) if *of == Fence(fence));
+        let fits = |message: &FromNode| matches!(message, FromNode::Say(FromWorker::Checkpoint { fence: of, .. } | FromWorker::Snapshot { fence: of, .. }) if *of == Fence(fence));
         match self.wait(fits).await {
-            FromNode::Say(FromWorker::Checkpoint { content, .. }) => content,
+            FromNode::Say(FromWorker::Checkpoint { content, .. } | FromWorker::Snapshot { content, .. }) => {
+                content
+            }
             _ => unreachable!(),
         }
     }
@@ -279,7 +281,7 @@ impl TestController {
         }
     }
 
-    async fn wait(&mut self, fits: impl Fn(&FromNode) -> bool) -> FromNode {
+    pub(crate) async fn wait(&mut self, fits: impl Fn(&FromNode) -> bool) -> FromNode {
         if let Some(at) = self.received.iter().position(&fits) {
             return self.received.remove(at).unwrap();
         }

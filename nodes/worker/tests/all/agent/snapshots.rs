@@ -130,7 +130,12 @@ fn check_records(node: &AgentNode, fence: u64, program: &RandomProgram) -> Optio
     let mut last = None;
     let mut declarations = 0;
     for message in node.controller.received() {
-        let FromNode::Say(FromWorker::Checkpoint { fence: of, content }) = message else { continue };
+        let FromNode::Say(
+            FromWorker::Checkpoint { fence: of, content } | FromWorker::Snapshot { fence: of, content },
+        ) = message
+        else {
+            continue;
+        };
         if *of != Fence(fence) {
             continue;
         }

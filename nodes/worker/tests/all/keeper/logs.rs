@@ -2,11 +2,11 @@
 
 use std::{
     fs,
-    io::{Read, Seek, SeekFrom},
+    io::{Read, Seek, SeekFrom, Write},
     os::unix::fs::MetadataExt,
 };
 
-use tidegate_keeper::protocol::CommandOutcome;
+use tidegate_keeper::protocol::{Cause, CommandOutcome, StartRequest, ToKeeper};
 
 use crate::keeper::node::{Cgroups, KeeperNode};
 
@@ -59,4 +59,25 @@ async fn output_to_dev_stdout_is_appended_to_the_log() {
         node.run(2, "seq 100000").await;
         assert!(node.text("2.out").ends_with("99999\n100000\n"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_command_that_exits_in_time_does_not_time_out_while_its_log_is_blocked() {
+    let mut node = KeeperNode::new(Cgroups::Without).await;
+    // A pipe that nobody reads blocks the keeper as a hung disk does.
+    assert!(std::process::Command::new("mkfifo").arg(node.path("1.out")).status().unwrap().success());
+    let mut log = fs::File::options().read(true).write(true).open(node.path("1.out")).unwrap();
+    let size = rustix::pipe::fcntl_getpipe_size(&log).unwrap();
+    log.write_all(&vec![0; size]).unwrap();
+    node.start(node.shell(1, "until [ -e go ]; do sleep 0.02; done; echo done; sleep 0.1")).await;
+    let pid = node.wait_started(1).await;
+    fs::write(node.path("go"), "").unwrap();
+    crate::keeper::node::until("the command has exited", || !crate::keeper::node::alive(pid));
+    node.agent.send(&ToKeeper::Timeout { fence: 1, timeout_ms: Some(1) }).await.unwrap();
+    // Deadlines pass in order, so the first has passed when this one has.
+    node.start(StartRequest { timeout_ms: Some(1), ..node.shell(2, "sleep 600") }).await;
+    assert_eq!(node.exit(2).await.cause, Cause::TimedOut);
+    log.read_exact(&mut vec![0; size]).unwrap();
+    let exit = node.exit(1).await;
+    assert_eq!((exit.outcome, exit.cause), (CommandOutcome::Code(0), Cause::Natural));
 }

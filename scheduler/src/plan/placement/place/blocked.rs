@@ -23,6 +23,9 @@ const TRUSTED_RUN_TIMES: u64 = 24;
 /// The minimum and maximum time for which a waiting run's start relies on predictions.
 const TRUSTED_WAIT: RangeInclusive<Millis> = Millis::seconds(24 * 3600)..=Millis::seconds(7 * 24 * 3600);
 
+/// The wait after which the first run's reservation rests on stated times, if those give it a start.
+const MAX_PREDICTED_WAIT: Millis = Millis::seconds(48 * 3600);
+
 /// A reservation that begins within this time is not lost to a change of shares.
 const IMMINENT: Millis = Millis::seconds(120);
 
@@ -98,15 +101,30 @@ impl<'q> PoolPlacement<'_, 'q> {
                 .is_some_and(|run| run.members() > 1 || run.need.on(self.pool.capacity()).gpu_milli > 1000)
         };
         let first = first.filter(|first| {
-            self.pool.settings.order != QueueOrder::Strict && first.future_nodes == 0 && is_wide(first.run)
+            self.pool.settings.order != QueueOrder::Strict
+                && (first.future_nodes == 0 || !state.has_failed(self.pool))
+                && is_wide(first.run)
         });
         let start = first.and_then(|first| {
-            plan.kept.iter().rfind(|kept| kept.run == first.run && kept.from != Millis::NEVER)
+            plan.kept
+                .iter()
+                .rfind(|kept| kept.run == first.run && kept.from != Millis::NEVER && !kept.nodes.is_empty())
         });
         let due = start.map(|start| (start.run, start.from.since(IMMINENT)));
         due.into_iter().filter(|(_, at)| *at > now).for_each(|(_, at)| plan.look_again_at(at));
         let run = due.filter(|(_, at)| *at <= now).map(|(run, _)| run);
-        if run != state.pinned_run(self.id) {
+        // A more urgent run goes first anyway, and must not cost the pinned run its turn within its own band.
+        let pinned = state
+            .pinned_run(self.id)
+            .and_then(|id| state.run(id))
+            .filter(|run| run.pool == self.id && run.startable() > 0);
+        let is_passed = pinned.is_some_and(|pinned| {
+            self.timeline
+                .reservations()
+                .iter()
+                .any(|other| state.run(other.run).is_some_and(|other| other.band > pinned.band))
+        });
+        if run != state.pinned_run(self.id) && (run.is_some() || !is_passed) {
             plan.commands.push(PlanCommand::Pin { pool: self.id, run });
         }
     }
@@ -123,6 +141,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         let demand = &group.demand;
         let waits = self.input.state.run(run).map_or(Millis::default(), |run| run.queued);
         let reserve_at = waits.after(self.input.limits.patience);
+        let is_stated = self.drop_predictions(run, demand, without, waits);
         let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
         let who = self.find_eligibility(run, demand);
         let is_intricate =
@@ -139,7 +158,7 @@ impl<'q> PoolPlacement<'_, 'q> {
                 ReservationRequest { demand, who, without, growth, scenario },
             );
             let start = search.find_start(self.is_overdue(reserve_at))?;
-            let is_misled = self.has_lost_trust(waits, &start);
+            let is_misled = !is_stated && self.has_lost_trust(waits, &start);
             is_misled.then(|| search.find_start_without_ends()).flatten().or(Some(start))
         });
         let Some(start) = start else {
@@ -175,6 +194,36 @@ impl<'q> PoolPlacement<'_, 'q> {
         }
         // Conservative backfill keeps reserving for later runs until a reservation fails.
         self.timeline.takes_reservations(self.pool.settings.policy.backfill)
+    }
+
+    /// Plans the rest of the pass with stated times if the first run, which was queued at `queued`, has waited long and
+    /// they give it a start. Wrong predictions can then delay it no further. Returns whether it did.
+    fn drop_predictions(
+        &mut self,
+        run: RunId,
+        demand: &Demand,
+        without: &BTreeSet<NodeId>,
+        queued: Millis,
+    ) -> bool {
+        if self.pool.settings.policy.backfill != Backfill::Predicted
+            || self.input.now < queued.after(MAX_PREDICTED_WAIT)
+        {
+            return false;
+        }
+        let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
+        let request = ReservationRequest {
+            demand,
+            who: self.find_eligibility(run, demand),
+            without,
+            growth: None,
+            scenario: None,
+        };
+        self.timeline.set_stated_times(view, true);
+        let has_start = StartSearch::new(&self.timeline, view, request).find_known().is_some();
+        if !has_start {
+            self.timeline.set_stated_times(view, false);
+        }
+        has_start
     }
 
     /// Lists the numbers of new nodes on which a reservation may count, in order of preference.

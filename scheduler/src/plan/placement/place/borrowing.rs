@@ -81,6 +81,14 @@ impl PoolPlacement<'_, '_> {
                 );
             }
         }
+        // `apply` checks quota in order. Members within a booking need none but are charged, so they must come last.
+        let is_booked =
+            |run, place: &Place| state.is_within_booking(run, place.node, place.devices, self.input.wall);
+        starts.retain(|(run, places)| places.iter().all(|place| is_booked(*run, place)));
+        let booked = Vec::from_iter(starts.into_iter().map(|(run, _)| run));
+        let is_last = |command: &mut PlanCommand| matches!(command, PlanCommand::StartGang { run, .. } if booked.contains(run));
+        let last = Vec::from_iter(plan.commands.extract_if(first.., is_last));
+        plan.commands.extend(last);
     }
 
     /// Adds members to the `places` of a start. The run takes at most one of `parts` equal parts of what is free.

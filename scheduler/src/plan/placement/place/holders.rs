@@ -21,6 +21,8 @@ const MAX_BLOCKED_DEMANDS: usize = 64;
 pub(super) struct HolderTurn {
     /// The index of the booking in the timeline's `bookings`.
     booking: usize,
+    /// Whether the booking is personal, so that quota applies.
+    pub(super) is_personal: bool,
     blocked_demands: usize,
     has_reservation: bool,
 }
@@ -47,8 +49,15 @@ impl PoolPlacement<'_, '_> {
             // The walk over the whole queue meets the same runs again, and records them for the later stages.
             let (unplaced, claimants) = (&self.unplaced, self.started_claimants.clone());
             let (singles, apart, first_single) = (unplaced.singles, unplaced.apart, unplaced.first_single);
-            self.holder_turn = Some(HolderTurn { booking, blocked_demands: 0, has_reservation: false });
-            self.walk_queue(&|run| state.is_booking_holder(run, &stored.booking), plan);
+            let (is_personal, wall) = (stored.booking.is_personal, self.input.wall);
+            self.holder_turn =
+                Some(HolderTurn { booking, is_personal, blocked_demands: 0, has_reservation: false });
+            // A person who also holds another booking uses both in the turn of the personal one.
+            let is_served = |run| {
+                state.is_booking_holder(run, &stored.booking)
+                    && (is_personal || !state.has_personal_booking(run, wall))
+            };
+            self.walk_queue(&is_served, plan);
             (self.holder_turn, self.started_claimants, self.known) = (None, claimants, KnownFits::default());
             (self.unplaced.singles, self.unplaced.apart, self.unplaced.first_single) =
                 (singles, apart, first_single);
@@ -67,6 +76,11 @@ impl PoolPlacement<'_, '_> {
         plan: &mut Plan,
     ) -> bool {
         let (state, backfill) = (self.input.state, self.pool.settings.policy.backfill);
+        let who = Eligibility::new(run, demand);
+        if self.timeline.bookings[turn.booking].exceeds_user_limit(state, &who, self.input.now) {
+            // A user at the booking's limit must not hold up its other holders.
+            return false;
+        }
         let (booking, mut cleared) =
             (&self.timeline.bookings[turn.booking], self.to_scenario().finish_stops());
         let nodes = Vec::from_iter(booking.parts.keys().copied());

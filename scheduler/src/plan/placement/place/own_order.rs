@@ -33,7 +33,8 @@ pub(super) struct OwnOrder {
 impl<'q> PoolPlacement<'_, 'q> {
     /// Records a run that waits for quota, or for the reserved `start`.
     pub(super) fn note_waiting(&mut self, lane: &'q Lane, run: RunId, start: Option<PlannedStart>) {
-        if self.constraints().is_some() && self.input.state.claim(run).is_none() {
+        if self.holder_turn.is_none() && self.constraints().is_some() && self.input.state.claim(run).is_none()
+        {
             let order = self.own_orders.entry(lane.user()).or_default();
             order.untried.extend((order.tries < MAX_TRIES).then_some((run, start)));
             order.tries += 1;
@@ -101,6 +102,13 @@ impl<'q> PoolPlacement<'_, 'q> {
         !has_quota || vacant.fit(who, demand, &nodes).is_some()
     }
 
+    /// Returns whether the pool has, or can get, nodes on which a run fits once they are empty.
+    fn can_ever_fit(&self, run: RunId, demand: &Demand) -> bool {
+        let empty = self.to_scenario().stop_all().vacate();
+        self.growth > 0
+            || empty.fit(Eligibility::new(run, demand), demand, &self.view().list_ready_nodes()).is_some()
+    }
+
     /// Keeps the quota that the run `id` needs for its earliest start. If that start is unknown and the run has waited
     /// too long, the quota is kept as it becomes free.
     fn promise_quota(&mut self, id: RunId, reserved: Option<PlannedStart>) -> Option<()> {
@@ -129,7 +137,9 @@ impl<'q> PoolPlacement<'_, 'q> {
         let obstacles = ledger.list_obstacles(&state.find_subject(id, pool), &holdings, input.moment());
         let can_pass = |obstacle: &QuotaObstacle| matches!(obstacle.cause, QuotaCause::Limit(limit) if obstacle.needed <= limit);
         let is_overdue = run.queued.after(input.limits.patience) <= input.now;
-        if start.is_none() && !(is_overdue && obstacles.iter().all(can_pass)) {
+        if start.is_none()
+            && !(is_overdue && obstacles.iter().all(can_pass) && self.can_ever_fit(id, &demand))
+        {
             return None;
         }
         // A start within the run's own booking needs no quota.

@@ -25,9 +25,12 @@ impl State {
         // The booked amount grows only at the start of a window, so checking those moments is enough.
         let windows =
             others.iter().chain([&new]).flat_map(|stored| stored.booking.list_windows_from(self.wall));
-        let moments: BTreeSet<WallMicros> = windows.map(|window| window.from.max(self.wall)).collect();
+        let moments: BTreeSet<WallMicros> = windows
+            .map(|window| window.from.max(self.wall))
+            .filter(|at| new.booking.is_active(*at))
+            .collect();
         let mut checked = BTreeSet::new();
-        for at in moments.into_iter().filter(|at| new.booking.is_active(*at)) {
+        for at in moments {
             let active: Vec<&StoredBooking> =
                 others.iter().copied().filter(|other| other.booking.is_active(at)).collect();
             if checked.insert(active.iter().map(|other| other.booking.name.as_str()).collect::<Vec<_>>())

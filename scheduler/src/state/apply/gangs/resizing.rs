@@ -92,12 +92,13 @@ impl State {
     }
 
     /// Records a new checkpoint of a member of an elastic run. `attempt` is the member as it was before that checkpoint.
+    /// `saved` is the time of its save, if it has a new one.
     pub(in crate::state::apply) fn record_elastic_checkpoint(
         &mut self,
         attempt: &Attempt,
+        saved: Option<Millis>,
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
-        let elapsed: Millis = self.now.since(attempt.saved);
         let run = self.runs.get_mut(attempt.slot.run).filter(|run| run.elastic().is_some())?;
         // The new checkpoint may allow the run to grow, so replan its pool.
         context.touch(IndexUpdate::Pool(run.pool));
@@ -106,10 +107,15 @@ impl State {
         // includes their files.
         extras.checkpoints.retain(|rank, _| *rank < size);
         // In many gangs only some members save checkpoints, so the lowest of those ranks represents the run.
-        if extras.checkpoints.keys().next() != Some(&attempt.slot.element) {
+        let (lowest, _) = extras.checkpoints.iter().find(|(_, kept)| !kept.lacks_save)?;
+        if *lowest != attempt.slot.element {
             return None;
         }
-        extras.elastic.as_mut()?.record_checkpoint(elapsed, size, attempt.stopping.is_some());
+        extras.elastic.as_mut()?.record_checkpoint(
+            saved?.since(attempt.saved),
+            size,
+            attempt.stopping.is_some(),
+        );
         Some(())
     }
 }

@@ -18,7 +18,7 @@ use crate::question::subject::Subject;
 use crate::scenario::{Checkpoints, PlannedPool, Scenario, Seeds};
 use crate::study::{Case, Simulated, SimulatedBy, StudyError, simulate_cases};
 use crate::summary::text::{number, span, value};
-use crate::summary::{Figure, FigureChange, Group, Unit, bands};
+use crate::summary::{Figure, FigureChange, Group, QueueTimes, Unit, bands};
 
 /// The fraction of today's mean queue time by which another mean must differ to count as a change.
 const MIN_CHANGE: f64 = 0.05;
@@ -45,6 +45,12 @@ const POLICIES: [WaitPolicy; 3] = [
     WaitPolicy { setting: "defragment: true", enable: |pool| pool.options.defragments = true },
 ];
 
+const SHORT_FIRST: WaitPolicy =
+    WaitPolicy { setting: "short_first: true", enable: |pool| pool.options.short_first = true };
+
+/// The factor by which a recommended policy may raise the 99th percentile of the time in the queue.
+const MAX_P99_GROWTH: f64 = 1.1;
+
 /// The effect of applying some settings to all pools. Each figure is the median over the seeds, and times are in
 /// seconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -55,6 +61,10 @@ pub struct PolicyEffect {
     pub queue_mean: f64,
     pub queue_p99: f64,
     pub queue_worst: f64,
+    /// The figures of the runs that take up to an hour, or `None` if there are none.
+    pub short_runs: Option<QueueTimes>,
+    /// The figures of the longer runs, or `None` if there are none.
+    pub long_runs: Option<QueueTimes>,
     pub yields: f64,
     pub moves: f64,
     /// The time spent on repeated work and on loading checkpoints, as a fraction of all work.
@@ -81,7 +91,7 @@ pub(in crate::question) fn compare_policies(
     let mut today = inquiry.scenario.clone();
     let mut notes = Vec::new();
     if *today.checkpoints.get_or_insert(Checkpoints::ASSUMED) == Checkpoints::ASSUMED {
-        notes.push(Checkpoints::ASSUMPTION.to_owned());
+        notes.push(subject.workload.describe_saves().to_owned());
     }
     let (unused, used): (Vec<WaitPolicy>, Vec<WaitPolicy>) =
         POLICIES.into_iter().partition(|policy| enable(&today, &[*policy]) != today);
@@ -90,6 +100,11 @@ pub(in crate::question) fn compare_policies(
     );
     let mut sets: Vec<&[WaitPolicy]> = std::iter::once(&[][..]).chain(unused.chunks(1)).collect();
     sets.extend((unused.len() > 1).then_some(&unused[..]));
+    let (count, yielding) = (sets.len(), [SHORT_FIRST, POLICIES[1]]);
+    if enable(&today, &[SHORT_FIRST]) != today {
+        sets.push(&yielding[..1]);
+        sets.extend((enable(&today, &yielding[1..]) != today).then_some(&yielding[..]));
+    }
     let results = simulate_sets(inquiry, subject, &today, &sets)?;
     let measure =
         |(set, result): (&&[WaitPolicy], &Simulated)| PolicyEffect::measure(set, result, &results[0]);
@@ -119,7 +134,9 @@ pub(in crate::question) fn compare_policies(
         simulations: results.iter().map(|result| result.seeds.len() as u32).sum(),
         ended_early: 0,
         is_complete: true,
-        policies,
+        more_policies: policies[count..].to_vec(),
+        policies: policies[..count].to_vec(),
+        servers: Vec::new(),
     })
 }
 
@@ -161,12 +178,21 @@ fn simulate_sets(
 /// must be the effect of today's pools.
 fn recommend(effects: &[PolicyEffect]) -> String {
     let today = effects[0].queue_mean;
-    let shortest = effects.iter().map(|effect| effect.queue_mean).fold(today, f64::min);
-    let near = effects.iter().filter(|effect| effect.queue_mean - shortest <= MIN_CHANGE * today);
+    let is_safe =
+        |effect: &&PolicyEffect| effect.queue_p99 <= effects[0].queue_p99 * MAX_P99_GROWTH + MIN_SECONDS_LOST;
+    let shortest = effects.iter().filter(is_safe).map(|effect| effect.queue_mean).fold(today, f64::min);
+    let near =
+        effects.iter().filter(is_safe).filter(|effect| effect.queue_mean - shortest <= MIN_CHANGE * today);
     let best = near.min_by(|one, other| {
         one.settings.len().cmp(&other.settings.len()).then(one.queue_mean.total_cmp(&other.queue_mean))
     });
     match best.filter(|best| !best.settings.is_empty()) {
+        None if effects.iter().any(|effect| today - effect.queue_mean > MIN_CHANGE * today) => {
+            format!(
+                "The policies that shorten the mean time in the queue, {}, all lengthen its 99th percentile; choose from the table.",
+                span(today)
+            )
+        }
         None => {
             format!("No other policy shortens the mean time in the queue noticeably; it is {}.", span(today))
         }
@@ -196,7 +222,12 @@ impl PolicyEffect {
         worse_for.compact_sort_by(|one, other| loss(other).total_cmp(&loss(one)));
         let get =
             |figure| after.get(&Group::All).and_then(|all| all.get(&figure)).map_or(0.0, |band| band.p50);
+        let [short_runs, long_runs] = [0, 1].map(|kind| {
+            QueueTimes::find_median(&Vec::from_iter(simulated.by_length.iter().filter_map(|seed| seed[kind])))
+        });
         PolicyEffect {
+            short_runs,
+            long_runs,
             settings: policies.iter().map(|policy| policy.setting).collect(),
             queue_mean: get(Figure::QueueMean),
             queue_p99: get(Figure::QueueP99),
@@ -206,6 +237,11 @@ impl PolicyEffect {
             lost_work: get(Figure::LostWork),
             worse_for,
         }
+    }
+
+    /// Returns the name of the policy in a table or chart.
+    pub fn format_label(&self) -> String {
+        if self.settings.is_empty() { "today".to_owned() } else { self.settings.join(", ") }
     }
 
     fn format_settings(&self) -> String {
@@ -218,6 +254,7 @@ impl fmt::Display for PolicyEffect {
         let name = match self.settings.len() {
             0 => "Today".to_owned(),
             1 => format!("With {}", self.format_settings()),
+            _ if self.settings[0] == SHORT_FIRST.setting => format!("With {}", self.format_settings()),
             _ => "With all of these".to_owned(),
         };
         let [mean, p99, worst] = [self.queue_mean, self.queue_p99, self.queue_worst].map(span);
@@ -240,4 +277,18 @@ impl fmt::Display for PolicyEffect {
         );
         if names.is_empty() { f.write_str(".") } else { write!(f, ". It is worse for {}.", names.join(", ")) }
     }
+}
+
+/// Returns the headings of the comparison, and a row for each policy.
+pub(super) fn tabulate(answer: &Answer) -> Vec<Vec<String>> {
+    let headings =
+        ["time in the queue", "mean", "p99", "runs up to 1h: mean", "p99", "longer runs: mean", "p99"];
+    let rows = answer.list_policies().map(|effect| {
+        let all = Some(QueueTimes { mean: effect.queue_mean, p99: effect.queue_p99 });
+        let cells = [all, effect.short_runs, effect.long_runs].into_iter().flat_map(|times| {
+            times.map_or_else(|| ["-"; 2].map(str::to_owned), |times| [times.mean, times.p99].map(span))
+        });
+        std::iter::once(effect.format_label()).chain(cells).collect()
+    });
+    std::iter::once(headings.map(str::to_owned).to_vec()).chain(rows).collect()
 }

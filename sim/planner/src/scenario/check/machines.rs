@@ -1,6 +1,7 @@
 //! Refuses machines and bookings that contradict the rest of a scenario.
 
 use tidegate_scheduler::booking::BookingHolder;
+use tidegate_scheduler::limits::agreed;
 
 use super::{Checked, refuse, time, unique};
 use crate::scenario::{PlannedPool, Scenario, ScenarioBooking, ScenarioResources};
@@ -44,6 +45,9 @@ impl Scenario {
     pub(super) fn check_bookings(&self) -> Checked {
         if self.bookings.is_empty() {
             return Ok(());
+        }
+        if self.bookings.len() as u64 > agreed::BOOKINGS {
+            return refuse("bookings", format!("a cluster can have at most {} bookings", agreed::BOOKINGS));
         }
         unique("bookings", self.bookings.iter().map(|booking| &booking.name))?;
         for (at, booking) in self.bookings.iter().enumerate() {

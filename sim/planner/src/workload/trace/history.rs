@@ -139,6 +139,7 @@ impl HistoryJobs {
             class: self.drafts.name(record.class.as_deref().unwrap_or_default()),
             priority: record.priority,
             is_protected: record.protected,
+            saves: record.save_count.filter(|_| started.is_some()),
             waited: started.map(|started| Micros(between(submitted, started))),
             ..WorkloadJob::default()
         };

@@ -154,6 +154,13 @@ impl<'a> JobReader<'a> {
         let text = text.trim();
         let error =
             |problem| TraceError { column: Some(column.name.clone()), ..TraceError::at(line, problem) };
+        let has_prefix = |prefix: &&str| {
+            column.name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+        };
+        if ["ReqTRES.", "tres.requested."].iter().any(has_prefix) {
+            *self.row.requests_model.get_or_insert(false) |=
+                matches!(column.meaning, Some((JobField::GpuModel, ..)));
+        }
         match (column.meaning, column.list) {
             _ if is_missing(text) => {}
             (Some(_), _) if text.len() > MAX_FIELD => {

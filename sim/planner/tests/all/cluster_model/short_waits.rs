@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tidegate_planner::scenario::{Checkpoints, PlannedPool, Scenario};
 use tidegate_planner::summary::{Figure, Group, summarize_cluster};
 use tidegate_planner::workload::{TraceOptions, Workload, WorkloadJob, read};
+use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::Backfill;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
@@ -106,4 +107,55 @@ fn predictions_and_yields_do_not_slow_down_the_shockwave_trace() {
     let today = measure(&jobs, &gpu_cluster(8, 4));
     let figures = measure(&jobs, &with_short_waits(gpu_cluster(8, 4)));
     assert!(figures[&Figure::CompletionMean] <= today[&Figure::CompletionMean]);
+}
+
+#[test]
+fn recorded_saves_replace_the_assumed_ones() {
+    let find_wait = |saves| {
+        let jobs = workload([
+            WorkloadJob { saves: Some(saves), ..gpu_job(0, 1, 10 * HOUR) },
+            gpu_job(130 * MINUTE, 1, MINUTE),
+        ]);
+        measure(&jobs, &with_short_waits(gpu_cluster(1, 1)))[&Figure::WaitWorst] as u64 / 60
+    };
+    assert_eq!([0, 2, 10].map(find_wait), [470, 170, 50]);
+}
+
+/// Returns a job of `user` that takes `runs` and states `limit`.
+fn build_stated_job(user: &str, at: u64, gpus: u32, runs: u64, limit: u64) -> WorkloadJob {
+    WorkloadJob {
+        user: Some(Arc::from(user)),
+        requested: Some(Micros::millis(limit)),
+        ..gpu_job(at, gpus, runs)
+    }
+}
+
+#[test]
+fn short_runs_go_first_but_an_endless_stream_of_them_starves_nobody() {
+    let stream =
+        (0..800).map(|at| build_stated_job("ann", at * 10 * MINUTE, 1, 10 * MINUTE + 1000, 11 * MINUTE));
+    let mut jobs = Vec::from_iter(stream);
+    jobs.insert(1, build_stated_job("ben", MINUTE, 1, 20 * HOUR, 20 * HOUR));
+    let (jobs, mut scenario) = (workload(jobs), gpu_cluster(1, 1));
+    scenario.pools[0].order = QueueOrder::Strict;
+    scenario.pools[0].options.short_first = true;
+    // The handicaps are 94.4 hours for 20 hours, and 32 hours for ten minutes.
+    assert_eq!(spans(&jobs, &simulated(&jobs, &scenario, 1))[1].0 / HOUR, 62);
+}
+
+#[test]
+fn wrong_predictions_stop_delaying_the_first_run_after_two_days() {
+    // Each user's first run takes a minute. The second takes ten hours, and overlaps that of the next user.
+    let users = Vec::from_iter((0..30).map(|user| (user, format!("user{user}"))));
+    let mut jobs = Vec::from_iter(
+        users.iter().map(|(at, user)| build_stated_job(user, at * MINUTE, 1, MINUTE, 10 * HOUR)),
+    );
+    jobs.extend(
+        users.iter().map(|(at, user)| build_stated_job(user, HOUR + at * 6 * HOUR, 1, 10 * HOUR, 10 * HOUR)),
+    );
+    jobs.insert(31, build_stated_job("wide", 2 * HOUR, 2, HOUR, HOUR));
+    let (jobs, mut scenario) = (workload(jobs), gpu_cluster(1, 2));
+    scenario.pools[0].policy.backfill = Backfill::Predicted;
+    // The last run that passes it starts at hour 49.
+    assert_eq!(spans(&jobs, &simulated(&jobs, &scenario, 1))[31].0, 57 * HOUR);
 }

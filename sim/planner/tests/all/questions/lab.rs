@@ -61,6 +61,42 @@ fn each_policy_is_reported_with_its_gain_and_who_loses() {
     assert!(answer.sentence.starts_with("With `yield_after: 2h` under"), "{}", answer.sentence);
     let means: Vec<f64> = answer.policies.iter().map(|effect| effect.queue_mean).collect();
     assert_eq!(means, [14_100.0, 14_100.0, 900.5, 14_100.0, 900.5]);
+    let yielding = &answer.policies[2];
+    assert_eq!(
+        [yielding.short_runs, yielding.long_runs].map(|times| times.map(|times| times.p99)),
+        [Some(1201.0), Some(600.0)]
+    );
+    assert_eq!(answer.tabulate_comparison().len(), 8);
     assert!(answer.headline().contains("It is worse for user ann (10m00s instead of 0s)"));
     assert!(answer.headline().contains("assumed to save a checkpoint every 30 minutes"));
+}
+
+#[test]
+fn priced_servers_are_ranked_by_the_waits_that_they_end_for_their_money() {
+    let job =
+        WorkloadJob { gpu_model: Some(Arc::from("A100")), accepts_any_gpu: true, ..gpu_job(0, 4, 2 * HOUR) };
+    let (scenario, jobs) = (lab(&[("A100", 4)]), trace(&workload(vec![job; 3])));
+    let servers = [("RTX4090", 2, 1), ("H100", 8, 5), ("L40S", 4, 3)].map(|(model, gpus, dollars)| {
+        OfferedSize { owned: Some(dollars * 1_000_000), ..OfferedSize::new(server(model, gpus)) }
+    });
+    let ask = |question: &str| {
+        answer(&question.parse().unwrap(), &Inquiry { servers: &servers, ..inquiry(&scenario, &jobs) })
+            .unwrap()
+    };
+    let bought = ask("what should we buy");
+    // The three jobs wait 0, 2 and 4 hours today. One more place ends four of these hours, and two end all six.
+    let ranking =
+        Vec::from_iter(bought.servers.iter().map(|server| (server.what.as_str(), server.mean_wait)));
+    assert_eq!(
+        ranking,
+        [
+            ("+1 own:L40S:4", 2400.0),
+            ("+1 own:H100:8", 0.0),
+            ("+2 own:L40S:4", 0.0),
+            ("+1 own:RTX4090:2", 7200.0)
+        ]
+    );
+    assert!(bought.sentence.starts_with("Buy +1 own:H100:8 for $3,65"), "{}", bought.sentence);
+    let budget = ask("cost < 3000/month").sentence;
+    assert!(budget.starts_with("Buy +1 own:L40S:4"), "{budget}");
 }

@@ -26,3 +26,11 @@ fn short_wait_policies_halve_the_mean_wait_on_the_philly_trace() {
     assert!(figures[&Figure::QueueP99] <= 106_050.0 * 1.05);
     assert!(figures[&Figure::LostWork] < 0.02);
 }
+
+#[test]
+fn short_first_halves_the_slowdown_of_kth_sp2() {
+    let Some(jobs) = read_trace("swf/kth_sp2_raw.swf.gz") else { return };
+    let mut machine = PlannedPool { min_nodes: 100, order: QueueOrder::Strict, ..pool(100, 0) };
+    machine.options.short_first = true;
+    assert!(measure(&jobs, &scenario(1, machine))[&Figure::Slowdown] <= 49.0);
+}

@@ -8,7 +8,7 @@ set -eux
 [ "$(yes | srun -n1 head -n 1)" = y ]
 [ "$(srun -K sh -c '[ $SLURM_PROCID = 1 ] && exit 7; sleep 1000' || echo $?)" = 7 ]
 srun -n 1000 true 2>&1 | grep 'more nodes, CPUs or GPUs'
-srun --multi-prog x 2>&1 | grep 'multi-prog has no counterpart'
+srun --bcast x 2>&1 | grep 'bcast has no counterpart'
 srun missing 2>&1 | grep 'cannot start missing'
 limits() { ulimit -s; umask; }
 [ "$(export -f limits; ulimit -Ss 4321; umask 027; srun -n1 -r1 bash -c limits | xargs)" = '4321 0027' ]

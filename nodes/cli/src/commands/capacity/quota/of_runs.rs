@@ -19,7 +19,7 @@ impl QuotaSetArgs {
             } else {
                 Err(CliError::Usage(
                     "--for-user, --for-each-user, --pool and --class take no --tier, and need one of the units gpus, \
-                     gpus:MODEL, vcpus, runs, queued and sessions"
+                     gpus:MODEL, vcpus, memory, runs, queued and sessions"
                         .to_owned(),
                 ))
             };

@@ -119,6 +119,7 @@ pub(super) fn check(all: &[ControllerResponse]) -> DoctorReport {
         );
     }
     examination.check_nodes();
+    examination.findings.extend(super::fitness::list_findings(cluster, &examination.responses));
     examination.findings.extend(super::gpus::report_issues(&cluster.nodes));
     examination.check_capacity();
     examination.check_configuration();
@@ -153,6 +154,9 @@ impl Examination<'_> {
             );
             let remedy = format!("mend that, then `tidegate webhook test {name} --workspace {workspace}`");
             self.add("webhooks", Warning, text, remedy);
+        }
+        for (text, remedy) in super::notifications::describe_failures(&self.cluster.failing_channels) {
+            self.add("notify", Warning, text, remedy);
         }
     }
 
@@ -222,6 +226,7 @@ impl Examination<'_> {
                     );
                     self.add("majority", Warning, format!("c{id} has never started"), remedy);
                 }
+                Some(_) if is_linked && self.cluster.unfit_peers.contains(&id) => {}
                 Some(why) if is_linked => {
                     let text = format!(
                         "c{id} has a link to the others, but cannot be asked at {}: {why}",
@@ -266,8 +271,7 @@ impl Examination<'_> {
             }
             if let Some(off) = offset(vitals.clock - self.clock) {
                 let text = format!("the clock of {name} is {off} the other controllers");
-                // Clock skew is more serious on the leader, because machines refuse runs from a leader whose time
-                // differs from theirs.
+                // Clock skew is more serious on the leader, because schedules, bookings and tokens follow its clock.
                 match self
                     .responses
                     .iter()
@@ -355,13 +359,15 @@ impl Examination<'_> {
 
     fn check_nodes(&mut self) {
         let cluster = self.cluster;
+        let responses = self.responses.clone();
         let of_machine = "there: `tidegate worker status` and the agent's log, then restart it. If it is lost: `tidegate node revoke NODE`";
         for (is_machine, remedy) in
             [(true, of_machine), (false, "its pool replaces it; `tidegate node show NODE` has its runs")]
         {
             self.each_node("nodes", remedy, |node| {
                 let reason = node.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-                let is_out = matches!(node.state, NodeState::Silent | NodeState::Unusable);
+                let is_out = matches!(node.state, NodeState::Silent | NodeState::Unusable)
+                    && !super::fitness::lacks_leader_link(node, cluster, &responses);
                 (is_out && node.machine.is_some() == is_machine)
                     .then(|| (Failed, format!("{}{reason}", node.state)))
             });

@@ -1,6 +1,9 @@
 //! Selects the outputs of a run to download.
 
 use crate::error::CliError;
+use crate::output::note;
+use crate::printable::one_line;
+use crate::table::cut;
 use anyhow::{Context as _, anyhow};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,8 +127,12 @@ impl ResumableSource for OutputContents<'_> {
     }
 }
 
-/// Downloads the list of files in an output.
-pub(super) fn fetch_files(client: &Client, found: &DownloadOutput) -> Result<OutputFiles, CliError> {
+/// Downloads the list of files in an output. Of a checkpoint, it selects `only` this file or directory.
+pub(super) fn fetch_files(
+    client: &Client,
+    found: &mut DownloadOutput,
+    only: Option<&str>,
+) -> Result<OutputFiles, CliError> {
     let output = &found.output;
     let of_output = || format!("output {}", output.name);
     let bytes = list_blob(client, &of_output(), output.tree.parse().map_err(anyhow::Error::from)?)?;
@@ -137,14 +144,46 @@ pub(super) fn fetch_files(client: &Client, found: &DownloadOutput) -> Result<Out
     let description = description.map(|digest| list_blob(client, &of_output(), digest)).transpose()?;
     let record =
         CheckpointRecord::decode(&tree, description.as_deref(), OTHER_RUN).with_context(of_output)?;
-    let save = record.saves.into_iter().next().unwrap_or_default();
+    let mut save = record.saves.into_iter().next().unwrap_or_default();
+    if let Some(only) = only.map(|path| path.trim_start_matches("./")) {
+        let names: Vec<String> =
+            save.entries.iter().map(|entry| entry.path.clone()).filter(|path| !path.contains('/')).collect();
+        save.entries.retain(|entry| Path::new(&entry.path).starts_with(only));
+        if save.entries.iter().all(|entry| entry.content().is_none()) {
+            let names = format_names(&names);
+            return Err(CliError::Usage(format!(
+                "the checkpoint has no regular file at `{only}`; it has {names}"
+            )));
+        }
+    }
     let (tree, times) = save.directory_tree().with_context(of_output)?;
+    (found.output.files, found.output.bytes) = (tree.files().count() as u64, tree.total_bytes());
     Ok(OutputFiles {
         tree,
         times: Some(times),
         store: record.store.unwrap_or_default(),
         objects: save.objects(),
     })
+}
+
+/// Names the entries of `place` that the checkpoint `tree` lacks, since a program may take them for a later save.
+pub(super) fn note_leftovers(tree: &FolderTree, place: &Path) {
+    let entries = std::fs::read_dir(place).into_iter().flatten().flatten();
+    let mut names: Vec<String> =
+        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.retain(|name| tree.get(name).is_none());
+    names.sort();
+    if !names.is_empty() {
+        note(format_args!(
+            "{} also has {}, which this checkpoint lacks",
+            place.display(),
+            format_names(&names)
+        ));
+    }
+}
+
+fn format_names(names: &[String]) -> String {
+    cut(&one_line(&names.join(", ")), 200)
 }
 
 /// Downloads a blob that contains a file list, and verifies it against `digest`. `what` names the owner of the files in

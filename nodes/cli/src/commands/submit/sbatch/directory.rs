@@ -10,18 +10,6 @@ use tidegate_api::PoolView;
 use tidegate_client::Client;
 use tidegate_os::env_vars::USER;
 
-/// Finds the pool of a script among those of the workspace.
-pub(super) fn find_pool(client: &Client, pools: &[PoolView], job: &Value) -> Option<PoolView> {
-    match job["compute"].as_str() {
-        // Fall back to the server, which also resolves pool aliases. An unknown pool is reported on submission.
-        Some(name) => {
-            let listed = pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name));
-            listed.cloned().or_else(|| client.pool(name).ok())
-        }
-        None => pools.iter().find(|pool| pool.is_default).cloned(),
-    }
-}
-
 /// Under Slurm, a job whose output file lies in a missing directory fails without a word, so people may rely on its existence.
 pub(super) fn warn_about_output(job: &Value, directory: &Path) {
     for key in ["output", "error"] {

@@ -1,6 +1,6 @@
 //! Sends the variables and the exported functions of this shell to the server, which encrypts them.
 
-use crate::commands::slurm_tools::wants_slurm_defaults;
+use crate::commands::slurm_tools::find_defaults_level;
 use crate::error::CliError;
 use crate::output::note;
 use rustix::fs::Mode;
@@ -55,7 +55,9 @@ pub(super) fn describe_submitter() -> impl Iterator<Item = (&'static str, String
         (SLURM_RLIMIT_NOFILE, format_limit(Resource::Nofile)),
     ];
     let home = std::env::var(HOME).ok().map(|home| (SLURM_SUBMIT_HOME, home));
-    let defaults = wants_slurm_defaults().then(|| (TIDEGATE_SLURM_DEFAULTS, "1".to_owned()));
+    let defaults = Some(find_defaults_level())
+        .filter(|level| *level > 0)
+        .map(|level| (TIDEGATE_SLURM_DEFAULTS, level.to_string()));
     known.into_iter().chain(home).chain(defaults)
 }
 

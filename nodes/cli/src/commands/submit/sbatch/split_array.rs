@@ -145,8 +145,9 @@ impl<'a> SplitArray<'a> {
         }
         if !args.is_quiet {
             let answer = SubmitAnswer { name: id.clone(), ..answers[0].clone() };
-            format.print(&answer, |_| format!("{}{id}", args.before_name))?;
+            format.print(&answer, |_| format!("{}{id}{}", args.before_name, args.after_name))?;
         }
+        super::print_held_notes(&id);
         if !args.wait {
             return Ok(());
         }

@@ -95,16 +95,21 @@ pub(super) fn divide(attempts: &[AttemptMoments], visit: &mut VisitAttempt<'_>) 
         // All instances of a distributed run share the outcome of the instance that ended the attempt.
         let fates = [AttemptFate::Interrupted, AttemptFate::Failed];
         let fate = fates.into_iter().find(|fate| instances.iter().any(|instance| instance.fate == *fate));
+        // An attempt that resumes repeats the start-up of the attempt whose work it continues.
+        let repeated = instances.iter().filter_map(|instance| {
+            instance.saves.filter(|saves| instance.number > 1 && saves.resumed_from.0 > 0)?.startup_millis
+        });
+        let startup = repeated.max().unwrap_or(0).saturating_mul(1000);
         for instance in instances {
             let attempt = AttemptMoments { fate: fate.unwrap_or_default(), ..**instance };
-            visit(&attempt, parts(&attempt, stored.min(resumed_from)));
+            visit(&attempt, parts(&attempt, stored.min(resumed_from), startup));
         }
         let resumed = instances.iter().filter_map(|instance| Some(instance.saves?.resumed_from)).max();
         resumed_from = resumed_from.min(resumed.unwrap_or(resumed_from));
     }
 }
 
-fn parts(attempt: &AttemptMoments, saved: WallMicros) -> TimeParts {
+fn parts(attempt: &AttemptMoments, saved: WallMicros, repeated_startup: u64) -> TimeParts {
     // The clocks of nodes and leaders may disagree, so clamp each timestamp between its neighbours.
     let placed = attempt.placed.0;
     let ended = attempt.ended.0.max(placed);
@@ -118,6 +123,7 @@ fn parts(attempt: &AttemptMoments, saved: WallMicros) -> TimeParts {
         _ if attempt.spent.saved >= Some(attempt.exited) => unsaved.saturating_sub(stalled),
         _ => unsaved.saturating_sub(attempt.spent.stalled_since_save.0.saturating_mul(1000)),
     };
+    let lost = lost.saturating_add(repeated_startup);
     let worked = exited - started - stalled;
     TimeParts {
         kept: worked.saturating_sub(lost),
@@ -169,6 +175,20 @@ mod tests {
             let next = AttemptMoments { saves, ..attempt(2, [100; 5], AttemptFate::Kept, None) };
             assert_eq!(minutes(&[failed, next]), [kept, 0, 0, 100 - kept, 0, 0]);
         }
+    }
+
+    #[test]
+    fn only_a_repeated_startup_is_lost() {
+        let with_startup = |attempt, resumed: u64| {
+            let (resumed_from, startup_millis) = (WallMicros(resumed * MINUTE), Some(300_000));
+            AttemptMoments {
+                saves: Some(SaveTimes { resumed_from, startup_millis, ..SaveTimes::default() }),
+                ..attempt
+            }
+        };
+        let resized = with_startup(attempt(1, [0, 0, 0, 20, 20], AttemptFate::Interrupted, Some(20)), 0);
+        let completed = with_startup(attempt(2, [20, 20, 20, 50, 50], AttemptFate::Kept, None), 20);
+        assert_eq!(minutes(&[resized, completed]), [45, 0, 0, 5, 0, 0]);
     }
 
     #[test]

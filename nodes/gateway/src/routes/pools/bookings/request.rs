@@ -22,7 +22,7 @@ fn reject(key: &str, detail: impl ToString) -> ApiError {
 }
 
 /// Builds the booking that `request` describes. Returns `None` if the stored booking was applied with the same keys.
-pub(super) fn build_booking(
+pub(in crate::routes::pools) fn build_booking(
     state: &State,
     request: &BookingRequest,
     now: WallMicros,
@@ -46,11 +46,19 @@ pub(super) fn build_booking(
     };
     let previous = previous.as_ref().filter(|(old, _)| old.time_zone == zone.name());
     let previous = previous.map(|(old, _)| (old.keys.select_time_keys(), old.times));
-    let times = BookingTimes::resolve(keys.select_time_keys(), &zone, now, previous)
-        .map_err(|error| reject(error.key, error))?;
+    let start = zone.parse_time(&keys.start, now).ok().filter(|_| request.may_have_started);
+    let times = BookingTimes::resolve(
+        keys.select_time_keys(),
+        &zone,
+        start.map_or(now, |start| start.min(now)),
+        previous,
+    )
+    .map_err(|error| reject(error.key, error))?;
     let (pool, resources) = build_resources(state, workspace, keys)?;
     let mut booking = Booking::new(workspace, name, &pool.settings.name, holder, resources);
+    booking.gpus_per_user = keys.gpus_per_user;
     booking.windows = times.list_windows(&zone, now);
+    booking.is_personal = keys.personal;
     let definition = BookingDefinition { keys: keys.clone(), time_zone: zone.name().to_owned(), times };
     booking.definition = serde_json::to_vec(&definition).map_err(internal)?;
     Ok(Some(booking))

@@ -14,7 +14,11 @@ use tidegate_scheduler::state::nodes::NodePhase;
 use tidegate_scheduler::time::WallMicros;
 
 /// Describes a booking without its nodes, which the planner chooses only after a change.
-pub(super) fn build(state: &State, stored: &StoredBooking, now: WallMicros) -> ApiResult<BookingView> {
+pub(in crate::routes::pools) fn build(
+    state: &State,
+    stored: &StoredBooking,
+    now: WallMicros,
+) -> ApiResult<BookingView> {
     let booking = &stored.booking;
     let (definition, zone) = BookingDefinition::decode(booking)?;
     let (phase, windows) = match booking.list_windows_from(now) {
@@ -24,6 +28,11 @@ pub(super) fn build(state: &State, stored: &StoredBooking, now: WallMicros) -> A
     };
     let mut warnings = definition.times.list_clock_changes(&zone, now);
     warnings.extend(warn_about_holder(state, booking).filter(|_| phase != BookingState::Ended));
+    let mut past =
+        definition.times.list_windows(&zone, WallMicros(now.0.saturating_sub(365 * 24 * 3_600_000_000)));
+    past.retain(|past| {
+        definition.keys.weekly && windows.first().is_some_and(|first| past.until <= first.from.min(now))
+    });
     Ok(BookingView {
         name: booking.name.clone(),
         workspace: booking.workspace.clone(),
@@ -34,6 +43,7 @@ pub(super) fn build(state: &State, stored: &StoredBooking, now: WallMicros) -> A
         definition: definition.keys,
         time_zone: definition.time_zone,
         windows: windows.iter().map(Into::into).collect(),
+        past_windows: past.iter().map(Into::into).collect(),
         nodes: Vec::new(),
         stops: Vec::new(),
         warnings,
@@ -132,10 +142,10 @@ pub(super) fn list_stops(fork: &Fork, booking: &Booking) -> Vec<DisplacedRunView
     views.collect()
 }
 
-pub(super) fn describe_holder(holder: &BookingHolder) -> String {
+pub(crate) fn describe_holder(holder: &BookingHolder) -> String {
     match holder {
         BookingHolder::Team(team) => format!("team {team}"),
-        BookingHolder::Users(users) if users.is_empty() => "deleted users".to_owned(),
+        BookingHolder::Users(users) if users.is_empty() => BookingView::DELETED_USERS.to_owned(),
         BookingHolder::Users(users) => join(users),
         _ => "maintenance".to_owned(),
     }

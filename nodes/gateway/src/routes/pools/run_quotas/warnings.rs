@@ -10,7 +10,7 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::run_quota::RunQuotaAccount;
 
 /// Lists the warnings about a change. `state` and `accounts` already include it.
-pub(super) fn list_warnings(
+pub(in crate::routes::pools) fn list_warnings(
     state: &State,
     change: &RunQuotaChange,
     accounts: &[RunQuotaAccount],

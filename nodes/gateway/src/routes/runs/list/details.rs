@@ -13,10 +13,13 @@ use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::trees::pipeline::plan_of_run;
 use tidegate_scheduler::forecast::{self, Audience, Blocker, IndexedFork};
 use tidegate_scheduler::ids::{RunId, Slot};
+use tidegate_scheduler::time::Millis;
 
 const COMMAND_CHARACTERS: usize = 200;
 /// The maximum number of runs for which one request determines why they wait or have failed.
 const MAX_EXPLAINED: usize = 100;
+/// The budget for the estimates of one list. It is small, because clients poll lists.
+const FORECAST_STEPS: u64 = 2000;
 
 pub(super) async fn add(
     app: &App,
@@ -57,25 +60,34 @@ pub(super) async fn add(
     let Some(&first) = ids.first() else { return Ok(()) };
     let fork = app.read(forecast_fork).await?;
     let state = fork.state().fork();
-    let reasons = run_blocking(move || {
-        let mut present = IndexedFork::around(fork, first);
-        let of_run = |id| {
-            let mut reasons = forecast::reasons(&mut present, id);
-            if reasons.is_empty()
-                && let Some(child) = forecast::holding_run(present.state(), id, &[])
-            {
-                reasons = forecast::reasons(&mut present, child);
-            }
-            reasons
-        };
-        Ok::<Vec<Vec<Blocker>>, ApiError>(ids.into_iter().map(of_run).collect())
-    });
-    for ((id, run), reasons) in waiting.into_iter().zip(reasons.await?) {
+    let explained =
+        run_blocking(move || Ok::<_, ApiError>(explain_waits(IndexedFork::around(fork, first), ids)));
+    for ((id, run), (reasons, starts_in)) in waiting.into_iter().zip(explained.await?) {
         run.waits_for = reasons.iter().filter_map(kind).collect();
+        run.starts_in_ms = starts_in.map(|span| span.0);
         let audience = Audience::new(&state, caller.user(), &run.workspace, state.owner(*id));
-        run.wait_reason = choose_main_reason(&reasons).map(|reason| audience.describe(reason));
+        run.wait_reason =
+            choose_main_reason(&reasons, starts_in.is_some()).map(|reason| audience.describe(reason));
     }
     Ok(())
+}
+
+/// Returns why each of `runs` waits, and when it should start. A parent is represented by the child that delays it.
+fn explain_waits(mut present: IndexedFork, runs: Vec<RunId>) -> Vec<(Vec<Blocker>, Option<Millis>)> {
+    let mut explained = Vec::new();
+    for mut id in runs {
+        let mut reasons = forecast::reasons(&mut present, id);
+        if reasons.is_empty()
+            && let Some(child) = forecast::holding_run(present.state(), id, &[])
+        {
+            id = child;
+            reasons = forecast::reasons(&mut present, child);
+        }
+        explained.push((id, reasons));
+    }
+    let ids = explained.iter().map(|(id, _)| *id).collect();
+    let starts = forecast::forecast_starts(&present, &ids, FORECAST_STEPS);
+    explained.into_iter().map(|(id, reasons)| (reasons, starts.get(&id).copied())).collect()
 }
 
 pub(super) async fn add_last_errors(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
@@ -88,15 +100,18 @@ pub(super) async fn add_last_errors(app: &App, runs: &mut [(RunId, RunSummary)])
     Ok(())
 }
 
-/// Returns the most informative of `reasons`. Most runs wait because the nodes are full, so any other reason is
-/// preferred, and then a shortage of resources.
-fn choose_main_reason(reasons: &[Blocker]) -> Option<&Blocker> {
-    let is_shortage = |reason: &&Blocker| matches!(reason, Blocker::Shortage { .. });
-    let is_common = |reason: &&Blocker| {
-        is_shortage(reason) || matches!(reason, Blocker::Capacity { .. } | Blocker::Queue { .. })
-    };
-    let uncommon = reasons.iter().rfind(|reason| !is_common(reason));
-    uncommon.or_else(|| reasons.iter().find(is_shortage)).or(reasons.first())
+/// Returns the reason that best names the obstacle. Most runs wait because the nodes are full, so any other obstacle is
+/// preferred, and then a shortage of resources. Reasons that only give background come last.
+fn choose_main_reason(reasons: &[Blocker], starts_by_itself: bool) -> Option<&Blocker> {
+    reasons.iter().max_by_key(|reason| match reason {
+        Blocker::Interrupted { .. } | Blocker::Yielded { .. } | Blocker::Moved { .. } => 0,
+        Blocker::OwnBooking { period, .. } if period.starts_in_ms > 0 => 0,
+        Blocker::GpuOutOfService { .. } if starts_by_itself => 0,
+        Blocker::Capacity { .. } => 1,
+        Blocker::Queue { .. } => 2,
+        Blocker::Shortage { .. } => 3,
+        _ => 4,
+    })
 }
 
 /// Returns the start of the command in the job `body`, and the literal inputs that this text refers to.

@@ -33,6 +33,7 @@ pub(super) struct HistoryRecord {
     pub(super) class: Option<String>,
     pub(super) priority: Option<u8>,
     pub(super) protected: bool,
+    pub(super) save_count: Option<u32>,
     pub(super) gpu_memory_mib: Option<u64>,
     pub(super) require: BTreeMap<String, String>,
 }

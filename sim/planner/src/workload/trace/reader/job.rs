@@ -76,6 +76,9 @@ impl JobReader<'_> {
             self.mark_used(GpuModel, "");
             let model = gpu_model::canonical(self.gpu_model().unwrap_or_default());
             draft.job.gpu_model = self.drafts.name(&model);
+            draft.job.accepts_any_gpu = !model.is_empty()
+                && self.row.requests_model == Some(false)
+                && !self.options.columns.chooses(GpuModel);
         }
         self.with_whole_nodes += u64::from(draft.job.whole_node);
         draft.cut_to_limit();

@@ -47,6 +47,8 @@ pub(crate) struct JobRow {
     pub(crate) phase: JobPhase,
     /// The number of identical jobs that the row stands for, if there are several.
     pub(crate) elements: u32,
+    /// Whether Slurm's record of the request names a GPU model, or `None` if the row has no such record.
+    pub(super) requests_model: Option<bool>,
 }
 
 impl JobRow {

@@ -1,0 +1,41 @@
+//! Warns of the bounds and budgets that will affect a job in its pool.
+
+use crate::once_cache::OnceCache;
+use crate::target_pool::target_pool;
+use std::sync::Arc;
+use tidegate_controller::{Controller, Stopping};
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::state::quota::Now;
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Core, State};
+use tidegate_spec::CommandJob;
+
+/// The state and the time at which a request first read them, or `None` if the cluster has no limits.
+pub(crate) type KnownLimits = OnceCache<(), Option<(Arc<State>, Now)>>;
+
+pub(crate) async fn warn_of_limits(
+    controller: &Controller,
+    known: &KnownLimits,
+    user: &str,
+    job: &Job,
+    pinned: &CommandJob,
+) -> Result<Vec<String>, Stopping> {
+    let read = |core: &Core| {
+        let now = Now { time: core.cluster_now(), wall: tidegate_controller::wall() };
+        core.state().has_run_limits().then(|| (Arc::new(core.state().fork()), now))
+    };
+    let Some((state, now)) = known.get((), || controller.read(read)).await? else { return Ok(Vec::new()) };
+    let has_pool = job.submit.pool.is_some() || job.submit.scheduling.serverless.is_none();
+    let pool = target_pool(&state, &job.submit.workspace, job.submit.pool.as_deref()).filter(|_| has_pool);
+    let Some((pool, _)) = pool else { return Ok(Vec::new()) };
+    let mut job = job.clone();
+    job.settings.owner = Some(user.to_owned());
+    if pinned.tidegate.grace_period.is_none() {
+        // The user has not asked for the default, so its shortening deserves no warning.
+        job.submit.grace = Millis(0);
+    }
+    let stated = pinned.tidegate.prepare.as_ref().and(pinned.tidegate.prepare_timeout);
+    let preparation =
+        stated.map(|seconds| if seconds == 0 { Millis::NEVER } else { Millis::seconds(seconds) });
+    Ok(state.list_limit_warnings(pool, job, preparation, now))
+}

@@ -1,0 +1,97 @@
+//! Finds controllers that are not fit to lead, and problems of nodes that their state does not show.
+
+use super::checks::{DoctorFinding, Severity};
+use tidegate_api::{NodeState, NodeVitalsView, VitalsView};
+
+/// Returns `true` if the agent of `node` is connected to another controller, but not to the leader `cluster`.
+pub(super) fn lacks_leader_link(node: &NodeVitalsView, cluster: &VitalsView, all: &[&VitalsView]) -> bool {
+    let mut views = all.iter().flat_map(|vitals| &vitals.nodes);
+    cluster.leader == Some(cluster.controller)
+        && is_out(node)
+        && node.version.is_none()
+        && views.any(|view| view.name == node.name && view.version.is_some())
+}
+
+fn is_out(node: &NodeVitalsView) -> bool {
+    matches!(node.state, NodeState::Silent | NodeState::Unusable)
+}
+
+pub(super) fn list_findings(cluster: &VitalsView, all: &[&VitalsView]) -> Vec<DoctorFinding> {
+    let mut found = Vec::new();
+    let mut add = |check, result, text, remedy: &str| {
+        found.push(DoctorFinding { check, result, text, remedy: remedy.to_owned() });
+    };
+    for vitals in all {
+        // A leader that refuses runs has a finding of its own.
+        let Some(why) = vitals.unfit.as_ref().filter(|_| vitals.unfit != cluster.refusing) else { continue };
+        let id = vitals.controller;
+        let (result, text) = if vitals.leader == Some(id) {
+            (Severity::Failed, format!("c{id} leads although it is not fit to: {why}"))
+        } else {
+            (Severity::Warning, format!("c{id} is not fit to lead: {why}"))
+        };
+        add("majority", result, text, "remove that cause there");
+    }
+    let is_unheard =
+        |id: &&u64| cluster.peers.contains(id) && all.iter().all(|vitals| vitals.controller != **id);
+    for id in cluster.unfit_peers.iter().filter(is_unheard) {
+        let text = format!("c{id} answers no requests, and reports that it is not fit to lead");
+        add(
+            "majority",
+            Severity::Warning,
+            text,
+            "it may have run out of file descriptors; its log names the cause",
+        );
+    }
+    for node in &cluster.nodes {
+        let name = node.machine.as_ref().unwrap_or(&node.name);
+        if lacks_leader_link(node, cluster, all) {
+            let text = format!(
+                "{name} reaches other controllers, but has no link to the leader c{}",
+                cluster.controller
+            );
+            add(
+                "nodes",
+                Severity::Failed,
+                text,
+                "let UDP through between them. Meanwhile: `tidegate controller lead` with another controller",
+            );
+        } else if let Some(problem) = node.problem.as_ref().filter(|_| !is_out(node)) {
+            add(
+                "nodes",
+                Severity::Warning,
+                format!("{name}: {}: {problem}", node.state),
+                "remove that cause there",
+            );
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn an_unfit_controller_a_missing_link_and_a_stuck_drained_node_are_named() {
+        let build = |controller, version: Option<&str>| {
+            let nodes = json!([
+                {"name": "n1", "workspace": "w", "pool": "p", "state": "silent", "version": version},
+                {"name": "n2", "workspace": "w", "pool": "p", "state": "drained", "problem": "its disk hangs"},
+            ]);
+            VitalsView {
+                controller,
+                leader: Some(1),
+                nodes: from_value(nodes).unwrap(),
+                ..VitalsView::default()
+            }
+        };
+        let leader = build(1, None);
+        let follower = VitalsView { unfit: Some("no inodes".into()), ..build(2, Some("1.0")) };
+        let texts: Vec<_> =
+            list_findings(&leader, &[&leader, &follower]).into_iter().map(|found| found.text).collect();
+        let link = "n1 reaches other controllers, but has no link to the leader c1";
+        assert_eq!(texts, ["c2 is not fit to lead: no inodes", link, "n2: drained: its disk hangs"]);
+    }
+}

@@ -1,0 +1,25 @@
+//! Describes the personal notifications that cannot be delivered.
+
+use std::collections::BTreeMap;
+use tidegate_api::ChannelStatus;
+
+/// Returns a finding and its remedy for each distinct failure, so that a mail server that is down is reported once.
+pub(super) fn describe_failures(channels: &[ChannelStatus]) -> Vec<(String, &'static str)> {
+    let mut groups: BTreeMap<(&str, &str), Vec<&ChannelStatus>> = BTreeMap::new();
+    for status in channels {
+        groups
+            .entry((status.channel.as_str(), status.last_failure.as_deref().unwrap_or_default()))
+            .or_default()
+            .push(status);
+    }
+    let findings = groups.into_iter().map(|((channel, failure), group)| {
+        let who = if let [only] = group[..] { only.user.clone() } else { format!("{} users", group.len()) };
+        let waiting: u64 = group.iter().map(|status| status.waiting).sum();
+        let remedy = match channel {
+            "email" => "check the mail server and `notifications.smtp`, then `tidegate notify test`",
+            _ => "its owner can replace the address with `tidegate notify set`",
+        };
+        (format!("the {channel} of {who} fails, with {waiting} waiting: {failure}"), remedy)
+    });
+    findings.collect()
+}

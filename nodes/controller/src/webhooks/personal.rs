@@ -1,0 +1,141 @@
+//! Encrypts a person's webhook, and sends one message to it or to an email address.
+
+use super::post::{DeliveryError, WebhookTarget, web_url};
+use super::settings::{AddressRefusal, NotificationSettings};
+use super::{email, format_id, message};
+use crate::controller::Controller;
+use crate::rentals::on_thread;
+use crate::trust::secrets::SecretError;
+use std::time::Duration;
+use thiserror::Error;
+use tidegate_api::PersonalWebhook;
+use tidegate_scheduler::state::webhooks::WebhookMessage;
+use tidegate_transport::error::SealError;
+use tidegate_transport::host_list::HostRefusal;
+
+/// The limit for a whole delivery, which a server that sends a byte now and then could otherwise prolong.
+const LONGEST_DELIVERY: Duration = Duration::from_secs(120);
+
+/// A queued message, worded for a person.
+pub struct PersonalMessage {
+    pub number: u64,
+    pub queued: WebhookMessage,
+    pub subject: String,
+    pub text: String,
+}
+
+/// The reason why a personal message was not delivered.
+#[derive(Debug, Error)]
+pub enum PersonalError {
+    #[error(transparent)]
+    Refused(#[from] AddressRefusal),
+    #[error("the address was removed")]
+    Removed,
+    #[error("cannot read `notifications.smtp.{key}`: {error}")]
+    File { key: &'static str, error: std::io::Error },
+    #[error("the mail server did not take the message: {0}")]
+    Smtp(#[from] lettre::transport::smtp::Error),
+    #[error("the mail server does not answer")]
+    Silent,
+    #[error("an address is invalid: {0}")]
+    Address(#[from] lettre::address::AddressError),
+    #[error("cannot build the email: {0}")]
+    Content(#[from] lettre::error::Error),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error("{0}; the list is `notifications.allow_hosts` in the controller's file")]
+    Host(HostRefusal),
+    #[error(transparent)]
+    Webhook(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl PersonalError {
+    /// Returns whether the recipient is at fault, rather than the mail server or the way to it.
+    pub fn is_bad_recipient(&self) -> bool {
+        match self {
+            PersonalError::Refused(AddressRefusal::Domain { .. }) => true,
+            PersonalError::Smtp(error) => {
+                error.status().is_some_and(|code| matches!(u16::from(code), 550 | 551 | 553))
+            }
+            _ => false,
+        }
+    }
+}
+
+/// Returns the encryption context. It has no slash, and so differs from that of any secret of a workspace.
+fn build_context(user: &str) -> Vec<u8> {
+    format!("webhook of {user}").into_bytes()
+}
+
+impl NotificationSettings {
+    /// Checks a webhook as far as that is possible without a name server.
+    pub fn check_webhook(&self, webhook: &PersonalWebhook) -> Result<(), AddressRefusal> {
+        let url = web_url(&webhook.url).filter(|_| webhook.url.len() <= 2000).ok_or(AddressRefusal::Url)?;
+        if webhook.signing_key.iter().any(|key| key.len() > 200 || message::parse_signing_key(key).is_none())
+        {
+            return Err(AddressRefusal::Key);
+        }
+        let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
+        self.allow_hosts
+            .may_allow(url.host().unwrap_or_default(), port)
+            .then_some(())
+            .ok_or(AddressRefusal::Host)
+    }
+}
+
+impl Controller {
+    pub fn notification_settings(&self) -> &NotificationSettings {
+        &self.0.handles.settings.file.notifications
+    }
+
+    /// Returns the encrypted webhook, and the wrapped key that must be stored with it.
+    pub async fn seal_personal_webhook(
+        &self,
+        user: &str,
+        webhook: &PersonalWebhook,
+    ) -> Result<(Vec<u8>, Vec<u8>), SecretError> {
+        let (key, wrapped) = self.load_sealing_key().await?;
+        Ok((key.seal(&build_context(user), serde_json::json!(webhook).to_string().as_bytes())?, wrapped))
+    }
+
+    pub async fn open_personal_webhook(
+        &self,
+        user: &str,
+        sealed: &[u8],
+    ) -> Result<PersonalWebhook, SecretError> {
+        let (key, _) = self.load_sealing_key().await?;
+        Ok(serde_json::from_slice(&key.open(&build_context(user), sealed)?)
+            .map_err(|_| SealError::Unreadable)?)
+    }
+
+    pub async fn post_personal_message(
+        &self,
+        user: &str,
+        sealed: &[u8],
+        message: PersonalMessage,
+    ) -> Result<(), PersonalError> {
+        let PersonalWebhook { url, format, signing_key } = self.open_personal_webhook(user, sealed).await?;
+        let hosts = self.notification_settings().allow_hosts.clone();
+        let posted = on_thread(move || {
+            let PersonalMessage { number, queued, text, .. } = message;
+            let workspace = queued.event.data.get("workspace").map_or("", String::as_str);
+            WebhookTarget::new(&hosts, workspace, &url, signing_key.as_deref(), format)?.post_text(
+                &format_id(number, &queued),
+                &queued,
+                text,
+            )
+        });
+        posted.await.map_err(|error| match error {
+            DeliveryError::Host { refusal, .. } => PersonalError::Host(refusal),
+            other => PersonalError::Webhook(Box::new(other)),
+        })
+    }
+
+    /// Sends an email from a thread of its own. The address is checked again, because the list may have changed.
+    pub async fn send_email(&self, to: &str, message: PersonalMessage) -> Result<(), PersonalError> {
+        let to = self.notification_settings().resolve_email(to)?;
+        let smtp = self.notification_settings().smtp.clone().ok_or(AddressRefusal::EmailOff)?;
+        let sending = on_thread(move || email::send_email(&smtp, &to, &message));
+        tokio::time::timeout(LONGEST_DELIVERY, sending).await.unwrap_or(Err(PersonalError::Silent))
+    }
+}

@@ -1,0 +1,70 @@
+//! Gives the owner of a run a link to its notebook or terminal.
+
+use crate::app::App;
+use crate::caller::Caller;
+use crate::guard::SESSION_LIFETIME;
+use crate::live_view;
+use crate::named_fields::JsonBody;
+use crate::notebooks::grant::NotebookGrant;
+use crate::notebooks::{jupyter, origin};
+use crate::problem::{ApiError, ApiResult};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::http::header;
+use actix_web::{HttpRequest, HttpResponse, get, post, web};
+use tidegate_api::{BrowserLink, BrowserLinkCreate, BrowserTool, PortalFeatures};
+use tidegate_scheduler::access::Act;
+
+/// Shows which optional features of the portal this controller has.
+#[utoipa::path(operation_id = "get_portal_features", tag = "sessions", responses(
+    (status = 200, description = "The optional features.", body = PortalFeatures),
+))]
+#[get("/api/v1/portal")]
+pub(crate) async fn show_features(app: web::Data<App>) -> ApiResult {
+    Ok(HttpResponse::Ok().json(PortalFeatures { notebooks: app.config.notebook_domain.is_some() }))
+}
+
+/// Creates a link with which the owner of a running run opens its JupyterLab or a terminal in a browser.
+///
+/// Nobody else gets a link, not even an operator. The access ends with the caller's session, and after 12 hours at the
+/// latest.
+#[utoipa::path(operation_id = "create_browser_link", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery), request_body = BrowserLinkCreate, responses(
+    (status = 201, description = "The link, which must be opened within a minute.", body = BrowserLink),
+))]
+#[post("/api/v1/runs/{name}/browser-links")]
+pub(crate) async fn create(
+    app: web::Data<App>,
+    caller: Caller,
+    request: HttpRequest,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+    wanted: JsonBody<BrowserLinkCreate>,
+) -> ApiResult {
+    let Some(domain) = &app.config.notebook_domain else {
+        let detail = "notebooks and terminals in the browser are off; an operator enables them with \
+            `http.notebook_domain`, and `tidegate run open` works without it";
+        return Err(ApiError::new(409, "notebooks-off", "Notebooks are not enabled", detail));
+    };
+    let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
+    let authorization = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let session = match app.guard.sessions.of(authorization)? {
+        Some(session) => session,
+        None => app.guard.grant(&caller, request.headers(), false)?.lasting(SESSION_LIFETIME),
+    };
+    let grant = NotebookGrant {
+        session,
+        host: origin::generate_host(domain),
+        workspace: run.workspace,
+        run: run.name,
+        run_id: run.id,
+        tool: wanted.tool,
+    };
+    let place = grant.find_attempt(&app).await?;
+    // A terminal is audited when its shell starts.
+    if grant.tool == BrowserTool::Jupyter {
+        jupyter::check_ready(&app, place).await?;
+        let (workspace, run) = (grant.workspace.clone(), grant.run.clone());
+        app.authorise(&caller, Act::EnterRun { workspace, run, program: "jupyter".to_owned() }).await?;
+    }
+    let link = BrowserLink { path: grant.build_entry_path(&app)?, host: grant.host };
+    Ok(HttpResponse::Created().insert_header((header::CACHE_CONTROL, "no-store")).json(link))
+}

@@ -1,0 +1,183 @@
+// The tasks of a GPU lab's students and operator, and the guards around notebooks. The tests build on each other.
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { findViolations, visit } from "./browser";
+import { until } from "./cluster";
+import { openTool, startLab } from "./lab";
+
+/** Takes the place of JupyterLab. It echoes each request, and invites every other origin, which must have no effect. */
+const OPEN_JUPYTER = `#!/usr/bin/env python3
+import http.server, json, socketserver, sys
+seen = []
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        seen.append(self.path)
+        size = len(self.rfile.read(int(self.headers.get("content-length", 0))))
+        self.send_response(200)
+        self.send_header("Content-Type", "text/html")
+        self.send_header("Access-Control-Allow-Origin", "*")
+        self.send_header("Set-Cookie", "planted=1; Domain=notebooks.localhost")
+        self.end_headers()
+        self.wfile.write(json.dumps({"headers": dict(self.headers), "seen": seen, "size": size}).encode())
+    do_POST = do_GET
+    def log_message(self, *_): pass
+path = next(arg for arg in sys.argv if ".sock=" in arg).split("=")[1]
+socketserver.ThreadingUnixStreamServer(path, Handler).serve_forever()`;
+
+const lab = await startLab('[notifications]\nallow_hosts = ["127.0.0.1"]\n');
+after(lab.stop);
+await lab.addMachine("gpu1", 4, "A100", { "jupyter-lab": OPEN_JUPYTER });
+await lab.runAs(
+  "ben",
+  "tidegate submit --name early -p lab --gpus 1 --wait -- true; tidegate submit --name train -p lab --gpus 3 --time 5h -- sleep 900",
+);
+
+test("an operator sets a quota, adds a user to a team, finds waste and drains a GPU", async () => {
+  const page = await lab.open("admin", "/quota");
+  const dialog = page.getByRole("dialog");
+  await page.getByRole("button", { name: "Set a quota" }).click();
+  await dialog.getByLabel("Limit").fill("2");
+  await dialog.getByText("Above this limit: ben with 3.").waitFor();
+  await dialog.getByLabel("Limit").fill("4");
+  await dialog.getByLabel("Budget").fill("500");
+  const command = await dialog.locator(".command code", { hasText: "500/month" }).innerText();
+  await dialog.getByRole("button", { name: "Save" }).click();
+  const row = page.getByRole("row", { name: "Each user GPUs 4 500 hours per month" });
+  await row.waitFor();
+  await lab.sh("tidegate quota set gpus none --for-each-user");
+  await row.waitFor({ state: "detached" });
+  await lab.sh(command);
+  await row.waitFor();
+
+  await page.getByRole("link", { name: "Teams" }).click();
+  await page.getByRole("button", { name: "Add a user" }).click();
+  await dialog.getByLabel("User", { exact: true }).fill("ann");
+  await dialog.getByLabel("Team", { exact: true }).fill("nlp");
+  await dialog.getByText(/This creates the team nlp.*will count for nlp/).waitFor();
+  await dialog.getByRole("button", { name: "Add" }).click();
+  await page.getByRole("row", { name: /^nlp ann/ }).waitFor();
+
+  await visit(page, "/");
+  await page.getByRole("row", { name: /^train ben 3 / }).waitFor();
+  await page.getByRole("button", { name: "GPU 3 of gpu1: Free" }).click();
+  await page.getByRole("button", { name: "Drain GPU 3" }).click();
+  await page.getByRole("button", { name: "Drain GPU 3 of gpu1" }).click();
+  await page.getByText("Out of service: 1 GPU").waitFor();
+  await lab.sh("tidegate node resume gpu1 --gpu 3");
+});
+
+test("a student books for Tuesday, submits, and sees the same start everywhere", async () => {
+  const page = await lab.open("ann", "/gpus?range=week", { timezoneId: "UTC" });
+  const dialog = page.getByRole("dialog");
+  await page.getByRole("img", { name: /^early \(ben\) ran on 1 GPU/ }).waitFor();
+  const plot = await page.locator(".gantt-plot").boundingBox();
+  assert.ok(plot);
+  await page.mouse.move(plot.x + plot.width * 0.5, plot.y + 10);
+  await page.mouse.down();
+  await page.mouse.move(plot.x + plot.width * 0.55, plot.y + 30, { steps: 2 });
+  await page.mouse.up();
+  await dialog.getByText(/This keeps 2 A100 GPUs for ann.*It stops no run/).waitFor();
+  const tuesday = new Date(Date.now() + (2 + ((7 - new Date().getUTCDay()) % 7)) * 86400_000).toISOString().slice(0, 10);
+  await dialog.getByLabel("From").fill(`${tuesday}T09:00`);
+  await dialog.getByLabel("Until").fill(`${tuesday}T11:00`);
+  await dialog.getByText(/This keeps .* Tue, .*09:00.*11:00/).waitFor();
+  await lab.runAs("ann", `${await dialog.locator(".command code").innerText()} --dry-run`);
+  await dialog.getByRole("button", { name: "Book", exact: true }).click();
+  await page.getByText(/^Booked ann-/).waitFor();
+  await visit(page, "/bookings");
+  await page.getByRole("row", { name: /2 A100 GPUs ann Tue/ }).waitFor();
+
+  await visit(page, "/start?tool=command");
+  await page.getByLabel("Command").fill("true");
+  await page.getByLabel("GPUs").fill("A100:2");
+  await page.getByLabel("Time limit").fill("01:30:00");
+  await page.getByLabel("Name").fill("wide");
+  await page.getByText(/It should start in about/).waitFor();
+  await page.getByRole("button", { name: "Submit" }).click();
+  await page.getByText("1 h 30 min", { exact: true }).waitFor();
+  await visit(page, "/");
+  await page.getByRole("row", { name: /^wide Queued 2 Starts in about (5 h|4 h \d+ min): it lacks GPUs$/ }).waitFor();
+  await page.getByRole("link", { name: /^Free A100 1 of 4 next in about/ }).waitFor();
+  await page.getByRole("img", { name: / of 500 GPU-hours left this month/ }).waitFor();
+  assert.equal(await page.getByText("Out of service").count(), 0);
+  assert.match(await lab.sh("tidegate list --state Queued"), /it lacks GPUs; starts in about/);
+  await visit(page, "/gpus");
+  await page
+    .getByRole("img", { name: /^wide \(ann\) is expected to run on 2 GPUs/ })
+    .first()
+    .waitFor();
+  assert.deepEqual(await findViolations(page), []);
+  await lab.sh("tidegate run cancel wide");
+
+  await visit(page, "/notifications");
+  await page.getByRole("checkbox", { name: /^saved/ }).check();
+  await page.getByRole("button", { name: "Save" }).click();
+  await dialog.getByRole("button", { name: "Save your notifications" }).click();
+  await page.getByText("Your notifications are saved").waitFor();
+  assert.ok(JSON.parse(await lab.runAs("ann", "tidegate notify show -o json")).events.includes("saved"));
+});
+
+test("the files of a terminal outlast it, and an unused session stops", async () => {
+  const page = await lab.open("ann", "/start?tool=terminal");
+  await page.getByLabel("Name").fill("shell");
+  await page.getByRole("button", { name: "Start", exact: true }).click();
+  const terminal = await openTool(page, "Open a terminal");
+  await terminal.getByRole("textbox").pressSequentially("echo kept-$((6*7)) >note; cat note\n");
+  await terminal.getByText("kept-42").waitFor();
+  await lab.sh("tidegate run cancel shell");
+  await page.getByRole("link", { name: "Continue with its files" }).click();
+  await page.getByLabel("Name").fill("later");
+  const command = await page.locator("form .command code", { hasText: "later" }).innerText();
+  await lab.runAs("ann", command.replace("--idle-timeout 1h", "--idle-timeout 1s"));
+  await lab.waitFor("later", "Completed");
+  assert.match(await lab.sh("tidegate run download later --checkpoint --out ~/later; grep -r kept ~/later"), /kept-42/);
+});
+
+test("a notebook is its owner's alone, and its scripts reach neither the API nor another notebook", async () => {
+  await lab.runAs(
+    "ann",
+    "for name in one two; do tidegate submit --name $name -p lab --cpus 1 -- tidegate inside session --jupyter; done",
+  );
+  const page = await lab.open("ann", "/runs/one");
+  const one = await openTool(page, "Open JupyterLab");
+  await visit(page, "/runs/two");
+  const two = await openTool(page, "Open JupyterLab");
+
+  const echo = await one.evaluate(async () => (await fetch("/api/v1/whoami", { method: "POST", body: "x".repeat(3e6) })).json());
+  assert.deepEqual([echo.size, echo.headers.cookie], [3e6, undefined]);
+  assert.deepEqual(await one.evaluate(() => [document.cookie, localStorage.length, opener]), ["", 0, null]);
+  for (const target of [`${lab.url}/api/v1/whoami`, `${two.url()}intruder`]) {
+    const reached = await one.evaluate(async (url) => {
+      await fetch(url, { credentials: "include", mode: "no-cors" }).catch(() => {});
+      await fetch(url, { credentials: "include", mode: "no-cors", method: "POST" }).catch(() => {});
+      const socket = new WebSocket(url.replace("http", "ws"));
+      const isOpen = await new Promise((resolve) =>
+        Object.assign(socket, { onopen: () => resolve(true), onerror: () => resolve(false) }),
+      );
+      return [isOpen, await fetch(url, { credentials: "include" }).then(Boolean, () => false)];
+    }, target);
+    assert.deepEqual(reached, [false, false], target);
+  }
+  assert.ok(!(await two.evaluate(async () => (await fetch("/")).json())).seen.includes("/intruder"));
+
+  const [cookie] = await page.context().cookies(one.url());
+  assert.ok(cookie);
+  const requestLink = async (key?: string) =>
+    (
+      await page.request.post("/api/v1/runs/one/browser-links", {
+        headers: { Authorization: `Bearer ${key}` },
+        data: { tool: "jupyter" },
+      })
+    ).status();
+  assert.deepEqual(
+    await Promise.all([lab.tokens.ann, lab.tokens.ben, lab.tokens.admin, `tgs.${cookie.value}`].map(requestLink)),
+    [201, 403, 403, 401],
+  );
+  const other = await lab.open("ben", "/teams");
+  assert.equal((await other.goto(one.url()))?.status(), 401);
+  await other.context().addCookies([{ ...cookie, domain: new URL(two.url()).hostname }]);
+  assert.equal((await other.goto(two.url()))?.status(), 401);
+
+  await lab.sh("tidegate user token ann");
+  await until("the access ends with the token", async () => (await one.reload())?.status() === 401);
+});

@@ -1,0 +1,223 @@
+// The quotas on what runs hold, and the form that sets one.
+import {
+  ActionButton,
+  Card,
+  Confirmation,
+  command,
+  count,
+  Facts,
+  Field,
+  inWorkspace,
+  may,
+  Notice,
+  type Paged,
+  type Schema,
+  Sentence,
+  send,
+  Table,
+  useFields,
+  useGet,
+  workspace,
+} from "../../parts";
+
+type Quota = Schema<"RunQuotaView">;
+
+const UNITS: Record<string, string> = {
+  gpus: "GPUs",
+  vcpus: "vCPUs",
+  memory: "GiB of memory",
+  runs: "running runs",
+  queued: "queued runs",
+  sessions: "sessions",
+};
+
+export const nameUnit = (unit: string) => UNITS[unit] ?? `${unit.replace("gpus:", "")} GPUs`;
+export const nameScope = (quota: Pick<Quota, "pool" | "class">) =>
+  `${quota.pool ? ` in ${quota.pool}` : ""}${quota.class ? ` in class ${quota.class}` : ""}`;
+export const scopeKey = (quota: Pick<Quota, "unit" | "pool" | "class">) => [quota.unit, quota.pool, quota.class].join("/");
+const nameHolder = (quota: Partial<Quota>) =>
+  quota.team ? `Team ${quota.team}` : (quota.user ?? (quota.each_user ? "Each user" : "Everyone together"));
+
+export function Limits({ quotas }: { quotas: Quota[] }) {
+  const formatBudget = ({ budget, spent_hours, each_user }: Quota) =>
+    budget && `${each_user ? "" : `${count(spent_hours ?? 0)} of `}${count(budget.hours)} hours per ${budget.period}`;
+  return (
+    <Card title="GPUs and runs">
+      <Table
+        label="Quotas on runs"
+        rows={quotas}
+        rowKey={(quota) => `${nameHolder(quota)} ${scopeKey(quota)}`}
+        columns={[
+          { title: "Who", kind: "name", cell: nameHolder },
+          { title: "Counts", kind: "text", cell: (quota) => nameUnit(quota.unit) + nameScope(quota) },
+          { title: "Used", kind: "number", cell: (quota) => !quota.each_user && count(quota.used) },
+          { title: "Guaranteed", kind: "number", minor: true, cell: (quota) => quota.allowance?.nominal || "" },
+          { title: "Limit", kind: "number", cell: (quota) => quota.limit },
+          { title: "Budget", minor: true, cell: formatBudget },
+          may("operator") && { title: "Actions", cell: (quota) => <SetQuota quotas={quotas} quota={quota} /> },
+        ]}
+      />
+    </Card>
+  );
+}
+
+type Props = { quotas: Quota[]; quota?: Quota };
+
+export function SetQuota(props: Props) {
+  return (
+    <ActionButton
+      label={props.quota ? "Edit" : "Set a quota"}
+      look={props.quota ? undefined : "primary"}
+      needs="operator"
+      dialog={(close) => <QuotaForm {...props} onClose={close} />}
+    />
+  );
+}
+
+function describeAllowance({ nominal = 0, borrowing_limit, budget }: Partial<Schema<"RunAllowance">> = {}) {
+  const parts = [
+    nominal && `${nominal} guaranteed`,
+    borrowing_limit != null && `at most ${nominal + borrowing_limit}`,
+    budget && `${budget.hours} hours per ${budget.period}`,
+  ];
+  return parts.filter(Boolean).join(", ") || "no quota of its own";
+}
+
+function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) {
+  const [form, bind] = useFields(() => ({
+    unit: quota?.unit ?? "gpus",
+    holder: quota?.team ? "team" : quota?.user ? "user" : quota && !quota.each_user ? "" : "each-user",
+    name: quota?.team ?? quota?.user ?? "",
+    pool: quota?.pool ?? "",
+    limit: String(quota?.limit ?? ""),
+    nominal: String(quota?.allowance?.nominal || ""),
+    hours: String(quota?.budget?.hours ?? ""),
+    period: quota?.budget?.period ?? "month",
+  }));
+  const isNamed = form.holder === "team" || form.holder === "user";
+  const key = {
+    unit: form.unit,
+    pool: form.pool || undefined,
+    class: quota?.class,
+    each_user: form.holder === "each-user",
+    ...(isNamed && { [form.holder]: form.name }),
+  };
+  const related = quotas.filter((other) => scopeKey(other) === scopeKey(key));
+  const before = related.find((other) => nameHolder(other) === nameHolder(key))?.allowance ?? undefined;
+  const nominal = form.holder === "team" ? Number(form.nominal) : 0;
+  const check = (text: string) => (/^\d*$/.test(text) ? undefined : "Enter a whole number");
+  const limitProblem =
+    check(form.limit) ?? (form.limit && Number(form.limit) < nominal ? "It is below the guarantee" : undefined);
+  const isValid = !(limitProblem || check(form.nominal) || check(form.hours)) && (!isNamed || !!form.name);
+  const budget = form.hours ? { hours: Number(form.hours), period: form.period as Schema<"QuotaPeriod"> } : undefined;
+  const isRemoved = !form.limit && !nominal && !budget && (before?.weight ?? 1) === 1;
+  const allowance = isRemoved
+    ? undefined
+    : { ...before, nominal, borrowing_limit: form.limit ? Number(form.limit) - nominal : undefined, budget };
+  const options = [
+    ...(isRemoved
+      ? ["none"]
+      : nominal || !form.limit
+        ? ["--nominal", nominal, "--borrowing-limit", allowance?.borrowing_limit ?? "none"]
+        : [form.limit]),
+    ...(allowance && (budget || before?.budget) ? ["--budget", budget ? `${budget.hours}/${budget.period}` : "none"] : []),
+    ...((allowance?.weight ?? 1) === 1 ? [] : ["--weight", allowance?.weight]),
+    ...(allowance?.lending_limit == null ? [] : ["--lending-limit", allowance.lending_limit]),
+    ...[
+      form.holder && `--for-${form.holder}`,
+      isNamed && form.name,
+      form.pool && "--pool",
+      form.pool,
+      key.class && "--class",
+      key.class,
+    ],
+  ];
+  const exempt = related.flatMap((other) => (other.allowance?.borrowing_limit != null && other.user) || []);
+  const over = useHoldings(key, related).filter(
+    ({ holder, used, isUser }) =>
+      form.limit &&
+      used > Number(form.limit) &&
+      (key.each_user ? isUser && !exempt.includes(holder) : holder === nameHolder(key)),
+  );
+  return (
+    <Confirmation
+      title={quota ? "Edit a quota" : "Set a quota"}
+      label={isRemoved && before ? "Remove the quota" : "Save"}
+      onClose={onClose}
+      disabled={!isValid || (isRemoved && !before)}
+      commands={
+        isValid && (allowance || before) ? [command("quota", "set", form.unit, ...options, ...inWorkspace(workspace.value))] : []
+      }
+      run={async () => {
+        const saved = await send<Quota>("PUT", "/run-quotas", { ...key, allowance }, { workspace: workspace.value });
+        return [`The quota is ${isRemoved ? "removed" : "saved"}`, ...(saved.warnings ?? [])].join("\n");
+      }}
+    >
+      <div class="fields">
+        {!quota && (
+          <>
+            <Field
+              label="For"
+              options={[
+                ["each-user", "Each user"],
+                ["user", "One user"],
+                ["team", "A team"],
+                ["", "Everyone together"],
+              ]}
+              {...bind("holder")}
+            />
+            {isNamed && <Field label={form.holder === "team" ? "Team" : "User"} required {...bind("name")} />}
+            <Field label="Counts" suggestions={Object.keys(UNITS)} required {...bind("unit")} />
+            <Field label="Pool" placeholder="All pools" {...bind("pool")} />
+          </>
+        )}
+        <Field label="Limit" placeholder="None" problem={limitProblem} {...bind("limit")} />
+        {form.holder === "team" && (
+          <Field label="Guaranteed" placeholder="0" problem={check(form.nominal)} {...bind("nominal")} />
+        )}
+        <Field label="Budget, in hours" placeholder="None" problem={check(form.hours)} {...bind("hours")} />
+        {budget && <Field label="Per" options={["day", "week", "month"].map((period) => [period, period])} {...bind("period")} />}
+      </div>
+      {isValid && (
+        <Facts
+          items={[
+            ["Quota", `${nameHolder(key)}: ${nameUnit(form.unit)}${nameScope(key)}`],
+            ["Now", describeAllowance(before)],
+            ["Afterwards", describeAllowance(allowance)],
+          ]}
+        />
+      )}
+      {over.length > 0 && (
+        <Notice tone="warn">
+          <Sentence
+            text={`Above this limit: ${over.map(({ holder, used }) => `${holder} with ${count(used)}`).join(", ")}. Their runs continue, but no further one starts.`}
+          />
+        </Notice>
+      )}
+      {nominal > (before?.nominal ?? 0) && (
+        <Notice tone="warn">Runs that borrow may be stopped when the team claims its guarantee.</Notice>
+      )}
+    </Confirmation>
+  );
+}
+
+/** Lists what teams and users hold of a unit. Before a first quota counts it, only the shares of the pools know. */
+function useHoldings(key: Pick<Quota, "unit" | "pool" | "class">, related: Quota[]) {
+  const pools = useGet<Paged<Schema<"PoolShareView">>>("/shares", { workspace: workspace.value }, { live: 5 }).data?.items ?? [];
+  const field = ({ gpus: "gpus", vcpus: "vcpu", runs: "running" } as const)[key.unit];
+  const holdings = new Map<string, { holder: string; used: number; isUser: boolean }>();
+  const add = (who: Partial<Quota>, amount: number) => {
+    const holder = nameHolder(who);
+    holdings.set(holder, { holder, used: (holdings.get(holder)?.used ?? 0) + amount, isUser: !!who.user });
+  };
+  if (!field || key.class) {
+    for (const quota of related) add(quota, quota.used);
+    return [...holdings.values()];
+  }
+  for (const { team, share, people } of pools.flatMap(({ pool, teams }) => (key.pool && key.pool !== pool ? [] : teams))) {
+    add({}, share[field]);
+    if (team) add({ team }, share[field]);
+    for (const person of people) add({ user: person.user }, person.share[field]);
+  }
+  return [...holdings.values()];
+}

@@ -1,0 +1,291 @@
+// The form that starts JupyterLab, a terminal or a command, and shows when it would start.
+import { useMemo } from "preact/hooks";
+import { createStoredSignal } from "../../frame/stored";
+import {
+  asError,
+  bytes,
+  Card,
+  Chips,
+  Command,
+  command,
+  Empty,
+  Failure,
+  Field,
+  get,
+  inWorkspace,
+  linkWithParams,
+  may,
+  Page,
+  type Paged,
+  param,
+  plural,
+  route,
+  type Schema,
+  Show,
+  useFields,
+  useLoad,
+  Warnings,
+  workspace,
+} from "../../parts";
+import { shortenModel } from "../lab/machines";
+import { normalizeTime, splitGpus } from "../run/changes";
+import { Forecast, problemAt, useSubmission } from "../Submit";
+import { SESSION_COMMAND, useNotebooks } from "./OpenLinks";
+
+const EXPERIMENT = "sessions";
+const IDLE_TIMES: [string, string][] = [
+  ["30m", "After 30 minutes"],
+  ["1h", "After 1 hour"],
+  ["4h", "After 4 hours"],
+  ["", "Never"],
+];
+/** The choices of the previous submission. */
+const remembered = createStoredSignal("start");
+
+type Choices = Awaited<ReturnType<typeof loadChoices>>;
+type Form = ReturnType<typeof fillForm>;
+
+async function loadChoices(signal: AbortSignal) {
+  const scope = { workspace: workspace.value ?? "default" };
+  const list = async <Item,>(path: string, query = {}) => (await get<Paged<Item>>(path, { ...scope, ...query }, signal)).items;
+  const [pools, shares, environments, runs] = await Promise.all([
+    list<Schema<"PoolView">>("/pools"),
+    list<Schema<"PoolShareView">>("/shares"),
+    list<Schema<"AssetView">>("/environments"),
+    list<Schema<"RunSummary">>("/runs", { mine: true, experiment: EXPERIMENT, limit: 10 }),
+  ]);
+  const loadFiles = async (name: string) => {
+    // A session that has not started, or whose files have expired, has nothing to continue from.
+    const outputs = await get<Schema<"OutputList">>(route`/runs/${name}/outputs`, scope, signal).catch((thrown) => {
+      if (![404, 409, 410].includes(asError(thrown).status)) throw thrown;
+    });
+    return outputs?.checkpoint ? [{ name, ...outputs.checkpoint }] : [];
+  };
+  const names = new Set([param("from") ?? [], ...runs.map(({ name }) => name)].flat());
+  const earlier = (await Promise.all([...names].map(loadFiles))).flat();
+  return {
+    pools,
+    models: shares.flatMap((pool) => pool.gpu_models),
+    environments: environments.filter(({ latest }) => latest),
+    earlier,
+  };
+}
+
+function fillForm({ models, earlier, environments }: Choices, tool: string) {
+  const last: Record<string, string> = JSON.parse(remembered.value || "{}")[tool] ?? {};
+  const isOffered =
+    !last.environment?.endsWith("@latest") || environments.some(({ name }) => `${name}@latest` === last.environment);
+  return {
+    name: "",
+    script: "",
+    gpus: last.gpus ?? (models.length > 0 ? "1" : ""),
+    time: last.time ?? (tool === "command" ? "" : "4h"),
+    pool: "",
+    cpus: "",
+    memory: "",
+    environment: (isOffered ? last.environment : undefined) ?? (tool === "jupyter" ? "packages" : ""),
+    packages: last.packages ?? (tool === "jupyter" ? "jupyterlab" : ""),
+    image: last.image ?? "",
+    idle: last.idle ?? "1h",
+    from: earlier.find(({ name }) => name === (param("from") ?? name))?.name ?? "",
+  };
+}
+
+/** Returns the job's `environment`, and the options of `tidegate submit` that give the same. */
+function buildEnvironment({ environment, packages, image }: Form): [unknown, string[]] {
+  if (environment.endsWith("@latest")) return [`azureml:${environment}`, ["--environment", environment]];
+  if (!environment) return [undefined, []];
+  const pip = packages.split(/\s+/).filter(Boolean);
+  const definition =
+    environment === "image"
+      ? { image }
+      : { conda_file: { dependencies: ["python", "pip", { pip }] }, tags: { tidegate_allow_venv: "yes" } };
+  return [definition, ["--set", `environment=${JSON.stringify(definition)}`]];
+}
+
+function buildJob(form: Form, tool: string, choices: Choices) {
+  const isSession = tool !== "command";
+  const session = [
+    ...SESSION_COMMAND.split(" "),
+    tool === "jupyter" && "--jupyter",
+    form.idle && "--idle-timeout",
+    form.idle,
+  ].filter(Boolean);
+  const { model, amount } = splitGpus(form.gpus);
+  const [environment, environmentOptions] = buildEnvironment(form);
+  const files = choices.earlier.find(({ name }) => isSession && name === form.from);
+  // Text that is no number is sent as it is, so that the server names the mistake.
+  const toValue = (text: string) => (Number.isNaN(Number(text)) ? text : Number(text) || undefined);
+  const job = {
+    command: isSession ? session.join(" ") : form.script,
+    experiment_name: isSession ? EXPERIMENT : undefined,
+    compute: form.pool || undefined,
+    environment,
+    resources: { gpus: toValue(amount), cpus: toValue(form.cpus), memory: form.memory || undefined },
+    limits: { timeout: toValue(normalizeTime(form.time)) },
+    tidegate: {
+      require: model && { gpu: model },
+      checkpoint_hidden: isSession || undefined,
+      checkpoints: files && [`tree:${files.tree}`],
+    },
+  };
+  const { gpus, time, pool, cpus, memory } = form;
+  const named = {
+    gpus: job.resources.gpus && gpus,
+    time,
+    pool,
+    cpus,
+    memory,
+    experiment: job.experiment_name,
+    "from-checkpoint": files?.name,
+    set: isSession && "tidegate.checkpoint_hidden=true",
+  };
+  const options = Object.entries(named).flatMap(([option, value]) => (value ? [`--${option}`, value] : []));
+  return {
+    job,
+    options: [...options, ...environmentOptions, ...inWorkspace(workspace.value), "--", ...(isSession ? session : [form.script])],
+  };
+}
+
+export function Start() {
+  const features = useNotebooks();
+  const choices = useLoad("choices", loadChoices, { live: false });
+  const tool = ["terminal", "command"].find((known) => known === param("tool")) ?? "jupyter";
+  return (
+    <Page title="Start work" about="Choose what you need, and see when it would start.">
+      <Chips
+        name="tool"
+        label="What to start"
+        options={[
+          ["", "JupyterLab"],
+          ["terminal", "Terminal"],
+          ["command", "Command"],
+        ]}
+      />
+      <Show of={features}>
+        {({ notebooks }) =>
+          notebooks || tool === "command" ? (
+            <Show of={choices}>{(found) => <StartForm key={tool} tool={tool} choices={found} />}</Show>
+          ) : (
+            <Card>
+              <Empty
+                title="Notebooks and terminals are off"
+                commands={["tidegate run open NAME jupyter", "tidegate run exec NAME"]}
+              >
+                An operator enables them with <code>http.notebook_domain</code> in the server's configuration. Until then, you can{" "}
+                <a href={linkWithParams({ tool: "command" })}>submit a command</a>, or enter a run from the command line.
+              </Empty>
+            </Card>
+          )
+        }
+      </Show>
+    </Page>
+  );
+}
+
+function StartForm({ tool, choices }: { tool: string; choices: Choices }) {
+  const [form, bind] = useFields(() => fillForm(choices, tool));
+  // The name is the idempotency key of a submission, so it is chosen here.
+  const suggested = useMemo(() => `${tool === "command" ? "run" : tool}-${Math.random().toString(36).slice(2, 8)}`, []);
+  const name = form.name.trim() || suggested;
+  const { job, options } = buildJob(form, tool, choices);
+  const { preview, submit, isBusy, refusal } = useSubmission("/runs", job.command ? "/runs:dry-run" : undefined, { name, job });
+  const error = refusal ?? preview.error;
+  const start = (event: Event) => {
+    const { gpus, time, environment, packages, image, idle } = form;
+    remembered.value = JSON.stringify({
+      ...JSON.parse(remembered.value || "{}"),
+      [tool]: { gpus, time, environment, packages, image, idle },
+    });
+    submit(event);
+  };
+  const environments: [string, string][] = [
+    ["", "The machine's own programs"],
+    ["packages", "Python packages"],
+    ["image", "A container image"],
+    ...choices.environments.map((known): [string, string] => [`${known.name}@latest`, known.name]),
+  ];
+  const earlier = choices.earlier.map((run): [string, string] => [
+    run.name,
+    `Those of ${run.name} (${plural(run.files, "file")}, ${bytes(run.bytes)})`,
+  ]);
+  const models = new Set(choices.models.map(({ model }) => `${shortenModel(model)}:1`));
+  return (
+    <div class="columns">
+      <form class="card" onSubmit={start}>
+        <div class="fields">
+          {tool === "command" && (
+            <Field
+              label="Command"
+              rows={3}
+              required
+              placeholder="nvidia-smi"
+              problem={problemAt("command", error)}
+              {...bind("script")}
+            />
+          )}
+          <Field
+            label="GPUs"
+            placeholder="None; or 2, 0.5, A100:1"
+            suggestions={[...models]}
+            problem={problemAt("resources.gpus", error)}
+            {...bind("gpus")}
+          />
+          <Field
+            label="Time limit"
+            placeholder="Such as 90m or 4h"
+            problem={problemAt("limits.timeout", error)}
+            {...bind("time")}
+          />
+          <Field label="Environment" options={environments} {...bind("environment")} />
+          {form.environment === "packages" && (
+            <Field label="Packages" required placeholder="jupyterlab torch" {...bind("packages")} />
+          )}
+          {form.environment === "image" && <Field label="Image" required {...bind("image")} />}
+          {tool !== "command" && <Field label="Stop when unused" options={IDLE_TIMES} {...bind("idle")} />}
+          <Field label="Name" placeholder={suggested} problem={problemAt("name", error)} {...bind("name")} />
+          {tool !== "command" && (
+            <Field label="Files" wide options={[...earlier, ["", "An empty directory"]]} {...bind("from")} />
+          )}
+        </div>
+        {param("from") && !earlier.some(([run]) => run === param("from")) && (
+          <Warnings texts={[`${param("from")} has no stored files.`]} />
+        )}
+        <details>
+          <summary>Pool, CPUs and memory</summary>
+          <div class="fields">
+            <Field
+              label="Pool"
+              options={[["", "Automatic"], ...choices.pools.map((pool): [string, string] => [pool.name, pool.name])]}
+              {...bind("pool")}
+            />
+            <Field label="vCPU" placeholder="The pool's default" problem={problemAt("resources.cpus", error)} {...bind("cpus")} />
+            <Field label="Memory" placeholder="Such as 32Gi" problem={problemAt("resources.memory", error)} {...bind("memory")} />
+          </div>
+        </details>
+        <small>
+          {tool === "command"
+            ? "The command starts in an empty directory. To upload code from your disk, use the command line."
+            : "Your files are stored as you work, and your next session can continue with them."}
+        </small>
+        <Command text={command("submit", "--name", name, ...options)} />
+        <div class="row end">
+          <button type="submit" class="primary" aria-busy={isBusy} disabled={!may("contributor")}>
+            {tool === "command" ? "Submit" : "Start"}
+          </button>
+        </div>
+      </form>
+      <Card title="Forecast">
+        {!may("contributor") ? (
+          <p class="muted">Starting work needs the role contributor.</p>
+        ) : !job.command ? (
+          <p class="muted">Enter a command to see when it would start.</p>
+        ) : error ? (
+          <Failure error={error} />
+        ) : (
+          <Show of={preview}>{(found) => <Forecast preview={found} />}</Show>
+        )}
+      </Card>
+    </div>
+  );
+}

@@ -1,0 +1,120 @@
+//! Watches for the events that no log entry causes: near time limits, idle GPUs, and reminders.
+
+use crate::error::ReconcileResult;
+use crate::services::{Services, run_blocking};
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::Reconciliation;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tidegate_controller::{Controller, wall};
+use tidegate_scheduler::command::{NotificationCommand, RunAnnouncement};
+use tidegate_scheduler::duration::format_span;
+use tidegate_scheduler::ids::Fence;
+use tidegate_scheduler::message::Phase;
+use tidegate_scheduler::state::quota::Now;
+use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_scheduler::{Core, State};
+use tidegate_wire::usage::AttemptUsage;
+
+const PAUSE: Duration = Duration::from_secs(3);
+/// How long GPUs must be idle before that is reported, unless an `on_idle_gpus` rule reports it earlier.
+const IDLE_AFTER: Millis = Millis::seconds(1800);
+const IDLE_PERCENT: u64 = 5;
+/// The maximum number of events of each sort in one command. The others follow in the next round.
+const BATCH: usize = 100;
+const TIME_LIMITS: [(&str, u64); 3] =
+    [("run.time_limit_50", 50), ("run.time_limit_80", 80), ("run.time_limit_90", 90)];
+
+/// The time since which each attempt has left its GPUs idle. A new leader starts counting again.
+type IdleAttempts = BTreeMap<Fence, Millis>;
+
+struct WatchedRuns {
+    state: State,
+    now: Now,
+    /// The attempts whose commands are running, each with its start.
+    running: Vec<(Fence, WallMicros)>,
+}
+
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
+    let mut reconciliation = Reconciliation::new(monitor, None);
+    let mut idle = IdleAttempts::new();
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        idle = reconciliation.attempt(Box::pin(announce(app, idle))).await.unwrap_or_default();
+    }
+}
+
+async fn announce(app: &Services, idle: IdleAttempts) -> ReconcileResult<IdleAttempts> {
+    let Some(watched) = app.read(WatchedRuns::read).await? else { return Ok(IdleAttempts::new()) };
+    let controller = app.controller.clone();
+    let (mut runs, mut reminders, idle) = run_blocking(move || {
+        let idle = watched.find_idle(&controller, &idle);
+        Ok((watched.list_due(&idle), watched.state.list_due_reminders(watched.now), idle))
+    })
+    .await?;
+    runs.truncate(BATCH);
+    reminders.truncate(BATCH);
+    if !runs.is_empty() || !reminders.is_empty() {
+        super::report(app, NotificationCommand::Announce { runs, reminders }).await?;
+    }
+    Ok(idle)
+}
+
+/// Returns whether the attempt holds GPUs, and all of them were measured and idle at the last reading.
+fn are_gpus_idle(usage: &AttemptUsage) -> bool {
+    let mut held = usage.gpus.iter().filter(|gpu| gpu.is_held).peekable();
+    held.peek().is_some() && held.all(|gpu| gpu.load_percent.latest.is_some_and(|load| load < IDLE_PERCENT))
+}
+
+impl WatchedRuns {
+    fn read(core: &Core) -> Option<WatchedRuns> {
+        let state = core.state();
+        let find_start = |fence| {
+            core.watch().seen(fence).filter(|seen| seen.phase == Phase::Running).map(|seen| (fence, seen.at))
+        };
+        (state.has_listeners() && !state.is_standby()).then(|| WatchedRuns {
+            state: state.fork(),
+            now: Now { time: core.cluster_now(), wall: wall() },
+            running: state.attempts().filter_map(|(fence, _)| find_start(fence)).collect(),
+        })
+    }
+
+    fn find_idle(&self, controller: &Controller, before: &IdleAttempts) -> IdleAttempts {
+        let find_since = |fence: Fence| {
+            let sample = controller.node_sample(self.state.attempt(fence)?.node)?;
+            are_gpus_idle(sample.attempts.get(&fence.0)?)
+                .then(|| (fence, before.get(&fence).copied().unwrap_or(self.now.time)))
+        };
+        self.running.iter().filter_map(|(fence, _)| find_since(*fence)).collect()
+    }
+
+    fn list_due(&self, idle: &IdleAttempts) -> Vec<RunAnnouncement> {
+        let mut due = Vec::new();
+        for &(fence, started) in &self.running {
+            let Some(attempt) = self.state.attempt(fence).filter(|attempt| attempt.stopping.is_none()) else {
+                continue;
+            };
+            let (run, unless_since) = (attempt.slot.run, attempt.placed);
+            let mut add = |kind: &str, reason: String| {
+                if self.state.is_announcement_due(run, kind, unless_since) {
+                    due.push(RunAnnouncement { run, kind: kind.to_owned(), reason, unless_since });
+                }
+            };
+            let limit = self
+                .state
+                .settings(run)
+                .and_then(|settings| settings.find_time_limit())
+                .map_or(0, |limit| limit.0);
+            let elapsed = self.now.wall.0.saturating_sub(started.0) / 1000;
+            for (kind, percent) in TIME_LIMITS {
+                if (limit / 100 * percent..limit).contains(&elapsed) {
+                    add(kind, format!("it will be stopped in {}", format_span(limit - elapsed)));
+                }
+            }
+            if idle.get(&fence).is_some_and(|since| self.now.time.since(*since) >= IDLE_AFTER) {
+                add("run.idle_gpus", format!("no load for {}", format_span(IDLE_AFTER.0)));
+            }
+        }
+        due
+    }
+}

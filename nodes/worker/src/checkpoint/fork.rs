@@ -1,0 +1,49 @@
+//! Finds the checkpoint of another run from which a job starts.
+
+use std::{io, time::Duration};
+
+use tidegate_store::Digest;
+use tidegate_types::message::Assignment;
+use tidegate_wire::note::Note;
+
+use super::CheckpointError;
+use crate::{job::JobPlan, prepare::Preparer};
+
+/// How long to wait for a controller. After that, the attempt is requeued.
+const MAX_WAIT: Duration = Duration::from_secs(300);
+
+/// Returns the tree of the checkpoint, if the job names one for the attempt's element.
+///
+/// The final checkpoint of a run that was still active at the submission is requested with the attempt's own rights.
+pub(super) async fn find_source(
+    preparer: &Preparer,
+    job: &JobPlan,
+    assignment: &Assignment,
+    notes: &mut Vec<Note>,
+) -> Result<Option<Digest>, CheckpointError> {
+    let Some((run, element)) = job.spec.find_fork_source(assignment.slot.element) else {
+        return Ok(job.checkpoint(assignment));
+    };
+    let escape = |byte: u8| match byte {
+        b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    let segment: String = run.bytes().map(escape).collect();
+    let mut reason = "it has no such element".to_owned();
+    // An instance that the other run did not have at its end starts from the files of the first.
+    for element in element.into_iter().chain(assignment.gang.is_some().then_some(0)) {
+        let path = format!("/api/v1/runs/{segment}/outputs?element={element}");
+        let response = tokio::time::timeout(MAX_WAIT, preparer.api.get_json(assignment.fence, path)).await;
+        let body = response.map_err(|_| io::Error::other("no controller has answered"))?;
+        if let Some(tree) = body["checkpoint"]["tree"].as_str().and_then(|tree| tree.parse().ok()) {
+            return Ok(Some(tree));
+        }
+        reason = body["detail"].as_str().unwrap_or("it has left none").to_owned();
+    }
+    let error = CheckpointError::NoSource { run: run.to_owned(), reason };
+    if element.is_some() || assignment.gang.is_some() {
+        return Err(error);
+    }
+    notes.push(Note::detail(format!("this element starts from the beginning: {error}")));
+    Ok(None)
+}

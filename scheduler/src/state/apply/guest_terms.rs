@@ -1,0 +1,119 @@
+//! Gives a run that moves to a fallback the defaults and bounds of that pool, and takes them back when it leaves.
+
+use super::{ApplyContext, IndexUpdate, State};
+use crate::ids::{PoolId, RunId};
+use crate::job::{RunSetting, Submit};
+use crate::state::guests::RuledTerms;
+use crate::state::runs::Band;
+use crate::version;
+
+impl State {
+    fn read_terms(&self, id: RunId) -> Option<RuledTerms> {
+        let (run, settings) = (self.run(id)?, self.settings(id));
+        Some(RuledTerms {
+            need: run.need,
+            priority: run.priority,
+            is_protected: run.is_protected(),
+            grace: run.grace,
+            expected_time: run.terms.as_ref().and_then(|extras| extras.expected_time),
+            time_limit: self.attempt_settings(id).time_limit,
+            class: settings.and_then(|settings| settings.class.clone()),
+            stall_rules: settings.and_then(|settings| settings.stall_rules.clone()),
+        })
+    }
+
+    fn read_home_terms(&self, id: RunId) -> Option<RuledTerms> {
+        self.find_home_terms(id).cloned().or_else(|| self.read_terms(id))
+    }
+
+    /// Returns the settings that the run `id` would have in the pool `to`, and the rule there that it breaks, if any.
+    fn find_terms_in(&self, id: RunId, to: PoolId) -> Option<(RuledTerms, Option<String>)> {
+        let (run, pool, home) = (self.run(id)?, self.pool(to)?, self.read_home_terms(id)?);
+        if self.home_pool(id) == Some(to) || !self.has_run_rules(to) {
+            return Some((home, None));
+        }
+        let mut submit = Submit {
+            workspace: pool.settings.workspace.clone(),
+            count: run.submitted_count(),
+            priority: home.priority,
+            grace: home.grace,
+            ..Submit::new(&*run.name, home.need, run.digest)
+        };
+        submit.scheduling.gang = run.gang();
+        submit.scheduling.protected = home.is_protected;
+        submit.scheduling.expected_time = home.expected_time;
+        submit.scheduling.deadline = run.terms.as_ref().and_then(|extras| extras.deadline);
+        let mut settings = self.settings(id).cloned().unwrap_or_default();
+        let options = self.pool_options.get(&to);
+        settings.class = home
+            .class
+            .clone()
+            .filter(|class| options.is_some_and(|options| options.classes.contains_key(class)));
+        settings.attempts.time_limit = home.time_limit;
+        settings.stall_rules = home.stall_rules;
+        let violation = self.impose_run_rules(to, &mut submit, &mut settings).or_else(|| {
+            let is_too_large = submit.need != home.need && !pool.can_hold(&submit.need);
+            is_too_large.then(|| {
+                format!("the defaults of pool {} make it too large for its nodes", pool.settings.name)
+            })
+        });
+        let terms = RuledTerms {
+            need: submit.need,
+            priority: submit.priority,
+            is_protected: submit.scheduling.protected,
+            grace: submit.grace,
+            expected_time: submit.scheduling.expected_time,
+            time_limit: settings.attempts.time_limit,
+            class: settings.class.or(home.class),
+            stall_rules: settings.stall_rules,
+        };
+        Some((terms, violation))
+    }
+
+    /// Describes the rule of the pool `to` that keeps the run `id` from moving there, if any.
+    pub(crate) fn describe_move_violation(&self, id: RunId, to: PoolId) -> Option<String> {
+        self.find_terms_in(id, to)?.1
+    }
+
+    /// Gives the run `id` its settings for the pool `to`. Returns those that it has at home, if they differ.
+    pub(super) fn adopt_terms(
+        &mut self,
+        id: RunId,
+        to: PoolId,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<Box<RuledTerms>> {
+        let home = self.read_home_terms(id).filter(|_| self.version >= version::HELD_LIMITS)?;
+        let (terms, _) = self.find_terms_in(id, to)?;
+        if terms != self.read_terms(id)? {
+            // The charge depends on the class, and is made again after the command.
+            self.refund_queued_run(id);
+            let run = self.runs.get_mut(id)?;
+            context.touch(IndexUpdate::Settings(id, run.demand()));
+            if run.priority != terms.priority {
+                (run.priority, run.band) = (terms.priority, Band::of(terms.priority));
+            }
+            (run.need, run.grace) = (terms.need, terms.grace);
+            let extras = run.terms.get_or_insert_default();
+            (extras.protected, extras.expected_time) = (terms.is_protected, terms.expected_time);
+            self.settings.change(id, |settings| {
+                settings.attempts.time_limit = terms.time_limit;
+                settings.class.clone_from(&terms.class);
+                settings.stall_rules.clone_from(&terms.stall_rules);
+            });
+        }
+        (terms != home).then(|| Box::new(home))
+    }
+
+    /// Lets a client's `changes` to a guest outlast its stay.
+    pub(super) fn change_home_terms(&mut self, id: RunId, changes: &[RunSetting]) {
+        let Some(home) = self.guests.get_mut(&id).and_then(|guest| guest.home_terms.as_mut()) else { return };
+        for change in changes {
+            match change {
+                RunSetting::Priority(priority) => home.priority = *priority,
+                RunSetting::ExpectedTime(time) => home.expected_time = *time,
+                RunSetting::TimeLimit(limit) => home.time_limit = Some(*limit),
+                _ => {}
+            }
+        }
+    }
+}

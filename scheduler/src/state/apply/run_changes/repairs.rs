@@ -1,0 +1,230 @@
+//! Applies changes to the pool, the class, the earliest start and the dependencies of a queued run.
+
+use crate::command::Outcome;
+use crate::ids::{PoolId, RunId};
+use crate::job::{After, DependsOn, Job, RunRepair, RunSetting, Scheduling, Submit};
+use crate::refusal::Refusal;
+use crate::state::apply::client::CommandReply;
+use crate::state::apply::submit::SubmittedAs;
+use crate::state::apply::{ApplyContext, IndexUpdate, State};
+use crate::state::runs::{Band, Run};
+use crate::time::WallMicros;
+use std::collections::BTreeSet;
+
+/// The priority of a job that states none.
+const UNSTATED_PRIORITY: u8 = 50;
+
+fn refuse(run: &Run, reason: &str) -> Refusal {
+    Refusal::BadRun { run: run.name.to_string(), reason: reason.to_owned() }
+}
+
+impl State {
+    /// Applies `settings`, one of which is a repair. Everything is checked before anything changes.
+    pub(super) fn repair_run(
+        &mut self,
+        id: RunId,
+        settings: &[RunSetting],
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        let run = self.run(id).ok_or_else(|| Refusal::UnknownRun(id.to_string()))?;
+        let name = run.name.to_string();
+        let mut repairs = settings
+            .iter()
+            .filter_map(|setting| if let RunSetting::Repair(repair) = setting { Some(repair) } else { None });
+        let (Some(repair), None) = (repairs.next(), repairs.next()) else {
+            return Err(refuse(run, "a change can have only one repair; combine them"));
+        };
+        let changes_place = repair.pool.is_some() || repair.class.is_some();
+        if (run.ended.is_some() || run.cancel_requested) && (changes_place || repair.begin.is_some()) {
+            return Err(Refusal::AlreadyEnded(name));
+        }
+        if run.elements.counts().placed > 0 {
+            return Err(refuse(run, "it has started, so its pool, class, start and dependencies are fixed"));
+        }
+        if !run.has_pool() || self.trees.parent(id).is_some() {
+            return Err(refuse(
+                run,
+                "a pipeline or a child run keeps its pool, class, start and dependencies; submit it again",
+            ));
+        }
+        let after =
+            repair.after.as_deref().map(|after| self.check_new_prerequisites(id, run, after)).transpose()?;
+        let mut settings = settings.to_vec();
+        let place = if changes_place {
+            let (pool, job) = self.admit_again(id, run, repair, &settings)?;
+            settings.extend([
+                RunSetting::Priority(job.submit.priority),
+                RunSetting::ExpectedTime(job.submit.scheduling.expected_time),
+            ]);
+            Some((pool, job))
+        } else {
+            context.user().map_or(Ok(()), |user| self.check_changed_limits(id, &settings, user))?;
+            None
+        };
+        self.change_run_settings(id, &name, &settings, context)?;
+        if let Some((pool, job)) = place {
+            self.adopt_place(id, pool, job, context);
+        }
+        if let Some(after) = after {
+            self.replace_prerequisites(id, after);
+        }
+        if let Some(begin) = repair.begin {
+            self.replace_begin(id, begin);
+        }
+        context.touch(IndexUpdate::Run(id));
+        Ok(Outcome::Done)
+    }
+
+    /// Checks the changed run as if its owner submitted it now, so that a repair escapes no limit.
+    fn admit_again(
+        &self,
+        id: RunId,
+        run: &Run,
+        repair: &RunRepair,
+        changes: &[RunSetting],
+    ) -> Result<(PoolId, Job), Refusal> {
+        let Job { mut submit, mut settings, .. } = self.rebuild_job(id, run);
+        submit.pool = repair.pool.clone().or(submit.pool);
+        if let Some(class) = &repair.class {
+            settings.class = (!class.is_empty()).then(|| class.clone());
+        }
+        for change in changes {
+            match change {
+                RunSetting::Priority(priority) => {
+                    (submit.priority, settings.stated.priority) = (*priority, true)
+                }
+                RunSetting::Team(team) => submit.scheduling.team.clone_from(team),
+                RunSetting::ExpectedTime(time) => submit.scheduling.expected_time = *time,
+                RunSetting::TimeLimit(limit) => settings.attempts.time_limit = Some(*limit),
+                _ => {}
+            }
+        }
+        let pool = self.find_permitted_pool(run.workspace, &submit, &settings)?;
+        if pool != run.pool && !self.may_choose_pool(pool) {
+            return Err(refuse(run, "that pool takes no runs from other pools now; choose another"));
+        }
+        if settings.requirement_hash() != 0 {
+            self.check_pool_has_labels(run.workspace, &submit, &settings)?;
+        }
+        // The run must not count against the limits on queued runs twice.
+        let mut without = self.fork();
+        without.refund_queued_run(id);
+        let ruled = without.admit_to_pool(pool, &submit, &settings, SubmittedAs::Run)?;
+        Ok((pool, ruled.unwrap_or_else(|| Job::new(submit, settings))))
+    }
+
+    /// Returns the job of a run, without the priority and the time limit that it has from its pool or class.
+    fn rebuild_job(&self, id: RunId, run: &Run) -> Job {
+        let mut settings = self.settings(id).cloned().unwrap_or_default();
+        let rules = self.find_run_rules(run.pool, settings.class.as_deref());
+        let mut expected_time = run.terms.as_ref().and_then(|extras| extras.expected_time);
+        let default_time = rules.defaults.time.or(rules.limits.time);
+        if settings.stated.time_limit.is_none() && settings.attempts.time_limit == default_time {
+            settings.attempts.time_limit = None;
+            expected_time = expected_time.filter(|time| Some(*time) != default_time);
+        }
+        let submit = Submit {
+            name: run.name.to_string(),
+            workspace: self.workspace_name(run.workspace).to_owned(),
+            experiment: String::new(),
+            pool: self.pool(self.home_pool(id).unwrap_or(run.pool)).map(|pool| pool.settings.name.clone()),
+            count: run.elements.counts().waiting,
+            need: run.need,
+            priority: if rules.defaults.priority == Some(run.priority) {
+                UNSTATED_PRIORITY
+            } else {
+                run.priority
+            },
+            scheduling: Scheduling {
+                team: Some(run.team().to_owned())
+                    .filter(|team| !team.is_empty() && !self.has_inherited_team(id)),
+                gang: run.gang(),
+                expected_time,
+                protected: run.is_protected() && rules.defaults.preemptible != Some(false),
+                ..Scheduling::default()
+            },
+            retries: run.retries,
+            on_disconnect: run.on_disconnect,
+            grace: run.grace,
+            digest: run.digest,
+            body: Vec::new(),
+        };
+        Job::new(submit, settings)
+    }
+
+    /// Makes `pool` the home of a run, and gives the run what `job` has received from the rules there.
+    fn adopt_place(&mut self, id: RunId, pool: PoolId, job: Job, context: &mut ApplyContext<'_>) {
+        let Job { submit, settings, .. } = job;
+        self.refund_queued_run(id);
+        self.move_run(id, pool, context);
+        self.guests.remove(&id);
+        self.settings.change(id, |own| *own = settings);
+        let Some(run) = self.runs.get_mut(id) else { return };
+        context.touch(IndexUpdate::Settings(id, run.demand()));
+        (run.need, run.grace) = (submit.need, submit.grace);
+        // The move has treated the run as a guest, whose settings can differ from those of `job`.
+        if run.priority != submit.priority {
+            (run.priority, run.band) = (submit.priority, Band::of(submit.priority));
+        }
+        let extras = run.terms.get_or_insert_default();
+        (extras.moved_from, extras.cheaper) = (None, None);
+        extras.team = submit.scheduling.team.map(Box::from);
+        extras.protected = submit.scheduling.protected;
+        extras.expected_time = submit.scheduling.expected_time;
+        self.update_backfill_time(id, context);
+    }
+
+    fn check_new_prerequisites(
+        &self,
+        id: RunId,
+        run: &Run,
+        after: &[After],
+    ) -> Result<Vec<(RunId, DependsOn)>, Refusal> {
+        let after = self.resolve_prerequisites(run.workspace, after)?;
+        if let Some(unmet) = self.first_unmet(&after).and_then(|unmet| self.run(unmet)) {
+            return Err(Refusal::PrerequisiteNotMet {
+                run: run.name.to_string(),
+                after: unmet.name.to_string(),
+            });
+        }
+        // Ended runs count too, because a retry makes them wait again.
+        let mut unvisited: Vec<RunId> = after.iter().map(|(first, _)| *first).collect();
+        let mut seen = BTreeSet::new();
+        while let Some(next) = unvisited.pop() {
+            if let Some(first) = self.run(next).filter(|_| seen.insert(next)) {
+                unvisited.extend(first.terms.iter().flat_map(|extras| &extras.after).map(|(run, _)| *run));
+                unvisited.extend(self.list_milestones(next).map(|(run, ..)| run));
+                unvisited.extend(self.trees.children(next));
+            }
+        }
+        if seen.contains(&id) {
+            Err(refuse(run, "it would wait for itself; name runs that do not depend on it"))
+        } else {
+            Ok(after)
+        }
+    }
+
+    fn replace_prerequisites(&mut self, id: RunId, after: Vec<(RunId, DependsOn)>) {
+        // As for a dependency that is met, the time spent waiting for it earns no place in the queue.
+        if let Some(run) = self.runs.get_mut(id).filter(|run| run.pending > 0) {
+            (run.queued, run.waits_since) = (self.now, self.now);
+        }
+        self.drop_dependencies(id);
+        self.settings.change(id, |settings| settings.milestones.clear());
+        self.runs.set_prerequisites(id, after);
+        if self.run(id).is_some_and(|run| run.ended.is_none()) {
+            self.wait_for_prerequisites(id);
+        }
+    }
+
+    fn replace_begin(&mut self, id: RunId, begin: WallMicros) {
+        if let Some(run) = self.runs.get_mut(id)
+            && let Some(earlier) = run.terms.as_mut().and_then(|extras| extras.begin.take())
+        {
+            (run.queued, run.waits_since) = (self.now, self.now);
+            self.deferred.remove(&(earlier, id));
+        }
+        self.settings.change(id, |settings| settings.begin = Some(begin));
+        self.defer_run(id, begin);
+    }
+}

@@ -1,0 +1,102 @@
+//! Warns of the limits that will affect a job although they do not refuse it.
+
+use super::State;
+use super::quota::Now;
+use super::run_quota::Holding;
+use crate::access::SERVER_USER;
+use crate::duration::{format_exact, format_span};
+use crate::gpus::Devices;
+use crate::ids::PoolId;
+use crate::job::Job;
+use crate::machine::GPU_LABEL;
+use crate::time::Millis;
+
+impl State {
+    /// Returns whether any pool or quota could cause a [warning](State::list_limit_warnings).
+    pub fn has_run_limits(&self) -> bool {
+        !self.pool_options.is_empty() || !self.run_quota.is_empty()
+    }
+
+    /// Lists the warnings for submitting `job` to the pool `id` at `now`. `preparation` is the time limit that the job
+    /// states for its preparation.
+    pub fn list_limit_warnings(
+        &self,
+        id: PoolId,
+        mut job: Job,
+        preparation: Option<Millis>,
+        now: Now,
+    ) -> Vec<String> {
+        let (asked, mut warnings) = (job.submit.grace, Vec::new());
+        // A job that breaks a rule gets a refusal instead.
+        let is_accepted = self.apply_run_rules(id, &mut job.submit, &mut job.settings).is_ok();
+        let Some(pool) = self.pool(id).filter(|_| is_accepted) else { return warnings };
+        let (name, owner) = (&pool.settings.name, job.settings.owner.as_deref().unwrap_or(SERVER_USER));
+        if job.submit.grace < asked {
+            let (bound, asked) = (format_exact(job.submit.grace.0), format_exact(asked.0));
+            warnings.push(format!("pool {name} allows a grace period of at most {bound}, so the run gets that instead of {asked}"));
+        }
+        let max = self.find_run_rules(id, job.settings.class.as_deref()).limits.time;
+        let max = max.filter(|_| !self.is_exempt(owner, &job.submit.workspace));
+        if let Some(max) = max.filter(|max| preparation > Some(*max)).map(|max| format_exact(max.0)) {
+            warnings.push(format!(
+                "pool {name} stops `prepare` after {max}, although `prepare_timeout` is longer"
+            ));
+        }
+        let is_shorter = job
+            .submit
+            .scheduling
+            .expected_time
+            .is_some_and(|time| Some(time) < job.settings.find_time_limit());
+        if let Some(left) = max.and(self.find_overrun_penalty(id, owner, now.time)).filter(|_| is_shorter) {
+            warnings.push(format!(
+                "an earlier run of yours exceeded its `expected_time`, so for the next {} pool {name} backfills your runs \
+                 by their time limit",
+                format_span(left.0)
+            ));
+        }
+        if job.submit.scheduling.team.is_none() {
+            let teams = self.list_teams_of(owner, &job.submit.workspace);
+            job.submit.scheduling.team = teams.first().map(|team| (*team).to_owned());
+        }
+        warnings.extend(self.warn_of_budget(id, &job, now));
+        warnings
+    }
+
+    /// Returns a warning if `job` is expected to use more than is left of one of its budgets.
+    fn warn_of_budget(&self, id: PoolId, Job { submit, settings, .. }: &Job, now: Now) -> Option<String> {
+        let (pool, subject) = (self.pool(id)?, self.find_job_subject(id, submit, settings)?);
+        let time = submit.scheduling.expected_time.or(settings.find_time_limit()).unwrap_or_default();
+        // A budget for one GPU model applies if the run may get that model.
+        let model = settings.require.get(GPU_LABEL).map(String::as_str);
+        let hold = |node| {
+            let names = self.find_gpu_names(node);
+            (names, model.map_or(Devices::ALL, |model| names.select(Some(model), 0)))
+        };
+        let each = Holding {
+            resources: submit.need.on(pool.capacity()),
+            elements: submit.count.into(),
+            running: if submit.scheduling.gang.is_some() { 1 } else { submit.count.into() },
+            ..Holding::default()
+        };
+        self.run_quota.list_meters(&pool.settings).find_map(|meter| {
+            let (key, left) = meter.list_budgets_left(&subject, now).into_iter().min_by_key(|(_, left)| *left)?;
+            let on_nodes = self.nodes().filter(|(_, node)| node.pool == id).map(|(node, _)| hold(node));
+            let holdings = [each].into_iter().chain(on_nodes.map(|(names, devices)| Holding { names, devices, ..each }));
+            let rate = holdings.map(|holding| meter.measure(&subject, &[holding])).find(|rate| *rate > 0)?;
+            if left == 0 {
+                return Some(format!("the budget for {key} is used up, so the run may wait until its next period"));
+            }
+            let needed = u128::from(rate) * u128::from(time.0);
+            let [needed_hours, left_hours] = [needed, left].map(|amount| {
+                let tenths = amount / (u128::from(key.scope.unit.scale()) * 360_000);
+                format!("{}.{}", tenths / 10, tenths % 10)
+            });
+            (needed > left).then(|| {
+                format!(
+                    "the run may use {needed_hours} hours of the budget for {key}, which has {left_hours} left; once that \
+                     is used up, nothing more starts or restarts until the next period"
+                )
+            })
+        })
+    }
+}

@@ -1,0 +1,203 @@
+//! Derives notifications from the events of runs, and decides who gets them.
+//!
+//! An event can have several names, such as `run.failed` and `run.timed_out`. A person gets it once, under the first
+//! name that they have chosen.
+
+use super::people::AnnouncedRun;
+use crate::access::principal;
+use crate::asset::{AssetKey, LATEST};
+use crate::command::WebhookEvent;
+use crate::duration::format_span;
+use crate::event::{Event, What, requeue_reason};
+use crate::ids::{RunId, Slot};
+use crate::message::StopCause;
+use crate::state::State;
+use crate::time::Millis;
+use crate::version;
+
+/// The wait after which a start counts as late.
+const LONG_WAIT: Millis = Millis::seconds(600);
+/// The minimum interval between two messages of one kind about the interruptions of a run.
+const QUIET: Millis = Millis::seconds(600);
+
+impl State {
+    /// Returns whether any person or webhook might want an event. If not, runs pay nothing for notifications.
+    pub fn has_listeners(&self) -> bool {
+        self.version >= version::NOTIFICATIONS
+            && !(self.webhooks.is_empty() && self.webhooks.notifications.people.is_empty())
+    }
+
+    /// Queues the notifications for the events of one command.
+    pub(in crate::state) fn announce_events(&mut self, events: &[Event]) {
+        if !self.has_listeners() {
+            return;
+        }
+        for event in events {
+            match &event.what {
+                What::Started { slot, attempt, .. } => self.announce_start(*slot, *attempt),
+                What::StopRequested { slot, fence, reason } => {
+                    let cause = self.attempt(*fence).and_then(|attempt| attempt.stopping);
+                    self.announce_stop(slot.run, cause, reason);
+                }
+                What::Requeued { slot, reason, report, .. } => {
+                    let loss = report.is_none().then_some(StopCause::Evicted);
+                    self.announce_stop(
+                        slot.run,
+                        requeue_reason::cause(reason).or(loss),
+                        reason.trim_start_matches("stopped: "),
+                    );
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Gives the owner of a new run a queue, if the run has its own addresses.
+    pub(in crate::state) fn add_run_subscriber(&mut self, id: RunId) {
+        if self.settings(id).is_some_and(|settings| settings.notifications.is_some()) {
+            let user = principal::user_of(self.owner(id)).to_owned();
+            self.webhooks.notifications.add_person(&user);
+        }
+    }
+
+    /// Announces a new save. The members of a gang save together, so the first one speaks for all.
+    pub(in crate::state) fn announce_save(&mut self, slot: Slot) {
+        if self.has_listeners() && (slot.element == 0 || self.is_group(slot.run)) {
+            self.announce(slot.run, &["run.saved"], "", Millis::NEVER);
+        }
+    }
+
+    fn announce_start(&mut self, slot: Slot, attempt: u32) {
+        let id = slot.run;
+        let Some(run) = self.run(id).filter(|run| run.ended.is_none()) else { return };
+        let size = run.elastic().map(|_| run.elements.count());
+        let waited = self.now.since(run.queued);
+        if attempt == 1 {
+            let kinds: &[&str] =
+                if waited >= LONG_WAIT { &["run.started", "run.started_late"] } else { &["run.started"] };
+            self.announce(id, kinds, &format!("it waited for {}", format_span(waited.0)), Millis(0));
+        }
+        let Some(size) = size else { return };
+        let mut announced = self.take_announced(id);
+        let before = announced.size.replace(size);
+        self.webhooks.notifications.runs.insert(id, announced);
+        if let Some(before) = before.filter(|before| *before != size) {
+            self.announce(id, &["run.resized"], &format!("from {before} to {size} instances"), Millis::NEVER);
+        }
+    }
+
+    fn announce_stop(&mut self, id: RunId, cause: Option<StopCause>, reason: &str) {
+        use StopCause::{Booked, Capped, Drained, Evicted, Preempted, Relocated, Yielded};
+        let kind = match cause {
+            Some(Evicted) => "run.evicted",
+            Some(Preempted | Booked | Yielded | Relocated | Drained | Capped) => "run.preempted",
+            _ => return,
+        };
+        self.announce_interruption(id, kind, reason);
+    }
+
+    pub(in crate::state) fn announce_interruption(&mut self, id: RunId, kind: &str, reason: &str) {
+        // The notice and the end of an attempt are one interruption, and may be a grace period apart.
+        let quiet = self.run(id).map_or(QUIET, |run| QUIET.after(run.grace));
+        self.announce(id, &[kind], reason, self.now.since(quiet));
+    }
+
+    /// Returns the sweep or pipeline that speaks for a step, or the run itself if it is no step.
+    fn find_announcing_run(&self, mut id: RunId) -> RunId {
+        while let Some(parent) = self.trees.step(id).and_then(|_| self.trees.parent(id)) {
+            id = parent;
+        }
+        id
+    }
+
+    fn is_group(&self, id: RunId) -> bool {
+        self.has_steps(id) || self.run(id).is_some_and(|run| run.elements.count() > 1 && run.gang().is_none())
+    }
+
+    fn take_announced(&mut self, id: RunId) -> AnnouncedRun {
+        self.webhooks.notifications.runs.remove(&id).unwrap_or_default()
+    }
+
+    /// Returns whether anyone waits for an event of `kind` about a run, and has not had one at or after `unless_since`.
+    /// An array, a sweep or a pipeline sends each kind only once.
+    pub fn is_announcement_due(&self, id: RunId, kind: &str, unless_since: Millis) -> bool {
+        let id = self.find_announcing_run(id);
+        let Some(run) = self.run(id).filter(|run| run.ended.is_none()) else { return false };
+        let sent = self.webhooks.notifications.runs.get(&id).and_then(|announced| announced.kinds.get(kind));
+        !sent.is_some_and(|at| *at >= unless_since || self.is_group(id))
+            && (self.is_wanted_by_owner(id, kind)
+                || !self.list_naming_webhooks(self.workspace_name(run.workspace), kind).is_empty())
+    }
+
+    fn is_wanted_by_owner(&self, id: RunId, kind: &str) -> bool {
+        let user = principal::user_of(self.owner(id));
+        let (Some(person), Some(run)) = (self.find_subscriber(user), self.run(id)) else { return false };
+        let settings = self.settings(id);
+        let own = settings.and_then(|settings| settings.notifications.as_deref());
+        // Programs submit children and instances of deployments by the hundred, so the person's defaults skip them.
+        let is_indirect =
+            self.trees.parent(id).is_some() || settings.is_some_and(|settings| settings.is_service);
+        let is_chosen = match own.and_then(|own| own.events.as_ref()) {
+            Some(events) => events.contains(kind),
+            None => person.wants(kind) && (own.is_some() || !is_indirect),
+        };
+        is_chosen
+            && (person.has_address() || own.is_some_and(|own| !own.emails.is_empty()))
+            && self.users.role(user, Some(self.workspace_name(run.workspace))).is_some()
+    }
+
+    /// Returns the webhooks that may have asked for `kind` by name. Those of [`WebhookEvent::KINDS`] go to all webhooks
+    /// anyway.
+    ///
+    /// The core cannot parse a definition, so it only searches the bytes. The leader discards any false match.
+    pub(super) fn list_naming_webhooks(&self, workspace: &str, kind: &str) -> Vec<AssetKey> {
+        let names_kind = |key: &&AssetKey| {
+            let latest = self.assets.find(key).and_then(|asset| asset.version(LATEST));
+            latest.is_some_and(|latest| {
+                latest.definition.windows(kind.len().max(1)).any(|part| part == kind.as_bytes())
+            })
+        };
+        if WebhookEvent::KINDS.contains(&kind) {
+            return Vec::new();
+        }
+        self.webhooks.workspace_keys(workspace).filter(names_kind).cloned().collect()
+    }
+
+    /// Sends an event about a run that has not ended, under those of its names that are due.
+    pub(super) fn announce(&mut self, id: RunId, kinds: &[&str], reason: &str, unless_since: Millis) {
+        let due: Vec<&str> =
+            kinds.iter().copied().filter(|kind| self.is_announcement_due(id, kind, unless_since)).collect();
+        if due.is_empty() {
+            return;
+        }
+        let speaker = self.find_announcing_run(id);
+        let mut announced = self.take_announced(speaker);
+        announced.kinds.extend(kinds.iter().map(|kind| ((*kind).to_owned(), self.now)));
+        self.webhooks.notifications.runs.insert(speaker, announced);
+        self.send_run_event(id, &due, reason);
+    }
+
+    /// Queues an event for the run's owner, and for the webhooks that have asked for it by name.
+    pub(super) fn send_run_event(&mut self, source: RunId, kinds: &[&str], reason: &str) -> Option<()> {
+        let id = self.find_announcing_run(source);
+        let (workspace, mut event) = self.describe_run_event(id, "", reason)?;
+        if source != id {
+            event.data.insert("step".to_owned(), self.run(source)?.name.to_string());
+        }
+        for kind in kinds {
+            let keys = self.list_naming_webhooks(&workspace, kind);
+            self.webhooks.enqueue_for(
+                keys,
+                WebhookEvent { kind: (*kind).to_owned(), ..event.clone() },
+                self.wall,
+            );
+        }
+        event.kind = (*kinds.iter().find(|kind| self.is_wanted_by_owner(id, kind))?).to_owned();
+        // The id keeps the message from quoting the logs of a later run with the same name.
+        event.data.extend([("workspace".to_owned(), workspace), ("run_id".to_owned(), id.0.to_string())]);
+        let own = self.settings(id).and_then(|settings| settings.notifications.clone()).unwrap_or_default();
+        let user = principal::user_of(self.owner(id)).to_owned();
+        self.notify_person(&user, event, &own.emails);
+        Some(())
+    }
+}

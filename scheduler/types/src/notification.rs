@@ -1,0 +1,55 @@
+//! The events that people can subscribe to, and a run's own choice among them.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The name and description of each event. Events are stored and sent by these names.
+pub const EVENTS: [(&str, &str); 18] = [
+    ("run.started", "A run starts"),
+    ("run.started_late", "A run starts after waiting for ten minutes or more"),
+    ("run.completed", "A run completes"),
+    ("run.failed", "A run fails"),
+    ("run.timed_out", "A run fails because of its time limit"),
+    ("run.canceled", "A run is cancelled"),
+    ("run.dependency_failed", "A run is cancelled because its dependency cannot be met"),
+    ("run.time_limit_50", "A run has used 50% of its time limit"),
+    ("run.time_limit_80", "A run has used 80% of its time limit"),
+    ("run.time_limit_90", "A run has used 90% of its time limit"),
+    ("run.preempted", "A run is stopped for another run, a booking, a drain or a spending cap"),
+    ("run.evicted", "A run loses its node"),
+    ("run.resized", "An elastic run restarts with another number of instances"),
+    ("run.saved", "A run saves a checkpoint"),
+    ("run.stalled", "A run stops making progress"),
+    ("run.idle_gpus", "A run leaves its GPUs idle"),
+    ("booking.upcoming", "A booking begins within an hour"),
+    ("budget.nearly_used", "90% of a budget is used"),
+];
+
+/// The events of a person who has not chosen any.
+pub const DEFAULT_EVENTS: [&str; 10] = [
+    "run.started_late",
+    "run.completed",
+    "run.failed",
+    "run.time_limit_90",
+    "run.preempted",
+    "run.evicted",
+    "run.stalled",
+    "run.idle_gpus",
+    "booking.upcoming",
+    "budget.nearly_used",
+];
+
+/// Returns the full name of an event, or `None` if there is no such event. The prefix `run.` is optional.
+pub fn find_event(name: &str) -> Option<&'static str> {
+    EVENTS.iter().map(|(full, _)| *full).find(|full| *full == name || full.strip_prefix("run.") == Some(name))
+}
+
+/// What a run overrides of its owner's notification settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunNotifications {
+    /// The full names of the events to send, or `None` for the owner's choice.
+    pub events: Option<BTreeSet<String>>,
+    /// The addresses that replace the owner's email address, if any.
+    pub emails: Vec<String>,
+}
