@@ -261,7 +261,8 @@ impl State {
         Ok(())
     }
 
-    /// Refuses a change that would take a run, or one of its open descendants, beyond the limits of its pool.
+    /// Refuses a change that would take a run, or one of its open descendants, beyond the limits of its pool or of its
+    /// home pool.
     pub(super) fn check_changed_limits(
         &self,
         id: RunId,
@@ -281,15 +282,21 @@ impl State {
         let descendants = self.descendants(id).into_iter();
         let open = descendants.filter(|child| self.run(*child).is_some_and(|run| run.ended.is_none()));
         for id in [id].into_iter().chain(open) {
-            let Some((run, pool)) = self.run(id).and_then(|run| Some((run, self.pool(run.pool)?))) else {
-                continue;
-            };
+            let Some(run) = self.run(id) else { continue };
             let class = self.settings(id).and_then(|settings| settings.class.as_deref());
-            if let Some(reason) = self.find_run_rules(run.pool, class).limits.describe_violation(values)
-                && !self.is_exempt(user, &pool.settings.workspace)
+            // A guest keeps the change when it returns, and its return is never checked.
+            let home = self.home_pool(id).filter(|_| self.version >= version::HELD_LIMITS);
+            let home_class = self.find_home_terms(id).map_or(class, |terms| terms.class.as_deref());
+            for (pool_id, class) in [(run.pool, class)].into_iter().chain(home.map(|home| (home, home_class)))
             {
-                let reason = format!("{} {reason}", describe_place(pool, class));
-                return Err(Refusal::BadRun { run: run.name.to_string(), reason });
+                if let Some(pool) = self.pool(pool_id)
+                    && let Some(reason) =
+                        self.find_run_rules(pool_id, class).limits.describe_violation(values)
+                    && !self.is_exempt(user, &pool.settings.workspace)
+                {
+                    let reason = format!("{} {reason}", describe_place(pool, class));
+                    return Err(Refusal::BadRun { run: run.name.to_string(), reason });
+                }
             }
         }
         Ok(())

@@ -13,6 +13,7 @@ use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::forecast::{Fork, IndexedFork, reasons};
 use tidegate_scheduler::job::{Job, RunSetting};
 use tidegate_scheduler::plan::deadlocks::loans;
+use tidegate_scheduler::policy::PoolOptions;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, TeamChange};
 use tidegate_scheduler::state::runs::Run;
@@ -258,6 +259,38 @@ fn a_guest_has_the_defaults_of_its_fallback() {
     );
     assert_eq!((started, find_run(&cluster, "plain").priority), (vec![(6, Some(HOUR))], 20));
     assert!(explain(&cluster, "long").contains("allows a run time of at most 1h"));
+}
+
+#[test]
+fn a_guest_cannot_be_changed_beyond_the_limits_of_its_home() {
+    let mut cluster = create_lab(&[(4, A100)]);
+    let mut home = pool("home", 8, 0, 0);
+    home.size.capacity.gpu_milli = 1000;
+    home.policy.fallbacks.push("lab".into());
+    cluster.apply_pool(home);
+    let mut options = Box::<PoolOptions>::default();
+    (options.rules.limits.time, options.rules.limits.priority) = (Some(HOUR), Some(50));
+    let command = ClientCommand::SetPoolOptions { workspace: "default".into(), pool: "home".into(), options };
+    cluster.execute(command).unwrap();
+    let mut job = build_job("guest", "ann", 1);
+    job.submit.pool = Some("home".into());
+    submit(&mut cluster, job);
+    cluster.advance(Millis::seconds(30));
+    assert_eq!(count_running(&cluster, "guest"), 1);
+    let mut change = |user, setting| {
+        let command = ClientCommand::SetRun {
+            workspace: "default".into(),
+            run: "guest".into(),
+            settings: vec![setting],
+        };
+        execute_as(&mut cluster, user, command)
+    };
+    for setting in [RunSetting::TimeLimit(Millis::seconds(7200)), RunSetting::Priority(100)] {
+        let refusal = change("ann", setting.clone()).unwrap_err().to_string();
+        assert!(refusal.contains("pool home allows"), "{refusal}");
+        change("admin", setting).unwrap();
+    }
+    change("ann", RunSetting::TimeLimit(HOUR)).unwrap();
 }
 
 #[test]
