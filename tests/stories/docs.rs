@@ -145,22 +145,18 @@ const LAB: &str = "docs/operate/lab.md";
 
 const BOOKINGS: &str = "docs/operate/bookings.md";
 
-#[test]
-fn operate_lab() -> Result<()> {
-    follow_in_lab(LAB)
-}
+const SHORT_WAITS: &str = "docs/operate/short-waits.md";
 
 #[test]
-fn operate_bookings() -> Result<()> {
-    follow_in_lab(BOOKINGS)
-}
-
-/// Types the commands of a page in a cluster whose pool `lab` has three servers with eight GPUs each.
-fn follow_in_lab(page: &str) -> Result<()> {
+fn the_guides_for_a_lab_work_one_after_another_on_one_cluster() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let join = |name| FolderMachine::join(&cluster, name, (64, 8), &[]);
-    let _servers = [join("gpu1")?, join("gpu2")?, join("gpu3")?];
-    follow(&cluster, page, &read(page)?)
+    let join = |name, model| FolderMachine::join_with_models(&cluster, name, 64, &[model; 8], &[]);
+    let _servers = [
+        join("gpu1", "NVIDIA A100-SXM4-80GB")?,
+        join("gpu2", "NVIDIA H100 PCIe")?,
+        join("gpu3", "NVIDIA RTX A4000")?,
+    ];
+    [LAB, BOOKINGS, SHORT_WAITS, GPUS].into_iter().try_for_each(|page| follow(&cluster, page, &read(page)?))
 }
 
 const GPUS: &str = "docs/operate/gpus.md";
@@ -216,7 +212,7 @@ macro_rules! pages {
 
         #[test]
         fn every_documentation_page_with_commands_is_tested() -> Result<()> {
-            let tried = [$($page,)* TUTORIAL, ELASTIC, LAB, BOOKINGS, GPUS, clients::AZURE, clients::EC2];
+            let tried = [$($page,)* TUTORIAL, ELASTIC, LAB, BOOKINGS, SHORT_WAITS, GPUS, clients::AZURE, clients::EC2];
             let mut untried = pages_with_commands("docs")?;
             untried.retain(|page| !page.starts_with("docs/design/") && !tried.contains(&page.as_str()));
             assert!(untried.is_empty(), "these pages have no test here: {untried:?}");
@@ -262,7 +258,6 @@ pages! {
     operate_policy: "docs/operate/policy.md",
     operate_quota: "docs/operate/quota.md",
     operate_server: "docs/operate/server.md",
-    operate_short_waits: "docs/operate/short-waits.md",
     operate_upgrade: "docs/operate/upgrade.md",
     operate_users: "docs/operate/users.md",
     operate_waste: "docs/operate/waste.md",
