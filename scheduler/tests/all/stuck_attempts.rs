@@ -67,3 +67,28 @@ fn a_single_controller_with_a_wrong_clock_blames_itself_and_not_its_machines() {
     }
     assert_eq!(cluster.core.describe_unfitness().unwrap(), "its clock is 30 seconds ahead of most others");
 }
+
+#[test]
+fn attempts_that_an_unhealthy_node_has_given_up_do_not_count_towards_its_failure_rate() {
+    let mut cluster = lab();
+    let bad = NodeId(1);
+    for round in 0..12 {
+        (0..3).for_each(|number| submit(&mut cluster, &format!("r{round}-{number}")));
+        let clock = cluster.moment.wall;
+        let message = FromWorker::Health { problem: Some("its disk does not respond".into()), clock };
+        cluster.step(Input::Worker { node: bad, message });
+        // The second pass ends the run that was requeued.
+        for _ in 0..2 {
+            for (node, fence) in cluster.running() {
+                let end = if node == bad { End::System { reason: "stuck".into() } } else { End::Succeeded };
+                cluster.end(node, fence, end);
+            }
+        }
+        report_clock(&mut cluster, bad, clock);
+    }
+    (0..3).for_each(|number| submit(&mut cluster, &format!("last-{number}")));
+    for (node, fence) in cluster.running().into_iter().filter(|(node, _)| *node == bad) {
+        cluster.end(node, fence, End::Exited { code: 1 });
+    }
+    assert_eq!(cluster.core.state().quarantine_evidence(bad), None);
+}

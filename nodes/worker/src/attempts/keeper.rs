@@ -104,6 +104,8 @@ impl Attempts {
                     attempt.stopping.get_or_insert(StopReason::Shutdown);
                 }
                 attempt.frozen = exit.frozen;
+                // A restarted agent has not seen the start, and a report without one would pass for a refusal.
+                attempt.started = Some(WallMicros(exit.started_unix_us));
                 let mut ending = classify_exit(exit, attempt.noticed);
                 attempt.excuse_after_thaw(&mut ending.end);
                 self.finish(fence, ending);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tidegate_keeper::remains::CommandRemains;
 
 use super::*;
-use crate::watchdog::{AttemptActivity, ROUND, Watchdog};
+use crate::watchdog::{AttemptActivity, ROUND, Watchdog, WatchdogReview};
 
 struct WatchedBench {
     bench: AttemptsBench,
@@ -99,4 +99,19 @@ fn the_results_of_a_long_run_are_not_given_up_after_a_short_hang() {
     node.remains = CommandRemains::Gone;
     assert!(node.pass(3500).is_empty() && node.problem.is_some());
     assert_eq!(node.pass(200), [1]);
+}
+
+#[test]
+fn an_attempt_that_is_given_up_reports_a_start_that_only_its_exit_has_shown() {
+    let mut bench = AttemptsBench::new();
+    bench.start(1);
+    bench.mark_prepared(1);
+    bench.mark_exited(1, CommandOutcome::Code(0));
+    let review = WatchdogReview { to_give_up: vec![(Fence(1), "stuck".into())], ..WatchdogReview::default() };
+    bench.attempts.on_reviewed(bench.now, review);
+    let started = bench.attempts.take().into_iter().find_map(|action| match action {
+        Action::Send(FromWorker::Ended(report)) => Some(report.started.0),
+        _ => None,
+    });
+    assert_eq!(started, Some(200));
 }

@@ -93,6 +93,13 @@ impl State {
         if self.stalled_since(report.fence).is_some() {
             return Some(OutcomeKind::Stalled);
         }
+        // A fault that the node has reported keeps runs away while it lasts, and must not count once it is repaired.
+        if self.version >= version::GPU_FAILURES
+            && matches!(report.end, End::System { .. })
+            && self.health_problem(attempt.node).is_some()
+        {
+            return None;
+        }
         let has_failed = matches!(
             report.end,
             End::Exited { .. } | End::Signaled { out_of_memory: false, .. } | End::System { .. }
