@@ -1,5 +1,6 @@
 //! Reads durations from the command line.
 
+use crate::output::note;
 use std::time::Duration;
 
 /// Parses a duration argument. Accepts `90s`, `45m`, `2h`, `1d`, combinations such as `1h30m`, Slurm's `01:30:00` and
@@ -8,6 +9,14 @@ pub(crate) fn parse_duration_arg(text: &str) -> Result<Duration, &'static str> {
     let seconds =
         tidegate_spec::parse_duration(text).or_else(|| whole_clock_time(text)).map(Duration::from_secs);
     seconds.ok_or("give a duration such as 90s, 45m, 1h30m or 2d")
+}
+
+/// Parses a duration after which work is stopped, and warns if a missing unit makes it a few seconds.
+pub(crate) fn parse_limit_arg(text: &str) -> Result<Duration, &'static str> {
+    if let Some(warning) = tidegate_spec::describe_bare_duration(text) {
+        note(format_args!("warning: {warning}"));
+    }
+    parse_duration_arg(text)
 }
 
 /// Parses a Slurm duration that has hours, minutes and seconds, and returns it in seconds. Slurm's shorter forms look

@@ -197,7 +197,11 @@ impl BookingApplyArgs {
 /// Reads a booking file, and returns its name and its other keys.
 pub(crate) fn read_file(path: &Path) -> Result<(String, BookingPut), CliError> {
     let (name, keys) = read_booking_file(path)?;
-    Ok((name, serde_json::from_value(keys).map_err(anyhow::Error::from)?))
+    let keys: BookingPut = serde_json::from_value(keys).map_err(anyhow::Error::from)?;
+    if let Some(warning) = keys.duration.as_deref().and_then(tidegate_spec::describe_bare_duration) {
+        note(format_args!("warning: booking {name}: duration: {warning}"));
+    }
+    Ok((name, keys))
 }
 
 /// Applies a booking, or only checks it.
@@ -210,9 +214,6 @@ pub(crate) fn send(
     // Require a known local time zone. Falling back to UTC is fine for displaying times, but not for parsing them.
     if keys.time_zone.is_none() {
         NamedZone::find_local().map_err(|error| CliError::Usage(error.to_string()))?;
-    }
-    if let Some(warning) = keys.duration.as_deref().and_then(tidegate_spec::describe_bare_duration) {
-        note(format_args!("warning: booking {name}: duration: {warning}"));
     }
     let call = if is_dry_run { Client::dry_run_booking } else { Client::apply_booking };
     Ok(call(client, name, keys, DISPLAY_ZONE.name())?)

@@ -2,7 +2,7 @@
 
 use super::booking::MaintenanceOptions;
 use crate::array_index::name_by_indices;
-use crate::duration::parse_duration_arg;
+use crate::duration::parse_limit_arg;
 use crate::error::CliError;
 use crate::local_time::format_window;
 use crate::output::{OutputFormat, note};
@@ -149,7 +149,7 @@ pub(crate) struct NodeDrainArgs {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
     /// Time for active runs to finish, such as `30m`; after that they are evicted and requeued without using up a retry
-    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
+    #[arg(long, value_name = "TIME", value_parser = parse_limit_arg)]
     deadline: Option<Duration>,
     #[command(flatten)]
     maintenance: MaintenanceOptions,

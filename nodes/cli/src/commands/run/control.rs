@@ -2,7 +2,7 @@
 
 use super::tracked::{are_trials_of, fetch_runs, is_unknown_run};
 use crate::commands::capacity::cost::describe_spent_budget;
-use crate::duration::parse_duration_arg;
+use crate::duration::parse_limit_arg;
 use crate::error::CliError;
 use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
@@ -232,13 +232,13 @@ fn change(settings: &[String]) -> Result<RunChange, CliError> {
             "max_concurrent" => change.max_concurrent = Some(number(u32::MAX)?),
             "timeout" | "limits.timeout" | "time" if value.is_empty() => change.timeout = Some(0),
             "timeout" | "limits.timeout" | "time" => {
-                let seconds = parse_duration_arg(value).map(|time| time.as_secs());
+                let seconds = parse_limit_arg(value).map(|time| time.as_secs());
                 change.timeout = Some(seconds.or_else(|what| clock_time(value).ok_or_else(|| wrong(what)))?);
             }
             "team" => change.team = Some(value.to_owned()),
             "expected_time" if value.is_empty() => change.expected_time = Some(0),
             "expected_time" => {
-                let time = parse_duration_arg(value).map_err(wrong)?;
+                let time = parse_limit_arg(value).map_err(wrong)?;
                 change.expected_time = Some(time.as_secs());
             }
             other => {

@@ -3,7 +3,7 @@
 mod target;
 
 use super::sweep::{TrialOptions, without_arrays};
-use crate::duration::parse_duration_arg;
+use crate::duration::parse_limit_arg;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
@@ -27,7 +27,7 @@ pub(crate) struct AutoMlArgs {
     #[arg(long)]
     metric: Option<String>,
     /// Total search time of all trials
-    #[arg(long = "max-time", alias = "budget", value_name = "TIME", value_parser = parse_duration_arg, default_value = "10m")]
+    #[arg(long = "max-time", alias = "budget", value_name = "TIME", value_parser = parse_limit_arg, default_value = "10m")]
     budget: Duration,
     /// Only try these learners, such as `light_gbm,random_forest`
     #[arg(long, value_name = "A,B,...", value_delimiter = ',')]

@@ -6,7 +6,7 @@ use super::SubmitArgs;
 use super::command_line::command_line_with;
 use super::options::JobKeyOptions;
 use super::source::build_typed_job;
-use crate::duration::parse_duration_arg;
+use crate::duration::parse_limit_arg;
 use crate::error::CliError;
 use crate::follow::{self, trials};
 use crate::global_options::GlobalOptions;
@@ -201,7 +201,7 @@ pub(crate) struct SweepArgs {
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     good_enough: Option<f64>,
     /// End the sweep after this time, such as `8h`
-    #[arg(long = "max-time", alias = "timeout", value_name = "TIME", value_parser = parse_duration_arg)]
+    #[arg(long = "max-time", alias = "timeout", value_name = "TIME", value_parser = parse_limit_arg)]
     timeout: Option<Duration>,
     #[command(flatten)]
     options: TrialOptions,
