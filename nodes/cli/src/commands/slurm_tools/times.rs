@@ -67,11 +67,23 @@ pub(super) fn parse_time(text: &str) -> Result<u64, LocalTimeError> {
         }
         return Ok(in_utc);
     }
-    let parse_slurm_date = |_| Ok(to_seconds(Some(&Timestamp(resolve_slurm_begin(text)?))).unwrap_or(now));
+    let dated = add_past_year(text, &format_time(Some(now), "")).unwrap_or_else(|| text.to_owned());
+    let parse_slurm_date = |_| Ok(to_seconds(Some(&Timestamp(resolve_slurm_begin(&dated)?))).unwrap_or(now));
     match text.strip_prefix("now-") {
         Some(span) => parse(&format!("now+{span}")).map(|later| (2 * now).saturating_sub(later)),
         None => parse(&format!("today {text}")).or_else(|_| parse(text)).or_else(parse_slurm_date),
     }
+}
+
+/// Completes `MMDD`, `MM/DD` or `MM.DD` with the latest year in which that month has begun, because a report looks back,
+/// unlike `--begin`. `today` starts with `YYYY-MM`.
+fn add_past_year(text: &str, today: &str) -> Option<String> {
+    let (date, clock) = text.split_at(text.find('-').unwrap_or(text.len()));
+    let (month, day) =
+        date.split_once(['/', '.']).or(date.split_at_checked(2).filter(|_| date.len() == 4))?;
+    let (month, day) = (month.parse::<u8>().ok()?, day.parse::<u8>().ok()?);
+    let (year, this_month) = (today.get(2..4)?.parse::<u8>().ok()?, today.get(5..7)?.parse::<u8>().ok()?);
+    Some(format!("{month}/{day}/{}{clock}", year.saturating_sub((month > this_month).into())))
 }
 
 /// Parses the value of an option that takes a time.
@@ -88,6 +100,14 @@ mod tests {
         let seconds = [0, 594, 5400, 93_600];
         assert_eq!(seconds.map(format_short), ["0:00", "9:54", "1:30:00", "1-02:00:00"]);
         assert_eq!(seconds.map(format_long), ["00:00:00", "00:09:54", "01:30:00", "1-02:00:00"]);
+    }
+
+    #[test]
+    fn a_date_without_a_year_is_not_in_a_later_month() {
+        let add = |text| add_past_year(text, "2027-03-15T08:00:00");
+        assert_eq!(add("0101").as_deref(), Some("1/1/27"));
+        assert_eq!(add("12/24-18:00").as_deref(), Some("12/24/26-18:00"));
+        assert_eq!([add("03/01/25"), add("030125"), add("noon")], [None, None, None]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::record::SlurmJob;
 use super::saved_login::call_as_owner;
 use super::scontrol::{find_jobs, find_whole_run};
 use crate::error::CliError;
+use crate::output::note;
 use std::rc::Rc;
 use tidegate_api::{DependsOnName, RunChange, RunDependency, Timestamp};
 use tidegate_spec::{SlurmDependency, SlurmOption, resolve_slurm_begin};
@@ -47,6 +48,16 @@ pub(super) fn run(cluster: &Rc<SlurmCluster>, words: &[String]) -> Result<(), Cl
         call_as_owner(job.client(), &|client| client.change_run(name, &change))?;
         if revives {
             call_as_owner(job.client(), &|client| client.retry_run(name, None))?;
+        }
+        if change.pool.is_some() && pairs.iter().all(|(key, _)| key != "qos") {
+            let class = change.class.as_ref().or(job.details()?.settings.class.as_ref());
+            // A job has one class for both its partition and its QOS, so the result can be a surprise.
+            if let Some(class) = class.filter(|class| !class.is_empty()) {
+                note(format_args!(
+                    "scontrol: job {} has the class {class}, which is listed as its QOS; `QOS=` removes it",
+                    job.array_id()
+                ));
+            }
         }
     }
     Ok(())

@@ -45,10 +45,10 @@ impl SlurmJob {
             .filter(|class| self.run.cluster.find_pool(class).is_none()))
     }
 
-    /// Returns the job's class if it was chosen as a partition, and otherwise its pool.
+    /// Returns the job's class if it was submitted with that as its partition, and otherwise its pool.
     pub(crate) fn find_partition(&self) -> Result<String, ClientError> {
         Ok(match self.find_class_as_partition()? {
-            Some(class) if self.find_variable(SLURM_PARTITION_CLASS)?.is_some() => class.to_owned(),
+            Some(class) if self.find_variable(SLURM_PARTITION_CLASS)? == Some(class) => class.to_owned(),
             _ => self.summary().pool.clone(),
         })
     }
