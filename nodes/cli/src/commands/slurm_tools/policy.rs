@@ -62,11 +62,13 @@ pub(super) fn admits(pool: &PoolView, class: &str, user: &str, teams: &[String])
 }
 
 impl SlurmCluster {
+    /// Returns the name that an operator has given the cluster.
+    pub(crate) fn find_configured_name(&self) -> Option<&str> {
+        self.pools.iter().find_map(|pool| pool.tidegate["slurm"]["cluster_name"].as_str())
+    }
+
     pub(crate) fn name(&self) -> &str {
-        self.pools
-            .iter()
-            .find_map(|pool| pool.tidegate["slurm"]["cluster_name"].as_str())
-            .unwrap_or("tidegate")
+        self.find_configured_name().unwrap_or("tidegate")
     }
 
     /// Returns whether a value of `--clusters` selects this cluster.

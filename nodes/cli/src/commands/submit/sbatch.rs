@@ -6,6 +6,7 @@ mod differences;
 mod directory;
 mod exit_code;
 mod names;
+mod option_variables;
 mod script_text;
 mod shell;
 mod split_array;
@@ -18,7 +19,7 @@ pub(super) use names::resolve_names_for_submit;
 pub(super) use split_array::SplitArray;
 
 use super::{JobSource, SubmitArgs};
-use crate::commands::slurm_tools::{SCRIPT_PROPERTY, SlurmCluster};
+use crate::commands::slurm_tools::{SCRIPT_PROPERTY, SlurmCluster, is_strict};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, hold_notes, note_at_once, release_notes};
@@ -65,7 +66,14 @@ impl SbatchArgs {
         hold_notes();
         let result = self.submit(format, &global.for_slurm_command());
         release_notes();
-        result
+        match result {
+            // Slurm exits with 1 if it rejects a job.
+            Err(error) if error.refusal().is_some() && is_strict() => {
+                error.print_in(global.workspace.as_deref());
+                Err(CliError::Reported(1))
+            }
+            result => result,
+        }
     }
 
     fn submit(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
@@ -76,7 +84,7 @@ impl SbatchArgs {
         let (source, name) = read_script(&mut call, rest.first())?;
         let text = source.text.as_str();
         // Convert the script before connecting, so that its errors are reported even without a server.
-        let as_written = call.convert_text(text, name)?;
+        let mut as_written = call.convert_text(text, name)?;
         let has = |name: &str| call.find_option(text, name).map(|value| value.is_some());
         let is_parsable = has("parsable")?;
         let mut submit = SubmitArgs {
@@ -87,9 +95,14 @@ impl SbatchArgs {
             repeats_exit_code: true,
             ..SubmitArgs::default()
         };
-        warn_about_option_variables();
         let client = connect(global)?;
         let cluster = SlurmCluster::open(&client)?;
+        let of_variables = option_variables::read_options();
+        if !of_variables.is_empty() {
+            // As in Slurm, the command line overrides the variables, and both override the script.
+            call.options.splice(..0, of_variables);
+            as_written = call.convert_text(text, name)?;
+        }
         let names = names::resolve_names(&mut call, text, None, &cluster)?;
         if let Some(name) = &names.cluster {
             submit.after_name = if is_parsable { format!(";{name}") } else { format!(" on cluster {name}") };
@@ -113,6 +126,7 @@ impl SbatchArgs {
         let mut script = call.convert_text(text, name)?;
         names.add_to(&mut script);
         differences::warn(text, &script.keys, exports_all);
+        differences::warn_about_node_range(call.find_option(text, "nodes")?.as_deref());
         let _input_directory = source.move_to_input(&mut script)?;
         submit.counterparts = dependencies.add_to(&mut script);
         for (name, value) in
@@ -129,15 +143,6 @@ impl SbatchArgs {
             script.keys["environment_variables"][TIDEGATE_SHELL] = address.into();
         }
         submit.submit_with(Some(JobSource::Script(&script)), format, global, Some(client))
-    }
-}
-
-fn warn_about_option_variables() {
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SBATCH_")) {
-        crate::output::note(format_args!(
-            "warning: ${} has no effect here; give the option itself",
-            name.display()
-        ));
     }
 }
 

@@ -14,6 +14,17 @@ pub(super) fn warn(text: &str, job: &Value, exports_all: bool) {
     }
 }
 
+/// Warns if the value of `--nodes` is a range, of which Slurm allocates as many nodes as it can.
+pub(super) fn warn_about_node_range(nodes: Option<&str>) {
+    if let Some((min, max)) = nodes.and_then(|range| range.split_once('-'))
+        && min != max
+    {
+        note(format_args!(
+            "warning: --nodes={min}-{max} gets only the minimum, where Slurm may give more; for the maximum, use --nodes={max}"
+        ));
+    }
+}
+
 fn list_warnings(text: &str, job: &Value, exports_all: bool, has_slurm_defaults: bool) -> Vec<String> {
     let lines = || text.lines().filter(|line| !line.trim_start().starts_with('#'));
     let has = |part: &str| lines().any(|line| line.contains(part));

@@ -58,6 +58,9 @@ pub(super) fn resolve_names(
     let [account, reservation, partition, qos, nice, clusters] =
         OPTIONS.map(|name| call.find_option(text, name));
     let mut names = ResolvedNames::default();
+    names
+        .variables
+        .extend(cluster.find_configured_name().map(|name| ("SLURM_CLUSTER_NAME", name.to_owned())));
     if let Some(name) = clusters? {
         if cluster.has_name(&name) {
             call.obeyed.push("clusters");

@@ -55,8 +55,9 @@ pub(super) fn describe_submitter() -> impl Iterator<Item = (&'static str, String
         (SLURM_RLIMIT_NOFILE, format_limit(Resource::Nofile)),
     ];
     let home = std::env::var(HOME).ok().map(|home| (SLURM_SUBMIT_HOME, home));
+    // An explicit 0 is passed on too, because it overrides the operator's choice in the job's own calls.
     let defaults = Some(find_defaults_level())
-        .filter(|level| *level > 0)
+        .filter(|level| *level > 0 || std::env::var_os(TIDEGATE_SLURM_DEFAULTS).is_some())
         .map(|level| (TIDEGATE_SLURM_DEFAULTS, level.to_string()));
     known.into_iter().chain(home).chain(defaults)
 }
