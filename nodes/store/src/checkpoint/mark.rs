@@ -15,6 +15,8 @@ const SMALL_BYTES: u64 = 64 << 10;
 /// Small files make no save beside a file of state that is this many times as large.
 const SIZE_RATIO: u64 = 100;
 const STATUS_STEMS: [&str; 6] = ["status", "progress", "heartbeat", "config", "args", "hparams"];
+/// The words that mark a text or JSON file as a log, as in `train_log.txt` and `scalars.json`.
+const LOG_WORDS: [&str; 4] = ["log", "logs", "metrics", "scalars"];
 const SIDE_EXTENSIONS: [&str; 11] =
     ["png", "jpg", "jpeg", "gif", "svg", "pdf", "html", "mp4", "wav", "pid", "lock"];
 /// The tolerance, in nanoseconds, while nothing is known about how often the program saves.
@@ -75,6 +77,12 @@ pub fn is_status_name(path: &str) -> bool {
     split(path).1.split('.').next().is_some_and(|stem| STATUS_STEMS.contains(&stem))
 }
 
+fn has_log_word(path: &str) -> bool {
+    let name = split(path).1;
+    let stem = name.strip_suffix(".txt").or_else(|| name.strip_suffix(".json")).unwrap_or_default();
+    stem.split(|c: char| !c.is_ascii_alphabetic()).any(|word| LOG_WORDS.contains(&word))
+}
+
 impl SavedEntry {
     fn size(&self) -> u64 {
         self.content().map_or(0, |(_, size)| size)
@@ -83,6 +91,7 @@ impl SavedEntry {
     /// Returns `true` if the name shows that the file only describes the training, as a status or a picture does.
     pub(super) fn is_description(&self) -> bool {
         self.path.rsplit_once('.').is_some_and(|(_, extension)| SIDE_EXTENSIONS.contains(&extension))
+            || has_log_word(&self.path)
             || is_status_name(&self.path) && self.size() <= SMALL_BYTES
     }
 

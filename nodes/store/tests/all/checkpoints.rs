@@ -305,7 +305,10 @@ fn list_numbers(records: &Records) -> Vec<u32> {
 
 #[test]
 fn logs_status_files_and_working_copies_make_no_save_unless_it_is_declared() {
-    for files in ["x.log@10", "status.json@10", ".work/model.pt@10", "x.db@10", "grid.png@10"] {
+    assert_eq!(list_numbers(&first(&[&["log_alpha.pt@10"]])), [1]);
+    for files in
+        ["x.log@10", "log_rank1.txt@10", "status.json@10", ".work/model.pt@10", "x.db@10", "grid.png@10"]
+    {
         assert!(list_numbers(&first(&[&[files]])).is_empty(), "{files}");
         assert_eq!(found(&first(&[&[files]]), 0), [files]);
         assert_eq!(list_numbers(&first(&[&[&format!("declared:{files}")]])), [1], "{files}");

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::{self, Read},
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
 
@@ -11,11 +12,13 @@ use tidegate_os::parallel::map_files;
 use tidegate_store::{
     Digest, TreeKind,
     checkpoint::{CheckpointSave, OTHER_RUN, OUTPUTS, SaveStatus, SavedEntry, SavedRole, WORKING_COPY},
+    hash_reader,
 };
 use tidegate_wire::note::Note;
 
 use super::{
     CheckpointError,
+    formats::ends_with_line,
     ledger::CheckpointLedger,
     listing::{FileStamps, StampKind},
     rank,
@@ -69,7 +72,8 @@ impl CheckpointSaver {
         Ok((new, CheckpointSave { entries, status, mark: None }))
     }
 
-    /// Describes a snapshot without reading its files, whose digests are therefore left blank.
+    /// Describes a snapshot without hashing its files, whose digests are therefore left blank. A file that has only
+    /// gained lines counts as unchanged, so that a log makes no save, whatever its name.
     pub(super) fn outline(&self, snapshot: &Snapshot, status: SaveStatus) -> CheckpointSave {
         let newest = self.ledger.record.all().take(1).flat_map(|save| &save.entries);
         let newest: BTreeMap<&String, &SavedEntry> = newest.map(|entry| (&entry.path, entry)).collect();
@@ -85,7 +89,9 @@ impl CheckpointSaver {
             };
             entries.push(match newest.get(path).copied() {
                 Some(before)
-                    if before.modified == stamp.modified || self.ledger.stamps.get(path) == Some(stamp) =>
+                    if before.modified == stamp.modified
+                        || self.ledger.stamps.get(path) == Some(stamp)
+                        || self.has_only_gained_lines(before, snapshot) =>
                 {
                     before.clone()
                 }
@@ -93,6 +99,26 @@ impl CheckpointSaver {
             });
         }
         CheckpointSave { entries, status, mark: None }
+    }
+
+    /// Returns `true` if `snapshot` has the file `before` with more lines of text at its end. A file that cannot be read
+    /// here fails the snapshot when it is hashed.
+    fn has_only_gained_lines(&self, before: &SavedEntry, snapshot: &Snapshot) -> bool {
+        let (Some((digest, size)), Some(file)) = (before.content(), snapshot.files.get(&before.path)) else {
+            return false;
+        };
+        let compare = || -> io::Result<bool> {
+            let _acting = self.folder.act_as_owner()?;
+            let (opened, mut last) = (open_log(&file.place)?, [0]);
+            opened.read_exact_at(&mut last, size - 1)?;
+            Ok(last == *b"\n"
+                && ends_with_line(&file.place)
+                && hash_reader(&mut opened.take(size))?.0 == digest)
+        };
+        before.role() == SavedRole::State
+            && before.is_in_directory()
+            && (1..file.stamp.size).contains(&size)
+            && compare().unwrap_or(false)
     }
 
     fn build_entry(

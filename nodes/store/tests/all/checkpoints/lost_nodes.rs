@@ -96,8 +96,8 @@ fn run_agent(
     }
 }
 
-/// Returns whether the ranks resume from a state that the shared disk had after a save, and the run's notes.
-fn run_case(seed: u64) -> (bool, Vec<String>) {
+/// Returns after how many saves the shared disk had the state from which the ranks resume, if ever, and the run's notes.
+fn run_case(seed: u64) -> (Option<usize>, Vec<String>) {
     let mut random = StdRng::seed_from_u64(seed);
     let (instances, interval) = (random.random_range(2..=4u32), random.random_range(5..60i64) * SECOND);
     let (end, lost) =
@@ -121,15 +121,16 @@ fn run_case(seed: u64) -> (bool, Vec<String>) {
         (state.map(|entry| (entry.path, entry.modified)).collect::<DiskFiles>(), found.notes)
     });
     assert_eq!(files, of_lost.0, "seed {seed}: all ranks get the same files");
-    (disk.contains(&files), notes)
+    (disk.iter().position(|state| *state == files), notes)
 }
 
 #[test]
 fn ranks_resume_from_a_complete_save_or_the_run_has_a_note() {
-    let (mut certain, mut doubted, mut mixed) = (0, 0, 0);
+    let (mut certain, mut doubted, mut mixed, mut empty) = (0, 0, 0, 0);
     for seed in 0..CASES {
-        let (is_complete, notes) = run_case(seed);
-        match (is_complete, notes.iter().any(|note| note.contains("may be incomplete"))) {
+        let (save, notes) = run_case(seed);
+        empty += u64::from(save == Some(0));
+        match (save.is_some(), notes.iter().any(|note| note.contains("may be incomplete"))) {
             (true, false) => certain += 1,
             (true, true) => doubted += 1,
             (false, true) => mixed += 1,
@@ -139,5 +140,7 @@ fn ranks_resume_from_a_complete_save_or_the_run_has_a_note() {
     println!(
         "of {CASES}: {certain} complete, {doubted} complete but with the note, {mixed} mixed and with the note"
     );
+    println!("{empty} of the complete ones start from the beginning");
+    assert!(empty < CASES / 4, "an empty directory for every run would pass too");
     assert!(certain > CASES / 2, "a note on every run would pass too");
 }

@@ -234,3 +234,23 @@ time.sleep(1000)";
         assert_eq!(node.controller.files(&Digest::from(saved)), [("rows".to_owned(), row.to_owned())]);
     }
 }
+
+#[actix_rt::test]
+async fn lines_appended_to_a_closed_file_make_no_save_whatever_its_name() {
+    let mut node = AgentNode::new().await;
+    let file = "$TIDEGATE_CHECKPOINT_DIR/losses";
+    let append = format!("until [ -e go ]; do sleep 0.05; done; echo 2 >> {file}; sleep 1000");
+    node.run(
+        1,
+        &format!("echo 1 > $TIDEGATE_CHECKPOINT_DIR/.new; mv $TIDEGATE_CHECKPOINT_DIR/.new {file}; {append}"),
+    )
+    .await;
+    node.controller.wait_saved(1).await;
+    std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
+    let is_stored = |message: &FromNode| {
+        matches!(message, FromNode::Say(FromWorker::Checkpoint { .. } | FromWorker::Snapshot { .. }))
+    };
+    let message = node.controller.wait(is_stored).await;
+    let FromNode::Say(FromWorker::Snapshot { content, .. }) = message else { panic!("a line made a save") };
+    assert_eq!(node.controller.files(&Digest::from(content)), [("losses".to_owned(), "1\n2\n".to_owned())]);
+}
