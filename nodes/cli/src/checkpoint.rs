@@ -62,10 +62,15 @@ pub(crate) fn begin_from(
             .push(tree.map(|tree| ContentAddress::Tree(tree).to_string()).unwrap_or_default());
     }
     match job.tidegate.checkpoints.iter().filter(|address| !address.is_empty()).count() {
-        _ if is_deferred => note(format_args!(
+        // A server of an earlier release counts no saves, and cannot look the final one up.
+        _ if is_deferred && run.save_count.is_some() => note(format_args!(
             "the new run starts from the final checkpoint of run {name}, once that has ended"
         )),
         0 => return Err(none(&run)),
+        _ if is_deferred => note(format_args!(
+            "warning: a server of an earlier release starts the new run from the present checkpoint of run {name}, and \
+             not from the final one; unless it is upgraded, submit when that run has ended"
+        )),
         some if some < sources.len() => {
             note(format_args!("{some} of {} elements get a checkpoint of run {name}", sources.len()))
         }

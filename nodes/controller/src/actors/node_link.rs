@@ -186,18 +186,25 @@ impl Handler<SendToNode> for NodeLinkActor {
 }
 
 impl NodeLinkActor {
-    /// Fails the attempt that `message` starts if its job `spec` uses datastore features that the agent is too old to
-    /// support. Returns `true` if it did so.
+    /// Fails the attempt that `message` starts if its job `spec` uses features that the agent is too old to support.
+    /// Returns `true` if it did so.
     ///
-    /// The agent would otherwise report the job as invalid, and no other node would get it.
+    /// The agent would otherwise report the job as invalid, and no other node would get it. Or it would start a fork
+    /// from an outdated checkpoint, without a word.
     fn fail_if_unsupported(&self, message: &ToWorker, spec: &[u8]) -> bool {
         let ToWorker::Start(assignment) = message else { return false };
-        if self.link.protocol() >= CHECKPOINTS_PROTOCOL {
+        let protocol = self.link.protocol();
+        if protocol >= SAVES_PROTOCOL {
             return false;
         }
-        let unknown = match CommandJob::from_json_bytes(spec).ok().and_then(|job| job.tidegate.data) {
-            Some(_) if self.link.protocol() < DATASTORES_PROTOCOL => "datastores and mounts",
-            Some(data) if data.checkpoints.is_some() => "checkpoints in a datastore",
+        let Ok(job) = CommandJob::from_json_bytes(spec) else { return false };
+        let unknown = match &job.tidegate.data {
+            Some(_) if protocol < DATASTORES_PROTOCOL => "datastores and mounts",
+            Some(data) if protocol < CHECKPOINTS_PROTOCOL && data.checkpoints.is_some() => {
+                "checkpoints in a datastore"
+            }
+            _ if job.tidegate.keep_saves.is_some() => "`tidegate.keep_saves`",
+            _ if job.find_fork_source(0).is_some() => "a start from the final checkpoint of another run",
             _ => return false,
         };
         self.fail_for_old_agent(assignment.fence, unknown);

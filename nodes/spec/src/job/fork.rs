@@ -1,6 +1,6 @@
 //! Names the run from whose final checkpoint a job starts, if that run had not ended when the job was submitted.
 //!
-//! This is a property, because earlier releases reject unknown keys. Their nodes use `tidegate.checkpoints`.
+//! This is a property, because earlier releases reject unknown keys. Their servers use `tidegate.checkpoints`.
 
 use super::CommandJob;
 
