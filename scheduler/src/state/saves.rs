@@ -15,9 +15,6 @@ pub struct Checkpoint {
     /// The checkpoint to resume from. `content` also includes earlier saves, which a client can choose.
     #[serde(default)]
     pub resume: ResumeFrom,
-    /// Whether the checkpoint adds no save to the one that it has replaced.
-    #[serde(default)]
-    pub is_snapshot: bool,
     /// Whether the element has never saved, so that the checkpoint has only files such as logs.
     #[serde(default)]
     pub lacks_save: bool,

@@ -103,7 +103,6 @@ layout!(Attempt always { slot, node, resources, devices, tries, placed, until, s
 
 layout!(Checkpoint always { fence, content } then {
     resume if !resume.is_latest(),
-    is_snapshot if *is_snapshot,
     lacks_save if *lacks_save,
 });
 

@@ -228,8 +228,7 @@ impl State {
         }
         let lacks_save =
             !is_save && known.is_none_or(|kept| kept.lacks_save || kept.resume == ResumeFrom::Nothing);
-        let checkpoint =
-            Checkpoint { fence, content, resume: ResumeFrom::Latest, is_snapshot: !is_save, lacks_save };
+        let checkpoint = Checkpoint { fence, content, resume: ResumeFrom::Latest, lacks_save };
         let before = kept.insert(slot.element, checkpoint);
         context.send(node, ToWorker::CheckpointKept { fence, content });
         if before != Some(checkpoint) {
