@@ -26,6 +26,8 @@ use crate::{
 /// The advice that is appended to messages about a failing driver. After an update, the driver's files differ from the
 /// loaded driver until the machine is rebooted.
 pub(super) const ADVICE: &str = "start the machine anew if its driver was updated";
+pub(super) const ONLY_INTEGRATED: &str = "the machine shows only integrated graphics; join again without the GPU, or into a \
+                                          pool with `accelerator: amd`";
 /// After a failed run has waited for a test of CUDA, the next ones on its GPU do not for this many times as long. So the
 /// tests add about a tenth to the time of an array of failing runs.
 const CUDA_PAUSE_FACTOR: u32 = 10;
@@ -261,6 +263,18 @@ impl GpuCheck {
             return None;
         }
         let files = gpu_files(&self.gpus.probe.root);
+        // Earlier releases counted integrated graphics. A machine that joined with nothing else still takes CPU runs.
+        if self.scope == GpuCheckScope::Machine
+            && files.is_empty()
+            && !GpuList::list_amd_files(&self.gpus.probe.root).is_empty()
+        {
+            let mut inventory = self.gpus.lock_inventory();
+            for state in &mut inventory.devices {
+                state.record.health = GpuHealth::Unhealthy(ONLY_INTEGRATED.to_owned());
+            }
+            inventory.is_inspected = true;
+            return None;
+        }
         let open = |file: &Path| OpenOptions::new().read(true).write(true).open(file);
         let failed = files.iter().find_map(|file| open(file).err().map(|error| (file, error)));
         match failed {

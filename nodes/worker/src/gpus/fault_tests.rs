@@ -6,6 +6,7 @@ use tidegate_types::{gpu_record::GpuHealth, gpus::Devices};
 
 use super::{
     GpuCheck, GpuCheckScope,
+    check::ONLY_INTEGRATED,
     cuda::NO_FABRIC,
     mock_tests::{DETAILS, MockDriver, change_detail, check_health},
     smi_output::{LOADS, SmiFault},
@@ -144,4 +145,17 @@ fn only_processes_make_a_gpu_with_unified_memory_foreign() {
         driver.write("--query-compute-apps=gpu_uuid,pid,used_memory", &stranger);
         assert!(gpus.read_usage(false).unwrap()[0].is_foreign, "{model}");
     }
+}
+
+#[test]
+fn a_machine_that_joined_with_integrated_graphics_stays_in_service() {
+    let driver = MockDriver::new("");
+    let properties = "simd_count 4\ngfx_target_version 100306\ndrm_render_minor 128";
+    driver.write("sys/class/kfd/kfd/topology/nodes/1/properties", properties);
+    driver.write("dev/dri/renderD128", "");
+    let mut check = driver.start_agent(&[0], 1, GpuCheckScope::Machine);
+    check.gpus.probe.command.clear();
+    assert_eq!(check.find_problem(), None);
+    let health = &check.gpus.collect_records().unwrap()[0].health;
+    assert_eq!(*health, GpuHealth::Unhealthy(ONLY_INTEGRATED.to_owned()));
 }
