@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Schema } from "../web/frame/api";
 import { findRelease, groupByMachine, HOUR } from "../web/pages/lab/machines";
-import { formatChanges, formatTime, normalizeTime } from "../web/pages/run/changes";
+import { formatChanges, formatTime, normalizeTime, warnOfBareTime } from "../web/pages/run/changes";
 import { localize } from "../web/parts/format";
 
 test("a GPU becomes free after the runs and bookings that follow each other on it", () => {
@@ -37,6 +37,8 @@ test("forms take GPUs and times as the command line does", () => {
   assert.deepEqual(formatChanges("resources.gpus", 2, "0.5"), ["resources.gpus=0.5"]);
   assert.deepEqual(["2h", "01:30:00", "10:05", "2-01"].map(normalizeTime), ["2h", "5400", "605", "176400"]);
   assert.deepEqual([0, 5400, 86401].map(formatTime), ["0", "1h30m", "1d1s"]);
+  assert.deepEqual(["4", "4h", "0", "", "10:05"].flatMap(warnOfBareTime), warnOfBareTime("4"));
+  assert.match(warnOfBareTime(" 4 ").join(), /it means seconds/);
 });
 
 test("sentences have large units, local times and the names of machines", () => {

@@ -34,7 +34,7 @@ import {
   Warnings,
   workspace,
 } from "../parts";
-import { flattenSettings, formatChanges, formatTime } from "./run/changes";
+import { flattenSettings, formatChanges, formatTime, warnOfBareTime } from "./run/changes";
 import { Advice, Runs } from "./run/Why";
 
 const COMMAND_FIELDS = {
@@ -194,6 +194,7 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
         </div>
       </form>
       <Card title="Forecast">
+        <Warnings texts={warnOfBareTime(typed["limits.timeout"])} />
         {error ? <Failure error={error} /> : <Show of={preview}>{(found) => <Forecast preview={found} />}</Show>}
       </Card>
     </div>

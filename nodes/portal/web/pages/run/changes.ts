@@ -33,6 +33,12 @@ export function normalizeTime(typed: string): string {
   return String(parts.reduce((sum, part, at) => sum + Number(part) * (units[at] ?? 0), 0));
 }
 
+/** Warns of a time limit without a unit, because a person who enters 4 rarely means seconds. */
+export function warnOfBareTime(typed = ""): string[] {
+  const text = typed.trim();
+  return /^[1-9]\d*$/.test(text) ? [`The time limit ${text} has no unit, so it means seconds. Write ${text}m or ${text}h.`] : [];
+}
+
 /** Formats seconds exactly, as `--time` takes them. */
 export function formatTime(seconds: number): string {
   const parts = { d: seconds / 86400, h: (seconds / 3600) % 24, m: (seconds / 60) % 60, s: seconds % 60 };

@@ -28,7 +28,7 @@ import {
   workspace,
 } from "../../parts";
 import { shortenModel } from "../lab/machines";
-import { normalizeTime, splitGpus } from "../run/changes";
+import { normalizeTime, splitGpus, warnOfBareTime } from "../run/changes";
 import { Forecast, problemAt, useSubmission } from "../Submit";
 import { SESSION_COMMAND, useNotebooks } from "./OpenLinks";
 
@@ -276,6 +276,7 @@ function StartForm({ tool, choices }: { tool: string; choices: Choices }) {
         </div>
       </form>
       <Card title="Forecast">
+        <Warnings texts={warnOfBareTime(form.time)} />
         {!may("contributor") ? (
           <p class="muted">Starting work needs the role contributor.</p>
         ) : !job.command ? (
