@@ -66,6 +66,13 @@ fn are_gpus_idle(usage: &AttemptUsage) -> bool {
     held.peek().is_some() && held.all(|gpu| gpu.load_percent.latest.is_some_and(|load| load < IDLE_PERCENT))
 }
 
+/// Returns how old a warning at `percent` of `limit` can be, or `None` if none is due. An older one was about a limit
+/// that has been extended since. The margin covers clocks that differ, and members of a gang that start a little apart.
+fn find_warning_age(limit: u64, percent: u64, elapsed: u64) -> Option<Millis> {
+    let (threshold, margin) = (limit / 100 * percent, limit / 20);
+    (threshold..limit).contains(&elapsed).then(|| Millis(elapsed - threshold + margin))
+}
+
 impl WatchedRuns {
     fn read(core: &Core) -> Option<WatchedRuns> {
         let state = core.state();
@@ -94,8 +101,9 @@ impl WatchedRuns {
             let Some(attempt) = self.state.attempt(fence).filter(|attempt| attempt.stopping.is_none()) else {
                 continue;
             };
-            let (run, unless_since) = (attempt.slot.run, attempt.placed);
-            let mut add = |kind: &str, reason: String| {
+            let run = attempt.slot.run;
+            let mut add = |kind: &str, reason: String, since: Millis| {
+                let unless_since = since.max(attempt.placed);
                 if self.state.is_announcement_due(run, kind, unless_since) {
                     due.push(RunAnnouncement { run, kind: kind.to_owned(), reason, unless_since });
                 }
@@ -107,14 +115,31 @@ impl WatchedRuns {
                 .map_or(0, |limit| limit.0);
             let elapsed = self.now.wall.0.saturating_sub(started.0) / 1000;
             for (kind, percent) in TIME_LIMITS {
-                if (limit / 100 * percent..limit).contains(&elapsed) {
-                    add(kind, format!("it will be stopped in {}", format_span(limit - elapsed)));
+                if let Some(age) = find_warning_age(limit, percent, elapsed) {
+                    let reason = format!("it will be stopped in {}", format_span(limit - elapsed));
+                    add(kind, reason, self.now.time.since(age));
                 }
             }
             if idle.get(&fence).is_some_and(|since| self.now.time.since(*since) >= IDLE_AFTER) {
-                add("run.idle_gpus", format!("no load for {}", format_span(IDLE_AFTER.0)));
+                add("run.idle_gpus", format!("no load for {}", format_span(IDLE_AFTER.0)), attempt.placed);
             }
         }
         due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_extended_time_limit_warns_again() {
+        let warned = 900;
+        let is_due = |limit, elapsed: u64| {
+            find_warning_age(limit, 90, elapsed).is_some_and(|age| elapsed - warned > age.0)
+        };
+        assert!(!is_due(1000, 999) && !is_due(2000, 1799) && !is_due(2000, 2000));
+        assert!(is_due(2000, 1800));
+        assert_eq!(find_warning_age(0, 90, 5), None);
     }
 }

@@ -9,7 +9,7 @@ use crate::asset::{AssetKey, LATEST};
 use crate::command::WebhookEvent;
 use crate::duration::format_span;
 use crate::event::{Event, What, requeue_reason};
-use crate::ids::{RunId, Slot};
+use crate::ids::{Fence, RunId, Slot};
 use crate::message::StopCause;
 use crate::state::State;
 use crate::time::Millis;
@@ -34,7 +34,7 @@ impl State {
         }
         for event in events {
             match &event.what {
-                What::Started { slot, attempt, .. } => self.announce_start(*slot, *attempt),
+                What::Started { slot, fence, attempt, .. } => self.announce_start(slot.run, *fence, *attempt),
                 What::StopRequested { slot, fence, reason } => {
                     let cause = self.attempt(*fence).and_then(|attempt| attempt.stopping);
                     self.announce_stop(slot.run, cause, reason);
@@ -67,12 +67,15 @@ impl State {
         }
     }
 
-    fn announce_start(&mut self, slot: Slot, attempt: u32) {
-        let id = slot.run;
+    fn announce_start(&mut self, id: RunId, fence: Fence, attempt: u32) {
         let Some(run) = self.run(id).filter(|run| run.ended.is_none()) else { return };
         let size = run.elastic().map(|_| run.elements.count());
         let waited = self.now.since(run.queued);
-        if attempt == 1 {
+        // The later elements of an array wait for the earlier ones, which is no late start of the array.
+        let counts = run.elements.counts();
+        let is_first =
+            counts.completed + counts.failed == 0 && run.elements.placed().all(|(_, other)| other >= fence);
+        if attempt == 1 && is_first {
             let kinds: &[&str] =
                 if waited >= LONG_WAIT { &["run.started", "run.started_late"] } else { &["run.started"] };
             self.announce(id, kinds, &format!("it waited for {}", format_span(waited.0)), Millis(0));

@@ -93,6 +93,19 @@ fn an_array_sends_each_event_once_and_webhooks_get_new_events_only_by_name() {
 }
 
 #[test]
+fn an_array_that_began_at_once_does_not_start_late() {
+    let mut cluster = create_lab(&[(2, A100)]);
+    subscribe(&mut cluster, "ann", &[]);
+    submit(&mut cluster, build_array("many", "ann", 3));
+    cluster.advance(Millis::seconds(601));
+    for _ in 0..3 {
+        complete(&mut cluster, "many");
+        cluster.advance(Millis::seconds(1));
+    }
+    assert_eq!(list_mail(&cluster, "ann"), ["run.completed"]);
+}
+
+#[test]
 fn the_rate_limit_keeps_room_for_a_failure_and_a_namesake_inherits_nothing() {
     let mut cluster = create_lab(&[(1, A100)]);
     subscribe(&mut cluster, "ann", &["run.saved", "run.timed_out"]);

@@ -95,8 +95,8 @@ fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     Ok(json!(job))
 }
 
-/// Returns the document of a pipeline as it was submitted. Like the copy of a command job, it has no name and no
-/// parent, and is neither held nor deferred.
+/// Returns the document of a pipeline as it was submitted. Like the copy of a command job, it has no name, parent or
+/// email addresses, and is neither held nor deferred.
 async fn restore_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     let shown: Value = serde_json::from_slice(body).map_err(internal)?;
     let Some(Value::Object(mut keys)) = load_document(app, &shown).await? else {
@@ -112,7 +112,7 @@ async fn restore_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<Va
     };
     keys.retain(|key, _| key != "name" && key != "parent_job_name");
     if let Some(Value::Object(settings)) = keys.get_mut("tidegate") {
-        settings.retain(|key, _| key != "hold" && key != "begin");
+        settings.retain(|key, _| !["hold", "begin", "notify_email"].contains(&key.as_str()));
     }
     // The request may have named a different experiment than the pipeline document.
     if let Some(experiment) = shown.get("experiment_name") {

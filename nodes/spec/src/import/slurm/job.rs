@@ -105,8 +105,12 @@ impl<'a> ScriptJob<'a> {
             }
         }
         // As in Slurm, an address alone asks for no mail.
-        if !job.mail_users.is_empty() && job.keys["tidegate"]["notify"].is_array() {
-            job.keys["tidegate"]["notify_email"] = json!(job.mail_users);
+        if let Some((_, place)) = options.iter().rfind(|(option, _)| option.name == "mail-user") {
+            if options.iter().any(|(option, _)| option.name == "mail-type") {
+                job.keys["tidegate"]["notify_email"] = json!(job.mail_users);
+            } else {
+                job.script.warn(place, "--mail-user has no effect without --mail-type");
+            }
         }
         if job.starts_once {
             job.set_variable("no-requeue", 1);

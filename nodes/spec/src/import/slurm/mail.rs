@@ -29,5 +29,6 @@ pub(super) fn translate_mail_types(types: &str) -> (Vec<&'static str>, Vec<Strin
             )),
         }
     }
-    (events, warnings)
+    // As in Slurm, `NONE` overrides the other types.
+    (if events.contains(&"none") { vec!["none"] } else { events }, warnings)
 }

@@ -48,6 +48,7 @@ fn sbatch_options_translate_to_job_keys() {
         ("-w n[1-2] -x n3", "/tidegate/machines", json!(["n1", "n2"])),
         ("-w n[1-2] -x n3", "/tidegate/exclude_machines", json!(["n3"])),
         ("--mail-type=begin,FAIL", "/tidegate/notify", json!(["started", "failed"])),
+        ("--mail-type=END,NONE", "/tidegate/notify", json!(["none"])),
         (
             "--mail-user=ann,b@lab.test --mail-type=END",
             "/tidegate/notify_email",
@@ -69,6 +70,7 @@ fn sbatch_options_translate_to_job_keys() {
 fn unsupported_sbatch_options_are_reported_with_their_line() {
     for (options, is_refused) in [
         ("--mail-type=ARRAY_TASKS", false),
+        ("--mail-user=ann", false),
         ("--gres=ssd:1", false),
         ("--gpu-bind=closest", false),
         ("--input=data", true),
