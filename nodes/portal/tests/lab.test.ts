@@ -1,5 +1,7 @@
 // The tasks of a GPU lab's students and operator, and the guards around notebooks. The tests build on each other.
 import assert from "node:assert/strict";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
 import { after, test } from "node:test";
 import { findViolations, visit } from "./browser";
 import { until } from "./cluster";
@@ -81,6 +83,7 @@ test("a student books for Tuesday, submits, and sees the same start everywhere",
   await dialog.getByLabel("From").fill(`${tuesday}T09:00`);
   await dialog.getByLabel("Until").fill(`${tuesday}T11:00`);
   await dialog.getByText(/This keeps .* Tue, .*09:00.*11:00/).waitFor();
+  await assert.rejects(lab.runAs("ann", "tidegate booking apply --gpus 2 --at tuesday --for 2h"), /needs a name/);
   await lab.runAs("ann", `${await dialog.locator(".command code").innerText()} --dry-run`);
   await dialog.getByRole("button", { name: "Book", exact: true }).click();
   await page.getByText(/^Booked ann-/).waitFor();
@@ -108,6 +111,15 @@ test("a student books for Tuesday, submits, and sees the same start everywhere",
     .waitFor();
   assert.deepEqual(await findViolations(page), []);
   await lab.sh("tidegate run cancel wide");
+
+  await visit(page, "/runs/wide");
+  await page.getByRole("link", { name: "Run again" }).click();
+  assert.equal(await page.getByLabel("Time limit").inputValue(), "1h30m");
+  await page.getByLabel("Name", { exact: true }).fill("narrow");
+  await page.getByLabel("GPUs", { exact: true }).fill("A100:1");
+  await page.getByRole("button", { name: "Submit" }).click();
+  await page.locator(".page-head").getByText("Completed").waitFor();
+  assert.equal((await lab.query("run show narrow")).need.gpus, 1);
 
   await visit(page, "/notifications");
   await page.getByRole("checkbox", { name: /^saved/ }).check();
@@ -158,6 +170,16 @@ test("a notebook is its owner's alone, and its scripts reach neither the API nor
     }, target);
     assert.deepEqual(reached, [false, false], target);
   }
+  // Frames and forms need no permission from CORS, and the browser sends the other notebook's cookie with them.
+  await one.evaluate(async (url) => {
+    const frame = Object.assign(document.createElement("iframe"), { name: "frame", src: url });
+    const form = Object.assign(document.createElement("form"), { action: url, method: "POST", target: "frame" });
+    const waitForLoad = () => new Promise((resolve) => frame.addEventListener("load", resolve));
+    document.body.append(frame, form);
+    await waitForLoad();
+    form.submit();
+    await waitForLoad();
+  }, `${two.url()}intruder`);
   assert.ok(!(await two.evaluate(async () => (await fetch("/")).json())).seen.includes("/intruder"));
 
   const [cookie] = await page.context().cookies(one.url());
@@ -180,4 +202,26 @@ test("a notebook is its owner's alone, and its scripts reach neither the API nor
 
   await lab.sh("tidegate user token ann");
   await until("the access ends with the token", async () => (await one.reload())?.status() === 401);
+});
+
+test("no view counts a foreign GPU as free", async () => {
+  await writeFile(join(lab.home, "bin-gpu1/gpus"), [0, 0, 0, 97].map((load, index) => `${index}|NVIDIA A100|${load}\n`).join(""));
+  const page = await lab.open("ben");
+  await page.getByRole("button", { name: /^GPU 3 of gpu1: Foreign/ }).waitFor();
+  await page.getByRole("link", { name: /^Free A100 0 of 4/ }).waitFor();
+  await visit(page, "/share");
+  await page.getByRole("row", { name: /A100 3 of 4 0$/ }).waitFor();
+});
+
+test("with 1,000 GPUs, the timeline draws only the machines in view and fits a phone", async () => {
+  const [gpu] = (await lab.query("gpu list")).items;
+  const gpus = Array.from({ length: 1000 }, (_, at) => ({ ...gpu, node: `n${at >> 3}`, machine: `m${at >> 3}`, device: at % 8 }));
+  const page = await lab.open("ben", "/teams", { viewport: { width: 390, height: 800 } });
+  await page.route(/\/gpu-timeline/, (request) => request.fulfill({ json: { gpus, spans: [], notes: [] } }));
+  await visit(page, "/gpus");
+  assert.equal(await page.locator("button.tile").count(), 1000);
+  assert.ok((await page.locator(".gantt-machine").count()) < 20);
+  await page.locator(".gantt").evaluate((timeline) => timeline.scrollTo(0, timeline.scrollHeight));
+  await page.locator(".gantt-machine", { hasText: "m124" }).waitFor();
+  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
 });

@@ -310,6 +310,7 @@ mod tests {
             ("wiat a", "`tidegate wait`"),
             ("jobs queue", "`tidegate list`"),
             ("down mine", "`tidegate cancel mine`"),
+            ("book", "`tidegate booking apply --name NAME --for-me"),
             ("list pools", "`tidegate pool list`"),
             ("delete pool small", "`tidegate pool delete small`"),
             ("delete a", "`tidegate run delete a`"),
