@@ -1,6 +1,6 @@
 //! Adds servers of a named kind to a pool of machines.
 
-use tidegate_scheduler::gpu_model::GpuMatch;
+use tidegate_scheduler::gpu_model::{self, GpuMatch};
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 use super::forms::ServerChange;
@@ -15,6 +15,8 @@ pub(super) struct AddedServers {
     pub(super) pool: usize,
     /// A sentence that describes the resources of each server.
     pub(super) note: String,
+    /// A sentence about the runs that cannot use the servers because of their GPU model, if there are any.
+    pub(super) caveat: Option<String>,
 }
 
 pub(super) fn add_servers(
@@ -26,15 +28,26 @@ pub(super) fn add_servers(
     let offer = inquiry.new_server.ok_or_else(|| QuestionFailure::UnknownServer(change.kind.clone()))?;
     let mut scenario = today.clone();
     let server = PlannedMachine::of_size(scenario.add_size(offer.size.clone()));
-    let mut note = format!(
+    let note = format!(
         "Each new server has {}, and runs are taken to be as fast on it. `own:MODEL:GPUS:CPUS:MEMORY` gives other amounts.",
         offer.size.capacity
     );
     let workload = inquiry.jobs.for_seed(today.seeds.first)?;
-    let asked = workload.jobs.iter().filter_map(|job| job.find_requested_model());
-    if let count @ 1.. = asked.filter(|model| offer.size.matches(Some(model)) == GpuMatch::Other).count() {
-        note += &format!(" {count} of {} runs ask for another GPU model.", workload.jobs.len());
-    }
+    // A job whose model the pool lacks runs on any GPU.
+    let present = today.list_gpu_kinds(&today.pools[number]);
+    let is_excluded = |model: &&str| {
+        offer.size.matches(Some(model)) == GpuMatch::Other
+            && present.iter().any(|gpu| gpu_model::compare(model, &gpu.model) > GpuMatch::Other)
+    };
+    let excluded =
+        workload.jobs.iter().filter_map(|job| job.find_requested_model()).filter(is_excluded).count();
+    let caveat = (excluded > 0).then(|| {
+        format!(
+            "{excluded} of {} runs are tied to another GPU model, so they cannot use a server {}.",
+            workload.jobs.len(),
+            offer.size.name
+        )
+    });
     let machines = today.list_machines(&today.pools[number]).into_iter().map(|(machine, _)| machine);
     let machines = machines.chain(vec![server; change.count as usize]).collect();
     scenario.set_machines(number, machines);
@@ -43,7 +56,7 @@ pub(super) fn add_servers(
     let hourly = offer.owned.map(|price| price * u64::from(change.count) / u64::from(pool.max_nodes));
     pool.commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly });
     scenario.check().map_err(SimulationError::from)?;
-    Ok(AddedServers { scenario, pool: number, note })
+    Ok(AddedServers { scenario, pool: number, note, caveat })
 }
 
 /// Returns whether a server can join `pool`.

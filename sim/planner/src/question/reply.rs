@@ -184,7 +184,16 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Ques
     let for_servers = Simulations::new(today.subject.clone(), inquiry.jobs, &effort);
     let mut answer = Presentation { question, inquiry, buys: search.buys, is_complete }
         .answer(contenders, today, notes)?;
-    rank_servers(&mut answer, inquiry, &search.targets, for_servers)?;
+    if let Some(RequestedChange::Servers(added)) = &search.change {
+        answer.caveats.extend(added.caveat.clone());
+    }
+    match rank_servers(&mut answer, inquiry, &search.targets, for_servers) {
+        Err(Halt::Stopped) => {
+            answer.caveats.push("The search was stopped before it had ranked the servers.".to_owned());
+            answer.is_complete = false;
+        }
+        ranked => ranked?,
+    }
     Ok(answer)
 }
 

@@ -1,5 +1,7 @@
 //! Ranks the servers that could join a lab's own machines, by the waiting that each ends for its price.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use tidegate_scheduler::sorting::CompactSort;
 
@@ -46,6 +48,7 @@ struct ServerSearch<'a, 's> {
     inquiry: &'a Inquiry<'a>,
     simulations: Simulations<'s>,
     targets: &'a [Target],
+    caveats: BTreeSet<String>,
 }
 
 /// Adds the ranking to an answer about buying or about a budget, if the scenario has machines of its own.
@@ -72,13 +75,16 @@ pub(in crate::question) fn rank_servers(
         answer.caveats.extend(answer.best.is_none().then(|| hint.to_owned()));
         return Ok(());
     }
-    let mut search = ServerSearch { inquiry, simulations, targets };
+    let mut search = ServerSearch { inquiry, simulations, targets, caveats: BTreeSet::new() };
     let today = search.measure(inquiry.scenario)?;
+    let mut servers = Vec::new();
     for (_, pool) in &pools {
         for server in inquiry.servers {
-            answer.servers.extend(search.try_counts(server, &pool.name, &today)?);
+            servers.extend(search.try_counts(server, &pool.name, &today)?);
         }
     }
+    answer.servers = servers;
+    answer.caveats.extend(search.caveats);
     answer.servers.compact_sort_by(|one, other| other.measure_value().total_cmp(&one.measure_value()));
     // An answer that has found nodes of today's size stays, and so do machines that already meet a target for waits.
     let is_unchanged = answer.best.as_ref().is_none_or(|best| best.scenario == *inquiry.scenario);
@@ -122,6 +128,7 @@ impl ServerSearch<'_, '_> {
             let added = add_servers(&change, &Inquiry { new_server: Some(server), ..*self.inquiry })
                 .map_err(Halt::Failed)?;
             let figures = self.measure(&added.scenario)?;
+            self.caveats.extend(added.caveat);
             let weekly = server.owned.unwrap_or(0) as f64 / 1e6 * 168.0 * f64::from(count);
             let (mean_wait, meets_targets) = (figures.mean_wait.p50, figures.met == figures.seeds);
             let gains =

@@ -36,6 +36,20 @@ fn a_new_server_helps_only_if_the_waiting_jobs_fit_on_it() {
 }
 
 #[test]
+fn an_answer_says_how_many_runs_are_tied_to_another_gpu_model() {
+    let ask = |model: &str, accepts_any_gpu| {
+        let job = WorkloadJob { gpu_model: Some(Arc::from(model)), accepts_any_gpu, ..gpu_job(0, 4, HOUR) };
+        add_server("H100", 8, &workload(vec![job; 4])).headline()
+    };
+    let tied = ask("A100", false);
+    assert!(tied.contains("4 of 4 runs are tied to another GPU model"), "{tied}");
+    // The lab has no V100, so these runs take any GPU too.
+    for free in [ask("A100", true), ask("V100", false)] {
+        assert!(!free.contains("are tied") && !free.contains("not advised"), "{free}");
+    }
+}
+
+#[test]
 fn a_job_that_fits_only_the_new_server_is_included_in_the_results() {
     // The large job comes first, because the small one would also take the most plentiful model.
     let answer = add_server("H100", 8, &workload([gpu_job(0, 8, HOUR), gpu_job(0, 4, HOUR)]));

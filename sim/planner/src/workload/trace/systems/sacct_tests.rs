@@ -145,3 +145,20 @@ fn the_gpu_model_is_read_from_every_slurm_field_that_has_it() {
         "tres": {"allocated": [{"type": "gres", "name": "gpu:a100", "count": 2}]}}]}"#;
     assert_eq!(model(json), "A100");
 }
+
+#[test]
+fn a_job_is_tied_only_to_the_gpu_model_that_it_requested() {
+    for (columns, values, expected) in [
+        ("ReqTRES|AllocTRES", "cpu=1,gres/gpu=1|cpu=1,gres/gpu:a100=1,gres/gpu=1", None),
+        (
+            "ReqTRES|AllocTRES",
+            "cpu=1,gres/gpu:a100=1,gres/gpu=1|cpu=1,gres/gpu:a100=1,gres/gpu=1",
+            Some("A100"),
+        ),
+        ("AllocTRES", "cpu=1,gres/gpu:a100=1,gres/gpu=1", Some("A100")),
+    ] {
+        let text = format!("JobID|Submit|Elapsed|{columns}\n1|2026-03-01T00:00:00|01:00:00|{values}\n");
+        let workload = read_trace(text.as_bytes(), &TraceOptions::default()).unwrap();
+        assert_eq!(workload.jobs[0].find_requested_model(), expected, "{values}");
+    }
+}
