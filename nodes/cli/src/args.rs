@@ -207,7 +207,7 @@ pub(crate) enum CliCommand {
 
 // Hidden commands that need neither a server nor the global options. clap would show a doc comment as help.
 #[derive(Debug, Subcommand)]
-enum HelperCommand {
+pub(crate) enum HelperCommand {
     /// Check whether CUDA initialises; started by nodes
     #[command(hide = true)]
     CheckCuda,
