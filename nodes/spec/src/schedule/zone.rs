@@ -35,6 +35,11 @@ impl Zone {
         tz::TimeZone::from_tz_data(rules).ok().map(Zone)
     }
 
+    /// Reads a value of `TZ` as the C library does: a rule such as `JST-9`, or the path of a file of rules.
+    pub(crate) fn from_setting(setting: &str) -> Option<Zone> {
+        tz::TimeZone::from_posix_tz(setting).ok().map(Zone)
+    }
+
     /// Returns the known name that is nearest to a misspelt one.
     pub(crate) fn suggest_name(name: &str) -> Option<String> {
         let offset = name.strip_prefix("UTC").or_else(|| name.strip_prefix("GMT"));
@@ -104,6 +109,14 @@ impl Zone {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_posix_rule_gives_its_offsets() {
+        let offset = |setting| Zone::from_setting(setting).map(|zone| zone.offset(1_800_000_000));
+        assert_eq!(offset("JST-9"), Some(9 * 3600));
+        assert_eq!(offset("CET-1CEST,M3.5.0,M10.5.0/3"), Some(3600));
+        assert_eq!(offset("Europe/Nowhere"), None);
+    }
 
     #[test]
     fn every_windows_time_zone_name_resolves() {

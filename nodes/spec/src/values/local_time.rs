@@ -84,6 +84,19 @@ impl NamedZone {
             .ok_or(LocalTimeError::UnnamedZone)
     }
 
+    /// Finds the user's zone like [`NamedZone::find_local`], but also accepts a rule such as `JST-9` or a file. Only use
+    /// the result on this machine, because a server may not know its name.
+    ///
+    /// # Errors
+    /// `TZ` has neither a known name nor rules.
+    pub fn find_local_rules() -> Result<NamedZone, LocalTimeError> {
+        NamedZone::find_local().or_else(|error| {
+            let name = std::env::var(env_vars::TZ).unwrap_or_else(|_| "/etc/localtime".to_owned());
+            let rules = Zone::from_setting(&name).ok_or(error)?;
+            Ok(NamedZone { name, rules })
+        })
+    }
+
     pub fn name(&self) -> &str {
         &self.name
     }

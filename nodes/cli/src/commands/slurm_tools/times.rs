@@ -1,15 +1,19 @@
 //! Times and durations as Slurm's commands read and print them. Times are seconds since 1970.
 
 use crate::error::CliError;
-use crate::local_time::DISPLAY_ZONE;
 use crate::output::{note, print_line};
+use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_api::Timestamp;
 use tidegate_scheduler::time::WallMicros;
-use tidegate_spec::{LocalTimeError, resolve_slurm_begin};
+use tidegate_spec::{LocalTimeError, NamedZone, resolve_slurm_begin};
 
 pub(super) const DAY: u64 = 86_400;
 pub(super) const UNLIMITED: &str = "UNLIMITED";
+
+/// Slurm's times have no zone beside them, so they must agree with `date`, which also falls back to UTC.
+static ZONE: LazyLock<NamedZone> =
+    LazyLock::new(|| NamedZone::find_local_rules().unwrap_or_else(|_| NamedZone::utc()));
 
 pub(super) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
@@ -25,7 +29,7 @@ pub(super) fn to_wall(seconds: u64) -> WallMicros {
 
 /// Formats a time in the user's zone. `absent` stands for one that is not known.
 pub(super) fn format_time(time: Option<u64>, absent: &str) -> String {
-    time.map_or_else(|| absent.to_owned(), |seconds| DISPLAY_ZONE.format_seconds(to_wall(seconds)))
+    time.map_or_else(|| absent.to_owned(), |seconds| ZONE.format_seconds(to_wall(seconds)))
 }
 
 /// Formats a duration as `sacct` and `scontrol` do: `00:01:30` or `1-02:00:00`.
@@ -45,7 +49,7 @@ pub(super) fn format_short(seconds: u64) -> String {
 
 /// Prints the line with which the output of `--long` begins.
 pub(super) fn print_date() -> Result<(), CliError> {
-    print_line(&DISPLAY_ZONE.format_time(to_wall(now())))
+    print_line(&ZONE.format_time(to_wall(now())))
 }
 
 /// Parses a time of `sacct`. `now-2hours` lies in the past, and a time of day is today's in the user's zone.
@@ -54,7 +58,7 @@ pub(super) fn print_date() -> Result<(), CliError> {
 pub(super) fn parse_time(text: &str) -> Result<u64, LocalTimeError> {
     let padding = "YYYY-MM-DDT00:00:00Z".get(text.len()..).unwrap_or_default();
     let now = now();
-    let parse = |text: &str| DISPLAY_ZONE.parse_time(text, to_wall(now)).map(|time| time.0 / 1_000_000);
+    let parse = |text: &str| ZONE.parse_time(text, to_wall(now)).map(|time| time.0 / 1_000_000);
     if let Some(in_utc) = to_seconds(Some(&Timestamp(format!("{text}{padding}")))) {
         let local = parse(text);
         if super::is_strict() {

@@ -23,7 +23,7 @@ pub fn resolve_slurm_begin(text: &str) -> Result<String, LocalTimeError> {
 
 /// Formats the present as Slurm does, in this machine's zone, or in UTC if that is unknown.
 pub fn format_slurm_now() -> String {
-    NamedZone::find_local().unwrap_or_else(|_| NamedZone::utc()).format_seconds(read_clock())
+    NamedZone::find_local_rules().unwrap_or_else(|_| NamedZone::utc()).format_seconds(read_clock())
 }
 
 fn read_clock() -> WallMicros {
@@ -35,7 +35,7 @@ fn resolve_locally(
     rewrite: impl Fn(&NamedZone, WallMicros) -> String,
 ) -> Result<String, LocalTimeError> {
     let now = read_clock();
-    let zone = NamedZone::find_local().or_else(|error| {
+    let zone = NamedZone::find_local_rules().or_else(|error| {
         let needs_zone = !text.starts_with("now") && parse_with_offset(text).is_none();
         if needs_zone { Err(error) } else { Ok(NamedZone::utc()) }
     })?;
