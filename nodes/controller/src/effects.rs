@@ -67,6 +67,9 @@ impl Effects {
         let handles = &self.handles;
         match effect {
             Effect::Persist(persist) => self.disk.do_send(WriteLog(persist)),
+            // Raft makes a former leader forward reads in their sender's name, for which the receiver would close the
+            // link. The sender asks again.
+            Effect::SendPeer { message, .. } if message.from != handles.peers.own().0 => {}
             Effect::SendPeer { to, message } => drop(handles.peers.send(to, &message)),
             Effect::SendSnapshot { to, message } => snapshots::send(to, *message, handles),
             Effect::Lead { term } => {

@@ -370,6 +370,10 @@ impl ReplicaMesh {
 
 impl ReplicaLinks for Arc<ReplicaMesh> {
     fn raft(&self, to: u64, message: &PeerMessage) {
+        // Raft makes a former leader forward reads in their sender's name, for which the receiver would close the link.
+        if message.from != self.number {
+            return;
+        }
         if self.link(to).is_none_or(|link| link.try_send(MessageClass::Consensus, message).is_err()) {
             self.inbox.step(Input::PeerUnreachable { peer: to });
         }
