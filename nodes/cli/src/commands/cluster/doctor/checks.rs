@@ -360,7 +360,7 @@ impl Examination<'_> {
     fn check_nodes(&mut self) {
         let cluster = self.cluster;
         let responses = self.responses.clone();
-        let of_machine = "there: `tidegate worker status` and the agent's log, then restart it. If it is lost: `tidegate node revoke NODE`";
+        let of_machine = "there: `tidegate worker status` and the agent's log. Restart a silent agent; after a failed check or a stuck attempt, the node returns by itself once the cause is gone. If it is lost: `tidegate node revoke NODE`";
         for (is_machine, remedy) in
             [(true, of_machine), (false, "its pool replaces it; `tidegate node show NODE` has its runs")]
         {
