@@ -239,9 +239,11 @@ fn a_job_that_depends_on_a_failed_one_is_accepted_and_cancelled() -> Result<()> 
     let lines = r#"failed=$(sbatch --parsable --wait --wrap false || true)
         next=$(sbatch --parsable -t 5 -d afterok:$failed --wrap true)
         squeue --json -t all -j $next | python3 -c 'import json, sys
-[job] = json.load(sys.stdin)["jobs"]; print(job["job_id"] == int(sys.argv[1]), job["job_state"], job["time_limit"])' $next"#;
+[job] = json.load(sys.stdin)["jobs"]; print(job["job_id"] == int(sys.argv[1]), job["job_state"], job["time_limit"])' $next
+        again=$(sbatch --parsable -H --wrap true)
+        scontrol update JobId=$next Dependency=afterok:$again; squeue -h -j $next -o '%T %r'"#;
     let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
-    assert_eq!(output.stdout, "True CANCELLED 5\n");
+    assert_eq!(output.stdout, "True CANCELLED 5\nPENDING Dependency\n");
     assert_contains(&output.stderr, &["its dependency can no longer be met"]);
     Ok(())
 }

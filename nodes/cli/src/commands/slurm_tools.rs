@@ -39,6 +39,9 @@ use tidegate_os::env_vars::{TIDEGATE_RUN, TIDEGATE_SLURM_DEFAULTS};
 
 /// The job property that holds the script's path, as it was given to `sbatch`.
 pub(crate) const SCRIPT_PROPERTY: &str = "slurm.script";
+/// The property of a job whose dependency could not be met even at submission. Such a job is stored on hold and without
+/// the dependency, and the value says whether its user asked for the hold: `held` or `queued`.
+pub(crate) const MISSED_PROPERTY: &str = "slurm.missed_dependency";
 /// The name of each emulated Slurm command, and the more capable Tidegate command that corresponds to it.
 const TOOLS: [(&str, &str); 13] = [
     ("sshare", "share"),

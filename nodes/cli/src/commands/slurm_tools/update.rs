@@ -44,10 +44,14 @@ pub(super) fn run(cluster: &Rc<SlurmCluster>, words: &[String]) -> Result<(), Cl
         if revives && !job.has_missed_dependency()? {
             return Err(refuse(format_args!("job {} has ended, so it waits for nothing", job.id())));
         }
+        let releases = revives && job.find_missed_mark()? == Some("queued");
         let name = &job.summary().name;
         call_as_owner(job.client(), &|client| client.change_run(name, &change))?;
         if revives {
             call_as_owner(job.client(), &|client| client.retry_run(name, None))?;
+        }
+        if releases {
+            call_as_owner(job.client(), &|client| client.release_run(name))?;
         }
         if change.pool.is_some() && pairs.iter().all(|(key, _)| key != "qos") {
             let class = change.class.as_ref().or(job.details()?.settings.class.as_ref());

@@ -1,9 +1,9 @@
 //! Why a job waits and when it is expected to start, in Slurm's words.
 
 use super::{CANCELLED, PENDING, SlurmJob};
-use crate::commands::slurm_tools::is_strict;
 use crate::commands::slurm_tools::machines::fetch_once;
 use crate::commands::slurm_tools::times::now;
+use crate::commands::slurm_tools::{MISSED_PROPERTY, is_strict};
 use serde_json::Value;
 use tidegate_api::{DependsOnName, Reason, RunState};
 use tidegate_client::ClientError;
@@ -91,13 +91,23 @@ impl SlurmJob {
 
     /// Returns whether the job is cancelled, and has a dependency that can no longer be met. Slurm keeps such a job pending.
     pub(crate) fn has_missed_dependency(&self) -> Result<bool, ClientError> {
-        Ok(self.state() == CANCELLED
-            && self.details()?.after.iter().any(|after| {
+        if self.state() != CANCELLED {
+            return Ok(false);
+        }
+        Ok(self.find_missed_mark()?.is_some()
+            || self.details()?.after.iter().any(|after| {
                 matches!(
                     (after.on, after.ended),
                     (DependsOnName::Completed, Some(RunState::Failed | RunState::Canceled))
                         | (DependsOnName::Failed, Some(RunState::Completed))
                 )
             }))
+    }
+
+    /// Returns the value of [`MISSED_PROPERTY`], unless the job has since got a dependency or has started.
+    pub(crate) fn find_missed_mark(&self) -> Result<Option<&str>, ClientError> {
+        let run = self.details()?;
+        let mark = run.properties.get(MISSED_PROPERTY).and_then(Option::as_deref);
+        Ok(mark.filter(|_| run.after.is_empty() && run.attempts.is_empty()))
     }
 }

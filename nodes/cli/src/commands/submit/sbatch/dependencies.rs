@@ -2,7 +2,7 @@
 
 use crate::commands::run::list::all_pages;
 use crate::commands::run::names::in_one_workspace;
-use crate::commands::slurm_tools::{JobReference, find_job_references};
+use crate::commands::slurm_tools::{JobReference, MISSED_PROPERTY, find_job_references};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use serde_json::json;
@@ -85,12 +85,14 @@ pub(in crate::commands::submit) fn submit_or_cancel(
         answer => return answer,
     }
     let mut held = request.clone();
+    let is_held = request.job["tidegate"]["hold"].as_bool().unwrap_or(false);
+    held.job["properties"][MISSED_PROPERTY] = json!(if is_held { "held" } else { "queued" });
     held.job["tidegate"]["after"] = json!([]);
     held.job["tidegate"]["hold"] = json!(true);
     let mut answer = client.submit(&held)?;
     client.cancel_run(&answer.name, None)?;
     answer.warnings.push(format!(
-        "job {} is cancelled, because its dependency can no longer be met; submit it again instead of retrying it",
+        "job {0} is cancelled, because its dependency can no longer be met; `scontrol update JobId={0} Dependency=...` queues it again",
         answer.name
     ));
     Ok(answer)
