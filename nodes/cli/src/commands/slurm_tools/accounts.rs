@@ -6,6 +6,7 @@ use super::machines::SlurmCluster;
 use super::policy::{admits, apply_nice, list_classes};
 use super::times::format_long;
 use crate::error::CliError;
+use crate::output::note;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -96,7 +97,12 @@ impl SacctmgrArgs {
         rows.retain(|row| {
             row.get(key).is_some_and(|name| has_members || is("associations") || seen.insert(name.clone()))
         });
-        self.style.print(FIELDS, &format, &rows)
+        self.style.print(FIELDS, &format, &rows)?;
+        let lists_classes = key == "Name" || format.to_lowercase().contains("qos");
+        if lists_classes && cluster.may_have_partition_classes() {
+            note("sacctmgr: every class is listed as a QOS, even if it stands for a partition");
+        }
+        Ok(())
     }
 }
 

@@ -183,6 +183,13 @@ impl SlurmCluster {
         }
     }
 
+    /// Returns whether a class may stand for a partition. The policy does not say which classes do.
+    pub(super) fn may_have_partition_classes(&self) -> bool {
+        self.pools.iter().any(|pool| {
+            list_classes(pool).any(|class| pool.tidegate["default_class"].as_str() != Some(class))
+        })
+    }
+
     /// Returns the partitions that `names` select, or all pools if there are no names.
     pub(super) fn list_partitions(&self, names: &[String]) -> Vec<SlurmPartition> {
         let mut partitions = Vec::new();

@@ -238,6 +238,12 @@ fn keep_scripts(jobs: Vec<SlurmJob>) -> Result<Vec<SlurmJob>, CliError> {
 }
 
 pub(super) fn refuse_unknown_job(id: &str) -> CliError {
-    let detail = format!("Invalid job id specified: there is no job {id}; `squeue` and `sacct` list them");
+    let advice = match id.split_once('.') {
+        Some((job, step)) if step.parse::<u32>().is_ok() => {
+            format!("a step cannot be named, but `scancel --signal=TERM {job}` ends all steps of its job")
+        }
+        _ => "`squeue` and `sacct` list them".to_owned(),
+    };
+    let detail = format!("Invalid job id specified: there is no job {id}; {advice}");
     Problem::new(404, "not-found", "The job is unknown", detail).into()
 }

@@ -130,7 +130,12 @@ impl SinfoArgs {
         if self.long && !self.noheader {
             print_date()?;
         }
-        columns.print(&groups, !self.noheader)
+        columns.print(&groups, !self.noheader)?;
+        let is_overview = self.partition.is_empty() && !self.noheader && !self.list_reasons;
+        if is_overview && is_strict() && cluster.may_have_partition_classes() {
+            note("sinfo: a class that stands for a partition is only listed if --partition names it");
+        }
+        Ok(())
     }
 
     /// Returns a group for each machine, and for each pool without machines.

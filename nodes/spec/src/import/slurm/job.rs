@@ -17,7 +17,7 @@ use crate::import::conversion::Converted;
 
 /// The options on which no result depends, each group with a note on what Tidegate has in its place. All other options
 /// that are not translated are refused.
-const WITHOUT_EFFECT: [(&str, &str); 9] = [
+const WITHOUT_EFFECT: [(&str, &str); 10] = [
     ("account", "only `tidegate submit` and `tidegate sbatch` use it, if it names a team that you may use"),
     (
         "reservation",
@@ -27,7 +27,8 @@ const WITHOUT_EFFECT: [(&str, &str); 9] = [
         "qos",
         "only `tidegate submit` and `tidegate sbatch` use it, if the pool has a class of that name that you may use",
     ),
-    ("nice priority deadline time-min", "see `tidegate submit --priority`"),
+    ("nice priority deadline", "see `tidegate submit --priority`"),
+    ("time-min", "a job waits until all of its --time fits; `scontrol update TimeLimit=` shortens that"),
     (
         "prefer nodefile clusters cluster-constraint batch contiguous switches network spread-job",
         "choose machines with --partition, --constraint, --nodelist and --exclude",
