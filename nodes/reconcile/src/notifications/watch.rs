@@ -1,15 +1,16 @@
 //! Watches for the events that no log entry causes: near time limits, idle GPUs, and reminders.
 
 use crate::error::ReconcileResult;
+use crate::runs::history;
 use crate::services::{Services, run_blocking};
 use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::Reconciliation;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tidegate_controller::{Controller, wall};
 use tidegate_scheduler::command::{NotificationCommand, RunAnnouncement};
 use tidegate_scheduler::duration::format_span;
-use tidegate_scheduler::ids::Fence;
+use tidegate_scheduler::ids::{Fence, RunId};
 use tidegate_scheduler::message::Phase;
 use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::time::{Millis, WallMicros};
@@ -28,6 +29,9 @@ const TIME_LIMITS: [(&str, u64); 3] =
 /// The time since which each attempt has left its GPUs idle. A new leader starts counting again.
 type IdleAttempts = BTreeMap<Fence, Millis>;
 
+/// The time limits that only the jobs of runs record, because the core keeps one only where it needs it. 0 means none.
+type JobLimits = BTreeMap<RunId, Millis>;
+
 struct WatchedRuns {
     state: State,
     now: Now,
@@ -37,19 +41,27 @@ struct WatchedRuns {
 
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let mut reconciliation = Reconciliation::new(monitor, None);
-    let mut idle = IdleAttempts::new();
+    let (mut idle, mut limits) = (IdleAttempts::new(), JobLimits::new());
     loop {
         tokio::time::sleep(PAUSE).await;
-        idle = reconciliation.attempt(Box::pin(announce(app, idle))).await.unwrap_or_default();
+        (idle, limits) =
+            reconciliation.attempt(Box::pin(announce(app, idle, limits))).await.unwrap_or_default();
     }
 }
 
-async fn announce(app: &Services, idle: IdleAttempts) -> ReconcileResult<IdleAttempts> {
-    let Some(watched) = app.read(WatchedRuns::read).await? else { return Ok(IdleAttempts::new()) };
+async fn announce(
+    app: &Services,
+    idle: IdleAttempts,
+    limits: JobLimits,
+) -> ReconcileResult<(IdleAttempts, JobLimits)> {
+    let Some(watched) = app.read(WatchedRuns::read).await? else {
+        return Ok((IdleAttempts::new(), JobLimits::new()));
+    };
+    let limits = load_job_limits(app, watched.list_unknown_limits(), limits).await?;
     let controller = app.controller.clone();
-    let (mut runs, mut reminders, idle) = run_blocking(move || {
+    let (mut runs, mut reminders, idle, limits) = run_blocking(move || {
         let idle = watched.find_idle(&controller, &idle);
-        Ok((watched.list_due(&idle), watched.state.list_due_reminders(watched.now), idle))
+        Ok((watched.list_due(&idle, &limits), watched.state.list_due_reminders(watched.now), idle, limits))
     })
     .await?;
     runs.truncate(BATCH);
@@ -57,7 +69,32 @@ async fn announce(app: &Services, idle: IdleAttempts) -> ReconcileResult<IdleAtt
     if !runs.is_empty() || !reminders.is_empty() {
         super::report(app, NotificationCommand::Announce { runs, reminders }).await?;
     }
-    Ok(idle)
+    Ok((idle, limits))
+}
+
+/// Returns the time limits of `runs`, and reads from history only those that are not `known`.
+async fn load_job_limits(
+    app: &Services,
+    mut runs: BTreeSet<RunId>,
+    mut known: JobLimits,
+) -> ReconcileResult<JobLimits> {
+    known.retain(|run, _| runs.remove(run));
+    if runs.is_empty() {
+        return Ok(known);
+    }
+    history::query(app, move |history| {
+        for run in runs {
+            known.insert(run, parse_time_limit(&history.load_body(run)?.unwrap_or_default()));
+        }
+        Ok(known)
+    })
+    .await
+}
+
+/// Returns the time limit in the body of a run, or 0. A body that is no job has none.
+fn parse_time_limit(body: &[u8]) -> Millis {
+    let job: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    Millis::seconds(job["limits"]["timeout"].as_u64().unwrap_or(0))
 }
 
 /// Returns whether the attempt holds GPUs, and all of them were measured and idle at the last reading.
@@ -95,7 +132,22 @@ impl WatchedRuns {
         self.running.iter().filter_map(|(fence, _)| find_since(*fence)).collect()
     }
 
-    fn list_due(&self, idle: &IdleAttempts) -> Vec<RunAnnouncement> {
+    fn find_time_limit(&self, run: RunId) -> Option<Millis> {
+        self.state.settings(run)?.find_time_limit()
+    }
+
+    /// Returns the runs whose time limit someone wants to be warned of, but the core does not know.
+    fn list_unknown_limits(&self) -> BTreeSet<RunId> {
+        let attempts = self.running.iter().filter_map(|(fence, _)| self.state.attempt(*fence));
+        let unknown = attempts.filter(|attempt| {
+            let is_due = |kind: &str| self.state.is_announcement_due(attempt.slot.run, kind, attempt.placed);
+            self.find_time_limit(attempt.slot.run).is_none()
+                && TIME_LIMITS.iter().any(|(kind, _)| is_due(kind))
+        });
+        unknown.map(|attempt| attempt.slot.run).collect()
+    }
+
+    fn list_due(&self, idle: &IdleAttempts, limits: &JobLimits) -> Vec<RunAnnouncement> {
         let mut due = Vec::new();
         for &(fence, started) in &self.running {
             let Some(attempt) = self.state.attempt(fence).filter(|attempt| attempt.stopping.is_none()) else {
@@ -108,11 +160,8 @@ impl WatchedRuns {
                     due.push(RunAnnouncement { run, kind: kind.to_owned(), reason, unless_since });
                 }
             };
-            let limit = self
-                .state
-                .settings(run)
-                .and_then(|settings| settings.find_time_limit())
-                .map_or(0, |limit| limit.0);
+            let limit =
+                self.find_time_limit(run).or_else(|| limits.get(&run).copied()).map_or(0, |limit| limit.0);
             let elapsed = self.now.wall.0.saturating_sub(started.0) / 1000;
             for (kind, percent) in TIME_LIMITS {
                 if let Some(age) = find_warning_age(limit, percent, elapsed) {
@@ -131,6 +180,13 @@ impl WatchedRuns {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_limit_is_read_from_the_job() {
+        assert_eq!(parse_time_limit(br#"{"limits": {"timeout": 40}}"#), Millis(40_000));
+        assert_eq!(parse_time_limit(br#"{"command": "true"}"#), Millis(0));
+        assert_eq!(parse_time_limit(b""), Millis(0));
+    }
 
     #[test]
     fn an_extended_time_limit_warns_again() {
