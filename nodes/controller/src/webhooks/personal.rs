@@ -56,10 +56,18 @@ impl PersonalError {
             PersonalError::Refused(AddressRefusal::Domain { .. }) => true,
             PersonalError::Smtp(error) => {
                 error.status().is_some_and(|code| matches!(u16::from(code), 550 | 551 | 553))
+                    && !is_policy_refusal(&error.to_string())
             }
             _ => false,
         }
     }
+}
+
+/// Returns whether a mail server's `reply` refuses the sender or to relay. Many servers use the code of an unknown
+/// recipient for that, but an operator can repair it, so the message must be kept.
+fn is_policy_refusal(reply: &str) -> bool {
+    let reply = reply.to_lowercase();
+    !reply.contains(" 5.1.1 ") && [" 5.7.", "relay", "sender"].iter().any(|sign| reply.contains(sign))
 }
 
 /// Returns the encryption context. It has no slash, and so differs from that of any secret of a workspace.
@@ -137,5 +145,23 @@ impl Controller {
         let smtp = self.notification_settings().smtp.clone().ok_or(AddressRefusal::EmailOff)?;
         let sending = on_thread(move || email::send_email(&smtp, &to, &message));
         tokio::time::timeout(LONGEST_DELIVERY, sending).await.unwrap_or(Err(PersonalError::Silent))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_to_relay_is_not_the_fault_of_the_recipient() {
+        for (reply, is_policy) in [
+            ("relay not permitted", true),
+            ("5.7.1 Unable to deliver", true),
+            ("Sender verify failed", true),
+            ("5.1.1 <a@lab.test>: User unknown in relay recipient table", false),
+            ("Unrouteable address", false),
+        ] {
+            assert_eq!(is_policy_refusal(&format!("permanent error (550): {reply}")), is_policy, "{reply}");
+        }
     }
 }
