@@ -9,7 +9,7 @@ use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     thread,
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use tidegate_store::checkpoint::{SavedRole, WORKING_COPY};
@@ -119,6 +119,29 @@ impl CheckpointSaver {
         let bytes = stamps.values().map(|stamp| stamp.size).sum();
         self.mapped = stamps.into_keys().collect();
         Ok(bytes)
+    }
+
+    /// Returns `true` if the command is writing a hidden file that it has created since the file time `written`. Such a
+    /// draft is probably the next file of a save, whereas an older one may be a lock or a log.
+    pub(super) fn has_open_draft(
+        &self,
+        command: u32,
+        listing: &DirectoryListing,
+        written: i64,
+    ) -> io::Result<bool> {
+        let _acting = self.folder.act_as_owner()?;
+        let directory = self.ledger.directory(&self.folder);
+        let written = UNIX_EPOCH + Duration::from_nanos(written.max(0).cast_unsigned());
+        // A draft may have been renamed since it was listed.
+        let drafts: Vec<fs::Metadata> = listing
+            .hidden
+            .iter()
+            .filter_map(|(name, _)| fs::symlink_metadata(directory.join(name)).ok())
+            .filter(|found| found.created().is_ok_and(|created| created >= written))
+            .collect();
+        let Some(first) = drafts.first() else { return Ok(false) };
+        let open = list_open_files(command, first.dev())?;
+        Ok(drafts.iter().any(|draft| open.contains_key(&draft.ino())))
     }
 
     fn warn_of_moving_copy(&mut self) {

@@ -237,7 +237,15 @@ impl CheckpointSaver {
             }
             None => SaveStatus::Unknown,
         };
-        Ok(Some(self.classify(snapshot, status, checked, waited)))
+        let mut pending = self.classify(snapshot, status, checked, waited);
+        // A stop now would leave the save half made. The snapshot is still stored, as a disk would hold it.
+        if !is_still_declared
+            && let (Some(command), Some(mark)) = (command, &pending.mark)
+            && self.has_open_draft(command, &listing, mark.written)?
+        {
+            pending.save_age = None;
+        }
+        Ok(Some(pending))
     }
 
     fn warn_of_long_wait(&mut self) {

@@ -254,3 +254,21 @@ async fn lines_appended_to_a_closed_file_make_no_save_whatever_its_name() {
     let FromNode::Say(FromWorker::Snapshot { content, .. }) = message else { panic!("a line made a save") };
     assert_eq!(node.controller.files(&Digest::from(content)), [("losses".to_owned(), "1\n2\n".to_owned())]);
 }
+
+#[actix_rt::test]
+async fn save_is_reported_only_after_the_draft_of_its_next_file() {
+    let mut node = AgentNode::new().await;
+    // The draft is open before the first file appears, so no snapshot can come between the two.
+    let first = "echo 1 > .first; exec 3> .second; mv .first model";
+    let second = "echo 1 >&3; exec 3>&-; mv .second optimizer";
+    let wait = format!("until [ -e {} ]; do sleep 0.05; done", node.attempt(1).join("wd/go").display());
+    node.run(1, &format!("cd $TIDEGATE_CHECKPOINT_DIR; {first}; {wait}; {second}; sleep 1000")).await;
+    let is_stored = |message: &FromNode| {
+        matches!(message, FromNode::Say(FromWorker::Checkpoint { .. } | FromWorker::Snapshot { .. }))
+    };
+    let half = node.controller.wait(is_stored).await;
+    assert!(matches!(half, FromNode::Say(FromWorker::Snapshot { .. })), "half a save must not stop a run");
+    std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
+    let whole = node.controller.wait(is_stored).await;
+    assert!(matches!(whole, FromNode::Say(FromWorker::Checkpoint { .. })), "the whole save must count");
+}
