@@ -28,7 +28,9 @@ export async function newPage(cluster: Cluster, options: BrowserContextOptions =
   });
   context.setDefaultTimeout(60_000);
   context.on("weberror", (fault) => faults.push(String(fault.error().stack)));
-  context.on("console", (message) => /Content Security Policy|Trusted/.test(message.text()) && faults.push(message.text()));
+  // A test tries to frame a notebook, which its policy must refuse.
+  const isFault = (text: string) => /Content Security Policy|Trusted/.test(text) && !/https:\/\/nb-.*frame-ancestors/.test(text);
+  context.on("console", (message) => isFault(message.text()) && faults.push(message.text()));
   return context.newPage();
 }
 

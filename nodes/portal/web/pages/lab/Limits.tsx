@@ -114,15 +114,19 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
   const allowance = isRemoved
     ? undefined
     : { ...before, nominal, borrowing_limit: form.limit ? Number(form.limit) - nominal : undefined, budget };
-  const options = [
-    ...(isRemoved
-      ? ["none"]
-      : nominal || !form.limit
-        ? ["--nominal", nominal, "--borrowing-limit", allowance?.borrowing_limit ?? "none"]
-        : [form.limit]),
+  const extras = [
     ...(allowance && (budget || before?.budget) ? ["--budget", budget ? `${budget.hours}/${budget.period}` : "none"] : []),
     ...((allowance?.weight ?? 1) === 1 ? [] : ["--weight", allowance?.weight]),
     ...(allowance?.lending_limit == null ? [] : ["--lending-limit", allowance.lending_limit]),
+  ];
+  // The command takes a plain limit only if nothing else is set.
+  const options = [
+    ...(isRemoved
+      ? ["none"]
+      : nominal || !form.limit || extras.length > 0
+        ? ["--nominal", nominal, "--borrowing-limit", allowance?.borrowing_limit ?? "none"]
+        : [form.limit]),
+    ...extras,
     ...[
       form.holder && `--for-${form.holder}`,
       isNamed && form.name,

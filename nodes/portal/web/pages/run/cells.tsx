@@ -15,6 +15,7 @@ import {
   roughDuration,
   type Schema,
   Sentence,
+  type Series,
   toText,
   workspace,
 } from "../../parts";

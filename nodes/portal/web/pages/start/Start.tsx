@@ -59,7 +59,7 @@ async function loadChoices(signal: AbortSignal) {
     const outputs = await get<Schema<"OutputList">>(route`/runs/${name}/outputs`, scope, signal).catch((thrown) => {
       if (![404, 409, 410].includes(asError(thrown).status)) throw thrown;
     });
-    return outputs?.checkpoint ? [{ name, ...outputs.checkpoint }] : [];
+    return outputs?.checkpoint ? [{ ...outputs.checkpoint, name }] : [];
   };
   const names = new Set([param("from") ?? [], ...runs.map(({ name }) => name)].flat());
   const earlier = (await Promise.all([...names].map(loadFiles))).flat();
