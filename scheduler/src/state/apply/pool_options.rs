@@ -91,6 +91,17 @@ impl State {
             .filter(|_| self.version >= version::HELD_LIMITS)
     }
 
+    /// Removes a deleted user from the `users` of all classes, which must not be open to a namesake.
+    pub(super) fn remove_from_classes(&mut self, user: &str) {
+        let pools: Vec<PoolId> = self.pool_options.iter().map(|(id, _)| id).collect();
+        for id in pools {
+            let Some(options) = self.pool_options.get_mut(&id) else { continue };
+            for access in options.class_access.values_mut() {
+                access.users.remove(user);
+            }
+        }
+    }
+
     /// Returns a message if `class` of the pool `id` is reserved for people other than `owner`.
     fn describe_closed_class(&self, id: PoolId, class: &str, owner: &str) -> Option<String> {
         let access = self.pool_options.get(&id)?.class_access.get(class)?;

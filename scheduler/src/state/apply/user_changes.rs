@@ -32,6 +32,7 @@ impl State {
             self.remove_from_teams(name);
             self.remove_subscriber(name);
             self.remove_from_bookings(name);
+            self.remove_from_classes(name);
             if self.version >= version::FORMER_USERS_QUOTAS {
                 self.run_quota.retire_user(name);
             }

@@ -2,11 +2,12 @@
 
 use super::support::{report_gpus, set_options, with_time};
 use super::{
-    A100, RTX, build_array, build_gang, build_job, complete, count_running, create_lab, execute_as,
+    A100, RTX, add_user, build_array, build_gang, build_job, complete, count_running, create_lab, execute_as,
     list_attempts, set_quota, submit, try_submit,
 };
 use crate::manual_cluster::{ManualCluster, pool, select};
 use std::collections::BTreeSet;
+use tidegate_scheduler::access::UserChange;
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::booking::{BookedResources, Booking, BookingCommand, BookingHolder, BookingWindow};
 use tidegate_scheduler::command::ClientCommand;
@@ -320,6 +321,21 @@ fn a_pool_limits_the_size_of_a_run_and_who_uses_a_class() {
     }
     submit(&mut cluster, in_class("ben"));
     submit(&mut cluster, build_array("array", "ann", 20));
+}
+
+#[test]
+fn a_class_is_not_open_to_the_namesake_of_its_user() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    set_options(&mut cluster, |options| {
+        options.classes.entry("large".into()).or_default().limits.gpus = Some(8);
+        options.class_access.entry("large".into()).or_default().users.insert("ann".into());
+    });
+    cluster.execute(ClientCommand::ChangeUser(UserChange::Remove { name: "ann".into() })).unwrap();
+    add_user(&mut cluster, "ann", 9);
+    let mut job = build_job("run", "ann", 1);
+    job.settings.class = Some("large".into());
+    let refusal = try_submit(&mut cluster, job).unwrap_err().to_string();
+    assert!(refusal.contains("is not open to ann"), "{refusal}");
 }
 
 #[test]
