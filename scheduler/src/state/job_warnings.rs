@@ -2,7 +2,7 @@
 
 use super::State;
 use super::quota::Now;
-use super::run_quota::Holding;
+use super::run_quota::{Holding, QuotaCause};
 use crate::access::SERVER_USER;
 use crate::duration::{format_exact, format_span};
 use crate::gpus::Devices;
@@ -58,8 +58,30 @@ impl State {
             let teams = self.list_teams_of(owner, &job.submit.workspace);
             job.submit.scheduling.team = teams.first().map(|team| (*team).to_owned());
         }
+        warnings.extend(self.warn_of_size(id, &job, now));
         warnings.extend(self.warn_of_budget(id, &job, now));
         warnings
+    }
+
+    /// Returns a warning if one run of `job` exceeds a limit by itself, so that waiting does not help it.
+    fn warn_of_size(&self, id: PoolId, Job { submit, settings, .. }: &Job, now: Now) -> Option<String> {
+        // A fallback may have other limits.
+        let pool = self.pool(id).filter(|pool| pool.settings.policy.fallbacks.is_empty())?;
+        let subject = self.find_job_subject(id, submit, settings)?;
+        let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
+        let holding = self.find_unrestricted_holding(pool, submit.need, members, None);
+        self.run_quota.list_obstacles(&subject, &[holding], now).into_iter().find_map(|obstacle| {
+            let QuotaCause::Limit(limit) = obstacle.cause else { return None };
+            let (key, scale) = (&obstacle.key, obstacle.key.scope.unit.scale());
+            (obstacle.needed > limit).then(|| {
+                format!(
+                    "the limit on {key} is {}, and the run needs {} by itself, so it can start only in an operator's \
+                     booking; ask for less, or ask an operator to raise the limit",
+                    limit / scale,
+                    obstacle.needed.div_ceil(scale)
+                )
+            })
+        })
     }
 
     /// Returns a warning if `job` is expected to use more than is left of one of its budgets.

@@ -211,6 +211,18 @@ fn a_submission_warns_of_bounds_and_of_its_budget() {
 }
 
 #[test]
+fn a_submission_warns_if_one_run_exceeds_a_limit() {
+    let (server, ann) = start_lab();
+    let quota = json!({"unit": "gpus", "each_user": true, "limit": 2});
+    assert_eq!(server.put("/run-quotas", &quota).status, 200);
+    for (name, gpus, is_warned) in [("small", 2, false), ("large", 3, true)] {
+        let (status, text) =
+            submit(&server, &ann, name, json!({"command": "true", "resources": {"gpus": gpus}}));
+        assert_eq!((status, text.contains("by itself")), (201, is_warned), "{text}");
+    }
+}
+
+#[test]
 fn a_chosen_default_team_outlasts_new_memberships() {
     let (server, ann) = start_lab();
     let join =

@@ -92,7 +92,7 @@ impl State {
     }
 
     /// Returns a holding like [`State::find_holding`], for a run that can use any GPU.
-    fn find_unrestricted_holding(
+    pub(in crate::state) fn find_unrestricted_holding(
         &self,
         pool: &Pool,
         need: Need,
