@@ -287,6 +287,16 @@ fn slurms_names_select_the_teams_classes_and_bookings_of_a_converted_policy() ->
 }
 
 #[test]
+fn a_users_script_submits_another_under_slurms_defaults() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"ann=$(tidegate user create ann --role contributor -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["token"])')
+        export TIDEGATE_TOKEN=$ann TIDEGATE_SLURM_DEFAULTS=2
+        sbatch -Q --wait --wrap 'sbatch -H -J inner --wrap true'; squeue -h -n inner -o '%u %T'"#;
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, "ann PENDING\n");
+    Ok(())
+}
+
+#[test]
 fn a_script_falls_back_only_to_the_saved_login_of_an_unrestricted_owner() -> Result<()> {
     let cluster = TestCluster::up()?;
     let lines = r#"try() {

@@ -94,10 +94,14 @@ pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpReq
         return Ok(HttpResponse::Ok().json(add_teams(&state, &caller, server_user(&users))));
     };
     let account = add_teams(&state, &caller, account);
-    let holder = app.guard.find_request_holder(request.headers(), &users)?;
+    // A node passes on the requests of its runs without their tokens, which last as long as the attempt.
+    let expires = match caller.attempt() {
+        Some(_) => None,
+        None => app.guard.find_request_holder(request.headers(), &users)?.expires,
+    };
     let UserView { name, cluster, workspaces, .. } =
         UserView::with_roles(caller.user(), &users.roles(caller.user()));
-    let expires_at = holder.expires.and_then(Timestamp::of);
+    let expires_at = expires.and_then(Timestamp::of);
     Ok(HttpResponse::Ok().json(UserView { name, cluster, workspaces, expires_at, ..account }))
 }
 
