@@ -39,6 +39,7 @@ pub(crate) use contents::{FolderFailure, folder_failure, write as write_tree};
 pub(crate) use disk::DiskShortages;
 use secrets::SecretValues;
 pub(crate) use submitting_shell::RecentShell;
+pub(crate) use user::find_other_account;
 use submitting_shell::SubmittingShell;
 
 /// The node's state and services that the preparations of all attempts share.

@@ -63,7 +63,8 @@ impl CheckpointDatastore {
         let Some(root) = data.checkpoints.clone() else { return Ok(None) };
         let accounts = preparer.accounts.clone();
         let name = assignment.unix_user.clone();
-        let found = spawn_blocking(move || accounts.find(name.as_deref())).await;
+        let found =
+            spawn_blocking(move || crate::prepare::find_other_account(&accounts, name.as_deref())).await;
         let found = found.map_err(|error| End::System { reason: error.to_string() })?;
         let account = found.map_err(|error| End::CannotStart { reason: error.to_string() })?;
         Ok(Some(Self {

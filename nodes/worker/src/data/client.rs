@@ -80,7 +80,7 @@ pub(crate) async fn stage(
     if !is_alive(&folder) {
         let accounts = preparer.accounts.clone();
         let name = assignment.unix_user.clone();
-        let account = spawn_blocking(move || accounts.find(name.as_deref()))
+        let account = spawn_blocking(move || crate::prepare::find_other_account(&accounts, name.as_deref()))
             .await
             .map_err(|error| system(error.into()))?;
         let account = account.map_err(|error| End::CannotStart { reason: error.to_string() })?;

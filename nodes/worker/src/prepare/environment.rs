@@ -6,7 +6,7 @@ use tidegate_spec::{CommandJob, DataPath, EnvironmentRef, MissingSecret, hide_pa
 use tidegate_store::ContentAddress;
 use tidegate_types::message::{Assignment, End};
 
-use super::{Preparer, contents};
+use super::{Preparer, contents, find_other_account};
 use crate::{
     containers::LoginSource,
     environments::{ChosenEnvironment, EnvironmentUser, PreparationLog},
@@ -29,7 +29,7 @@ impl Preparer {
         }
         let accounts = self.accounts.clone();
         let name = assignment.unix_user.clone();
-        let found = spawn_blocking(move || accounts.find(name.as_deref())).await;
+        let found = spawn_blocking(move || find_other_account(&accounts, name.as_deref())).await;
         let cannot_start = |error: &dyn std::error::Error| End::CannotStart { reason: error.to_string() };
         let account =
             found.map_err(|panicked| cannot_start(&panicked))?.map_err(|error| cannot_start(&error))?;

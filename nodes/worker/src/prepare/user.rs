@@ -5,7 +5,7 @@ use std::{fs, io, path::Path, sync::Arc};
 use tidegate_keeper::protocol::{StartRequest, ToKeeper};
 use tidegate_os::{
     env_vars,
-    unix_user::{FileUser, UnixAccount},
+    unix_user::{AccountError, Accounts, FileUser, UnixAccount, find_user_name},
 };
 use tidegate_types::message::{Assignment, End};
 
@@ -18,12 +18,27 @@ use crate::{
     folder::{AttemptFolder, find_closed_folder, make_traversable},
 };
 
+/// Looks up an account like [`Accounts::find`], but needs no root if the agent already is that Unix user, as in a Slurm
+/// allocation. This function blocks.
+pub(crate) fn find_other_account(
+    accounts: &Accounts,
+    name: Option<&str>,
+) -> Result<Option<Arc<UnixAccount>>, AccountError> {
+    match accounts.find(name) {
+        Err(AccountError::NotRoot { name })
+            if name == find_user_name(rustix::process::geteuid().as_raw()) =>
+        {
+            Ok(None)
+        }
+        found => found,
+    }
+}
+
 impl Preparer {
     /// Looks up the Unix user that an attempt executes as on this machine. Returns `None` for the agent's user. This
     /// function blocks.
     pub(crate) fn find_account(&self, assignment: &Assignment) -> Result<Option<Arc<UnixAccount>>, End> {
-        self.accounts
-            .find(assignment.unix_user.as_deref())
+        find_other_account(&self.accounts, assignment.unix_user.as_deref())
             .map_err(|error| End::CannotStart { reason: error.to_string() })
     }
 
