@@ -137,7 +137,7 @@ function Tile({ gpu, isDense, onClick }: { gpu: Gpu; isDense: boolean; onClick: 
       class="tile"
       data-tone={tone}
       data-booked={!!booking}
-      aria-label={label}
+      aria-label={isDense ? label : undefined}
       title={label}
       onClick={onClick}
     >
@@ -146,7 +146,10 @@ function Tile({ gpu, isDense, onClick }: { gpu: Gpu; isDense: boolean; onClick: 
       ) : (
         <>
           <span class="tile-head">
+            {/* A button's name must contain its visible text, so these words only complete it. */}
+            <span class="unseen">GPU </span>
             {gpu.device}
+            <span class="unseen">{` of ${gpu.machine ?? gpu.node}: `}</span>
             {booking && <Icon name="calendar" />}
             <span>{load}</span>
           </span>
