@@ -73,8 +73,10 @@ pub(super) fn add_bookings(bookings: &[RecordedBooking], scenario: &mut Scenario
         }
     }
     if !replayed.is_empty() {
-        notes
-            .push(format!("These bookings are replayed: {}. Deleted bookings are not.", replayed.join(", ")));
+        notes.push(format!(
+            "These bookings are replayed as if they were known from the start, so runs that began before one was made may wait longer than they did: {}. Deleted bookings are not replayed.",
+            replayed.join(", ")
+        ));
     }
     notes
 }
