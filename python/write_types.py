@@ -10,7 +10,7 @@ import tidegate
 #: The schemas that the client names. Those that they refer to come with them.
 ROOTS = """ElementView Explanation KeepAnswer NodeView OutputView PoolView Preview Problem RunChange RunDetails RunStatus
 RunSummary StatusView Touched UserView AssetView TrackedRun ScheduleStatus EndpointStatus TrialView""".split()
-ROOTS += ["DataCopied", "DataEntry", "DataLineage", "PoolShareView", "GpuView"]
+ROOTS += ["DataCopied", "DataEntry", "DataLineage", "PoolShareView", "GpuView", "SaveView"]
 
 HEAD = '''"""The bodies of the REST API, which `/openapi.json` describes. `make python-types` writes this file."""
 
