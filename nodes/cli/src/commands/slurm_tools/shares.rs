@@ -265,6 +265,8 @@ impl SreportArgs {
         for (key, field) in [("user", "Login"), ("account", "Account")] {
             conditions.get(key).map_or(Ok(()), |list| keep_rows(cluster, &mut rows, field, list))?;
         }
+        // The note comes first, because a reader such as `head` can end this process.
+        note(format_args!("sreport: usage is kept by month, so this covers all of {first} to {last}"));
         if !self.style.noheader {
             print_line(&format!(
                 "{0:-<80}\nCluster/Account/User Utilization {first} - {last}\nUsage reported in TRES {unit}\n{0:-<80}",
@@ -272,8 +274,6 @@ impl SreportArgs {
             ))?;
         }
         let fields = "Cluster%9 Account%15 Login%9 ProperName%15 TRESName%14 Used%10";
-        self.style.print(fields, conditions.get("format").copied().unwrap_or(fields), &rows)?;
-        note(format_args!("sreport: usage is kept by month, so this covers all of {first} to {last}"));
-        Ok(())
+        self.style.print(fields, conditions.get("format").copied().unwrap_or(fields), &rows)
     }
 }
