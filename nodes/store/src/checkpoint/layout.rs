@@ -254,6 +254,9 @@ impl<'a> KnownSteps<'a> {
         if has(".distcp") && !has(".metadata") {
             return Some("it lacks `.metadata`".to_owned());
         }
+        if has("generation_config.json") && step.names.iter().all(|name| name.ends_with("config.json")) {
+            return Some("it has a model's settings, but no weights".to_owned());
+        }
         // The Hugging Face Trainer writes its state file last. A step with training arguments but no optimizer may come
         // from `save_model` instead.
         let is_of_trainer = if has("training_args.bin") {

@@ -17,8 +17,8 @@ const SIZE_RATIO: u64 = 100;
 const STATUS_STEMS: [&str; 6] = ["status", "progress", "heartbeat", "config", "args", "hparams"];
 /// The words that mark a text or JSON file as a log, as in `train_log.txt` and `scalars.json`.
 const LOG_WORDS: [&str; 4] = ["log", "logs", "metrics", "scalars"];
-const SIDE_EXTENSIONS: [&str; 11] =
-    ["png", "jpg", "jpeg", "gif", "svg", "pdf", "html", "mp4", "wav", "pid", "lock"];
+const SIDE_EXTENSIONS: [&str; 12] =
+    ["png", "jpg", "jpeg", "gif", "svg", "pdf", "html", "md", "mp4", "wav", "pid", "lock"];
 /// The tolerance, in nanoseconds, while nothing is known about how often the program saves.
 const MIN_TOLERANCE: i64 = 50_000_000;
 const MAX_SHAPES: usize = 32;
@@ -162,6 +162,21 @@ impl CheckpointRecord {
     pub fn is_progress(&self, mark: &SaveMark) -> bool {
         let is_late = mark.written.saturating_sub(mark.first_written) > mark.tolerance;
         !mark.is_partial() && (!is_late || self.last_mark().is_some_and(SaveMark::is_partial))
+    }
+
+    /// Returns `true` if the new `mark` may be the start of the first save of a Hugging Face Trainer. That begins with a
+    /// model's files, and only an earlier step could show whether more will follow.
+    pub fn may_precede_trainer_state(&self, snapshot: &CheckpointSave, mark: &SaveMark) -> bool {
+        let Some(step) = mark.step.as_deref() else { return false };
+        let is_in_step = |entry: &SavedEntry, name: &str| {
+            step_directory(&entry.path).filter(|_| entry.path.ends_with(name)).map(|found| found == step)
+        };
+        let has = |name: &str| snapshot.entries.iter().any(|entry| is_in_step(entry, name) == Some(true));
+        let mut known = self.entries().chain(&snapshot.entries);
+        !matches!(snapshot.status, SaveStatus::Declared(_))
+            && has("config.json")
+            && !has("trainer_state.json")
+            && known.all(|entry| is_in_step(entry, "config.json") != Some(false))
     }
 
     /// Returns the highest number that a save of the run has had, as far as this record knows.

@@ -267,8 +267,12 @@ impl CheckpointSaver {
     /// put off for `waited` nanoseconds.
     fn classify(&self, snapshot: Snapshot, status: SaveStatus, checked: i64, waited: i64) -> PendingSnapshot {
         let record = &self.ledger.record;
-        let mark = record.find_new_mark(&self.outline(&snapshot, status.clone()), checked);
-        let save_age = mark.as_ref().filter(|mark| record.is_progress(mark)).map(|mark| {
+        let outline = self.outline(&snapshot, status.clone());
+        let mark = record.find_new_mark(&outline, checked);
+        let progress = mark
+            .as_ref()
+            .filter(|mark| record.is_progress(mark) && !record.may_precede_trainer_state(&outline, mark));
+        let save_age = progress.map(|mark| {
             // A program may give its files older times, but they were not there at the last check.
             let finished = self.declared_at.unwrap_or(mark.written).max(checked - waited);
             Millis(measure_age(finished).unwrap_or_default().as_millis() as u64).since(CAPTURE_DELAY)
