@@ -36,9 +36,9 @@ pub(super) fn is_fresh(attempt: &Attempt, share: Millis, now: Millis) -> bool {
 impl StopUnit<'_> {
     /// Returns whether every member that saves checkpoints is [fresh](is_fresh). In many gangs only one member saves.
     pub(super) fn is_fresh(&self, share: Millis, now: Millis) -> bool {
-        // Until a first part is stored, a member without a save may still be writing its own.
-        let knows_savers = self.list_attempts().any(|member| member.saved > member.placed)
-            || self.list_attempts().all(|member| member.captured.is_some());
+        // A member without a save may still be writing its part. Rank 0 usually writes the most, and finishes last.
+        let knows_savers = self.first().saved > self.first().placed
+            || self.list_attempts().all(|member| member.find_last_save().is_some());
         let mut saving = self.list_attempts().filter(|member| member.find_last_save().is_some());
         knows_savers && saving.all(|member| is_fresh(member, share, now))
     }

@@ -1,7 +1,7 @@
 //! Short waits: backfill by predictions, runs that yield at a checkpoint, and runs that move.
 
 use super::support::{list_places, save, set_options, with_time};
-use super::{A100, build_array, build_job, complete, create_lab, list_attempts, submit};
+use super::{A100, build_array, build_gang, build_job, complete, create_lab, list_attempts, submit};
 use crate::manual_cluster::ManualCluster;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::command::ClientCommand;
@@ -100,6 +100,23 @@ fn a_run_yields_before_the_upload_of_a_fresh_save_and_never_for_a_snapshot() {
             (has_save, yields),
             "{message:?}"
         );
+    }
+}
+
+#[test]
+fn a_gang_does_not_yield_before_rank_0_has_saved() {
+    let mut cluster = create_yielding_lab(2);
+    submit(&mut cluster, build_gang("long", "ann", 2, 1));
+    submit(&mut cluster, build_job("short", "ben", 2));
+    cluster.advance(TURN);
+    for (rank, stopping) in [(1, 0), (0, 2)] {
+        let (fence, attempt) =
+            cluster.core.state().attempts().find(|(_, attempt)| attempt.slot.element == rank).unwrap();
+        let node = attempt.node;
+        let message = FromWorker::Checkpoint { fence, content: ContentId([1; 32]) };
+        cluster.step(Input::Worker { node, message });
+        cluster.check();
+        assert_eq!(list_attempts(&cluster, true).len(), stopping, "after the save of rank {rank}");
     }
 }
 
