@@ -167,6 +167,10 @@ impl State {
         match reported {
             Some(End::Succeeded) => self.note_success(attempt, context),
             Some(End::Stopped | End::GivenBack { .. }) => {}
+            // The broken GPU is out of service, so the node is not suspect. A suspect node would get an array's fresh
+            // elements first, and each of those could break GPUs before any reached its bound.
+            Some(End::System { .. })
+                if self.version >= version::GPU_FAILURES && self.describe_broken_gpu(attempt).is_some() => {}
             // The next attempt of a stalled run should try another node.
             Some(End::Stalled { .. }) => self.avoid_node(attempt),
             Some(_) if attempt.stopping.is_none() => self.note_failure(attempt),

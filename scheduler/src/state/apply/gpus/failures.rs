@@ -49,7 +49,7 @@ impl State {
         Some(GpuFailure { report, suspect: Some(slot.run) })
     }
 
-    fn describe_broken_gpu(&self, attempt: &Attempt) -> Option<String> {
+    pub(in crate::state::apply) fn describe_broken_gpu(&self, attempt: &Attempt) -> Option<String> {
         let node = attempt.node;
         attempt.granted_devices().iter().find_map(|device| {
             let GpuHealth::Unhealthy(reason) = &self.gpu_records(node).get(device)?.health else {
@@ -69,6 +69,8 @@ impl State {
             run.elements.set_held(true);
             context.touch(IndexUpdate::Run(id));
             context.event(What::Held { run: id, held: true });
+            let reason = "GPUs broke under it repeatedly, so it is on hold until you release it";
+            self.announce_interruption(id, "run.stalled", reason);
         }
     }
 }
