@@ -187,7 +187,13 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Ques
     if let Some(RequestedChange::Servers(added)) = &search.change {
         answer.caveats.extend(added.caveat.clone());
     }
-    match rank_servers(&mut answer, inquiry, &search.targets, for_servers) {
+    let ranked = rank_servers(&mut answer, inquiry, &search.targets, for_servers);
+    keep_if_stopped(answer, ranked)
+}
+
+/// Returns `answer` even if the ranking of servers was stopped, because the rest of it still holds.
+fn keep_if_stopped(mut answer: Answer, ranked: Result<(), Halt>) -> Result<Answer, QuestionFailure> {
+    match ranked {
         Err(Halt::Stopped) => {
             answer.caveats.push("The search was stopped before it had ranked the servers.".to_owned());
             answer.is_complete = false;

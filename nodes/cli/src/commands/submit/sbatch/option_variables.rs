@@ -24,21 +24,28 @@ const OPTIONS: [(&str, &str); 14] = [
     ("TIMELIMIT", "time"),
 ];
 
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("${variable} has no effect here; {advice}")]
+struct IgnoredVariable {
+    variable: String,
+    advice: String,
+}
+
 /// Returns the options that this process's variables set, and warns of the variables that have no effect.
 pub(super) fn read_options() -> Vec<SlurmOption> {
     let mut options = Vec::new();
     for (name, value) in std::env::vars_os() {
         match translate(&name.to_string_lossy(), &value.to_string_lossy(), is_strict()) {
             Ok(option) => options.extend(option),
-            Err(warning) => note(warning),
+            Err(ignored) => note(format!("warning: {ignored}")),
         }
     }
     options
 }
 
-/// Returns the option that a variable sets, or the warning about it. Earlier releases ignored all of these variables, so
+/// Returns the option that a variable sets, or why it has no effect. Earlier releases ignored all of these variables, so
 /// they only count with `is_obeyed`.
-fn translate(variable: &str, value: &str, is_obeyed: bool) -> Result<Option<SlurmOption>, String> {
+fn translate(variable: &str, value: &str, is_obeyed: bool) -> Result<Option<SlurmOption>, IgnoredVariable> {
     let Some(suffix) = variable.strip_prefix(PREFIX) else { return Ok(None) };
     let advice = match OPTIONS.iter().find(|(known, _)| *known == suffix) {
         Some(&(_, name)) if is_obeyed => {
@@ -47,7 +54,7 @@ fn translate(variable: &str, value: &str, is_obeyed: bool) -> Result<Option<Slur
         Some((_, name)) => format!("give --{name}, or set {TIDEGATE_SLURM_DEFAULTS}=2"),
         None => "give the option itself".to_owned(),
     };
-    Err(format!("warning: ${variable} has no effect here; {advice}"))
+    Err(IgnoredVariable { variable: variable.to_owned(), advice })
 }
 
 #[cfg(test)]
@@ -58,8 +65,8 @@ mod tests {
     fn sbatch_variables_set_options_or_get_a_warning() {
         let time = SlurmOption { name: "time", value: "5".to_owned() };
         assert_eq!(translate("SBATCH_TIMELIMIT", "5", true), Ok(Some(time)));
-        assert!(translate("SBATCH_TIMELIMIT", "5", false).unwrap_err().contains("--time"));
-        assert!(translate("SBATCH_WCKEY", "a", true).unwrap_err().contains("no effect"));
+        assert!(translate("SBATCH_TIMELIMIT", "5", false).unwrap_err().to_string().contains("--time"));
+        assert!(translate("SBATCH_WCKEY", "a", true).unwrap_err().to_string().contains("no effect"));
         assert_eq!(translate("PATH", "/bin", true), Ok(None));
     }
 }
