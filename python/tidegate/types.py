@@ -282,9 +282,20 @@ class Problem(TypedDict):
     type: str
 
 
+DependsOnName = Literal["completed", "failed", "ended"]
+
+
+class RunDependency(TypedDict):
+    on: DependsOnName
+    run: str
+
+
 class RunChange(TypedDict):
+    after: NotRequired[list[RunDependency] | None]
+    begin: NotRequired[Timestamp | None]
     expected_time: NotRequired[int | None]
     max_concurrent: NotRequired[int | None]
+    pool: NotRequired[str | None]
     priority: NotRequired[int | None]
     team: NotRequired[str | None]
     timeout: NotRequired[int | None]
@@ -331,6 +342,7 @@ class RunSummary(TypedDict):
     result: NotRequired[str | None]
     stall: NotRequired[StallView | None]
     started_at: NotRequired[Timestamp | None]
+    starts_in_ms: NotRequired[int | None]
     state: RunState
     steps: NotRequired[int | None]
     stopped_early: NotRequired[bool]
@@ -357,9 +369,6 @@ class RunSettings(TypedDict):
     require: NotRequired[dict[str, str]]
     same_gpu_model: NotRequired[bool]
     timeout: NotRequired[int | None]
-
-
-DependsOnName = Literal["completed", "failed", "ended"]
 
 
 class AfterView(TypedDict):
@@ -462,6 +471,7 @@ class RunDetails(RunSummary, RunSettings):
     protected: NotRequired[bool]
     remote_outputs: NotRequired[list[str]]
     retries: int
+    save_count: NotRequired[int | None]
     tags: dict[str, str | None]
     team: NotRequired[str | None]
     unconfirmed_yields: NotRequired[int]
@@ -861,8 +871,21 @@ class GpuView(TypedDict):
     model: NotRequired[str | None]
     node: str
     pool: str
+    power_watts: NotRequired[int | None]
     reason: NotRequired[str | None]
     state: GpuState
+    temperature_celsius: NotRequired[int | None]
+    throttling: NotRequired[list[str] | None]
     total_memory_mib: NotRequired[int | None]
     uuid: NotRequired[str | None]
     workspace: str
+
+
+class SaveView(TypedDict):
+    attempt: int
+    bytes: int
+    declared: bool
+    files: int
+    number: int
+    saved_at: Timestamp
+    step: NotRequired[int | None]
