@@ -122,11 +122,11 @@ test("a student books for Tuesday, submits, and sees the same start everywhere",
   assert.equal((await lab.query("run show narrow")).need.gpus, 1);
 
   await visit(page, "/notifications");
-  await page.getByRole("checkbox", { name: /^saved/ }).check();
+  await page.getByRole("checkbox", { name: /^run\.saved/ }).check();
   await page.getByRole("button", { name: "Save" }).click();
   await dialog.getByRole("button", { name: "Save your notifications" }).click();
   await page.getByText("Your notifications are saved").waitFor();
-  assert.ok(JSON.parse(await lab.runAs("ann", "tidegate notify show -o json")).events.includes("saved"));
+  assert.ok(JSON.parse(await lab.runAs("ann", "tidegate notify show -o json")).events.includes("run.saved"));
 });
 
 test("the files of a terminal outlast it, and an unused session stops", async () => {
