@@ -13,6 +13,7 @@ use tidegate_client::Client;
 #[derive(Debug, Subcommand)]
 pub(crate) enum NotifyCommand {
     /// Set your addresses, and choose what is sent to them
+    #[command(override_usage = "tidegate notify set <OPTIONS>")]
     Set(NotifySetArgs),
     /// Show your settings, and whether messages are delivered
     Show,
