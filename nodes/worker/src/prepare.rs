@@ -39,8 +39,8 @@ pub(crate) use contents::{FolderFailure, folder_failure, write as write_tree};
 pub(crate) use disk::DiskShortages;
 use secrets::SecretValues;
 pub(crate) use submitting_shell::RecentShell;
-pub(crate) use user::find_other_account;
 use submitting_shell::SubmittingShell;
+pub(crate) use user::find_other_account;
 
 /// The node's state and services that the preparations of all attempts share.
 #[derive(Debug)]
@@ -229,7 +229,12 @@ impl Preparer {
     pub(crate) fn add_launchers_reports(&self, finish: &mut Finish) {
         let may_have_ranks = || {
             let parsed = self.bodies().get(&finish.assignment.body);
-            parsed.is_none_or(|job| job.as_ref().as_ref().is_ok_and(|job| job.spec.distribution.is_some()))
+            parsed.is_none_or(|job| {
+                // A batch script that succeeds can still have failed steps to report.
+                job.as_ref()
+                    .as_ref()
+                    .is_ok_and(|job| job.spec.distribution.is_some() || job.spec.tidegate.slurm.is_some())
+            })
         };
         let may_have_report = finish.ending.end != End::Succeeded || may_have_ranks();
         if finish.assignment.gang.is_none() && (finish.record.is_none() || !may_have_report) {
