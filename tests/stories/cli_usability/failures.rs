@@ -3,7 +3,7 @@
 use anyhow::Result;
 use tidegate_tests::TestCluster;
 
-use super::{assert_contains, run_stdout, sh};
+use super::{assert_contains, at_terminal, run_stdout, sh};
 
 #[test]
 fn a_failed_run_shows_the_tail_of_its_log() -> Result<()> {
@@ -49,10 +49,16 @@ fn guessed_commands_work_or_suggest_the_correct_command() -> Result<()> {
     }
     run_stdout(&cluster, "tidegate submit --hold -n held -- true; tidegate cancel -u nobody -y")?;
     assert_eq!(run_stdout(&cluster, "tidegate ls -q --state R,PENDING --since 1-00:00:00")?, "held\n");
+    // Tools read the output of `sbatch`, so it prints hints only to a terminal.
+    let submitted = sh(&cluster, "tidegate sbatch --hold -J nice --wrap true")?.succeeded()?;
+    assert_eq!(submitted.stderr, "");
+    assert_contains(
+        &at_terminal(&cluster, "tidegate sbatch --hold --wrap true", "")?,
+        &["`tidegate logs -f "],
+    );
     for (line, wanted) in [
         ("logs held", "`tidegate explain held`"),
         ("list -u root", "you are logged in as admin"),
-        ("sbatch --hold -J nice --wrap true", "`tidegate logs -f "),
         ("show nice", "`nice` is run "),
     ] {
         assert_contains(&sh(&cluster, &format!("tidegate {line}"))?.succeeded()?.stderr, &[wanted]);
