@@ -25,6 +25,7 @@ test("JupyterLab runs a cell, and the next session has the notebook", async () =
   await first.getByText("first 42").waitFor();
   if (process.env.PICTURES) await first.screenshot({ path: `${process.env.PICTURES}/jupyter.png` });
   await first.keyboard.press("Control+s");
+  await first.getByRole("button", { name: "Rename and Save" }).click();
   await until("the notebook is saved", async () =>
     (await first.evaluate(async () => (await fetch("/files/Untitled.ipynb")).text())).includes("first 42"),
   );
