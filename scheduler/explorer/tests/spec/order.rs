@@ -52,7 +52,10 @@ impl TinyCluster {
             false
         } else if self.is_holder(second) {
             // A holder's run comes first on the booked GPUs, and has its ordinary place on the others.
-            self.job(first).team == self.job(second).team && is_owner >= is_other_owner && is_ahead_in_queue
+            // Colleagues share their team's bookings, but not a personal one.
+            let shares_bookings = self.job(first).team == self.job(second).team
+                && self.booked_for(first).contains(self.booked_for(second));
+            shares_bookings && is_owner >= is_other_owner && is_ahead_in_queue
         } else if is_owner == is_other_owner {
             is_ahead_in_queue
         } else {
