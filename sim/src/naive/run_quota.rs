@@ -402,6 +402,23 @@ impl<'a> NaiveRunQuota<'a> {
         })
     }
 
+    /// Returns whether quota would let `run` start in `pool` once all of `victims` have stopped.
+    pub(crate) fn allows_without(
+        &self,
+        state: &State,
+        run: RunId,
+        pool: &Pool,
+        victims: &[AttemptGroup<'_>],
+    ) -> bool {
+        state.run(run).map(NaiveDemand::of).is_some_and(|demand| {
+            let parts = vec![find_part(state, pool, demand.need, None); demand.members as usize];
+            self.meters.iter().all(|meter| {
+                let freed: u64 = victims.iter().map(|victim| meter.measure_group(victim)).sum();
+                meter.measure(run, pool, &parts) <= meter.count_room_for(run).saturating_add(freed)
+            })
+        })
+    }
+
     /// Returns how many members of `run` the resource quotas allow, if each holds `part`.
     pub(crate) fn count_members_allowed(&self, run: RunId, pool: &Pool, part: HeldPart) -> u64 {
         let meters = self.meters.iter().filter(|meter| meter.counts_run(run, pool));

@@ -112,6 +112,14 @@ impl Checker for AllocationsFit {
         for event in &at.changes.events {
             match &event.what {
                 What::Submitted { run, submit, .. } => drop(self.needs.insert(*run, submit.need)),
+                // A waiting run takes the defaults of its new pool or class, and no event lists the result.
+                What::Moved { run, .. } | What::RunSet { run, .. } => {
+                    if let Some(changed) = at.after.run(*run)
+                        && self.placed.keys().all(|slot| slot.run != *run)
+                    {
+                        self.needs.insert(*run, changed.need);
+                    }
+                }
                 What::Started { slot, fence, node, .. } => {
                     self.take(*slot);
                     self.placed.insert(*slot, (*fence, *node));
@@ -148,7 +156,6 @@ impl Checker for AllocationsFit {
                 | What::PoolSettings { .. }
                 | What::Requested { .. }
                 | What::Held { .. }
-                | What::RunSet { .. }
                 | What::PoolDeleted { .. }
                 | What::QuotaSet { .. }
                 | What::PrerequisiteNotMet { .. }
@@ -160,7 +167,6 @@ impl Checker for AllocationsFit {
                 | What::StopRequested { .. }
                 | What::Resized { .. }
                 | What::Concluded { .. }
-                | What::Moved { .. }
                 | What::Incomplete { .. }
                 | What::Checkpointed { .. }
                 | What::Preempted { .. }

@@ -6,6 +6,7 @@ use crate::coverage::{Coverage, Mark};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::event::{NodeChange, What};
+use tidegate_scheduler::gpu_record::GpuHealth;
 use tidegate_scheduler::ids::{NodeId, RunId, Slot};
 use tidegate_scheduler::message::{End, Report};
 use tidegate_scheduler::state::nodes::Node;
@@ -34,7 +35,15 @@ impl FailingNodesAreSetAside {
             self.streaks.entry(node).or_default().insert(slot);
             self.failed_on.entry(slot.run).or_default().insert(node);
             let is_alone = at.before.run(slot.run)?.gang().is_none();
+            // A broken GPU is out of service, so a failure on it says nothing about the node.
+            let is_broken = |device: usize| {
+                let record = at.before.gpu_records(node).get(device);
+                record.is_some_and(|record| matches!(record.health, GpuHealth::Unhealthy(_)))
+            };
+            let blames_gpu =
+                matches!(report.end, End::System { .. }) && attempt.granted_devices().iter().any(is_broken);
             let is_own = !matches!(report.end, End::Stopped | End::GivenBack { .. })
+                && !blames_gpu
                 && attempt.stopping.is_none()
                 && at.commands.len() == 1;
             if is_alone && is_own && at.before.version() >= PAST_ATTEMPTS {

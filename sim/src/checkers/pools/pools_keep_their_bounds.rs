@@ -5,16 +5,17 @@
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::constraints::is_constrained;
-use crate::naive::demand::PassContext;
+use crate::naive::demand::{NaiveDemand, PassContext};
 use crate::naive::elastic::count_missing_members;
 use crate::naive::quota::over_quota;
-use crate::naive::run_quota::NaiveRunQuota;
+use crate::naive::run_quota::{NaiveRunQuota, group_attempts};
 use crate::naive::running::NaiveRunningLimit;
 use crate::naive::runs;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, PlanCommand, ReleaseReason};
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId, WorkspaceId};
+use tidegate_scheduler::policy::Preemption;
 use tidegate_scheduler::state::nodes::{Draining, Node, NodePhase};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::quota::Now;
@@ -141,6 +142,28 @@ fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool, now: Now) -> Vec<
     waiting.filter(|(run, _)| !quota.forbids(state, *run, pool)).collect()
 }
 
+/// Returns the size of the largest run that is at a limit, and could get its quota from runs of its own team that can be
+/// stopped. The pool rents nodes for such a run before it stops any.
+fn count_members_at_limit(state: &State, id: PoolId, pool: &Pool, now: Now) -> u32 {
+    let quota = NaiveRunQuota::of(state, now);
+    let may_stop =
+        pool.settings.policy.preemption != Preemption::None || state.pool_options(id).yield_after.is_some();
+    let can_get_quota = |waiting: RunId| {
+        let mut victims = group_attempts(state);
+        victims.retain(|group| {
+            let may_shrink =
+                |run: &Run| run.elastic().is_some() && run.elements.count() > run.submitted_count();
+            group.run != waiting
+                && state.charged_team(group.run) == state.charged_team(waiting)
+                && state.run(group.run).is_some_and(|run| run.pool == id && (may_stop || may_shrink(run)))
+        });
+        quota.allows_without(state, waiting, pool, &victims)
+    };
+    let waiting = state.runs().iter().filter(|(_, run)| run.pool == id && runs::startable(run) > 0);
+    let limited = waiting.filter(|(run, _)| quota.forbids(state, *run, pool) && can_get_quota(*run));
+    limited.map(|(_, run)| NaiveDemand::of(run).members).max().unwrap_or(0)
+}
+
 /// Describes the wrong requests and releases of nodes in `commands`, assuming that the leader is not draining the
 /// cluster.
 fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: WallMicros) -> Vec<String> {
@@ -191,6 +214,10 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         }
         let missing = u64::from(min.saturating_sub(pool_state.serving)).max(left);
         let missing = missing + u64::from(count_missing_members(state, id));
+        let is_unneeded = || {
+            let at_limit = count_members_at_limit(state, id, pool, Now { time: now, wall });
+            u64::from(requests) > missing + u64::from(at_limit)
+        };
         let max = pool.settings.max_instances.saturating_sub(nodes.len() as u32);
         let failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
         let is_closed = pool.deleting || state.pool_drain(id).is_some();
@@ -198,7 +225,7 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         // A gang requests nodes even without free quota, because lent quota may be reclaimed for it. So do the runs
         // behind it.
         let max = if gangs.is_empty() { max } else { u32::MAX };
-        if requests > 0 && (alone || requests > max || u64::from(requests) > missing) {
+        if requests > 0 && (alone || requests > max || is_unneeded()) {
             broken.push(format!(
                 "{id} with {} nodes requests {requests} more for {left} waiting elements: {pool:?}",
                 nodes.len()
