@@ -14,6 +14,8 @@ await lab.addMachine("gpu1", 1, "A100", {
 
 test("JupyterLab runs a cell, and the next session has the notebook", async () => {
   const page = await lab.open("ann", "/start");
+  // JupyterLab takes over a minute to load on a busy machine.
+  page.context().setDefaultTimeout(240_000);
   await page.getByLabel("Environment").selectOption("");
   await page.getByLabel("Name").fill("first");
   await page.getByRole("button", { name: "Start", exact: true }).click();
