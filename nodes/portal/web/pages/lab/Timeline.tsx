@@ -9,6 +9,8 @@ const MACHINE_GAP = 8;
 /** The maximum height of the scrolling area, in pixels. */
 const VIEW = 640;
 const MIN_DRAG = 6;
+/** Users get no violet or grey, because those colours mean a booking and an outage. */
+const USER_PAINTS = [0, 1, 3, 4, 6, 5, 8, 9];
 const VERBS = { ended: "ran", running: "runs", expected: "is expected to run", booked: "is booked", maintenance: "is planned" };
 
 export type TimeRange = { title: string; pastHours: number; futureHours: number; tickHours: number };
@@ -200,6 +202,8 @@ type BarsProps = { span: Span; machine: Machine; scale: Scale; paint: number; el
 
 function Bars({ span, machine, scale, paint, elapsed, onPoint }: BarsProps) {
   const text = describe(span);
+  // The label takes the longer part of the bar, so that the line of the present does not cross it.
+  const labelStart = elapsed > 0 && elapsed < 0.5 ? elapsed : 0;
   return (
     <>
       {splitAdjacent(span.devices).map(({ first, size }) => {
@@ -214,7 +218,7 @@ function Bars({ span, machine, scale, paint, elapsed, onPoint }: BarsProps) {
           top: `${first * ROW + sharing.indexOf(span) * height}px`,
           height: `${height - 1}px`,
           "--elapsed": `${elapsed * 100}%`,
-          ...(!isBooking(span) && { "--paint": colour(paint) }),
+          ...(!isBooking(span) && { "--paint": colour(USER_PAINTS[paint] ?? paint + 2) }),
         };
         return (
           <span
@@ -228,7 +232,7 @@ function Bars({ span, machine, scale, paint, elapsed, onPoint }: BarsProps) {
             onPointerDown={onPoint}
           >
             {height >= ROW && (
-              <span>
+              <span style={{ marginLeft: `${labelStart * 100}%` }}>
                 <b>{escapeInvisible(span.name)}</b> {escapeInvisible(span.holder)}
               </span>
             )}
