@@ -156,7 +156,11 @@ impl State {
         let own = lender.granted_devices();
         devices.compact_sort_by_key(|device| (Reverse(free[*device]), !own.contains(*device), *device));
         let is_within_quota = |chosen: &[usize], shared: Devices| {
-            let taken: Devices = chosen.iter().copied().filter(|device| free[*device] >= each).collect();
+            // A GPU of which the lenders hold too small a part needs quota as if it were free.
+            let needs_quota = |device: &usize| {
+                free[*device] >= each || unused[*device].saturating_sub(free[*device]) < each
+            };
+            let taken: Devices = chosen.iter().copied().filter(needs_quota).collect();
             let taken = taken.difference(shared);
             let gpu_milli = u32::from(each) * taken.count() as u32;
             self.may_take(offer, Resources { gpu_milli, ..Resources::default() }, taken)
