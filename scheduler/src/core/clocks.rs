@@ -76,7 +76,17 @@ impl Core {
         let elapsed = self.moment.elapsed;
         self.clocks.controllers.insert(id, Moment { elapsed, wall });
         let since = self.clocks.outvoted_since.unwrap_or(elapsed);
-        self.clocks.outvoted_since = (!self.has_plausible_clock(self.id)).then_some(since);
+        let is_outvoted = !self.has_plausible_clock(self.id) && self.has_agreeing_majority();
+        self.clocks.outvoted_since = is_outvoted.then_some(since);
+    }
+
+    /// Returns whether most voters have the same time. If they don't, another leader's clock would be no better.
+    fn has_agreeing_majority(&self) -> bool {
+        let offsets = self.list_voter_offsets();
+        offsets.iter().any(|one| {
+            let agreeing = offsets.iter().filter(|other| (one - *other).abs() <= CONTROLLER_TOLERANCE);
+            agreeing.count() > self.members().voters.len() / 2
+        })
     }
 
     /// Returns `false` if a majority of the voters contradicts the clock of controller `id`.

@@ -112,7 +112,7 @@ fn a_leader_hands_over_once_if_the_majority_contradicts_its_clock() {
         ([0, 30, 30], &[1, 2]),
         ([0, 30, 0], &[0]),
         ([3, 0, 0], &[0]),
-        ([0, 600, 300], &[2]),
+        ([0, 600, 300], &[0]),
     ];
     for (errors, fit) in cases {
         let mut controllers = ThreeControllers::new();
