@@ -130,7 +130,12 @@ impl ServerSearch<'_, '_> {
             let figures = self.measure(&added.scenario)?;
             self.caveats.extend(added.caveat);
             let weekly = server.owned.unwrap_or(0) as f64 / 1e6 * 168.0 * f64::from(count);
-            let (mean_wait, meets_targets) = (figures.mean_wait.p50, figures.met == figures.seeds);
+            let is_too_dear = |target: &Target| matches!(target.limit, TargetLimit::Cost { per, .. } if weekly * crate::question::weeks_in(per) >= limit(target));
+            let is_affordable = !self.targets.iter().any(is_too_dear);
+            // A budget is compared with the price in the table, because a short trace distorts the simulated cost.
+            let is_budget = self.targets.iter().all(Target::is_cost);
+            let meets_targets = if is_budget { is_affordable } else { figures.met == figures.seeds };
+            let mean_wait = figures.mean_wait.p50;
             let gains =
                 std::mem::replace(&mut last_wait, mean_wait) - mean_wait > MIN_GAIN * today.mean_wait.p50;
             let suffix = if self.inquiry.scenario.pools.len() > 1 {
@@ -138,7 +143,7 @@ impl ServerSearch<'_, '_> {
             } else {
                 String::new()
             };
-            let is_done = meets_targets && !self.targets.iter().all(Target::is_cost);
+            let is_done = meets_targets && !is_budget;
             rows.extend((gains || is_done || count == 1).then(|| RankedServer {
                 what: format!("+{count} {}{suffix}", change.kind),
                 dollars_per_month: monthly(weekly),
@@ -147,8 +152,7 @@ impl ServerSearch<'_, '_> {
                 hours_saved_per_month: (today.mean_wait.p50 - mean_wait).max(0.0) * runs_per_month / 3600.0,
                 meets_targets,
             }));
-            let is_too_dear = |target: &Target| matches!(target.limit, TargetLimit::Cost { per, .. } if weekly * crate::question::weeks_in(per) >= limit(target));
-            if !gains || is_done || self.targets.iter().any(is_too_dear) {
+            if !gains || is_done || !is_affordable {
                 break;
             }
         }
