@@ -177,16 +177,16 @@ fn state(run: &RunSummary) -> String {
     }
 }
 
-/// Formats the obstacle of a waiting run and its estimate. `run explain` has the details and the advice.
+/// Formats the kinds of a run's wait, with its obstacle and its estimate. `run explain` has the details and the advice.
 fn summarize_wait(run: &RunSummary) -> Option<String> {
-    let obstacle = match run.waits_for.first()?.as_str() {
-        kind @ ("held" | "dependency") => kind,
-        kind => run.wait_reason.as_deref().unwrap_or(kind).split("; ").next()?.split(": ").next()?,
-    };
-    Some(match run.starts_in_ms.filter(|millis| *millis >= 1000 && run.deferred_until.is_none()) {
-        Some(millis) => format!("{obstacle}; starts in about {}", format_span(millis)),
-        None => obstacle.to_owned(),
-    })
+    let is_obvious = matches!(run.waits_for.first()?.as_str(), "held" | "dependency");
+    let reason = run.wait_reason.as_deref().filter(|_| !is_obvious);
+    let obstacle = reason.and_then(|reason| reason.split("; ").next()?.split(": ").next());
+    let estimate = run.starts_in_ms.filter(|millis| *millis >= 1000 && run.deferred_until.is_none());
+    let estimate = estimate.map(|millis| format!("starts in about {}", format_span(millis)));
+    let details: Vec<&str> = obstacle.into_iter().chain(estimate.as_deref()).collect();
+    let kinds = run.waits_for.join(",");
+    Some(if details.is_empty() { kinds } else { format!("{kinds} ({})", details.join("; ")) })
 }
 
 fn row(run: &RunSummary) -> [String; 12] {
