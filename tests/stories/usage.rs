@@ -82,10 +82,13 @@ fn runs_report_resource_usage_and_unused_allocations() -> Result<()> {
     prints(&cluster, &["run", "show", "train"], &["GPU 1 load: now 2%, mean 2%", "8.0 GiB, of 40.0 GiB"])?;
     prints(&cluster, &["top"], &["train", "/2 GiB", "90% 2%  ", "8.5/80 GiB", "plain", "700 MiB/40 GiB"])?;
     let version = cluster.tidegate(["--version"])?.succeeded()?.stdout;
+    // A process outside any run uses the third GPU, so it is not free.
+    let table = || Ok(cluster.tidegate(["node", "list"])?.stdout);
+    wait::until_value("the foreign GPU", table, |table| table.contains("0/3 (1 foreign)"))?;
     prints(
         &cluster,
         &["node", "list"],
-        &["1/3", "90% 2% -", "11.4/120 GiB", version.trim().trim_start_matches("tidegate ")],
+        &["90% 2% -", "11.4/120 GiB", version.trim().trim_start_matches("tidegate ")],
     )?;
     cluster.tidegate(["top", "nothing"])?.ended_with(3)?;
 

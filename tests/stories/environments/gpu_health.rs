@@ -118,10 +118,16 @@ fn an_unhealthy_gpu_gets_no_run_and_use_of_an_unassigned_gpu_is_reported() -> Re
     Ok(())
 }
 
+fn join_dgx(cluster: &TestCluster) -> Result<FolderMachine> {
+    // The machine's folder is in the directory from which runs are submitted, and its sockets cannot be uploaded.
+    cluster.home().write(".gitignore", "*\n")?;
+    FolderMachine::join_with_eight_gpus(cluster, "dgx")
+}
+
 #[test]
 fn an_array_of_fifty_completes_although_one_of_eight_gpus_is_lost() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let _machine = FolderMachine::join_with_eight_gpus(&cluster, "dgx")?;
+    let _machine = join_dgx(&cluster)?;
     let lost = cluster.home().path().join("dgx-bin/lost-2");
     let script = format!("case $CUDA_VISIBLE_DEVICES in *2) touch {}; exit 1; esac", lost.display());
     submit(&cluster, "many", &["--gpus", "1", "--count", "50", "--wait"], &script)?;
@@ -134,7 +140,7 @@ fn an_array_of_fifty_completes_although_one_of_eight_gpus_is_lost() -> Result<()
 fn a_run_says_that_its_gpu_is_throttled_and_that_torchrun_trains_alone() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("dgx-bin/hot-5", "")?;
-    let _machine = FolderMachine::join_with_eight_gpus(&cluster, "dgx")?;
+    let _machine = join_dgx(&cluster)?;
     let end = cluster.home().path().join("end");
     let script = format!("GROUP_WORLD_SIZE=1 sh -c 'until [ -e {} ]; do sleep 0.1; done'", end.display());
     submit(&cluster, "train", &["--gpus", "4", "--nodes", "2"], &script)?;

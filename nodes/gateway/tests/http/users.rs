@@ -171,6 +171,8 @@ fn a_user_sees_nothing_outside_its_workspaces() {
         "/api/v1/controllers",
         "/api/v1/workspaces",
         "/api/v1/quotas",
+        "/api/v1/notifications",
+        "/api/v1/portal",
         "/api/v1/sign-in",
         "/api/v1/whoami",
     ];

@@ -173,8 +173,6 @@ impl Checker for AllocationsFit {
                 | What::WorkspaceSet { .. } => {}
             }
         }
-        touched.sort();
-        touched.dedup();
-        touched.into_iter().for_each(|node| self.check(node, at, problems));
+        BTreeSet::from_iter(touched).into_iter().for_each(|node| self.check(node, at, problems));
     }
 }
