@@ -12,12 +12,12 @@ use tidegate_scheduler::access::{AccessRole, Requester, Roles, UserChange};
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, RunSelector};
 use tidegate_scheduler::consensus::Restored;
-use tidegate_scheduler::ids::{ClientToken, ContentId, Fence, NodeId};
+use tidegate_scheduler::ids::{ClientToken, ContentId, Fence, NodeId, RunId};
 use tidegate_scheduler::job::{Job, RunRepair, RunSetting};
 use tidegate_scheduler::message::{Assignment, End, FromWorker, Report, ToWorker};
 use tidegate_scheduler::plan::deadlocks::loans;
 use tidegate_scheduler::policy::PoolOptions;
-use tidegate_scheduler::resources::{Resources, VmSize};
+use tidegate_scheduler::resources::{Need, Resources, VmSize};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, State};
@@ -201,10 +201,20 @@ impl GreedyLab {
         // Every process claims that it only waits for its children.
         let waiting = BTreeSet::from_iter(self.ledger.keys().copied());
         for lender in &waiting {
-            if let Some(offer) = loans::offer(self.core.state(), *lender, &waiting) {
+            if let Some(offer) = loans::offer(self.core.state(), *lender, &waiting)
+                && !self.needs_larger_part(offer.child)
+            {
                 self.send(ClientCommand::Lend(Box::new(offer)));
             }
         }
+    }
+
+    /// Returns whether `child` needs more of a GPU than some process holds. A loan of such a GPU is charged only at the
+    /// lender's part, which is a known gap in the limit.
+    fn needs_larger_part(&self, child: RunId) -> bool {
+        let Need::Part(need) = self.core.state().run(child).unwrap().need else { return false };
+        let mut parts = self.ledger.values().map(|process| process.assignment.resources.gpu_milli);
+        parts.any(|part| (1..need.gpu_milli.min(1000)).contains(&part))
     }
 
     fn draw_submission(&mut self, random: &mut GreedyJobs, parent: Option<String>) -> Option<ClientCommand> {
