@@ -182,6 +182,7 @@ test("a reader of one workspace begins there, sees only its runs, and is refused
   const page = await openSignedIn(cluster, "/runs", `--token ${token}`);
   assert.deepEqual(await page.locator("tbody td:nth-child(2)").allInnerTexts(), ["ours"]);
   assert.deepEqual(await tour(page, "reader", ["/runs/ours?workspace=lab"], { audit: false }), []);
+  await visit(page, "/runs/ours?workspace=lab");
   assert.ok(await page.getByRole("button", { name: "Apply" }).isDisabled());
   const owner = await openSignedIn(cluster, "/runs");
   await owner.getByRole("link", { name: "ours" }).click();
