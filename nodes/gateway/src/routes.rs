@@ -186,6 +186,9 @@ pub(crate) fn describe() -> OpenApi {
     api
 }
 
+/// The parameters that were added to released changes. They follow the key, because generated clients go by position.
+const NEWER_THAN_KEY: [&str; 1] = ["now"];
+
 /// Adds the header for idempotency keys to all changes.
 fn describe_key(item: &mut PathItem, description: &str) {
     let changes = [&mut item.put, &mut item.post, &mut item.delete, &mut item.patch];
@@ -200,7 +203,9 @@ fn describe_key(item: &mut PathItem, description: &str) {
             .required(Required::False)
             .description(Some(description))
             .schema(Some(text.build()));
-        operation.parameters.get_or_insert_default().push(key.build());
+        let parameters = operation.parameters.get_or_insert_default();
+        let later = parameters.iter().position(|other| NEWER_THAN_KEY.contains(&other.name.as_str()));
+        parameters.insert(later.unwrap_or(parameters.len()), key.build());
     }
 }
 
