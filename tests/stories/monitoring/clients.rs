@@ -141,6 +141,8 @@ fn prometheus_serves_the_gpu_dashboard_and_fires_gpu_alerts() -> Result<()> {
     let prometheus = Prometheus::start(cluster.home(), &[cluster.address().to_string()], token)?;
     cluster.home().write("dgx-bin/hot-5", "")?;
     cluster.home().write("dgx-bin/details-2", "    GPU Recovery Action : Reset")?;
+    // The machine's folder is in the directory from which the run is submitted, and its sockets cannot be uploaded.
+    cluster.home().write(".gitignore", "*\n")?;
     let _machine = FolderMachine::join_with_eight_gpus(&cluster, "dgx")?;
     cluster
         .tidegate(["submit", "--pool", "lab", "--name", "idle", "--gpus", "3", "--", "sleep", "600"])?
