@@ -172,8 +172,15 @@ impl State {
                 .copied()
                 .filter(|device| unused[*device].saturating_sub(free[*device]) >= each)
                 .collect();
-            devices
-                .compact_sort_by_key(|device| (!shared.contains(*device), !own.contains(*device), *device));
+            // A free GPU goes before one that is lent in part, because the rest of that one would not be charged.
+            devices.compact_sort_by_key(|device| {
+                (
+                    !shared.contains(*device),
+                    !shared.contains(*device) && free[*device] < each,
+                    !own.contains(*device),
+                    *device,
+                )
+            });
         }
         let chosen = devices.get(..count).filter(|chosen| is_within_quota(chosen, shared))?;
         let names = self.find_gpu_names(lender.node);
