@@ -118,7 +118,7 @@ impl Watchdog {
             let obstacle = activity.describe_obstacle();
             let is_unchanged = obstacle.is_some() && obstacle == before.obstacle;
             let waited = if is_unchanged { before.waited + ROUND } else { Duration::ZERO };
-            let patience = if *is_stopping { Duration::ZERO } else { (before.age / 10).min(LONGEST_WAIT) };
+            let max_wait = if *is_stopping { Duration::ZERO } else { (before.age / 10).min(LONGEST_WAIT) };
             let longest = waited.max(disk_wait);
             let cause = obstacle.as_deref().filter(|_| !is_disk_hung).unwrap_or("the node's disk");
             if longest >= REPORT_AFTER {
@@ -127,9 +127,9 @@ impl Watchdog {
                     assignment.attempt, assignment.run
                 ));
             }
-            if longest >= patience.max(GIVE_UP_AFTER) && activity.may_give_up(is_disk_hung) {
+            if longest >= max_wait.max(GIVE_UP_AFTER) && activity.may_give_up(is_disk_hung) {
                 review.to_give_up.push((fence, format!("it waited too long for {cause}")));
-            } else if disk_wait >= patience.max(STOP_AFTER) {
+            } else if disk_wait >= max_wait.max(STOP_AFTER) {
                 review.to_stop.push(fence);
             }
             self.waits.insert(fence, AttemptWait { age: before.age + ROUND, obstacle, waited });

@@ -9,7 +9,7 @@ use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 
 const LABEL_PREFIX: &str = "nb-";
 
-/// Returns a host name that was never used. So no earlier page has left a service worker there, and nobody else knows
+/// Returns a random, unused host name. No earlier page has left a service worker there, and other users cannot guess
 /// the name with which to lure its cookie to another port.
 pub(crate) fn generate_host(domain: &str) -> String {
     format!("{LABEL_PREFIX}{:032x}.{domain}", rand::random::<u128>())

@@ -25,7 +25,7 @@ pub(crate) async fn show_features(app: web::Data<App>) -> ApiResult {
 
 /// Creates a link with which the owner of a running run opens its JupyterLab or a terminal in a browser.
 ///
-/// Nobody else gets a link, not even an operator. The access ends with the caller's session, and after 12 hours at the
+/// Other users get no link, not even operators. The access ends with the caller's session, and after 12 hours at the
 /// latest.
 #[utoipa::path(operation_id = "create_browser_link", tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery), request_body = BrowserLinkCreate, responses(
     (status = 201, description = "The link, which must be opened within a minute.", body = BrowserLink),
