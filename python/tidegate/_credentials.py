@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from ._program import log, program
+from ._system import FOREIGN_SYSTEM
 from .errors import UsageError
 
 
@@ -28,14 +29,14 @@ def _find(directory: Path, files: Iterable[Path], *options: str) -> frozenset[Pa
         return frozenset()
     deciding = [*suspects, directory / ".gitignore", directory / ".amlignore"]
     times = tuple(file.stat().st_mtime_ns for file in deciding if file.exists())
-    return _query_program(directory, tuple(str(file.relative_to(directory)) for file in suspects), options, times)
+    return _query_program(directory, tuple(file.relative_to(directory).as_posix() for file in suspects), options, times)
 
 
 @functools.lru_cache(maxsize=64)
 def _query_program(directory: Path, names: tuple[str, ...], options: tuple[str, ...], _times: tuple[int, ...]) -> frozenset[Path]:
     """The modification times only keep the cache from answering for files that have changed."""
     command = [program(), "find-credentials", *options, "--", str(directory)]
-    ended = subprocess.run(command, input=json.dumps(names), capture_output=True, text=True, check=False)
+    ended = subprocess.run(command, input=json.dumps(names), capture_output=True, encoding="utf-8", check=False)
     if ended.returncode != 0:
         raise UsageError(ended.stderr.strip().removeprefix("error: "))
     if ended.stderr:
@@ -46,7 +47,9 @@ def _query_program(directory: Path, names: tuple[str, ...], options: tuple[str, 
 def check_directory(directory: str | os.PathLike[str]) -> str:
     """The absolute path of a directory that may become code. Refuses one that holds all of the user's files."""
     path = os.path.abspath(directory)
-    if os.path.realpath(path) in ("/", "/home", os.path.realpath(os.path.expanduser("~"))):
+    real = Path(os.path.realpath(path))
+    homes = "/home" if FOREIGN_SYSTEM is None else os.path.join(real.anchor, "Users")
+    if real in (real.parent, Path(homes), Path(os.path.realpath(os.path.expanduser("~")))):
         raise UsageError(
             f"{path} cannot be uploaded: it holds your private files, and every reader of the workspace could "
             "download them; move the code into a directory of its own"

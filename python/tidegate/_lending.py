@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from ._link import Link, segment
 from ._modes import Blocking, finish
 from ._program import log
+from ._system import call_after_fork
 from .errors import Refused, TidegateError
 
 #: Seconds between two offers of a loan. The server forgets a wait after three.
@@ -39,9 +40,7 @@ class _Lender:
         self._link: Link | None = None
         self._has_warned = False
         self._forget_waits()
-        # Windows has no `fork`, and every client imports this module.
-        if hasattr(os, "register_at_fork"):
-            os.register_at_fork(after_in_child=self._forget_waits)
+        call_after_fork(self._forget_waits)
 
     def _forget_waits(self) -> None:
         self._lock = threading.Lock()

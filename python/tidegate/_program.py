@@ -16,6 +16,7 @@ from typing import Any
 
 from ._display import ProgressBar
 from ._modes import Awaiting, Blocking
+from ._system import IS_WINDOWS, create_temporary_file, open_terminal
 from .errors import Refused, TidegateError, Unreachable, UsageError
 
 log = logging.getLogger("tidegate")
@@ -30,7 +31,7 @@ def program() -> str:
     """The path of the program: `TIDEGATE_BIN`, the one that was installed with this package, or the one in `PATH`."""
     if not (found := find_program()):
         raise UsageError(
-            "this call needs the program `tidegate`, which is not installed here; on Linux, install the wheel that contains it, "
+            "this call needs the program `tidegate`, which is not installed here; install the wheel for this system, "
             "or set TIDEGATE_BIN to its path. Without it, a client can still list runs and read their logs, metrics and files"
         )
     return os.path.abspath(shutil.which(found) or found)
@@ -44,9 +45,10 @@ def find_program() -> str | None:
 def _find_installed() -> str | None:
     packages = Path(__file__).parent.parent
     # The installer has recorded where it put the program. Only `pip install --target` moves it afterwards.
-    places = [packages / "bin/tidegate"]
+    name = "tidegate.exe" if IS_WINDOWS else "tidegate"
+    places = [packages / "bin" / name]
     for package in importlib.metadata.distributions(name="tidegate", path=[str(packages)]):
-        places += [packages / file for file in package.files or [] if file.name == "tidegate"]
+        places += [packages / file for file in package.files or [] if file.name == name]
     return next((str(place.resolve()) for place in places if place.is_file()), None)
 
 
@@ -74,21 +76,17 @@ async def _run(
     if folder is not None and not os.path.isdir(folder):
         raise UsageError(f"`folder`: {os.path.abspath(folder)} is not a directory")
     command = [program(), "--output=json", *arguments]
-    # The program shows the progress of a transfer only to a terminal.
-    ours, theirs = os.openpty()
-    os.set_blocking(ours, False)
     with (
-        open(ours, "rb", buffering=0) as terminal,
-        open(theirs, "wb") as stderr,
+        open_terminal() as (stderr, terminal),
         tempfile.TemporaryFile() as given,
         tempfile.TemporaryFile() as printed,
-        tempfile.NamedTemporaryFile() as reported,
+        create_temporary_file() as reported,
         ProgressBar(progress) as bar,
     ):
         given.write(stdin)
         given.seek(0)
         variables = {**environment, "NO_COLOR": "1", "TERM": "xterm"}
-        variables["TIDEGATE_ERROR_FILE"] = reported.name
+        variables["TIDEGATE_ERROR_FILE"] = str(reported)
         try:
             process = subprocess.Popen(command, stdin=given, stdout=printed, stderr=stderr, cwd=folder, env=variables)
         except OSError as error:
@@ -112,8 +110,8 @@ async def _run(
             process.wait()
         printed.seek(0)
         stdout_bytes = printed.read()
-        report = reported.read()
-    messages = [line for line in map(_render_line, terminal_output.split(b"\r\n")) if line]
+        report = reported.read_bytes()
+    messages = [line for line in map(_render_line, re.split(b"\r?\n", terminal_output)) if line]
     if code != 0:
         text = re.sub(r"(?m)^error: ", "", "\n".join(line for line in messages if not line.startswith("code: ")))
         text = reword_for_keywords(text) if has_keywords else text

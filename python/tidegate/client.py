@@ -3,7 +3,6 @@
 import io
 import os
 import tarfile
-import tempfile
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
 from pathlib import Path
@@ -18,6 +17,7 @@ from ._link import Link, segment
 from ._modes import Awaiting, Blocking, Mode, call
 from ._program import log
 from ._submit import JobSource, SubmitOptions, build_command_line, open_job
+from ._system import IS_WINDOWS, create_temporary_file, is_executable_on_nodes
 from .data import DataCalls
 from .endpoint import Endpoint, option_words
 from .errors import Refused
@@ -37,6 +37,15 @@ from .types import (
 )
 
 Folder = str | os.PathLike[str] | None
+
+
+def _add_to_archive(archive: tarfile.TarFile, path: Path, name: str) -> None:
+    def set_mode(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+        if IS_WINDOWS and entry.isfile():
+            entry.mode = 0o755 if is_executable_on_nodes(path) else 0o644
+        return entry
+
+    archive.add(path, name, recursive=False, filter=set_mode)
 
 
 class Calls(DataCalls[Mode]):
@@ -130,8 +139,8 @@ class Calls(DataCalls[Mode]):
     @call
     async def upload(self, files: Mapping[str, bytes | Path]) -> str:
         """Stores a folder with these files, folders or contents. Returns its address, for the `code` or an input of jobs."""
-        with tempfile.NamedTemporaryFile() as file:
-            with tarfile.open(file.name, "w", dereference=True) as archive:
+        with create_temporary_file() as file:
+            with tarfile.open(file, "w", dereference=True) as archive:
                 for name, content in files.items():
                     if isinstance(content, bytes):
                         entry = tarfile.TarInfo(name)
@@ -140,12 +149,12 @@ class Calls(DataCalls[Mode]):
                     elif os.path.isdir(content):
                         directory = Path(check_directory(content))
                         for path in list_uploadable(directory):
-                            archive.add(path, str(name / path.relative_to(directory)), recursive=False)
+                            _add_to_archive(archive, path, str(name / path.relative_to(directory)))
                     elif os.path.exists(content):
-                        archive.add(content, name)
+                        _add_to_archive(archive, Path(content), name)
                     else:
                         raise FileNotFoundError(f"{name}: there is no file {str(content)[:200]!r}; give contents as bytes")
-            return (await self._link.request_json("POST", "/folders", content=Path(file.name), held=60))["path"]
+            return (await self._link.request_json("POST", "/folders", content=file, held=60))["path"]
 
     @call
     async def runs(

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from ._modes import finish
 from ._program import log, program, reword_for_keywords
+from ._system import FOREIGN_SYSTEM
 from .client import Client
 from .errors import TidegateError, UsageError
 
@@ -24,6 +25,11 @@ class LocalServer(Client):
         if data is not None and Path(data).resolve() == Path.cwd():
             raise UsageError(
                 "`data` is the current directory, which `submit` would upload with the server's token; name a folder in it"
+            )
+        if FOREIGN_SYSTEM:
+            raise UsageError(
+                f"`up` starts a server, which needs the full program on Linux, and this is {FOREIGN_SYSTEM}; "
+                "to use a cluster, run `tidegate login URL`, and call `tidegate.Client()`"
             )
         self._is_kept = data is not None
         executable = program()

@@ -17,6 +17,7 @@ import httpx
 from .._lending import lender
 from .._modes import finish
 from .._program import log
+from .._system import call_after_fork
 from ..client import Client
 from ..errors import CallFailed, Refused, Unreachable, UsageError, WaitTimeout
 from ..run import ENDED, Run
@@ -357,7 +358,7 @@ class _Watchers:
 
 
 _watchers = _Watchers()
-os.register_at_fork(after_in_child=lambda: _Watchers.__init__(_watchers))
+call_after_fork(lambda: _Watchers.__init__(_watchers))
 
 
 class CallMap(_Handle, Generic[T]):

@@ -1,8 +1,7 @@
 """One interpreter of an executor: a thread that submits its run, sends it calls, and replaces it when it ends."""
 
 import codecs
-import os
-import select
+import selectors
 import sys
 import threading
 import time
@@ -10,6 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from .._program import log
+from .._system import Selector, Wakeup
 from ..errors import CallFailed, TidegateError, WaitTimeout
 from ..run import ENDED, Run
 from . import wire
@@ -35,11 +35,11 @@ class Interpreter(threading.Thread):
         self.calls: dict[int, CallFuture[object]] = {}
         self.is_attached = self.is_terminated = self.has_left = False
         self.used_at = time.monotonic()
-        self._wakeup = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._wakeup = Wakeup()
         self._forget()
 
     def wake(self) -> None:
-        os.eventfd_write(self._wakeup, 1)
+        self._wakeup.set()
 
     def _forget(self) -> None:
         """Gives back its calls, since the process that had them is gone."""
@@ -78,7 +78,7 @@ class Interpreter(threading.Thread):
         finally:
             for call in self.calls.values():
                 call.set_exception(problem or CallFailed(f"the call of {call.name} was cancelled with its interpreter"))
-            os.close(self._wakeup)
+            self._wakeup.close()
 
     def _end(self, run: Run) -> None:
         """Returns when its processes are gone."""
@@ -138,20 +138,20 @@ class Interpreter(threading.Thread):
         self._forget()
 
     def _converse(self, command: Command) -> None:
-        poll = select.poll()
         welcome = bytearray()
-        poll.register(self._wakeup, select.POLLIN)
-        with command.socket:
+        with command.socket, Selector() as selector:
+            selector.register(self._wakeup, selectors.EVENT_READ)
+            selector.register(command.socket, selectors.EVENT_READ)
             command.write(wire.HELLO.pack(self._executor._key, self._session, self._stream.received))
             while not self.is_terminated and (self.is_attached or not self._executor._dismisses(self)):
                 if self.is_attached:
                     if not self.calls:
                         self._executor._look_at_pool(self)
                     self._send(command)
-                poll.register(command.socket, select.POLLIN if command.flush() else select.POLLIN | select.POLLOUT)
-                for file, _ in poll.poll(1000):
-                    if file == self._wakeup:
-                        os.eventfd_read(self._wakeup)
+                selector.modify(command.socket, selectors.EVENT_READ | (0 if command.flush() else selectors.EVENT_WRITE))
+                for ready, _ in selector.select(1):
+                    if ready.fileobj is self._wakeup:
+                        self._wakeup.clear()
                 data = command.read()
                 if not self.is_attached and len(welcome := welcome + data) >= wire.WELCOME.size:
                     session, received = wire.WELCOME.unpack_from(welcome)

@@ -7,7 +7,6 @@ import re
 import secrets
 import shlex
 import sys
-import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -16,6 +15,7 @@ import cloudpickle
 
 from .._modes import finish
 from .._submit import SubmitOptions
+from .._system import FOREIGN_SYSTEM, create_temporary_file
 from ..client import AsyncClient, Client
 from .inside import BUNDLED, RUNTIME, Here
 from .modules import zipped
@@ -54,7 +54,7 @@ def _client_packages() -> dict[str, bytes]:
         if (spec := importlib.util.find_spec(name)) and spec.origin:
             top = Path(spec.origin).parent if spec.submodule_search_locations else Path(spec.origin)
             sources = (path for path in [top, *top.rglob("*")] if path.suffix in (".py", ".pem"))
-            files |= {f"{BUNDLED}/{path.relative_to(top.parent)}": path.read_bytes() for path in sources}
+            files |= {f"{BUNDLED}/{path.relative_to(top.parent).as_posix()}": path.read_bytes() for path in sources}
     return files
 
 
@@ -65,7 +65,7 @@ def _runtime() -> Part:
         return Part.of(Path(RUNTIME).read_bytes())
     files = _client_packages()
     for package in (Path(__file__).parent.parent, Path(cloudpickle.__file__).parent):
-        files |= {str(path.relative_to(package.parent)): path.read_bytes() for path in package.rglob("*.py")}
+        files |= {path.relative_to(package.parent).as_posix(): path.read_bytes() for path in package.rglob("*.py")}
     files["__main__.py"] = files.pop("tidegate/functions/start.py")
     return zipped(files)
 
@@ -73,7 +73,7 @@ def _runtime() -> Part:
 def _start_script(options: CallOptions) -> Part:
     """Finds a Python of this version: the code of a function is pickled as it is compiled, and crashes any other."""
     version = "{}.{}".format(*sys.version_info)
-    candidates = [sys.executable, f"python{version}", "python3", "python"]
+    candidates = [*([] if FOREIGN_SYSTEM else [sys.executable]), f"python{version}", "python3", "python"]
     if python := options.get("python"):
         candidates = [os.fspath(python)]
     elif options.get("environment"):
@@ -101,10 +101,9 @@ def prepare(client: Client, options: CallOptions, command: str, inputs: Mapping[
     data = {f"sha256-{part.digest}": part.data for part in parts.values()}
     for digest in client.request("POST", "/blobs:missing", {"digests": list(data)})["digests"]:
         # httpx sends a file in pieces, but copies the rest of bytes after each write.
-        with tempfile.NamedTemporaryFile() as file:
-            file.write(data[digest])
-            file.flush()
-            finish(client._link.send("PUT", f"/blobs/{digest}", content=Path(file.name), held=60))
+        with create_temporary_file() as file:
+            file.write_bytes(data[digest])
+            finish(client._link.send("PUT", f"/blobs/{digest}", content=file, held=60))
     job: dict[str, Any] = {
         "command": command,
         "experiment_name": "functions",

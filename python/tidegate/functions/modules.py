@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._credentials import find_credentials, find_ignored
+from .._system import FOREIGN_SYSTEM
 from ..errors import UsageError
 from .imports import WatchedModule, list_watched
 from .inside import Here
@@ -33,6 +34,11 @@ LIMIT = 300 << 20
 
 def zipped(files: Mapping[str, bytes]) -> Part:
     """Equal files give equal bytes, whatever their times."""
+    if FOREIGN_SYSTEM and (compiled := [name for name in files if name.endswith((".pyd", "-darwin.so"))]):
+        warn_once(
+            f"{min(compiled)} was compiled for {FOREIGN_SYSTEM}, so calls cannot import it on Linux; "
+            "install its package on the node with `environment=`"
+        )
     with zipfile.ZipFile(buffer := io.BytesIO(), "w") as archive:
         for name in sorted(files):
             archive.writestr(zipfile.ZipInfo(name), files[name])

@@ -8,11 +8,13 @@ import re
 import signal
 import weakref
 from contextlib import suppress
+from pathlib import PurePosixPath
 from typing import Any
 
 from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_ID
 
 from .._program import log
+from .._system import FOREIGN_SYSTEM, IS_WINDOWS
 from ..errors import CallFailed, RemoteError, TidegateError
 from ..run import Run
 from .wire import Body
@@ -48,6 +50,9 @@ class _ResultUnpickler(pickle.Unpickler):
     """cloudpickle would overwrite the classes of the script with the node's copies."""
 
     def find_class(self, module: str, name: str) -> Any:
+        # Windows cannot create a `PosixPath`.
+        if IS_WINDOWS and module.startswith("pathlib") and name == "PosixPath":
+            return PurePosixPath
         found = super().find_class(module, name)
         if module.startswith("cloudpickle") and name in ("_make_skeleton_class", "_make_skeleton_enum", "_class_setstate"):
             return functools.partial(_fill_class if name == "_class_setstate" else _find_or_make_class, found)
@@ -83,15 +88,20 @@ def load_exception(description: bytes, run: str) -> BaseException:
     return error
 
 
+_SIGKILL = 9
+#: The signals that commonly end a call. Other systems lack some, or number them differently.
+_LINUX_SIGNALS = {4: "SIGILL", 6: "SIGABRT", 7: "SIGBUS", 8: "SIGFPE", _SIGKILL: "SIGKILL", 11: "SIGSEGV", 15: "SIGTERM"}
+
+
 def failure(subject: str, run: Run, element: int | None = None, stderr: str | None = None) -> CallFailed:
     """Why a run or an element has ended. `stderr` stands in place of its log, which has that of other calls too."""
     details = run.details(element)
     attempt: Any = details["attempts"][-1] if details["attempts"] else {}
     cause = "cancelled" if details["state"] == "Canceled" else attempt.get("result") or details.get("result") or "no cause is known"
     if (code := attempt.get("exit_code", 0)) > 128 and details["state"] != "Canceled":
-        with suppress(ValueError):
-            cause += f" ({signal.Signals(code - 128).name})"
-    if code == 128 + signal.SIGKILL and (limit := details["need"]["memory_mib"]):
+        with suppress(ValueError, KeyError):
+            cause += f" ({_LINUX_SIGNALS[code - 128] if FOREIGN_SYSTEM else signal.Signals(code - 128).name})"
+    if code == 128 + _SIGKILL and (limit := details["need"]["memory_mib"]):
         peak = f", and its peak was {attempt['max_rss_mib']:.0f} MiB" if attempt.get("max_rss_mib") else ""
         cause += f"; `memory=` allows it {limit} MiB{peak}"
     if seconds := details.get("timeout", details["job"].get("limits", {}).get("timeout")):

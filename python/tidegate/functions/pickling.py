@@ -13,6 +13,7 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
+from pathlib import Path, WindowsPath
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, ClassVar, NamedTuple
 
@@ -211,6 +212,10 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return self._reduce_function(value)
         if type(value) is _CACHED_FUNCTION and (value.__module__ == "__main__" or "<locals>" in getattr(value, "__qualname__", "")):
             return self._reduce_cached(value)
+        if isinstance(value, WindowsPath):
+            if value.anchor:
+                raise pickle.PicklingError(f"{value} is a path on this Windows machine, and calls execute on Linux")
+            return Path, (value.as_posix(),)
         # What a call wrote to its copy would be lost without a word.
         if type(value) is getattr(sys.modules.get("numpy"), "memmap", None) and value.mode in ("r+", "w+"):
             _warn_of_memmap(value.filename)

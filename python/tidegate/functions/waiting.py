@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from .._program import log
+from .._system import call_after_fork
 from ..errors import TidegateError, UsageError
 from ..run import Run
 
@@ -79,7 +80,7 @@ class Submission(Future[Run]):
 
 
 _open: set[Submission] = set()
-os.register_at_fork(after_in_child=_open.clear)
+call_after_fork(_open.clear)
 
 
 def _format_waiting() -> str:

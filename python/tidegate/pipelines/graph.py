@@ -235,7 +235,7 @@ class PipelineJob:
     def write(self, file: str | os.PathLike[str]) -> Path:
         """Writes the pipeline file, with paths that start at its folder. Functions go into the folder `NAME.files` beside it."""
         path = Path(file).absolute()
-        keys = self._json(path.with_suffix(".files"), lambda to: os.path.join(".", os.path.relpath(to, path.parent)))
+        keys = self._json(path.with_suffix(".files"), lambda to: "./" + Path(os.path.relpath(to, path.parent)).as_posix())
         path.write_text(yaml.safe_dump(keys, sort_keys=False, allow_unicode=True), encoding="utf-8")
         return path
 
