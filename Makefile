@@ -124,8 +124,8 @@ python-package: program $(PYTHON_TOOLS)
 	mkdir -p $$packages/bin; ln -sf $(abspath $(TARGET))/debug/tidegate $$packages/bin
 
 lint-python: $(PYTHON_TOOLS)
-	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging ../tests/azureml ../tests/mail ../tests/serving ../tests/trainers ../tests/soak/slurm ../examples/trainers ../examples/gpu
-	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging ../tests/azureml ../tests/mail ../tests/serving ../tests/trainers ../tests/soak/slurm ../examples/trainers ../examples/gpu
+	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging ../tests/azureml ../tests/laptop ../tests/mail ../tests/serving ../tests/trainers ../tests/soak/slurm ../examples/trainers ../examples/gpu
+	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging ../tests/azureml ../tests/laptop ../tests/mail ../tests/serving ../tests/trainers ../tests/soak/slurm ../examples/trainers ../examples/gpu
 	cd python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy
 	cd nodes/programs/python && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
 	cd nodes/programs/python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy-programs
@@ -415,4 +415,5 @@ $(TOOLS)/deny:
 	touch $@
 
 include tests/soak/parts.mk
+include packaging/client.mk
 include scheduler/explorer/explore.mk

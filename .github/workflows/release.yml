@@ -1,4 +1,4 @@
-# Builds the wheel, the Debian package and the program. For a tag it also drafts a release, which a maintainer publishes.
+# Builds the wheels, the Debian package and the programs. For a tag it also drafts a release, which a maintainer publishes.
 name: release
 
 on:
@@ -36,14 +36,59 @@ jobs:
       - run: |
           mkdir dist && cp target/wheels/*.whl target/*.deb dist
           tar -czf dist/tidegate-${{ matrix.arch }}-linux.tar.gz LICENSE-* -C "$(dirname "$PROGRAM")" tidegate
+      - name: Build the client for login nodes
+        run: |
+          make client-portable
+          client=target/${{ matrix.arch }}-unknown-linux-gnu/release
+          strip --strip-debug "$client/tidegate"
+          TIDEGATE_BIN="$PWD/$PROGRAM" TIDEGATE_CLIENT_BIN="$client/tidegate" target/tools/python/bin/pytest tests/laptop
+          tar -czf dist/tidegate-client-${{ matrix.arch }}-linux.tar.gz LICENSE-* -C "$client" tidegate
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}
           path: dist
 
+  laptop:
+    strategy:
+      matrix:
+        include:
+          - {runner: macos-15, program: tidegate}
+          - {runner: macos-15-intel, program: tidegate}
+          # Not every Windows has Visual C++'s runtime library.
+          - {runner: windows-2025, program: tidegate.exe, flags: -Ctarget-feature=+crt-static}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    defaults:
+      run:
+        shell: bash
+    env:
+      RUSTFLAGS: ${{ matrix.flags }}
+      TIDEGATE_CLIENT_BIN: target/release/${{ matrix.program }}
+    steps:
+      # The program embeds scripts that run on Linux, and python/ links to the licences.
+      - run: git config --global core.autocrlf false && git config --global core.symlinks true
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: '3.12'
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo build --release --locked -p tidegate --no-default-features
+      - run: python packaging/client_wheel.py dist --program "$TIDEGATE_CLIENT_BIN"
+      # These runners can start no server. `make test-laptop` has the tests that need one.
+      - run: |
+          python -m pip install pytest dist/*.whl
+          tidegate --version
+          LAPTOP_WHEEL=$(echo dist/*.whl) python -m pytest tests/laptop/test_alone.py
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: dist
+
   draft:
     if: github.ref_type == 'tag'
-    needs: [test, build]
+    needs: [test, build, laptop]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
