@@ -17,6 +17,9 @@ fn main() {
         println!("cargo::rustc-env=BUILD_COMMIT={commit}");
         version = format!("{version} ({commit})");
     }
+    if env::var_os("CARGO_FEATURE_SERVER").is_none() {
+        version.push_str(" client");
+    }
     println!("cargo::rustc-env=BUILD_VERSION={version}");
     link_debug_build_at_fixed_address();
 }

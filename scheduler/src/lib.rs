@@ -135,6 +135,8 @@ pub use limits::Limits;
 pub use loaded::Loaded;
 pub use refusal::Refusal;
 pub use state::State;
+#[doc(hidden)]
+pub use tidegate_types::csv;
 #[doc(inline)]
 pub use tidegate_types::{
     access, action, allowance, asset, duration, event, every_asset_kind, gpu_model, gpu_record, gpus, ids,

@@ -8,9 +8,11 @@ use serde_json::Value;
 use crate::{CommandResult, TestCluster, wait};
 
 impl TestCluster {
-    /// A `tidegate` command that uses the test's server and settings, ready to be started.
+    /// A `tidegate` command that uses the test's server and settings, ready to be started. It is the program in
+    /// `TIDEGATE_CLIENT_BIN` if that is set, and otherwise the server's.
     pub fn command(&self) -> std::process::Command {
-        let mut command = self.home.command(&self.program);
+        let client = std::env::var_os("TIDEGATE_CLIENT_BIN").map(PathBuf::from);
+        let mut command = self.home.command(client.as_ref().unwrap_or(&self.program));
         command.env("TIDEGATE_SERVER", self.url()).stdin(Stdio::null());
         command
     }

@@ -186,6 +186,8 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "transport",
             "sim",
             "planner",
+            "types",
+            "wire",
         ],
     ),
     (

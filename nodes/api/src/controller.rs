@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::path::{Path, PathBuf};
 use utoipa::ToSchema;
 
 /// The header that lists the HTTPS URLs of the other controllers, separated by commas. A response has it if the user's
@@ -142,4 +143,9 @@ pub struct DrainView {
     pub draining: bool,
     /// The number of nodes that remain. Poll `GET /api/v1/status` to follow it.
     pub nodes: u64,
+}
+
+/// Returns the path of the file beside `bundle` that holds the clients' token.
+pub fn token_path(bundle: &Path) -> PathBuf {
+    bundle.with_extension("token")
 }

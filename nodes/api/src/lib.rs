@@ -68,7 +68,7 @@ pub use booking::{
 pub use configuration::{ConfigDifference, ConfigItem, ConfigPut, ConfigSource, ConfigView};
 pub use controller::{
     CONTROLLERS_HEADER, ControllerRole, ControllerView, Drain, DrainEnd, DrainView, Invite, MissingData,
-    RESTORED_HEADER,
+    RESTORED_HEADER, token_path,
 };
 pub use damage::{
     DamageView, DamagedFileView, DamagedFiles, LossAcknowledgement, LossesAcknowledged, RepairState,
@@ -95,7 +95,7 @@ pub use policy::{
     AffectedRunView, KeyDifference, PolicyApplied, PolicyChange, PolicyItem, PolicyItemEffect, PolicyKind,
     PolicyPut, PolicyQuota,
 };
-pub use pool::{MachineSizeView, NodeCounts, PoolDelete, PoolView, SizeView};
+pub use pool::{MachineSizeView, NodeCounts, PoolDelete, PoolView, SizeView, format_amounts};
 pub use problem::{Finding, Problem};
 pub use provider::{
     BootLogView, CostGroup, CostQuery, CostReport, CostRow, CostView, ForeignVms, ProviderFinding,

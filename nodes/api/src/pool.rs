@@ -184,3 +184,13 @@ pub struct SizeView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hourly_price: Option<f64>,
 }
+
+/// Formats the resources of a machine, such as `8 vCPU, 62.4 GiB, 2 GPUs`.
+pub fn format_amounts(vcpu: u32, memory_mib: u64, gpus: f64) -> String {
+    let gpus = match gpus as usize {
+        _ if gpus <= 0.0 => String::new(),
+        1 => ", 1 GPU".to_owned(),
+        many => format!(", {many} GPUs"),
+    };
+    format!("{vcpu} vCPU, {:.1} GiB{gpus}", memory_mib as f64 / 1024.0)
+}

@@ -13,22 +13,28 @@ pub(crate) use reading::expand_args;
 pub(crate) use reading::{TypedLine, command_position, program, read, short_forms};
 
 use crate::commands::access::{
-    audit, azureml, context, login, notify, secret, sign_in, team, token, ui, usage, user, workspace,
+    audit, azureml, context, login, notify, secret, team, token, ui, usage, user, workspace,
 };
 use crate::commands::capacity::{booking, cost, gpu, node, policy, pool, provider, quota, share, size};
 use crate::commands::cluster::backup::BackupCommand;
-use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
-use crate::commands::internal::{check_cuda, contained, find_credentials, inside, keeper, ranks, transfer};
+use crate::commands::cluster::{config, controller, doctor, drill, server_drain, status};
+use crate::commands::internal::find_credentials;
 use crate::commands::metric::MetricArgs;
 use crate::commands::tensorboard::TensorBoardArgs;
 use crate::commands::top::TopArgs;
+#[cfg(feature = "server")]
 use crate::commands::{
-    apply, assets, checkpoint, completions, convert, man, plan, progress, run, sim, slurm_tools, spec, ssh,
-    submit,
+    access::sign_in,
+    cluster::{down, up, worker},
+    internal::{check_cuda, contained, inside, keeper, ranks, transfer},
+    plan, sim,
+};
+use crate::commands::{
+    apply, assets, checkpoint, completions, convert, man, progress, run, slurm_tools, spec, ssh, submit,
 };
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
-use crate::{help, other_servers};
+use crate::{help, older_server, other_servers};
 use clap::{Parser, Subcommand};
 
 /// Run machine-learning jobs on pools of nodes that grow and shrink with the work.
@@ -45,8 +51,10 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum CliCommand {
     /// Start a server that runs jobs on this machine
+    #[cfg(feature = "server")]
     Up(up::UpArgs),
     /// Stop the local server once its active runs have ended
+    #[cfg(feature = "server")]
     Down(down::DownArgs),
     /// Print a job or pool file as an Azure ML REST request
     Spec(spec::SpecArgs),
@@ -120,6 +128,7 @@ pub(crate) enum CliCommand {
     Team(team::TeamCommand),
     /// Check the configuration of single sign-on
     #[command(subcommand)]
+    #[cfg(feature = "server")]
     SignIn(sign_in::SignInCommand),
     /// Show monthly resource usage by user and team
     Usage(usage::UsageArgs),
@@ -130,6 +139,7 @@ pub(crate) enum CliCommand {
     Token(token::TokenCommand),
     /// Join a cluster with this machine, and run its agents
     #[command(subcommand)]
+    #[cfg(feature = "server")]
     Worker(worker::WorkerCommand),
     /// Set up and run the controllers of a cluster
     #[command(subcommand)]
@@ -162,9 +172,11 @@ pub(crate) enum CliCommand {
     #[command(subcommand)]
     Drill(drill::DrillCommand),
     /// Estimate how many nodes and how much quota you need
+    #[cfg(feature = "server")]
     Plan(Box<plan::PlanArgs>),
     /// Search for bugs with simulated clusters
     #[command(subcommand)]
+    #[cfg(feature = "server")]
     Sim(sim::SimCommand),
     /// Report progress from inside a run
     Progress(progress::ProgressArgs),
@@ -182,24 +194,29 @@ pub(crate) enum CliCommand {
     Help(help::HelpArgs),
     /// Run the process that owns the runs of a node; started by the node's agent
     #[command(hide = true)]
+    #[cfg(feature = "server")]
     Keeper(keeper::KeeperArgs),
     /// Compute a plan for the portal's planner; started by servers
     #[command(hide = true)]
+    #[cfg(feature = "server")]
     PlanForServer,
     /// Connect ssh to a run; started by ssh
     #[command(hide = true)]
     SshProxy(ssh::SshProxyArgs),
     /// Serve shells, file copies and services inside a run; started by nodes
     #[command(hide = true, subcommand)]
+    #[cfg(feature = "server")]
     Inside(inside::InsideCommand),
     /// Run the processes of a distributed run; started by nodes and by mpirun
     #[command(hide = true, subcommand)]
+    #[cfg(feature = "server")]
     Ranks(ranks::RanksCommand),
     /// Emulate a Slurm command; started through a link with that command's name
     #[command(hide = true)]
     AsSlurm(slurm_tools::SlurmToolArgs),
     /// Enter a container image and execute a run's command there; started by nodes
     #[command(hide = true)]
+    #[cfg(feature = "server")]
     Contained(contained::ContainedArgs),
     #[command(flatten)]
     Helper(HelperCommand),
@@ -210,9 +227,11 @@ pub(crate) enum CliCommand {
 pub(crate) enum HelperCommand {
     /// Check whether CUDA initialises; started by nodes
     #[command(hide = true)]
+    #[cfg(feature = "server")]
     CheckCuda,
     /// Move and mount the data of a run; started by nodes
     #[command(hide = true)]
+    #[cfg(feature = "server")]
     Transfer(transfer::TransferArgs),
     /// List the files that must not be uploaded; started by the Python library
     #[command(hide = true)]
@@ -222,7 +241,9 @@ pub(crate) enum HelperCommand {
 impl HelperCommand {
     fn run(self) -> Result<(), CliError> {
         match self {
+            #[cfg(feature = "server")]
             Self::CheckCuda => check_cuda::run(),
+            #[cfg(feature = "server")]
             Self::Transfer(transfer) => transfer.run(),
             Self::FindCredentials(find) => find.run(),
         }
@@ -232,14 +253,17 @@ impl HelperCommand {
 impl Cli {
     pub(crate) fn run(self) -> Result<(), CliError> {
         let Cli { global, command } = self;
-        Cli::dispatch(command, &global)?.map_err(|failure| other_servers::suggest(failure, &global))
+        Cli::dispatch(command, &global)?
+            .map_err(|failure| older_server::explain(other_servers::suggest(failure, &global), &global))
     }
 
     /// Runs `command`. Only an error in the inner `Result` may mean that the user has addressed the wrong server.
     fn dispatch(command: CliCommand, global: &GlobalOptions) -> Result<Result<(), CliError>, CliError> {
         let (format, client) = (global.output, || global.client());
         Ok(match command {
+            #[cfg(feature = "server")]
             CliCommand::Up(up) => return up.run(format).map(Ok),
+            #[cfg(feature = "server")]
             CliCommand::Down(down) => return down.run(format, &client()?).map(Ok),
             CliCommand::Spec(spec) => spec.run(format),
             CliCommand::Convert(convert) => convert.run(format),
@@ -268,10 +292,12 @@ impl Cli {
             CliCommand::Secret(secret) => secret.run(format, &client()?),
             CliCommand::User(user) => user.run(format, &client()?),
             CliCommand::Team(team) => team.run(format, &client()?),
+            #[cfg(feature = "server")]
             CliCommand::SignIn(sign_in) => sign_in.run(format),
             CliCommand::Usage(usage) => usage.run(format, &client()?),
             CliCommand::Audit(audit) => audit.run(format, &client()?),
             CliCommand::Token(token) => token.run(format, &client()?),
+            #[cfg(feature = "server")]
             CliCommand::Worker(worker) => return worker.run(format).map(Ok),
             CliCommand::Controller(controller) => controller.run(format, global),
             CliCommand::Config(config) => config.run(format, &client()?),
@@ -285,8 +311,11 @@ impl Cli {
             CliCommand::Drain(drain) => drain.run(format, &client()?),
             CliCommand::Resume => server_drain::resume(format, &client()?),
             CliCommand::Drill(drill) => drill.run(format, &client()?),
+            #[cfg(feature = "server")]
             CliCommand::Plan(plan) => plan.run(format, global),
+            #[cfg(feature = "server")]
             CliCommand::PlanForServer => plan::for_server::run(),
+            #[cfg(feature = "server")]
             CliCommand::Sim(sim) => sim.run(format),
             CliCommand::Progress(progress) => progress.run(format),
             CliCommand::Checkpoint => checkpoint::run(format),
@@ -295,13 +324,17 @@ impl Cli {
             CliCommand::Completions(completions) => completions.run(format, &mut help::build_documented()),
             CliCommand::Man(man) => man.run(format, &help::build_documented()),
             CliCommand::Help(help) => help.run(),
+            #[cfg(feature = "server")]
             CliCommand::Keeper(keeper) => keeper.run(),
             CliCommand::SshConfig(config) => config.run(format, global),
             CliCommand::SshProxy(proxy) => proxy.run(global),
+            #[cfg(feature = "server")]
             CliCommand::Inside(inside) => return inside.run().map(Ok),
             CliCommand::AsSlurm(tool) => tool.run(global),
+            #[cfg(feature = "server")]
             CliCommand::Ranks(ranks) => ranks.run(),
             CliCommand::Helper(helper) => helper.run(),
+            #[cfg(feature = "server")]
             CliCommand::Contained(contained) => contained.run(),
         })
     }

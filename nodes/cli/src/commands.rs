@@ -12,9 +12,11 @@ pub(crate) mod convert;
 pub(crate) mod internal;
 pub(crate) mod man;
 pub(crate) mod metric;
+#[cfg(feature = "server")]
 pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod run;
+#[cfg(feature = "server")]
 pub(crate) mod sim;
 pub(crate) mod slurm_tools;
 pub(crate) mod spec;

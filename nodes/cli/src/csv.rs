@@ -4,7 +4,7 @@ use crate::error::CliError;
 use crate::output::{self, OutputFormat};
 use crate::printable;
 use std::io::{self, IsTerminal};
-use tidegate_planner::report::csv_cell;
+use tidegate_types::csv::cell as csv_cell;
 
 /// Prints `rows` as CSV on standard output. Successive calls continue the same table.
 pub(crate) fn print_csv(

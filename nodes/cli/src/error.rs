@@ -1,6 +1,8 @@
 //! Errors of commands, and their exit codes.
 
 pub(crate) mod report;
+#[cfg(feature = "server")]
+mod server;
 
 use crate::printable;
 use miette::{GraphicalReportHandler, GraphicalTheme};
@@ -10,13 +12,10 @@ use std::io::IsTerminal;
 use std::io::Write;
 use tidegate_api::Problem;
 use tidegate_client::{ClientError, ContextError};
-use tidegate_machine::MemberError;
 use tidegate_os::env_vars;
-use tidegate_scheduler::forecast::in_workspace;
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
-use tidegate_server::ServerError;
 use tidegate_spec::SpecError;
-use tidegate_study::PlanError;
+use tidegate_types::action::in_workspace;
+use tidegate_types::ids::DEFAULT_WORKSPACE;
 
 /// The exit code of a controller whose data folder must not be used again.
 pub(crate) const DAMAGED: u8 = 1;
@@ -56,12 +55,15 @@ pub(crate) enum CliError {
     LeftCluster(String),
     /// The reader of standard output has closed it.
     OutputClosed,
+    /// An error with a further line about its likely cause.
+    Explained(Box<CliError>, String),
 }
 
 impl CliError {
     pub(crate) fn code(&self) -> u8 {
         match self {
             CliError::RunFailed => 1,
+            CliError::Explained(error, _) => error.code(),
             CliError::Damaged(_) => DAMAGED,
             CliError::Command(code) | CliError::Reported(code) => *code,
             // Use 255 like `ssh`. Shells never report this code for a command killed by a signal.
@@ -83,6 +85,7 @@ impl CliError {
     pub(crate) fn refusal(&self) -> Option<&Problem> {
         match self {
             CliError::Refused(problem) | CliError::RefusedAt { problem, .. } => Some(problem),
+            CliError::Explained(error, _) => error.refusal(),
             _ => None,
         }
     }
@@ -131,6 +134,7 @@ impl fmt::Display for CliError {
                 let shown = Problem { detail: located.to_string(), key: None, ..Problem::clone(problem) };
                 write!(f, "{}", CliError::from(shown))
             }
+            CliError::Explained(error, cause) => write!(f, "{error}\n{}", printable::one_line(cause)),
             CliError::Local(error) => write!(f, "error: {}", printable::lines(&with_causes(error))),
             CliError::Spec(errors) => {
                 for (at, error) in errors.iter().enumerate() {
@@ -204,40 +208,6 @@ impl From<ClientError> for CliError {
             ClientError::Unreachable { .. } => CliError::Unreachable(error.to_string()),
             ClientError::Untrusted { .. } => CliError::Untrusted(error.to_string()),
             local => CliError::Local(local.into()),
-        }
-    }
-}
-
-impl From<ServerError> for CliError {
-    fn from(error: ServerError) -> CliError {
-        match error {
-            ServerError::Damaged { .. } => CliError::Damaged(error.to_string()),
-            other => CliError::Local(other.into()),
-        }
-    }
-}
-
-impl From<MemberError> for CliError {
-    fn from(error: MemberError) -> CliError {
-        match error {
-            MemberError::Refused(text) => CliError::Usage(text),
-            MemberError::Unreachable(text) => CliError::Unreachable(text),
-            MemberError::Left(text) => CliError::LeftCluster(text),
-            MemberError::Client(error) => error.into(),
-            MemberError::Local(error) => error.into(),
-        }
-    }
-}
-
-impl From<PlanError> for CliError {
-    fn from(error: PlanError) -> CliError {
-        match error {
-            PlanError::Spec(error) => error.into(),
-            PlanError::Client(error) => error.into(),
-            PlanError::Json(_) | PlanError::Read { .. } | PlanError::Write(_) => {
-                CliError::Local(error.into())
-            }
-            wrong_input => CliError::Usage(wrong_input.to_string()),
         }
     }
 }

@@ -15,7 +15,9 @@ use tidegate_os::env_vars;
 use tokio::runtime;
 
 pub(crate) use self::part::PartOptions;
-pub(crate) use self::terminal::{RawTerminal, terminal_size};
+#[cfg(windows)]
+pub(crate) use self::terminal::enable_escape_codes;
+pub(crate) use self::terminal::{RawTerminal, is_in_background, terminal_size};
 
 /// The run that a command is started in.
 pub(crate) struct EnteredRun<'a> {

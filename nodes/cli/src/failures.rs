@@ -7,8 +7,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use tidegate_api::{ElementView, RunDetails, RunState};
 use tidegate_client::Client;
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::ArrayIndices;
+use tidegate_types::sorting::CompactSort;
 
 /// The maximum number of failed elements whose causes are fetched.
 const MAX_ELEMENTS: usize = 1000;

@@ -42,6 +42,8 @@ impl HelpArgs {
     pub(crate) fn run(&self) -> Result<(), CliError> {
         let program = build_documented();
         let line = TypedLine::read(&program, &self.words);
+        #[cfg(not(feature = "server"))]
+        crate::server_only::reject(&line)?;
         if line.command.has_subcommands() && !line.rest.is_empty() {
             let typed = self.words.join(" ");
             let tip = args::tips::for_unknown_command(&line);

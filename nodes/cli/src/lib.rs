@@ -7,11 +7,22 @@
 //!
 //! The commands are in a library because Cargo compiles a library while the crates below it are still being optimised,
 //! whereas a binary waits for all of them.
+//!
+//! Without the feature `server`, the same code is the client, which also builds for macOS and Windows.
+
+#![cfg_attr(
+    not(feature = "server"),
+    allow(dead_code, reason = "the commands of the server use these helpers")
+)]
+
+#[cfg(all(feature = "server", not(target_os = "linux")))]
+compile_error!("the server needs Linux; build the client with `--no-default-features`");
 
 mod args;
 
 mod array_index;
 mod checkpoint;
+#[cfg(feature = "server")]
 mod cluster;
 mod commands;
 
@@ -27,18 +38,26 @@ mod global_options;
 mod help;
 mod interrupt;
 mod invalid_argument;
+#[cfg(feature = "server")]
 mod join_token;
 mod local_time;
 mod log;
+mod older_server;
 mod other_servers;
 mod output;
 mod printable;
 mod private_file;
 mod prompt;
 mod reader_watch;
+#[cfg(feature = "server")]
 mod server;
+#[cfg(not(feature = "server"))]
+mod server_only;
 mod shell_record;
+mod signals;
 mod table;
+mod this_machine;
+#[cfg(feature = "server")]
 mod tracing_setup;
 mod upload;
 mod use_text;
@@ -48,11 +67,16 @@ use std::process::ExitCode;
 
 /// Parses the arguments of the process, executes the command, prints any error, and returns the exit code.
 pub fn run() -> ExitCode {
-    if let Some(commit) = option_env!("BUILD_COMMIT") {
-        tidegate_controller::set_commit(commit);
+    #[cfg(feature = "server")]
+    {
+        if let Some(commit) = option_env!("BUILD_COMMIT") {
+            tidegate_controller::set_commit(commit);
+        }
+        tidegate_worker::set_version(env!("BUILD_VERSION"));
+        tidegate_gateway::set_portal(tidegate_portal::file);
     }
-    tidegate_worker::set_version(env!("BUILD_VERSION"));
-    tidegate_gateway::set_portal(tidegate_portal::file);
+    #[cfg(windows)]
+    exec::enable_escape_codes();
     let cli = args::read();
     let workspace = cli.iter().flatten().find_map(|cli| cli.global.workspace.clone());
     match cli.and_then(|cli| cli.map_or(Ok(()), args::Cli::run)) {

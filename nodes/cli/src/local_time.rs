@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 use tidegate_api::{BookingWindowView, Timestamp};
-use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::NamedZone;
+use tidegate_types::time::WallMicros;
 
 /// The time zone in which times are shown: the user's, or UTC if that is unknown. Every time is shown with its zone, so
 /// the fallback misleads nobody.

@@ -2,8 +2,6 @@
 
 use crate::error::CliError;
 
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::Errno;
 use std::io;
 use tidegate_client::RunOutputStream;
 
@@ -28,7 +26,10 @@ pub(crate) fn exit_with_either_reader() {
 }
 
 /// Blocks until the reader closes `stream`, and then returns `true`. Returns `false` if that cannot be detected.
+#[cfg(target_os = "linux")]
 fn wait_until_closed(stream: &impl std::os::fd::AsFd) -> bool {
+    use rustix::event::{PollFd, PollFlags, poll};
+    use rustix::io::Errno;
     loop {
         // With an empty event mask, `poll` reports only errors and hangups.
         let mut watched = [PollFd::new(stream, PollFlags::empty())];
@@ -38,6 +39,12 @@ fn wait_until_closed(stream: &impl std::os::fd::AsFd) -> bool {
             Err(_) => return false,
         }
     }
+}
+
+/// Other systems report a closed pipe only at the next write.
+#[cfg(not(target_os = "linux"))]
+fn wait_until_closed<S>(_stream: &S) -> bool {
+    false
 }
 
 #[cfg(test)]

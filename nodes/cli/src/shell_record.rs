@@ -5,10 +5,10 @@ use crate::printable::one_line;
 use crate::upload::{MAX_NAMED, first_few};
 use std::collections::BTreeMap;
 use std::path::Path;
-use tidegate_scheduler::forecast::quoted;
 use tidegate_spec::recorded::{
     DIRECTORY_NAME, INCLUDED_PATHS, MISSING_PATHS, SUGGESTED_ENVIRONMENT, UNUSED_ENVIRONMENT,
 };
+use tidegate_types::action::quoted;
 
 pub(crate) const GIT_DIRECTORY: &str = ".git";
 /// The maximum number of values of `--include` that are recorded.

@@ -10,7 +10,7 @@ use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
 pub(crate) use tidegate_api::format_size as size;
 use tidegate_api::{ElementCounts, Timestamp};
-pub(crate) use tidegate_scheduler::duration::span;
+pub(crate) use tidegate_types::duration::span;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 /// The maximum width of a cell. Names of runs, pools and nodes have at most 255 characters, so programs get them

@@ -13,8 +13,8 @@ use tidegate_client::{Client, ClientError, CodeOptions, IncludedPath, Upload, Up
 use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::{CommandJob, LocalPathRole, PipelineDocument};
 use tidegate_store::{
-    CACHE, CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, ScanError, ScanOptions,
-    VIRTUAL_ENVIRONMENT, preview_code,
+    CACHE, CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, MissingEntries,
+    ScanError, ScanOptions, VIRTUAL_ENVIRONMENT, preview_code,
 };
 
 /// The maximum number of files that a message names.
@@ -303,5 +303,15 @@ pub(crate) fn progress(doing: &'static str, total: u64) -> ProgressBar {
         Ok(style) => bar.with_style(style),
         // The template is valid, so this fallback to the default style should never be used.
         Err(_) => bar,
+    }
+}
+
+/// Warns of the entries of a download that this system cannot store as they are.
+pub(crate) fn warn_about_changes(missing: &MissingEntries<'_>) {
+    const MAX_SHOWN: usize = 5;
+    let changes = missing.describe_changes();
+    changes.iter().take(MAX_SHOWN).for_each(|change| note(format_args!("warning: {change}")));
+    if changes.len() > MAX_SHOWN {
+        note(format_args!("warning: {} more entries are changed like these", changes.len() - MAX_SHOWN));
     }
 }

@@ -4,6 +4,7 @@ use crate::output::note;
 use std::time::{Duration, Instant};
 use tidegate_api::{Explanation, RunState};
 use tidegate_client::Client;
+use tidegate_types::action::{STANDBY, UserAction};
 
 /// The delay before the first check. Most runs have started by then, and need no explanation.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
@@ -103,6 +104,11 @@ impl ReportedReason {
             when.unwrap_or_default()
         ))
     }
+}
+
+/// Explains why a restored cluster starts no run.
+pub(crate) fn describe_standby() -> String {
+    format!("{STANDBY}; `{}` ends that", UserAction::TakeOver)
 }
 
 #[cfg(test)]

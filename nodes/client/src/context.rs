@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use tidegate_os::{
     atomic_file::{self, Durability, PRIVATE},
     env_vars,
+    permissions::build_private_directory,
 };
 use tidegate_transport::tls::Fingerprint;
 use tidegate_types::sorting::CompactSort;
@@ -233,7 +233,7 @@ impl Contexts {
 
     /// Writes a context that only its owner can read, and makes it the current one.
     pub fn write(&self, context: &Context) -> Result<PathBuf, ContextError> {
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+        let made = build_private_directory().recursive(true).create(&self.0);
         made.map_err(ContextError::io("create", &self.0))?;
         let name = context.file_name()?;
         let path = self.0.join(&name);
@@ -272,10 +272,15 @@ fn write(path: &Path, content: &[u8]) -> Result<(), ContextError> {
 }
 
 /// Returns the folder `tidegate` in the XDG base directory named by `variable`, such as `XDG_DATA_HOME`. If the
-/// variable is not an absolute path, the base is `otherwise` in the home directory.
+/// variable is not an absolute path, the base is `otherwise` in the home directory, or `%APPDATA%` on Windows.
 pub fn user_folder(variable: &'static str, otherwise: &str) -> Result<PathBuf, ContextError> {
     let set = std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
-    let home = || std::env::var_os(env_vars::HOME).map(|home| PathBuf::from(home).join(otherwise));
+    let home = || {
+        if cfg!(windows) {
+            return std::env::var_os(env_vars::APPDATA).map(PathBuf::from);
+        }
+        std::env::var_os(env_vars::HOME).map(|home| PathBuf::from(home).join(otherwise))
+    };
     let base = set.or_else(home).ok_or(ContextError::NoHome(variable))?;
     Ok(base.join("tidegate"))
 }

@@ -102,7 +102,7 @@ pub enum ConnectFailure {
     Connection { server: String, cause: ConnectCause },
     #[error("{server} is not a Tidegate server: it answers {status}")]
     OtherProgram { server: String, status: StatusCode },
-    #[error("the answer of {server} is not from a compatible Tidegate server: {cause}")]
+    #[error("the answer of {server} {}: {cause}", Self::INCOMPATIBLE)]
     Incompatible { server: String, cause: serde_json::Error },
     #[error("no controller answers at {servers}: all refuse connections")]
     AllRefuse { servers: String },
@@ -118,6 +118,11 @@ pub enum ConnectFailure {
          `tidegate run logs {run}`"
     )]
     LogLost { run: String, cause: io::Error },
+}
+
+impl ConnectFailure {
+    /// The words by which the message of [`Self::Incompatible`] is recognised.
+    pub const INCOMPATIBLE: &str = "is not from a compatible Tidegate server";
 }
 
 const SELECT: &str = "or select another with --server or TIDEGATE_SERVER";
@@ -148,7 +153,7 @@ pub enum ConnectAdvice {
 /// An error in reading or writing the saved contexts.
 #[derive(Debug, Error)]
 pub enum ContextError {
-    #[error("neither {0} nor HOME is set; set one of them")]
+    #[error("neither {0} nor {home} is set; set one of them", home = if cfg!(windows) { "APPDATA" } else { "HOME" })]
     NoHome(&'static str),
     #[error("there is no context {0}: `tidegate context list` lists them, and `tidegate login` adds one")]
     Unknown(String),

@@ -2,7 +2,7 @@
 //! waits for a log or a run would otherwise never notice a power cut, a reboot or a route change.
 
 use crate::send::CONNECT_TIMEOUT;
-use rustix::net::sockopt;
+use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -62,17 +62,28 @@ impl Connector for KeepaliveConnector {
 }
 
 fn keep_alive(stream: &TcpStream) -> io::Result<()> {
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, PROBE_INTERVAL)?;
-    sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL)?;
-    sockopt::set_tcp_user_timeout(stream, DEAD_MS)?;
+    let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
+    SockRef::from(stream).set_tcp_keepalive(&probes)?;
+    limit_silence(stream, DEAD_MS)?;
     stream.set_nodelay(true)
 }
 
-/// Converts an I/O error to a `ureq::Error`. `WouldBlock` becomes a timeout, because that is how a socket reports its
-/// own timeout.
+#[cfg(target_os = "linux")]
+fn limit_silence(stream: &TcpStream, millis: u32) -> io::Result<()> {
+    SockRef::from(stream).set_tcp_user_timeout(Some(Duration::from_millis(millis.into())))
+}
+
+/// Other systems have no such limit, and give up after their own number of probes.
+#[cfg(not(target_os = "linux"))]
+fn limit_silence(_: &TcpStream, _: u32) -> io::Result<()> {
+    Ok(())
+}
+
+/// Converts an I/O error to a `ureq::Error`. A socket reports its own timeout as `WouldBlock`, and on Windows as
+/// `TimedOut`.
 fn failure(error: io::Error, timeout: NextTimeout) -> ureq::Error {
-    if error.kind() == ErrorKind::WouldBlock { ureq::Error::Timeout(timeout.reason) } else { error.into() }
+    let elapsed = if cfg!(windows) { ErrorKind::TimedOut } else { ErrorKind::WouldBlock };
+    if error.kind() == elapsed { ureq::Error::Timeout(timeout.reason) } else { error.into() }
 }
 
 impl Transport for KeepaliveTransport {
@@ -84,7 +95,7 @@ impl Transport for KeepaliveTransport {
         let timeout = timeout.for_write();
         self.unacknowledged += amount;
         if self.unacknowledged > UPLOAD_BYTES {
-            sockopt::set_tcp_user_timeout(&self.stream, UPLOAD_DEAD_MS).map_err(io::Error::from)?;
+            limit_silence(&self.stream, UPLOAD_DEAD_MS)?;
         }
         self.stream.set_write_timeout(timeout.not_zero().map(|limit| *limit))?;
         self.stream.write_all(&self.buffers.output()[..amount]).map_err(|error| failure(error, timeout))
@@ -101,7 +112,7 @@ impl Transport for KeepaliveTransport {
         };
         self.buffers.input_appended(amount);
         if std::mem::take(&mut self.unacknowledged) > UPLOAD_BYTES {
-            sockopt::set_tcp_user_timeout(&self.stream, DEAD_MS).map_err(io::Error::from)?;
+            limit_silence(&self.stream, DEAD_MS)?;
         }
         Ok(amount > 0)
     }

@@ -12,9 +12,9 @@ use crate::client::Client;
 use crate::error::{ClientError, UploadError};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use tidegate_api::MissingBlobs;
+use tidegate_os::permissions::is_marked_executable;
 use tidegate_spec::{
     CommandJob, DataInput, DataKind, EnvironmentRef, JobInput, LocalPath, LocalPathKind, LocalPathRole,
     SpecError,
@@ -233,8 +233,8 @@ impl Upload {
             }
             // A single code file is uploaded as a folder with that file.
             (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::File) => {
-                let mode = std::fs::metadata(path).map_err(UploadError::read(path))?.permissions().mode();
-                self.add_file_as_folder(path, mode & 0o100 != 0)?.0.into()
+                let metadata = std::fs::metadata(path).map_err(UploadError::read(path))?;
+                self.add_file_as_folder(path, is_marked_executable(path, &metadata))?.0.into()
             }
             // Keep the file name: programs may need its extension.
             (LocalPathRole::Input(_), LocalPathKind::File) if is_data && name(path).is_some() => {

@@ -1,6 +1,6 @@
 //! Reads the real clocks. No other module of the controller gives times to the core.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tidegate_os::clock::time_asleep;
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 
@@ -25,6 +25,5 @@ impl Clock {
 
 /// Returns the current wall-clock time. A time before 1970 is returned as 0.
 pub fn wall() -> WallMicros {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    WallMicros(since.map_or(0, |since| since.as_micros() as u64))
+    WallMicros(tidegate_os::clock::read_wall().as_micros() as u64)
 }

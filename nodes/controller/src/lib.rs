@@ -92,7 +92,6 @@ pub use tidegate_provider::{
 pub use tracking::TrackError;
 pub use transfer_error::{BlobError, TransferError};
 pub use trust::bundle::{BundleError, JoinBundle, create_cluster};
-pub use trust::bundle_file::BundleFile;
 pub use trust::ca_renewal::RenewalError;
 pub use trust::joining::{JoinedMachine, MachineError, machine_key};
 pub use trust::secrets::SecretError;

@@ -1,7 +1,6 @@
 //! Authentication and encryption: the CA and its rotation, certificates, join bundles, joining machines and secrets.
 
 pub(crate) mod bundle;
-pub(crate) mod bundle_file;
 pub(crate) mod ca;
 pub(crate) mod ca_renewal;
 pub(crate) mod certificate;

@@ -35,9 +35,8 @@ mod tests;
 mod work;
 
 pub use cause::RankEnd;
-pub use output::line_label;
 pub use plan::{ClusterKind, RankStarter, RanksFiles, RanksPlan, RanksReport, RayOptions, RunClusterOptions};
-pub use slurm::{FailedStep, SlurmPlan, find_own_user_name, run_slurm_part};
+pub use slurm::{SlurmPlan, run_slurm_part};
 
 use stand_in::StandInRequest;
 

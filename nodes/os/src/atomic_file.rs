@@ -4,13 +4,13 @@
 //! replace one file at the same time.
 
 use std::{
-    ffi::{OsStr, OsString},
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     hash::{BuildHasher, RandomState},
     io::{self, Write},
-    os::unix::{ffi::OsStrExt, fs::OpenOptionsExt},
     path::{Path, PathBuf},
 };
+
+use crate::permissions::open_with_mode;
 
 /// The mode of a file that only its owner can read.
 pub const PRIVATE: u32 = 0o600;
@@ -45,8 +45,7 @@ pub fn write_with<T>(
     let draft = DraftFile::beside(path);
     // Use `create_new` and set the mode at creation, so that other users can neither read a secret nor plant the file
     // beforehand.
-    let mut file =
-        OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(draft.path())?;
+    let mut file = open_with_mode(mode).read(true).create_new(true).open(draft.path())?;
     let filled = fill(&mut file)?;
     if durability == Durability::Synced {
         file.sync_all()?;
@@ -60,7 +59,8 @@ pub fn write_with<T>(
 
 /// Syncs `folder`, so that the creation, renaming and removal of files in it are durable.
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+    // Windows cannot sync a directory; NTFS journals these changes.
+    if cfg!(windows) { Ok(()) } else { File::open(folder)?.sync_all() }
 }
 
 /// Returns the name of the file that the draft `name` was to replace, or `None` if `name` is not that of a draft.
@@ -81,10 +81,9 @@ impl<'a> DraftFile<'a> {
     pub fn beside(target: &'a Path) -> Self {
         // Use a random suffix rather than the pid, because machines and containers may share a folder.
         let random = RandomState::new().hash_one(target) as u32;
-        let mut name = OsString::from(".");
-        let of_target = target.file_name().unwrap_or_default().as_bytes();
-        name.push(OsStr::from_bytes(&of_target[..of_target.len().min(MAX_KEPT_NAME)]));
-        name.push(format!(".{random:08x}{DRAFT_SUFFIX}"));
+        let of_target = target.file_name().unwrap_or_default().to_string_lossy();
+        let kept = &of_target[..of_target.floor_char_boundary(MAX_KEPT_NAME)];
+        let name = format!(".{kept}.{random:08x}{DRAFT_SUFFIX}");
         Self { path: target.with_file_name(name), target, is_published: false }
     }
 

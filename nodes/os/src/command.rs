@@ -3,14 +3,11 @@
 use std::{
     error, fmt,
     io::{self, Read, Write},
-    os::unix::process::CommandExt,
     process::{Child, Command, ExitStatus, Output, Stdio},
     sync::{Arc, Weak, mpsc},
     thread,
     time::{Duration, Instant},
 };
-
-use rustix::process::{Pid, Signal, kill_process_group};
 
 /// The maximum number of bytes of a command's output that are read.
 const RESPONSE_MAX_BYTES: u64 = 64 << 10;
@@ -56,7 +53,7 @@ impl From<CommandTimeout> for io::Error {
 pub fn run_with_timeout(command: &mut Command, limit: Duration) -> io::Result<CommandResponseBody> {
     let deadline = Instant::now() + limit;
     let command = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.process_group(0).spawn()?;
+    let mut child = spawn_group(command)?;
     let output = child.stdout.take();
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
@@ -98,7 +95,7 @@ pub fn exchange_up_to(
     }
     let deadline = Instant::now() + limit;
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.process_group(0).spawn()?;
+    let mut child = spawn_group(command)?;
     let stdin = child.stdin.take();
     let stdout = read(child.stdout.take(), max_bytes);
     let stderr = read(child.stderr.take(), max_bytes);
@@ -111,12 +108,25 @@ pub fn exchange_up_to(
     Ok(Output { status, stdout: rest(stdout)?, stderr: rest(stderr)? })
 }
 
+/// Starts `command` in a process group of its own, so that a timeout also ends the processes that it starts.
+fn spawn_group(command: &mut Command) -> io::Result<Child> {
+    #[cfg(unix)]
+    std::os::unix::process::CommandExt::process_group(command, 0);
+    command.spawn()
+}
+
 fn wait_or_kill(mut child: Child, deadline: Instant, limit: Duration) -> io::Result<ExitStatus> {
     if let Some(status) = wait_until(&mut child, deadline)? {
         return Ok(status);
     }
     // Ignore the error: the process may have just exited.
-    let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+    #[cfg(unix)]
+    let _ = rustix::process::kill_process_group(
+        rustix::process::Pid::from_child(&child),
+        rustix::process::Signal::KILL,
+    );
+    #[cfg(windows)]
+    let _ = child.kill();
     let alive = Arc::new(());
     let process = Arc::downgrade(&alive);
     // Reap the child on a background thread, because a process that is stuck in a driver does not exit even when

@@ -114,6 +114,8 @@ names! {
     TIDEGATE_PORTAL_FILES;
     /// Read by `tidegate ui`: the browser to open, and whether a graphical display is available.
     BROWSER, DISPLAY, WAYLAND_DISPLAY;
+    /// On Windows: the directory below which logins are saved, and the name of the machine.
+    APPDATA, COMPUTERNAME;
     /// Turns colours off.
     NO_COLOR;
     /// The log filter, and whether panics print a backtrace. Passed on to local agents.

@@ -3,24 +3,32 @@
 //! The modules are largely independent of each other:
 //!
 //! - Files: `atomic_file` replaces files atomically, `closed_folders` deletes folders without crossing mounts, and
-//!   `large_files` and `parallel` speed up work on large files.
+//!   `large_files` and `parallel` speed up work on large files. `permissions` and `reserved_file` keep secrets private.
 //! - Processes: `command` runs a program with a timeout, `search_path` finds other programs, `program` finds this
 //!   program's own file, and `restarts` computes the back-off before a restart.
 //! - Users: `unix_user` looks up Unix accounts, and runs commands and accesses files with their rights.
 //! - Others: `env_vars` has the names of all environment variables, `clock` reads the boot clock, and `erased` erases
 //!   the types of closures for other threads.
+//!
+//! The client also builds for macOS and Windows. Modules that only nodes and controllers need exist only on Linux.
 
 pub mod atomic_file;
 pub mod clock;
+#[cfg(target_os = "linux")]
 pub mod closed_folders;
 pub mod command;
 pub mod env_vars;
 pub mod erased;
+#[cfg(target_os = "linux")]
 pub mod large_files;
 pub mod parallel;
+pub mod permissions;
+#[cfg(target_os = "linux")]
 pub mod program;
+pub mod reserved_file;
 pub mod restarts;
 pub mod search_path;
+#[cfg(target_os = "linux")]
 pub mod unix_user;
 
 use std::io;

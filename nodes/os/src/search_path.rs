@@ -3,9 +3,10 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, access};
-
 use crate::env_vars;
+
+/// The endings that the file of a program may have beyond the program's name.
+const ENDINGS: &[&str] = if cfg!(windows) { &[".exe", ".cmd", ".bat", ""] } else { &[""] };
 
 /// Resolves the path of a program in a configuration file against that file's `folder`. A bare name, such as `docker`,
 /// is left for the search in `PATH`, unless `folder` contains that program.
@@ -25,7 +26,9 @@ pub fn find_program(names: &[&str]) -> Option<PathBuf> {
 
 fn find_in(path: &OsStr, names: &[&str]) -> Option<PathBuf> {
     names.iter().find_map(|name| {
-        std::env::split_paths(path).map(|folder| folder.join(name)).find(|file| is_executable(file))
+        let in_folder =
+            |folder: PathBuf| ENDINGS.iter().map(move |ending| folder.join(format!("{name}{ending}")));
+        std::env::split_paths(path).flat_map(in_folder).find(|file| is_executable(file))
     })
 }
 
@@ -69,7 +72,13 @@ fn beside_this_program(name: &str) -> Option<PathBuf> {
 
 /// Returns `true` if `file` is a file that this process may execute.
 pub fn is_executable(file: &Path) -> bool {
-    access(file, Access::EXEC_OK).is_ok() && file.is_file()
+    #[cfg(unix)]
+    let may_execute = rustix::fs::access(file, rustix::fs::Access::EXEC_OK).is_ok();
+    #[cfg(windows)]
+    let may_execute = file
+        .extension()
+        .is_some_and(|own| ["exe", "cmd", "bat"].iter().any(|known| own.eq_ignore_ascii_case(known)));
+    may_execute && file.is_file()
 }
 
 /// Returns the shell for runs, and for people who enter them: `/bin/bash` if it exists, or else `/bin/sh`.

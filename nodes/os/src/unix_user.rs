@@ -9,6 +9,20 @@ mod account;
 mod file_user;
 mod run_user;
 
+use std::sync::LazyLock;
+
+use nix::unistd::{User, getuid};
+
 pub use account::{AccountError, Accounts, UnixAccount, find_user_name};
 pub use file_user::{ActingThread, FileUser};
 pub use run_user::RunUser;
+
+/// Returns the name of this process's Unix user, or its number if it has none. `sbatch` and the job compare these.
+pub fn find_own_user_name() -> String {
+    // Cache the name, because the lookup may query a remote user database.
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let uid = getuid();
+        User::from_uid(uid).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name)
+    });
+    NAME.clone()
+}

@@ -5,13 +5,10 @@ use crate::token;
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use tidegate_controller::{JoinBundle, Membership, membership};
 
-/// Returns the path of the file beside `bundle` that holds the clients' token.
-pub fn token_path(bundle: &Path) -> PathBuf {
-    bundle.with_extension("token")
-}
+pub use tidegate_api::token_path;
 
 /// Returns which controller the data directory belongs to, after installing the bundle if there is one.
 pub fn join(data: &Path, bundle: Option<&Path>, notify: impl Fn(String)) -> Result<Membership, ServerError> {

@@ -101,27 +101,20 @@ fn differs(offered: &Resources, pool: &Resources) -> bool {
         || offered.memory_mib.abs_diff(pool.memory_mib) > pool.memory_mib / 16
 }
 
-/// Formats the resources of a machine, such as `8 vCPU, 62.4 GiB, 2 GPUs`.
-pub fn amounts(vcpu: u32, memory_mib: u64, gpus: f64) -> String {
-    let gpus = match gpus as usize {
-        _ if gpus <= 0.0 => String::new(),
-        1 => ", 1 GPU".to_owned(),
-        many => format!(", {many} GPUs"),
-    };
-    format!("{vcpu} vCPU, {:.1} GiB{gpus}", memory_mib as f64 / 1024.0)
-}
-
 /// Returns the line that `tidegate up` prints about the pool `this-machine`.
 pub fn describe(capacity: &Resources) -> String {
     let Resources { vcpu, memory_mib, gpu_milli } = *capacity;
-    let amounts = amounts(vcpu, memory_mib, f64::from(gpu_milli) / 1000.0);
+    let amounts = tidegate_api::format_amounts(vcpu, memory_mib, f64::from(gpu_milli) / 1000.0);
     format!("this-machine: {amounts}, for runs that name `cpus`, `memory` or `gpus`")
 }
 
 /// Returns the line that `tidegate up` prints about a machine that is the pool `default`.
 pub fn describe_as_default(capacity: &Resources) -> String {
     let gpus = f64::from(capacity.gpu_milli) / 1000.0;
-    format!("default: this machine, with {}", amounts(capacity.vcpu, capacity.memory_mib, gpus))
+    format!(
+        "default: this machine, with {}",
+        tidegate_api::format_amounts(capacity.vcpu, capacity.memory_mib, gpus)
+    )
 }
 
 #[cfg(test)]
@@ -180,7 +173,7 @@ mod tests {
 
     #[test]
     fn resource_amounts_are_formatted_compactly() {
-        assert_eq!(amounts(8, 63_898, 2.0), "8 vCPU, 62.4 GiB, 2 GPUs");
-        assert_eq!(amounts(1, 1024, 0.0), "1 vCPU, 1.0 GiB");
+        assert_eq!(tidegate_api::format_amounts(8, 63_898, 2.0), "8 vCPU, 62.4 GiB, 2 GPUs");
+        assert_eq!(tidegate_api::format_amounts(1, 1024, 0.0), "1 vCPU, 1.0 GiB");
     }
 }

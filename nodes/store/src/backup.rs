@@ -9,6 +9,7 @@
 //! moment.
 
 mod receive;
+#[cfg(feature = "database")]
 mod send;
 
 use std::fs::{self, File};
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use tidegate_types::time::WallMicros;
 
 pub use receive::{BackupReceiver, ReceivedBackup};
+#[cfg(feature = "database")]
 pub use send::{BackupRepair, BackupSource};
 
 use crate::hashing::BackgroundDigest;

@@ -7,11 +7,10 @@ mod message;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
 use thiserror::Error;
 
 /// The maximum size of a record. Longer records, which hold graphs or videos, are skipped.
@@ -92,10 +91,9 @@ impl EventFile {
     /// The next record cannot be read.
     pub fn read_on(&mut self) -> Result<Vec<(u64, EventRecord)>, EventFileError> {
         // The run may have replaced the file with a symlink or a named pipe.
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let mut file = match rustix::fs::open(&self.path, flags, Mode::empty()) {
-            Err(rustix::io::Errno::NOENT) => return Ok(Vec::new()),
-            opened => BufReader::new(File::from(opened.map_err(io::Error::from)?)),
+        let mut file = match crate::beneath::open_file(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            opened => BufReader::new(opened?),
         };
         let begin = file.seek(SeekFrom::Start(self.offset))?;
         let mut records = Vec::new();

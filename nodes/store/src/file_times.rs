@@ -1,12 +1,11 @@
 //! The modification times of the entries of a tree. They are stored beside it, so equal folders keep equal digests.
 
 use std::io;
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use rustix::fs::{AtFlags, Timespec, Timestamps, UTIME_OMIT, statat, utimensat};
-
+use crate::beneath::set_modified;
+use crate::local_names::to_local_path;
 use crate::{Digest, FolderTree, TreeEntry, TreeError, TreeKind, beneath};
 
 const NANOS: i64 = 1_000_000_000;
@@ -46,9 +45,7 @@ impl FileTimes {
             // A tree stores a symlink that leaves its directory as the link's target, so follow symlinks unless the
             // entry is one.
             let is_link = matches!(entry.kind, TreeKind::Symlink { .. });
-            let flags = if is_link { AtFlags::SYMLINK_NOFOLLOW } else { AtFlags::empty() };
-            let found = statat(&root, locate(&entry.path), flags)?;
-            Ok(found.st_mtime.saturating_mul(NANOS).saturating_add(found.st_mtime_nsec as i64))
+            beneath::read_modified(&root, &locate(&entry.path), is_link)
         };
         tree.entries().iter().map(time).collect::<io::Result<_>>().map(FileTimes)
     }
@@ -82,12 +79,14 @@ impl FileTimes {
     pub fn apply(&self, tree: &FolderTree, folder: &Path) -> io::Result<()> {
         let root = beneath::open_root(folder)?;
         let mut entries = tree.entries().iter().zip(self.clamp_to_present());
-        entries.try_for_each(|(entry, time)| set_modified(&root, &entry.path, time))
+        entries.try_for_each(|(entry, time)| set_modified(&root, &to_local_path(&entry.path), time))
     }
 
     /// Sets the times like [`apply`](Self::apply), but also gives the change times (`ctime`) the order of the
     /// modification times. A change time cannot be set, so the newest entries wait for the clock.
+    #[cfg(unix)]
     pub fn apply_in_order(&self, tree: &FolderTree, folder: &Path) -> io::Result<()> {
+        use rustix::fs::{AtFlags, statat};
         let root = beneath::open_root(folder)?;
         let paths = tree.entries().iter().map(|entry| entry.path.as_str());
         let mut entries: Vec<(i64, &str)> = self.clamp_to_present().into_iter().zip(paths).collect();
@@ -106,7 +105,7 @@ impl FileTimes {
                 if read_change_time(path)? > read_change_time(entries[index - 1].1)? {
                     break;
                 }
-                std::thread::sleep(Duration::from_millis(1));
+                std::thread::sleep(std::time::Duration::from_millis(1));
                 set_modified(&root, path, *time)?;
             }
         }
@@ -139,14 +138,6 @@ impl FileTimes {
         let files = stored.entries().iter().filter(|entry| entry.path != IN_CHECKPOINT);
         Ok((FolderTree::new(files.cloned().collect())?, Some(*digest)))
     }
-}
-
-fn set_modified(root: impl AsFd, path: &str, time: i64) -> io::Result<()> {
-    let times = Timestamps {
-        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-        last_modification: Timespec { tv_sec: time.div_euclid(NANOS), tv_nsec: time.rem_euclid(NANOS) },
-    };
-    Ok(utimensat(root, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 fn now() -> i64 {

@@ -30,7 +30,7 @@ mod tombstones;
 
 #[cfg(test)]
 mod tests;
-pub mod tracking;
+pub(crate) mod tracking;
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -47,7 +47,7 @@ pub use blob_gc::{BlobRoot, ReadRoots, SelectExpired};
 pub use checkpoints::CheckpointRow;
 pub use consistent_copy::PinnedHistory;
 pub use copy::{CopyChunk, CopyError};
-pub use data_runs::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
+pub use data_runs::tag_of_use;
 pub use holdings::{ContentOfJob, HeldContent};
 pub use query::{EventFilter, HistoryCursor, HistoryPage, NotACursor};
 pub use rows::{AttemptRow, ElementRow, RunRow};

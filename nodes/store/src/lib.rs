@@ -20,49 +20,78 @@
 //! - [`tracking`] is the part of history that holds what runs measured.
 //! - `LogCopies` holds a controller's copies of the logs of running attempts, and `SeriesStore` its samples over time.
 //! - `Scrub` reads history and all blobs to detect damage, and `StoredBackup` is the backup of a cluster in a folder.
+//!
+//! Without the feature `database`, the crate has only what a client needs, and also builds for macOS and Windows.
 
+#![cfg_attr(not(feature = "database"), allow(dead_code, reason = "the store and history use these helpers"))]
+
+#[cfg(feature = "database")]
 mod archive;
 mod backup;
 mod beneath;
+#[cfg(feature = "database")]
 mod blobs;
 pub mod cancellation;
 pub mod checkpoint;
+#[cfg(feature = "database")]
 mod code_files;
+mod error;
 pub mod event_files;
 mod file_times;
 mod hashing;
+#[cfg(feature = "database")]
 mod history;
+mod local_names;
+mod lock;
+#[cfg(feature = "database")]
 mod log_copies;
+#[cfg(feature = "database")]
 mod materialize;
+#[cfg(target_os = "linux")]
 mod python_environment;
 mod resume_download;
 mod scan;
+#[cfg(feature = "database")]
 mod scrub;
+#[cfg(feature = "database")]
 mod series;
+#[cfg(feature = "database")]
 mod sqlite;
+pub mod tracking;
 mod tree;
 
+#[cfg(feature = "database")]
 pub use archive::{ArchiveError, ArchiveStore, SeekableArchive, StoredFolder, read_archive};
 pub use backup::{
-    BackupError, BackupLoss, BackupManifest, BackupReceiver, BackupRepair, BackupSource, BackupSubject,
-    MAX_PRESENT, ReceivedBackup, StoredBackup,
+    BackupError, BackupLoss, BackupManifest, BackupReceiver, BackupSubject, MAX_PRESENT, ReceivedBackup,
+    StoredBackup,
 };
+#[cfg(feature = "database")]
+pub use backup::{BackupRepair, BackupSource};
+pub use beneath::{OpenFolder, open_root};
+#[cfg(feature = "database")]
 pub use blobs::{
-    BlobInfo, BlobReader, BlobStore, BlobUsage, FolderLock, HandedFile, NearbyStore, RemovedBlobs,
-    StoreError, StoreOptions,
+    BlobInfo, BlobReader, BlobStore, BlobUsage, HandedFile, NearbyStore, RemovedBlobs, StoreOptions,
 };
+#[cfg(feature = "database")]
 pub use code_files::{CodeFiles, leave_out_code_files};
+pub use error::{MaterializeError, StoreError};
 pub use file_times::FileTimes;
 pub use hashing::{DigestWriter, LARGE_FILE_BYTES, ReadChunks, hash_reader};
-pub use history::tracking;
+#[cfg(feature = "database")]
+pub use history::tag_of_use;
+#[cfg(feature = "database")]
 pub use history::{
     AttemptRow, BlobRoot, BlobUser, CheckpointRow, ContentOfJob, CopyChunk, CopyError, ElementRow,
     EventFilter, HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem, NotACursor,
     PinnedHistory, ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired, StorageMeter,
 };
-pub use history::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
+pub use lock::FolderLock;
+#[cfg(feature = "database")]
 pub use log_copies::LogCopies;
-pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
+#[cfg(feature = "database")]
+pub use materialize::{BlobSource, FileMode, materialize};
+#[cfg(target_os = "linux")]
 pub use python_environment::{PythonEnvironment, UnknownPackages};
 pub use resume_download::{MissingEntries, ResumableSource};
 pub use scan::{
@@ -71,7 +100,10 @@ pub use scan::{
     find_credentials, find_ignored, is_home_or_root, is_recreated, preview_code, scan_folder, scan_folder_by,
     scan_folder_with,
 };
+#[cfg(feature = "database")]
 pub use scrub::{SCRUB_STEP_BYTES, Scrub};
+#[cfg(feature = "database")]
 pub use series::{SampleValues, SeriesStore, Thinning};
 pub use tidegate_wire::{ContentAddress, Digest, NotADigest, bulk::BlobPart};
+pub use tracking::{DATA_PROPERTY, PUBLISHES_PROPERTY};
 pub use tree::{FolderTree, MAX_TREE_BYTES, PathClash, TreeEntry, TreeError, TreeKind, TreeUnion};

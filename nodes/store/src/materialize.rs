@@ -17,7 +17,7 @@ use tidegate_os::parallel::map_files;
 use crate::beneath::{open_folder, open_folder_at, open_root, split};
 use crate::hashing::BackgroundDigest;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
-use crate::{BlobStore, Digest, LARGE_FILE_BYTES, StoreError, hash_reader};
+use crate::{BlobStore, Digest, LARGE_FILE_BYTES, MaterializeError, StoreError, hash_reader};
 
 /// A source of blobs.
 pub trait BlobSource: Sync {
@@ -55,23 +55,6 @@ pub enum FileMode {
     /// Like `ReadOnly`, but large files are hard links to the store if the file system allows it. A file is hashed again
     /// only if it has changed, and root could change the store through it. For inputs that are too large to copy.
     HardLink,
-}
-
-/// An error that left a tree partly written. The caller must remove the entries that were written before the error.
-#[derive(Debug, thiserror::Error)]
-pub enum MaterializeError {
-    /// An entry of the tree exists already.
-    #[error("{} exists already; move it away, or write to another directory", .0.display())]
-    Exists(PathBuf),
-    /// The source does not have a file's content.
-    #[error("the content of {} is missing: blob {digest} is not stored", path.display())]
-    Missing { path: PathBuf, digest: Digest },
-    /// The source's bytes have another digest or size.
-    #[error("the content of {} is damaged: the bytes received for blob {digest} have another digest or size", path.display())]
-    Damaged { path: PathBuf, digest: Digest },
-    /// Reading the source or writing the file failed, for example because the disk is full.
-    #[error(transparent)]
-    Store(#[from] StoreError),
 }
 
 /// The time after hashing for which a cached file is copied without being hashed again, as when it has just arrived.

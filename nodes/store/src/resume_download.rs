@@ -3,20 +3,17 @@
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek};
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{
-    AtFlags, Mode, OFlags, RenameFlags, mkdirat, openat, renameat, renameat_with, symlinkat, unlinkat,
-};
-use rustix::io::Errno;
 use tidegate_os::parallel::map_files;
 
-use crate::beneath::{open_folder_at, open_root, split};
+use crate::beneath::{self, OpenFolder, open_folder_at, open_root, split};
 use crate::hashing::BackgroundDigest;
+use crate::local_names::{check_distinct_without_case, to_local_path};
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
 use crate::{Digest, LARGE_FILE_BYTES, MaterializeError, StoreError, hash_reader};
 
@@ -66,6 +63,9 @@ impl<'a> MissingEntries<'a> {
         dest: &Path,
         may_replace: bool,
     ) -> Result<MissingEntries<'a>, MaterializeError> {
+        if cfg!(any(windows, target_os = "macos")) {
+            check_distinct_without_case(tree)?;
+        }
         let states =
             map_files(tree.entries(), tree.total_bytes(), &|entry| inspect_entry(dest, entry, may_replace))?;
         let all = || tree.entries().iter().zip(&states);
@@ -80,7 +80,22 @@ impl<'a> MissingEntries<'a> {
 
     /// Returns the files and links that writing will replace.
     pub fn list_replaced(&self) -> Vec<PathBuf> {
-        self.replaced.iter().map(|path| self.dest.join(path)).collect()
+        self.replaced.iter().map(|path| self.dest.join(&*to_local_path(path))).collect()
+    }
+
+    /// Describes each missing entry that this system cannot store as it is, and what is written instead.
+    pub fn describe_changes(&self) -> Vec<String> {
+        let describe = |entry: &&TreeEntry| {
+            let (path, name) = (&entry.path, split(&entry.path).1);
+            match (&entry.kind, to_local_path(name)) {
+                (TreeKind::Symlink { target }, _) if cfg!(windows) => {
+                    Some(format!("the link {path} becomes a file that names its target, {target}"))
+                }
+                (_, local) => (local != name)
+                    .then(|| format!("{path} is named {local}, because Windows does not allow its name")),
+            }
+        };
+        self.entries.iter().filter_map(describe).collect()
     }
 
     /// Returns the total size of the missing files in bytes.
@@ -125,7 +140,7 @@ impl<'a> MissingEntries<'a> {
         map_files(&large, self.bytes(), &|equal| equal.iter().copied().try_for_each(write)).map(drop)
     }
 
-    fn create_root(&self) -> Result<OwnedFd, StoreError> {
+    fn create_root(&self) -> Result<OpenFolder, StoreError> {
         let dest = &self.dest;
         fs::create_dir_all(dest).map_err(|error| StoreError::io("create the directory", dest, error))?;
         open_root(dest).map_err(|error| StoreError::io("open the directory", dest, error))
@@ -142,7 +157,7 @@ enum LocalEntry {
 
 /// Compares `entry` with what `dest` has at its path. Fails if that is something else, which may not be replaced.
 fn inspect_entry(dest: &Path, entry: &TreeEntry, may_replace: bool) -> Result<LocalEntry, MaterializeError> {
-    let path = dest.join(&entry.path);
+    let path = dest.join(&*to_local_path(&entry.path));
     let io = |error| StoreError::io("look at", &path, error);
     let found = match fs::symlink_metadata(&path) {
         Ok(found) => found,
@@ -154,9 +169,7 @@ fn inspect_entry(dest: &Path, entry: &TreeEntry, may_replace: bool) -> Result<Lo
     };
     let same = match &entry.kind {
         TreeKind::Dir => found.is_dir(),
-        TreeKind::Symlink { target } => {
-            found.is_symlink() && fs::read_link(&path).map_err(io)? == Path::new(target)
-        }
+        TreeKind::Symlink { target } => beneath::is_link_to(&path, target).map_err(io)?,
         TreeKind::File { digest, size, .. } => {
             found.is_file()
                 && found.len() == *size
@@ -175,8 +188,8 @@ fn inspect_entry(dest: &Path, entry: &TreeEntry, may_replace: bool) -> Result<Lo
 /// The destination of a tree entry: its folder, opened without following links, and its name.
 struct EntryTarget<'a> {
     path: PathBuf,
-    folder: OwnedFd,
-    name: &'a str,
+    folder: OpenFolder,
+    name: Cow<'a, str>,
     replaces: bool,
 }
 
@@ -190,26 +203,28 @@ struct TreeFile<'a> {
 impl<'a> EntryTarget<'a> {
     fn of(
         all: &MissingEntries<'_>,
-        root: &OwnedFd,
+        root: &OpenFolder,
         entry: &'a str,
     ) -> Result<EntryTarget<'a>, MaterializeError> {
         let (parent, name) = split(entry);
-        let path = all.dest.join(entry);
-        let folder = open_folder_at(root, parent)
+        let path = all.dest.join(&*to_local_path(entry));
+        let folder = open_folder_at(root, &to_local_path(parent))
             .map_err(|error| StoreError::io("open the directory of", &path, error))?;
-        Ok(EntryTarget { path, folder, name, replaces: all.replaced.contains(entry) })
+        Ok(EntryTarget { path, folder, name: to_local_path(name), replaces: all.replaced.contains(entry) })
     }
 
     fn write(&self, kind: &TreeKind, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
         match kind {
-            TreeKind::Dir => mkdirat(&self.folder, self.name, Mode::from_raw_mode(0o777))
-                .map_err(|error| self.create_error(error)),
+            TreeKind::Dir => {
+                beneath::create_folder(&self.folder, &self.name).map_err(|error| self.create_error(error))
+            }
             TreeKind::Symlink { target } => {
                 if self.replaces {
-                    unlinkat(&self.folder, self.name, AtFlags::empty())
+                    beneath::remove_file(&self.folder, &self.name)
                         .map_err(|error| self.io("replace", error))?;
                 }
-                symlinkat(target, &self.folder, self.name).map_err(|error| self.create_error(error))
+                beneath::create_link(&self.folder, &self.name, target)
+                    .map_err(|error| self.create_error(error))
             }
             TreeKind::File { digest, size, executable } => {
                 self.write_file(&TreeFile { digest, size: *size, executable: *executable }, source)
@@ -223,25 +238,25 @@ impl<'a> EntryTarget<'a> {
         content: &TreeFile<'_>,
         source: &dyn ResumableSource,
     ) -> Result<(), MaterializeError> {
-        let (end, mode) = if content.executable { ("-x", 0o777) } else { ("", 0o666) };
+        let end = if content.executable { "-x" } else { "" };
         // Name the partial file after its digest, so that a later call can resume the download.
         let part = format!(".{}{end}.part", content.digest);
-        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let opened = openat(&self.folder, part.as_str(), flags, Mode::from_raw_mode(mode));
-        let to = File::from(opened.map_err(|error| self.create_error(error))?);
+        let to = beneath::open_or_create(&self.folder, &part, content.executable)
+            .map_err(|error| self.create_error(error))?;
         let fetched = self.fetch(content, &to, source);
         let is_useless = match &fetched {
             Ok(complete) => !complete,
             Err(_) => to.metadata().is_ok_and(|found| found.len() == 0),
         };
+        drop(to);
         if is_useless {
-            unlinkat(&self.folder, part.as_str(), AtFlags::empty())
-                .map_err(|error| self.create_error(error))?;
+            beneath::remove_file(&self.folder, &part).map_err(|error| self.create_error(error))?;
         }
         if !fetched? {
             return Err(MaterializeError::Damaged { path: self.path.clone(), digest: *content.digest });
         }
-        self.rename(&part)
+        beneath::rename(&self.folder, &part, &self.name, self.replaces)
+            .map_err(|error| self.create_error(error))
     }
 
     /// Downloads the rest of `content` into `to`, and retries once from the start if the result is damaged. Returns
@@ -291,21 +306,10 @@ impl<'a> EntryTarget<'a> {
         Ok(digest.finish() == (*content.digest, content.size))
     }
 
-    fn rename(&self, part: &str) -> Result<(), MaterializeError> {
-        let flags = if self.replaces { RenameFlags::empty() } else { RenameFlags::NOREPLACE };
-        match renameat_with(&self.folder, part, &self.folder, self.name, flags) {
-            // The file system does not support `NOREPLACE`. A plain rename will do, because `MissingEntries::of` found
-            // no file with this name.
-            Err(Errno::INVAL | Errno::NOSYS) => renameat(&self.folder, part, &self.folder, self.name),
-            renamed => renamed,
-        }
-        .map_err(|error| self.create_error(error))
-    }
-
-    fn create_error(&self, error: Errno) -> MaterializeError {
-        match error {
-            Errno::EXIST => MaterializeError::Exists(self.path.clone()),
-            error => self.io("create", error),
+    fn create_error(&self, error: io::Error) -> MaterializeError {
+        match error.kind() {
+            io::ErrorKind::AlreadyExists => MaterializeError::Exists(self.path.clone()),
+            _ => self.io("create", error),
         }
     }
 

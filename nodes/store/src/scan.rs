@@ -16,7 +16,6 @@ mod tests;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 pub use credentials::{CREDENTIALS, find_credentials, is_home_or_root};
@@ -24,8 +23,10 @@ pub use default_ignores::{CACHE, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, VIRTUAL
 pub use error::{LargestFiles, ScanError};
 pub use ignore_file::{IgnoredPath, find_ignored};
 
+#[cfg(feature = "database")]
+use crate::BlobStore;
 use crate::tree::{self, FolderTree, TreeEntry, TreeKind};
-use crate::{BlobStore, Digest, beneath, hash_reader};
+use crate::{Digest, OpenFolder, beneath, hash_reader};
 use ignore_file::{IgnoreFile, IgnoreVerdict};
 
 /// The rules by which a scan leaves out files.
@@ -103,7 +104,7 @@ pub struct ScannedFolder {
     /// Files that were reached through links that leave the folder.
     followed: BTreeSet<String>,
     folder: PathBuf,
-    root: OwnedFd,
+    root: OpenFolder,
 }
 
 /// Reads the names and hashes the contents of everything in `folder`, and returns the resulting tree.
@@ -254,6 +255,7 @@ impl ScannedFolder {
     ///
     /// # Errors
     /// [`ScanError::Changed`] if a file has changed since the scan, or [`ScanError::Store`].
+    #[cfg(feature = "database")]
     pub fn store_in(&self, store: &BlobStore) -> Result<Digest, ScanError> {
         let mut missing = store.hold(&self.tree.contents()).map_err(ScanError::Store)?;
         for (path, digest, size) in self.tree.files() {

@@ -95,6 +95,25 @@ impl EnterOrder {
     }
 }
 
+/// A web service that a person opens in a run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WebService {
+    Jupyter,
+    TensorBoard {
+        log_dir: String,
+    },
+    /// A port on which the run's own command listens.
+    Port(u16),
+}
+
+/// The address at which a service listens in the run.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ServiceAddress {
+    pub port: u16,
+    /// The URL path of the service's first page, with its token if it has one.
+    pub path: String,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

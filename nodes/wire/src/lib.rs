@@ -17,6 +17,7 @@
 //! - [`artifacts`]: the logs and outputs that an attempt stored.
 //! - `log_copy`: chunks of the logs of running attempts.
 //! - [`note`]: the kinds of the notes in a report.
+//! - [`run_text`]: lines in logs and notes that the command line recognises.
 //! - [`usage`]: the resource usage of a node and its attempts.
 //! - [`stacks`]: the stack traces of an attempt's Python processes.
 //!
@@ -36,6 +37,7 @@ pub mod node;
 pub mod note;
 mod payload;
 pub mod peer;
+pub mod run_text;
 pub mod serve;
 pub mod stacks;
 pub mod usage;

@@ -10,6 +10,6 @@
 //! | `TIDEGATE_PROGRESS_FILE` | a file for the command's progress: `40% epoch 4`; `tidegate progress` writes it |
 
 mod notice;
-pub mod progress;
+pub(crate) mod progress;
 
 pub(crate) use notice::{Notice, NoticeReason};

@@ -40,7 +40,6 @@ use crate::{
 };
 
 pub(crate) use chosen::ChosenEnvironment;
-pub use chosen::HOST_PROGRAMS;
 pub(crate) use log::{LINE_BYTES, PreparationLog, last_lines};
 pub(crate) use makers::make_private;
 pub(crate) use once::{MadeFolder, list_made_folders, make_once};

@@ -69,9 +69,7 @@ mod watchdog;
 
 pub use actors::{ExitReason, RenewCertificates};
 pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig};
-pub use contract::progress;
 pub use data::run_transfers;
-pub use environments::HOST_PROGRAMS;
 pub use error::WorkerError;
 pub use gpus::CudaStart;
 pub use health::HealthCheckSettings;

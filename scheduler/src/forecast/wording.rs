@@ -167,7 +167,7 @@ impl Blocker {
             Self::Milestones { awaited } => write!(f, "it starts once {}", format_milestones(awaited)),
             Self::ShortFirst { predicted_ms } => super::overtaking::write_short_first(f, *predicted_ms),
             Self::Scattered { pool, team, .. } => super::scattered_runs::write_reason(f, pool, team),
-            Self::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
+            Self::Standby => f.write_str(crate::action::STANDBY),
             Self::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
         }
     }

@@ -16,13 +16,8 @@ use crate::time::Millis;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The name prefix of serverless pools, which are created automatically for runs that name no pool.
-pub const SERVERLESS: &str = "serverless-";
-/// The name of the pool that takes runs that name no pool.
-pub const DEFAULT_POOL: &str = "default";
-/// The name or alias of the pool that represents the machine of `tidegate up`, and the name of its VM size. Another
-/// node of this size offers the same cores, memory and GPUs again.
-pub const THIS_MACHINE: &str = "this-machine";
+pub use tidegate_types::ids::{DEFAULT_POOL, SERVERLESS, THIS_MACHINE};
+
 /// The boot time that is assumed for a pool in which no node has booted yet.
 const DEFAULT_BOOT_TIME: Millis = Millis::seconds(60);
 

@@ -14,6 +14,9 @@ use std::fmt;
 
 /// A placeholder for the command that submits the run. A client that knows the real command substitutes it.
 pub const SUBMIT: &str = "tidegate submit FILE";
+/// The reason why a restored cluster starts nothing until [`UserAction::TakeOver`].
+#[doc(hidden)]
+pub const STANDBY: &str = "the cluster was restored, and touches no worker and no VM";
 
 /// Prefixes of the commands that act within one workspace.
 const SCOPED: [&str; 10] = [

@@ -5,6 +5,13 @@ use std::fmt;
 
 /// The workspace that every cluster has.
 pub const DEFAULT_WORKSPACE: &str = "default";
+/// The name prefix of serverless pools, which are created automatically for runs that name no pool.
+pub const SERVERLESS: &str = "serverless-";
+/// The name of the pool that takes runs that name no pool.
+pub const DEFAULT_POOL: &str = "default";
+/// The name or alias of the pool that represents the machine of `tidegate up`, and the name of its VM size. Another
+/// node of this size offers the same cores, memory and GPUs again.
+pub const THIS_MACHINE: &str = "this-machine";
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($inner:ty), $prefix:literal) => {

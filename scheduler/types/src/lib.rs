@@ -14,6 +14,8 @@ pub mod action;
 pub mod allowance;
 pub mod asset;
 pub mod booking;
+#[doc(hidden)]
+pub mod csv;
 mod defaults;
 pub mod duration;
 pub mod event;
@@ -30,6 +32,7 @@ pub mod names;
 pub mod notification;
 pub mod policy;
 pub mod refusal;
+pub mod replica;
 pub mod resources;
 pub mod run_quota;
 pub mod run_rules;

@@ -1,13 +1,15 @@
 //! Writes files with keys atomically, readable only by their owner.
 
+#[cfg(unix)]
+use std::{fs, os::unix::fs::PermissionsExt};
 use std::{
-    fs::{self, DirBuilder, File},
+    fs::File,
     io::{self, Read},
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::Path,
 };
 
 use tidegate_os::atomic_file::{self, Durability};
+use tidegate_os::permissions::build_private_directory;
 
 use crate::error::TlsError;
 
@@ -16,8 +18,11 @@ const MAX_FILE_BYTES: u64 = 256 * 1024;
 
 /// Creates `dir` and missing parents, accessible only to the owner.
 pub(super) fn make_dir(dir: &Path) -> Result<(), TlsError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| TlsError::file(dir, error))?;
-    fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).map_err(|error| TlsError::file(dir, error))
+    build_private_directory().recursive(true).create(dir).map_err(|error| TlsError::file(dir, error))?;
+    #[cfg(unix)]
+    fs::set_permissions(dir, fs::Permissions::from_mode(0o700))
+        .map_err(|error| TlsError::file(dir, error))?;
+    Ok(())
 }
 
 /// Atomically and durably replaces `path` with a file that has `mode` and contains `text`.
@@ -48,7 +53,11 @@ pub(super) fn read_service_key(path: &Path) -> Result<String, TlsError> {
 }
 
 fn read_unless(refused: u32, path: &Path) -> Result<String, TlsError> {
+    #[cfg(unix)]
     let mode = fs::metadata(path).map_err(|error| TlsError::file(path, error))?.permissions().mode();
+    // On Windows, the access list of the directory protects the file.
+    #[cfg(windows)]
+    let mode = 0o600;
     if mode & refused != 0 {
         return Err(TlsError::Readable { path: path.to_owned(), mode: mode & 0o777 });
     }

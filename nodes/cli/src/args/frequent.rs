@@ -4,6 +4,7 @@
 
 use super::reading::{add_conventions, command_position, expand_args};
 use super::{Cli, CliCommand};
+#[cfg(feature = "server")]
 use crate::commands::internal::{contained, inside, ranks, transfer};
 use crate::commands::{metric, progress, run, slurm_tools, submit};
 use crate::global_options::GlobalOptions;
@@ -20,9 +21,13 @@ fn define(word: &str) -> Option<Command> {
         "progress" => progress::ProgressArgs::augment_args(Command::new("progress")),
         "checkpoint" => Command::new("checkpoint"),
         "status" => Command::new("status"),
+        #[cfg(feature = "server")]
         "contained" => contained::ContainedArgs::augment_args(Command::new("contained")),
+        #[cfg(feature = "server")]
         "transfer" => transfer::TransferArgs::augment_args(Command::new("transfer")),
+        #[cfg(feature = "server")]
         "ranks" => ranks::RanksCommand::augment_subcommands(Command::new("ranks")),
+        #[cfg(feature = "server")]
         "inside" => inside::InsideCommand::augment_subcommands(Command::new("inside")),
         // An unknown first argument may be a subcommand of `run` with the `run` omitted.
         _ if word == "run" || !CliCommand::has_subcommand(word) => {

@@ -2,7 +2,6 @@
 
 use super::frequent::parse_frequent;
 use super::{Cli, tips};
-use crate::commands::plan::escape_questions;
 use crate::commands::slurm_tools::SlurmToolArgs;
 use crate::commands::submit::SbatchArgs;
 use crate::error::CliError;
@@ -139,7 +138,11 @@ pub(crate) fn expand_args(program: &Command, mut args: Vec<OsString>) -> Vec<OsS
 
 /// Parses the arguments of this process. Returns `None` if they requested the help, which is then printed.
 pub(crate) fn read() -> Result<Option<Cli>, CliError> {
-    let args = escape_questions(SbatchArgs::prepare_args(SlurmToolArgs::prepare_args(std::env::args_os())));
+    let args = SbatchArgs::prepare_args(SlurmToolArgs::prepare_args(std::env::args_os()));
+    #[cfg(feature = "server")]
+    let args = crate::commands::plan::escape_questions(args);
+    #[cfg(not(feature = "server"))]
+    let args: Vec<OsString> = args.collect();
     if let Some(cli) = parse_frequent(&args) {
         return Ok(Some(cli));
     }
@@ -155,6 +158,8 @@ pub(crate) fn read() -> Result<Option<Cli>, CliError> {
     let documented = help::build_documented();
     let typed = after_program(&args);
     let line = TypedLine::read(&documented, &typed);
+    #[cfg(not(feature = "server"))]
+    crate::server_only::reject(&line)?;
     match error.kind() {
         ErrorKind::DisplayHelp => help::print(&help::text(line.command, HelpDetail::Brief)).map(|()| None),
         // Print our own help, because clap's list of subcommands would include the hidden ones.

@@ -6,6 +6,7 @@ pub(crate) mod context;
 pub(crate) mod login;
 pub(crate) mod notify;
 pub(crate) mod secret;
+#[cfg(feature = "server")]
 pub(crate) mod sign_in;
 pub(crate) mod team;
 pub(crate) mod token;

@@ -18,7 +18,7 @@ use serde::Serialize;
 use std::path::PathBuf;
 use tidegate_api::PolicyApplied;
 use tidegate_client::Client;
-use tidegate_scheduler::asset::AssetKind;
+use tidegate_types::asset::AssetKind;
 
 const NOTHING_CHANGED: &str = "nothing was changed";
 /// The reason why a dry run cannot check a Batch AI file: the server first needs the file's secrets and datastores.

@@ -18,12 +18,12 @@ pub(super) use file::AssetFile;
 pub(crate) use subcommands::AssetSubcommand;
 
 use kind::KindCommands;
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::FileKind;
+use tidegate_types::asset::AssetKind;
 
 /// The commands of all kinds of assets, in the order of the core's table. A kind that needs nothing special is an empty
 /// `impl` in this file.
-const KINDS: &[&dyn KindCommands] = &tidegate_scheduler::every_asset_kind!();
+const KINDS: &[&dyn KindCommands] = &tidegate_types::every_asset_kind!();
 
 pub(crate) fn commands_of(kind: AssetKind) -> &'static dyn KindCommands {
     KINDS[kind.position()]

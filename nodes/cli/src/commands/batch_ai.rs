@@ -5,8 +5,8 @@ use crate::output::note;
 use std::path::Path;
 use tidegate_api::{AssetPut, SecretPut};
 use tidegate_client::Client;
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{BatchAiNeeds, DatastoreSpec};
+use tidegate_types::asset::AssetKind;
 
 /// Stores the secrets and datastores that are embedded in the Batch AI `file`, without which the server cannot check
 /// it. Returns whether anything was stored.

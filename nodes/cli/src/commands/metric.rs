@@ -41,7 +41,7 @@ impl MetricArgs {
     }
 
     fn parse_points(&self) -> Result<Vec<Value>, CliError> {
-        let now = tidegate_controller::wall().0 / 1000;
+        let now = tidegate_os::clock::read_wall().as_millis() as u64;
         let mut args = self.metrics.iter();
         let mut points = Vec::new();
         while let Some(arg) = args.next() {

@@ -6,8 +6,9 @@ use anyhow::Context;
 use clap::Args;
 use std::path::{Path, PathBuf};
 use tidegate_api::ProgressView;
+use tidegate_os::atomic_file::{self, Durability, SHARED};
 use tidegate_os::env_vars::TIDEGATE_PROGRESS_FILE;
-use tidegate_worker::progress::{parse, write};
+use tidegate_wire::run_text::{format_progress, parse_progress};
 
 #[derive(Debug, Args)]
 pub(crate) struct ProgressArgs {
@@ -32,9 +33,10 @@ impl ProgressArgs {
 
     fn report(&self, file: &Path) -> Result<ProgressView, CliError> {
         let line = format!("{}% {}", self.done.trim_end_matches('%'), self.message.join(" "));
-        let progress = parse(&line)
+        let progress = parse_progress(&line)
             .ok_or_else(|| CliError::Usage(format!("`{}` is not a percentage from 0% to 100%", self.done)))?;
-        let written = write(file, &progress).with_context(|| format!("cannot write {}", file.display()));
+        let written = atomic_file::write(file, format_progress(&progress), SHARED, Durability::Unsynced)
+            .with_context(|| format!("cannot write {}", file.display()));
         written.map_err(CliError::Local)?;
         Ok(ProgressView { done: f64::from(progress.permille) / 1000.0, message: progress.message })
     }

@@ -8,6 +8,7 @@ mod columns;
 mod efficiency;
 mod jobs;
 mod json;
+mod launcher;
 mod machines;
 mod policy;
 mod record;
@@ -34,7 +35,6 @@ pub(crate) use policy::{apply_nice, find_class};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::OnceLock;
-use tidegate_launch::ranks::run_slurm_part;
 use tidegate_os::env_vars::{TIDEGATE_RUN, TIDEGATE_SLURM_DEFAULTS};
 
 /// The job property that holds the script's path, as it was given to `sbatch`.
@@ -124,7 +124,7 @@ impl SlurmToolArgs {
             }
             // Inside a batch script, delegate to the job's own `srun`. The script may have put this symlink first in
             // its `PATH`.
-            "srun" if is_in_batch_script() => run_slurm_part("srun", args).repeat(),
+            "srun" if is_in_batch_script() => launcher::replace_with_part("srun", args),
             "srun" | "salloc" => srun::run(name, args, global),
             _ => match self.run_tool(global) {
                 // Batch scripts often end with a report command, and must not fail because Tidegate lacks that report.

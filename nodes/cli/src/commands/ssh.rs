@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::ExecStart;
 use tidegate_client::user_folder;
 use tidegate_os::env_vars;
-use tidegate_scheduler::forecast::quoted;
+use tidegate_types::action::quoted;
 
 /// The prefix of the SSH host names that may refer to runs.
 const PREFIX: &str = "tidegate-";
@@ -84,19 +84,24 @@ fn check_config_value(arg: &str) -> Result<(), CliError> {
 
 fn build_config(program: &Path, global: &GlobalOptions) -> Result<String, CliError> {
     check_config_value(&program.to_string_lossy())?;
-    let mut command = quoted(&program.to_string_lossy()).into_owned();
+    // Windows has no POSIX shell that would read single quotes.
+    let quote = |text: &str| if cfg!(windows) { format!("\"{text}\"") } else { quoted(text).into_owned() };
+    let mut command = quote(&program.to_string_lossy());
     // Do not write the token into the config: ssh passes it through the environment, or it is read from the context.
     for (option, value) in
         [("context", &global.context), ("server", &global.server), ("workspace", &global.workspace)]
     {
         if let Some(value) = value {
             check_config_value(value)?;
-            command.push_str(&format!(" --{option} {}", quoted(value)));
+            command.push_str(&format!(" --{option} {}", quote(value)));
         }
     }
     // Escape `%`, which starts a token that ssh expands in this line.
     let command = command.replace('%', "%%");
-    let hosts = if command.contains(['"', '\\']) {
+    let host = if cfg!(windows) { "%n" } else { "'%n'" };
+    let hosts = if cfg!(windows) {
+        format!("Host {PREFIX}*")
+    } else if command.contains(['"', '\\']) {
         note(format_args!(
             "warning: ssh takes every host {PREFIX}* for a run, since it cannot execute a check with these quotes: {command}"
         ));
@@ -109,7 +114,7 @@ fn build_config(program: &Path, global: &GlobalOptions) -> Result<String, CliErr
 # `tidegate` brings ssh to the run over an encrypted way on which both sides are known. So there is no host key
 # to compare, and no key or password that ssh would have to send.
 {hosts}
-    ProxyCommand {command} ssh-proxy -- '%n'
+    ProxyCommand {command} ssh-proxy -- {host}
     KexAlgorithms curve25519-sha256,curve25519-sha256@libssh.org
     HostKeyAlgorithms ssh-ed25519
     Ciphers chacha20-poly1305@openssh.com

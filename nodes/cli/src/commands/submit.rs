@@ -23,6 +23,7 @@ mod options;
 mod outside_inputs;
 mod pipeline;
 mod placed_input;
+mod portability;
 mod run_warnings;
 mod sbatch;
 mod source;

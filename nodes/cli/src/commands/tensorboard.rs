@@ -3,6 +3,7 @@
 mod other_events;
 mod scalars;
 
+#[cfg(feature = "server")]
 pub(crate) use other_events::send_events;
 
 use self::{other_events::OtherEvents, scalars::ScalarWriter};
@@ -10,18 +11,17 @@ use crate::commands::run::names::{NameUse, resolve_tracked_name};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
+use crate::signals::{EventListener, ProcessEvent};
 use anyhow::{Context as _, anyhow};
 use clap::Args;
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 use tidegate_client::{Client, new_key};
 use tidegate_os::search_path::find_program;
 use tidegate_store::event_files::version_record;
-use tokio::signal::unix::{SignalKind, signal};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -52,8 +52,7 @@ impl TensorBoardArgs {
         self.runs.sort();
         self.runs.dedup();
         let folder = std::env::temp_dir().join(format!("tidegate-tensorboard-{}", new_key()));
-        DirBuilder::new()
-            .mode(0o700)
+        tidegate_os::permissions::build_private_directory()
             .create(&folder)
             .with_context(|| format!("cannot make {}", folder.display()))?;
         let shown = self.follow(&client, &folder).and_then(|()| Ok(self.show(&program, &folder)?));
@@ -93,15 +92,15 @@ impl TensorBoardArgs {
         command.args(["--samples_per_plugin", "scalars=100000000", "--logdir"]).arg(folder);
         command.args(self.port.map(|port| format!("--port={port}"))).args(&self.options);
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-let mut interrupt = signal(SignalKind::interrupt())?;
-let mut terminate = signal(SignalKind::terminate())?;
-            let mut hangup = signal(SignalKind::hangup())?;
+            let mut interrupt = EventListener::new(ProcessEvent::Interrupt)?;
+            let mut terminate = EventListener::new(ProcessEvent::Terminate)?;
+            let mut hangup = EventListener::new(ProcessEvent::Hangup)?;
             let mut board = command.spawn().with_context(|| format!("cannot start {}", program.display()))?;
             tokio::select! {
                 biased;
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-                _ = hangup.recv() => {}
+                () = interrupt.wait() => {}
+                () = terminate.wait() => {}
+                () = hangup.wait() => {}
                 status = board.wait() => {
                     let status = status?;
                     return if status.success() { Ok(()) } else { Err(anyhow!("TensorBoard has ended with {status}")) };

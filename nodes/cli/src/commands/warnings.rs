@@ -5,7 +5,7 @@ use crate::output::note;
 use std::collections::BTreeSet;
 use tidegate_api::{PoolView, QuotaPut, QuotaView, RunSummary, WorkspaceView};
 use tidegate_client::Client;
-use tidegate_scheduler::state::machines::MACHINES_REGION;
+use tidegate_types::machine::MACHINES_REGION;
 
 /// The workspaces, pools and quotas that exist.
 pub(crate) struct ClusterNames {

@@ -11,6 +11,7 @@ use tidegate_spec::{SpecError, SpecProblem};
 /// Writes `error` as JSON to the file named by `TIDEGATE_ERROR_FILE`, if the calling program has created that file.
 pub(crate) fn write(error: &CliError) {
     let Some(path) = std::env::var_os(env_vars::TIDEGATE_ERROR_FILE) else { return };
+    let error = if let CliError::Explained(error, _) = error { error } else { error };
     let findings: Vec<Value> = match error {
         CliError::Spec(errors) => errors.iter().map(to_finding).collect(),
         CliError::RefusedAt { problem, located } => {

@@ -5,12 +5,12 @@ use super::streams::CHUNK_BYTES;
 use super::terminal::terminal_size;
 use crate::error::CliError;
 use crate::output::note;
+use crate::signals::{EventListener, ProcessEvent};
 use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 use tidegate_api::{ExecEvent, ExecRequest, ExecStart, Problem, STDERR_BYTE};
 use tidegate_client::{ClientSocketReader, ServerMessage, SocketWriter};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{interval, timeout};
 
@@ -170,30 +170,26 @@ async fn send_input(
 /// The signals whose default action is overridden while a command executes. Those that a terminal generates are
 /// keystrokes for the command.
 struct ExecSignals {
-    interrupt: Option<Signal>,
-    resize: Option<Signal>,
-    stop: Option<Signal>,
+    interrupt: Option<EventListener>,
+    resize: Option<EventListener>,
+    stop: Option<EventListener>,
 }
 
 impl ExecSignals {
     fn listen(signals: LocalSignals, has_terminal: bool) -> io::Result<ExecSignals> {
-        let listen = |wanted: bool, kind| wanted.then(|| signal(kind)).transpose();
+        let listen = |wanted: bool, kind| wanted.then(|| EventListener::new(kind)).transpose();
         let for_command = signals == LocalSignals::ForCommand;
         Ok(ExecSignals {
-            interrupt: listen(for_command && !has_terminal, SignalKind::interrupt())?,
-            resize: listen(for_command && has_terminal, SignalKind::window_change())?,
-            stop: listen(
-                signals == LocalSignals::KeepConnection,
-                SignalKind::from_raw(rustix::process::Signal::TSTP.as_raw()),
-            )?,
+            interrupt: listen(for_command && !has_terminal, ProcessEvent::Interrupt)?,
+            resize: listen(for_command && has_terminal, ProcessEvent::Resize)?,
+            stop: listen(signals == LocalSignals::KeepConnection, ProcessEvent::Suspend)?,
         })
     }
 }
 
-async fn next(signal: &mut Option<Signal>) {
+async fn next(signal: &mut Option<EventListener>) {
     match signal {
-        // `recv` never returns `None` while this process is running.
-        Some(signal) => drop(signal.recv().await),
+        Some(signal) => signal.wait().await,
         None => std::future::pending().await,
     }
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 use tidegate_api::{RunDetails, RunState, TrialState};
 use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
 use tidegate_spec::{ArrayIndices, CommandJob, PipelineDocument, is_logged_address};
-use tidegate_worker::HOST_PROGRAMS;
+use tidegate_wire::run_text::HOST_PROGRAMS;
 
 const QUOTE: &str = "  | ";
 const LINES: usize = 10;
@@ -55,6 +55,11 @@ pub(crate) fn suggest_remedies(run: &RunDetails, last_lines: &str) -> Vec<String
         return vec![remedy];
     }
     let mut remedies = record.explain_failure(&log);
+    if [r"\r'", r"\r’", "^M: bad interpreter"].iter().any(|sign| log.contains(sign))
+        && !log.contains("Traceback")
+    {
+        remedies.push("a script seems to have Windows line endings (CRLF); save it with LF".to_owned());
+    }
     if log.contains("ModuleNotFoundError") && !is_on_host(run) {
         remedies.extend(job.as_ref().and_then(suggest_extras));
     }

@@ -1,6 +1,6 @@
 //! Selects the output of one rank in the log of an instance with several, where each line begins with its rank.
 
-use tidegate_launch::ranks::line_label;
+use tidegate_wire::run_text::line_label;
 
 /// A filter that passes the lines of one rank, and strips their rank prefix.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Fits a table into a terminal: long text is cut, and the least important columns are left out. Names are never cut.
 
 use super::{GAP, MIN_CELL};
-use tidegate_scheduler::sorting::CompactSort;
+use tidegate_types::sorting::CompactSort;
 use unicode_width::UnicodeWidthStr;
 
 /// The columns that are never truncated, because users copy their cells into commands. The same holds for the first

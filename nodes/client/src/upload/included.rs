@@ -3,8 +3,8 @@
 use super::{Upload, UploadEvent, UploadReporter, refuse_backup};
 use crate::error::UploadError;
 use std::collections::BTreeMap;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use tidegate_os::permissions::is_marked_executable;
 use tidegate_store::{
     FolderTree, IgnoreRules, IgnoredPath, ScanError, ScanOptions, TreeEntry, TreeKind, scan_folder,
 };
@@ -70,7 +70,7 @@ impl Upload {
             return Err(too_large());
         } else {
             let (digest, size) = self.add_file(source)?;
-            let executable = metadata.permissions().mode() & 0o100 != 0;
+            let executable = is_marked_executable(source, &metadata);
             entries.insert(name.clone(), TreeKind::File { digest, size, executable });
         }
         Ok(FolderTree::new(entries.into_iter().map(|(path, kind)| TreeEntry { path, kind }).collect())?)

@@ -10,6 +10,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
+use tidegate_os::reserved_file::ReservedFile;
 use tidegate_scheduler::consensus::FIRST_GROUP;
 use tidegate_transport::error::TlsError;
 use tidegate_transport::tls::{ClusterCa, Identity, PeerRole};
@@ -97,6 +98,18 @@ impl JoinBundle {
         })
     }
 
+    /// Writes the bundle to a new file that only its owner can read. Fails if the file already exists, and leaves it
+    /// unchanged.
+    pub fn save(&self, path: &Path) -> Result<(), BundleError> {
+        let text = toml::to_string(self)
+            .map_err(|error| BundleError::Unreadable { path: path.to_owned(), reason: error.to_string() })?;
+        let reserved = ReservedFile::create(path).map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => BundleError::Exists { path: path.to_owned() },
+            _ => file("make", path)(error),
+        })?;
+        reserved.write(text.as_bytes()).map_err(file("write", path))
+    }
+
     /// Reads a bundle that [`JoinBundle::save`] wrote.
     pub fn load(path: &Path) -> Result<JoinBundle, BundleError> {
         let unreadable = |reason: String| BundleError::Unreadable { path: path.to_owned(), reason };
@@ -133,7 +146,33 @@ impl JoinBundle {
     }
 }
 
-pub(crate) fn file(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> BundleError {
+fn file(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> BundleError {
     let path = path.to_owned();
     move |source| BundleError::File { action, path, source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bundle_is_installed_only_into_an_empty_folder() {
+        let temp = tempfile::tempdir().unwrap();
+        let bundles = create_cluster("sea", &["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()]).unwrap();
+        assert_eq!(bundles[1].founders, [1, 2]);
+        let path = temp.path().join("c2.join");
+        bundles[1].save(&path).unwrap();
+        let again = JoinBundle::load(&path).unwrap();
+        assert!(again == bundles[1]);
+        let data = temp.path().join("c2");
+        again.install(&data).unwrap();
+        let of = membership::read(&data).unwrap().unwrap();
+        assert_eq!((of.id, of.founders.as_slice(), of.cluster.as_str()), (2, [1, 2].as_slice(), "sea"));
+        assert_eq!(membership::read_peers(&data).unwrap(), bundles[1].peers);
+        assert!(matches!(bundles[0].install(&data), Err(BundleError::Taken { of, .. }) if of.id == 2));
+        assert!(
+            matches!(bundles[0].save(&path), Err(BundleError::Exists { .. })),
+            "an existing file is not overwritten"
+        );
+    }
 }

@@ -9,33 +9,14 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
 use tidegate_os::{env_vars, search_path::find_program};
+pub use tidegate_wire::enter::{ServiceAddress, WebService};
 
 /// The interval for probing the service's port. Neither Jupyter nor TensorBoard reports in a stable format that it is
 /// listening.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of final output lines that are shown to explain why a program has ended.
 const LAST_LINES: usize = 20;
-
-/// A web service that a person opens in a run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WebService {
-    Jupyter,
-    TensorBoard {
-        log_dir: String,
-    },
-    /// A port on which the run's own command listens.
-    Port(u16),
-}
-
-/// The address at which a service listens in the run.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct ServiceAddress {
-    pub port: u16,
-    /// The URL path of the service's first page, with its token if it has one.
-    pub path: String,
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {

@@ -9,15 +9,12 @@ use tokio::{
     time,
 };
 
+use tidegate_wire::run_text::line_label;
+
 /// The maximum length of a line. A longer line is split.
 const LINE_MAX_BYTES: usize = 1 << 20;
 /// The time to wait for more output after a rank has ended. Processes that it left behind may hold its output open.
 const REST: Duration = Duration::from_secs(1);
-
-/// Returns the prefix of each line of `rank`, where several ranks print to one log.
-pub fn line_label(rank: u32) -> String {
-    format!("[rank {rank}] ")
-}
 
 /// The log to which all ranks of an instance print.
 pub(super) type SharedLog = Arc<Mutex<Box<dyn AsyncWrite + Send + Unpin>>>;

@@ -28,10 +28,8 @@ use tidegate_spec::{SlurmOptionError, SlurmSettings};
 
 use super::RankEnd;
 pub(super) use allocation::{FOLDER, SlurmAllocation};
-pub use failed_steps::FailedStep;
 pub(super) use failed_steps::report_failed_steps;
 pub(super) use script::start_script;
-pub use submitter::find_own_user_name;
 pub(super) use time_limit::LimitAlarm;
 
 /// The time to wait for more output after a process has ended. Processes that it left behind may hold its output open.

@@ -13,6 +13,7 @@ mod job;
 mod toolkit;
 mod volumes;
 
+#[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -150,6 +151,9 @@ fn translate(source: &Arc<SourceText>) -> Option<Result<BatchAiTranslation, Spec
             // Secret names must differ between files, but must not reveal anything about the secret values.
             let place = std::path::absolute(path).unwrap_or_default();
             // Hash the file's ctime in place of the values. Unlike the mtime, it cannot be set by unpacking an archive.
+            #[cfg(windows)]
+            let changed = path.metadata().map(|file| (file.created().ok(), file.modified().ok())).ok();
+            #[cfg(unix)]
             let changed = path.metadata().map(|file| (file.ctime(), file.ctime_nsec())).ok();
             let digest = Sha256::digest(format!(
                 "{} {changed:?} {} {}",

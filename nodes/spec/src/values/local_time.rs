@@ -68,6 +68,12 @@ impl NamedZone {
     /// # Errors
     /// The zone is given by rules or by a file, and not by a known name.
     pub fn find_local() -> Result<NamedZone, LocalTimeError> {
+        #[cfg(windows)]
+        if std::env::var_os(env_vars::TZ).is_none() {
+            return NamedZone::find(
+                &iana_time_zone::get_timezone().map_err(|_| LocalTimeError::UnnamedZone)?,
+            );
+        }
         let setting = std::env::var(env_vars::TZ).unwrap_or_else(|_| "/etc/localtime".to_owned());
         let setting = setting.trim_start_matches(':');
         let path = Path::new(setting);

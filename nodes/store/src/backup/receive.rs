@@ -1,12 +1,12 @@
 //! Writes the stream of a backup into its folder.
 
 use std::collections::{BTreeSet, HashSet};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use tidegate_os::atomic_file::{self, Durability, PRIVATE, target_of_draft};
+use tidegate_os::permissions::build_private_directory;
 
 use super::{
     BackupError, CONTENT, CONTENT_RECORD, MANIFEST, MANIFEST_MAX_BYTES, MANIFEST_RECORD, MAX_PRESENT,
@@ -186,13 +186,16 @@ impl BackupReceiver {
     }
 
     fn sync(&self) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
         if self.unsynced.len() > SYNCED_SINGLY {
             return Ok(rustix::fs::syncfs(File::open(&self.folder)?)?);
         }
         let folders: BTreeSet<&Path> =
             self.unsynced.iter().flat_map(|file| file.ancestors().skip(1).take(3)).collect();
-        let mut all = self.unsynced.iter().map(PathBuf::as_path).chain(folders);
-        all.try_for_each(|path| File::open(path)?.sync_all())
+        // Windows syncs only a file that is open for writing.
+        let open = |path| File::options().read(true).write(cfg!(windows)).open(path);
+        self.unsynced.iter().try_for_each(|path| open(path)?.sync_all())?;
+        folders.into_iter().try_for_each(atomic_file::sync_folder)
     }
 }
 
@@ -226,9 +229,8 @@ fn name_of(path: &Path) -> &str {
 }
 
 fn create_folder(path: &Path) -> Result<(), StoreError> {
-    DirBuilder::new()
+    build_private_directory()
         .recursive(true)
-        .mode(0o700)
         .create(path)
         .map_err(|error| StoreError::io("create", path, error))
 }

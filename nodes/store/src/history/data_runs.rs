@@ -6,13 +6,8 @@ use tidegate_types::ids::RunId;
 use tidegate_types::time::WallMicros;
 
 use super::{HistoryError, RunHistory};
+use crate::{DATA_PROPERTY, PUBLISHES_PROPERTY};
 
-/// The prefix of the property that a job has for each input that is a data asset, or a path in the workspace's own
-/// datastore. The input's name follows, and the value is `NAME:VERSION` or the address.
-pub const DATA_PROPERTY: &str = "tidegate.data.";
-/// The prefix of the property that a job has for each output that becomes an asset, or goes to the workspace's own
-/// datastore.
-pub const PUBLISHES_PROPERTY: &str = "tidegate.publishes.";
 /// The property that `tidegate environment build --again` gives its job.
 const REBUILD_PROPERTY: &str = "tidegate_build_again";
 const REBUILD_TAG: &str = "tidegate.rebuilds";

@@ -7,9 +7,7 @@
 
 mod audit;
 mod curve;
-mod filter;
 mod item;
-mod order;
 mod overview;
 mod points;
 mod read;
@@ -24,21 +22,21 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use curve::{AttemptOnset, BucketedCurve, CurveWindow, PointBucket};
-pub use filter::{FilterError, KeyKind, SearchFilter, SearchKey, SearchSchema, SearchValue};
-pub use item::{DEFAULT_EXPERIMENT, ItemKind, TrackedItem, TrackedJob, job_of_run_id, job_run_id};
-pub use order::SearchOrder;
+pub use item::{DEFAULT_EXPERIMENT, ItemKind, TrackedItem, TrackedJob};
 pub use overview::{ExperimentRow, KeyUse, LoggedKeys};
 pub use points::{LoggedPoint, PointSummary};
 pub use request::{
     NewItem, TextValue, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, TrackingVerdict,
 };
 pub(super) use retention::forget_job;
-pub use search::{RUN_SCHEMA, RUN_STATES, RunScope};
+pub use search::RunScope;
 pub use values::{ItemValues, RUN_NAME_TAG, StoredFile, ValueKind};
-pub use write::ATTEMPT_TAG;
 pub(super) use write::{copy_job, write_batch};
 
 use super::RunHistory;
+use crate::tracking::{
+    KeyKind, SearchFilter, SearchKey, SearchOrder, SearchValue, job_of_run_id, job_run_id,
+};
 
 /// The number of a batch, and a verdict for each of its requests.
 pub(super) type JudgedBatch = (u64, Vec<TrackingVerdict>);

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use tidegate_os::parallel::map_files;
@@ -10,11 +9,11 @@ use tidegate_os::parallel::map_files;
 use super::walk::FoundFile;
 use super::{HashFile, ScanError};
 use crate::Digest;
-use crate::beneath::open_file_at;
+use crate::beneath::{OpenFolder, open_file_at};
 
 /// Hashes `files`, and returns the digest and size of each in the same order. Fails if a file grows beyond `max_bytes`.
 pub(super) fn read(
-    root: &OwnedFd,
+    root: &OpenFolder,
     folder: &Path,
     files: &[FoundFile],
     max_bytes: u64,

@@ -6,8 +6,6 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use tidegate_os::env_vars;
-
 use super::ignore_file::{IgnoreFile, IgnoredPath};
 use super::walk::FolderContents;
 use super::{CodeRules, ScanError};
@@ -73,12 +71,15 @@ const PRIVATE_KEY: &str = "PRIVATE KEY-----";
 /// The number of bytes that are read from a file whose name does not show whether it has credentials.
 const INSPECTED_BYTES: u64 = 16 << 10;
 
-/// Returns `true` if `folder` is `/`, `/home` or the user's home directory. These hold all of the user's files, so no
+/// Returns `true` if `folder` is a root, `/home`, `/Users` or the user's home directory. These hold all of the user's files, so no
 /// list of names could make them safe to upload.
 pub fn is_home_or_root(folder: &Path) -> bool {
     let Ok(folder) = folder.canonicalize() else { return false };
-    let home = std::env::var_os(env_vars::HOME).and_then(|home| Path::new(&home).canonicalize().ok());
-    folder == Path::new("/") || folder == Path::new("/home") || home == Some(folder)
+    let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
+    let is_top = |folder: &Path| folder.parent().is_none();
+    let has_homes =
+        folder.parent().is_some_and(is_top) && (folder.ends_with("home") || folder.ends_with("Users"));
+    is_top(&folder) || has_homes || home == Some(folder)
 }
 
 /// Returns those `files` of `folder` that contain credentials, except the ones that the folder's ignore file includes
@@ -118,7 +119,7 @@ pub(super) fn leave_out(folder: &Path, contents: &mut FolderContents) -> Result<
 /// Returns `true` if the file at `path` appears to contain credentials, judging by its path or its first bytes. `path`
 /// is absolute, so the result does not depend on which directory is uploaded.
 fn has_credentials(path: &Path) -> bool {
-    let text = path.to_string_lossy();
+    let text = path.to_string_lossy().replace(std::path::MAIN_SEPARATOR, "/");
     if DIRECTORIES.iter().any(|known| text.contains(known)) || FILES.iter().any(|known| text.ends_with(known))
     {
         return true;

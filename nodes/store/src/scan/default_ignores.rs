@@ -1,11 +1,7 @@
 //! Files and folders that are left out of code by default, because they are large and can be recreated, or have keys.
 
-use std::os::fd::OwnedFd;
-
-use rustix::fs::{AtFlags, statat};
-
 use crate::backup::CONTENT;
-use crate::beneath::split;
+use crate::beneath::{OpenFolder, inspect, split};
 
 /// Cache folders, which programs recreate.
 const CACHES: [&str; 6] =
@@ -25,7 +21,7 @@ pub const CACHE: &str = "a cache";
 pub const VIRTUAL_ENVIRONMENT: &str = "a virtual environment";
 
 /// Returns the reason why the entry at `path` in the folder `root` is left out by default, or `None` if it is not.
-pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Option<&'static str> {
+pub(super) fn default_ignore(root: &OpenFolder, path: &str, is_folder: bool) -> Option<&'static str> {
     let name = split(path).1;
     // `.git` is a directory, or a file in a submodule.
     if name == ".git" {
@@ -37,7 +33,7 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
     if CACHES.contains(&name) {
         return Some(CACHE);
     }
-    let has = |inner: &str| statat(root, format!("{path}/{inner}"), AtFlags::SYMLINK_NOFOLLOW).is_ok();
+    let has = |inner: &str| inspect(root, format!("{path}/{inner}").as_ref()).is_ok();
     if has("lock") && (has("token") || has("tls") || has(CONTENT)) {
         return Some(DATA_FOLDER);
     }
@@ -51,6 +47,6 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
 
 /// Returns `true` if the folder at `path` in `root` is left out of code by default: a cache, a virtual environment,
 /// `.git`, the download of a run, or a server's data directory or backup.
-pub fn is_recreated(root: &OwnedFd, path: &str) -> bool {
+pub fn is_recreated(root: &OpenFolder, path: &str) -> bool {
     default_ignore(root, path, true).is_some()
 }

@@ -3,17 +3,15 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::io::Errno;
+use tidegate_os::permissions::is_marked_executable;
 
 use super::default_ignores::default_ignore;
 use super::ignore_file::{IgnoreFile, IgnoreVerdict};
 use super::walk::{FolderContents, FoundFile, walk};
 use super::{ScanError, UnsupportedFiles};
-use crate::beneath::open_root;
+use crate::beneath::{OpenFolder, is_link_loop, open_root};
 use crate::tree::{self, MAX_ENTRIES, TreeEntry, TreeError, TreeKind};
 
 /// A folder whose links are followed.
@@ -55,7 +53,7 @@ impl LinkedFolder<'_> {
     }
 
     /// Adds the target of a link under the link's path.
-    fn follow(&self, root: &OwnedFd, link: String, found: &mut FolderContents) -> Result<(), ScanError> {
+    fn follow(&self, root: &OpenFolder, link: String, found: &mut FolderContents) -> Result<(), ScanError> {
         let path = self.folder.join(&link);
         let unsupported =
             |reason| Err(ScanError::Odd { path: path.clone(), reason, ignore_file: self.ignored.file() });
@@ -64,7 +62,7 @@ impl LinkedFolder<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return unsupported("the symbolic link leads to nothing");
             }
-            Err(error) if error.raw_os_error() == Some(Errno::LOOP.raw_os_error()) => {
+            Err(error) if is_link_loop(&error) => {
                 return unsupported("the symbolic link leads back to itself");
             }
             Err(error) => return Err(ScanError::io("follow the link", self.folder, &link, error)),
@@ -72,7 +70,7 @@ impl LinkedFolder<'_> {
         let metadata =
             fs::metadata(&target).map_err(|error| ScanError::io("look at", self.folder, &link, error))?;
         if metadata.is_file() {
-            let executable = metadata.permissions().mode() & 0o100 != 0;
+            let executable = is_marked_executable(&target, &metadata);
             found.files.push(FoundFile { path: link, size: metadata.len(), executable, followed: true });
             return Ok(());
         }

@@ -6,9 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -146,7 +144,11 @@ impl GitIgnores {
             Err(error) => return Err(io::Error::new(error.kind(), format!("it cannot be run: {error}"))),
         };
         let ignored = output.split(|byte| *byte == 0).filter_map(|line| line.strip_prefix(b"!! "));
-        let listed: HashSet<PathBuf> = ignored.map(|path| repository.join(OsStr::from_bytes(path))).collect();
+        #[cfg(unix)]
+        let ignored = ignored.map(<std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes);
+        #[cfg(windows)]
+        let ignored = ignored.filter_map(|path| str::from_utf8(path).ok());
+        let listed: HashSet<PathBuf> = ignored.map(|path| repository.join(path)).collect();
         // If the scanned directory is ignored as a whole, git lists none of its files, so the list is useless.
         Ok((!start.ancestors().any(|folder| listed.contains(folder))).then_some(listed))
     }

@@ -1,17 +1,13 @@
 //! Lists the files, folders and links in a folder.
 
 use std::ffi::OsStr;
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-
-use rustix::fs::{AtFlags, Dir, FileType, readlinkat, statat};
 
 use super::default_ignores::default_ignore;
 use super::error::LargestFiles;
 use super::ignore_file::{IgnoreFile, IgnoreVerdict, IgnoredPath};
 use super::{ScanError, UnsupportedFiles};
-use crate::beneath::open_folder;
+use crate::beneath::{FoundEntry, OpenFolder, inspect, list_names, open_folder, read_link};
 use crate::tree::{MAX_ENTRIES, TreeEntry, TreeError, TreeKind, check_path};
 
 /// A regular file whose content has not been read yet.
@@ -49,7 +45,7 @@ struct Walk<'a> {
 /// Lists everything in `folder`, which is open as `root`. `at` is its path in the scanned folder, and `verdict` the result of
 /// the ignore rules for it.
 pub(super) fn walk(
-    root: &OwnedFd,
+    root: &OpenFolder,
     folder: &Path,
     at: &str,
     ignored: &IgnoreFile,
@@ -65,61 +61,49 @@ pub(super) fn walk(
 impl Walk<'_> {
     fn visit_folder(
         &mut self,
-        folder: &OwnedFd,
+        folder: &OpenFolder,
         prefix: &str,
         above: IgnoreVerdict,
     ) -> Result<(), ScanError> {
-        let io = |error| ScanError::io("list", self.folder, prefix, error);
-        let entries = Dir::read_from(folder).map_err(io)?;
-        let entries: Vec<_> = entries.collect::<Result<_, _>>().map_err(io)?;
-        for entry in entries {
-            let name = entry.file_name().to_bytes();
-            if !matches!(name, b"." | b"..") {
-                self.visit_entry(folder, prefix, name, above)?;
-            }
-        }
-        Ok(())
+        let names = list_names(folder).map_err(|error| ScanError::io("list", self.folder, prefix, error))?;
+        names.iter().try_for_each(|name| self.visit_entry(folder, prefix, name, above))
     }
 
     fn visit_entry(
         &mut self,
-        folder: &OwnedFd,
+        folder: &OpenFolder,
         prefix: &str,
-        bytes: &[u8],
+        raw_name: &OsStr,
         above: IgnoreVerdict,
     ) -> Result<(), ScanError> {
-        let name = String::from_utf8_lossy(bytes);
+        let name = raw_name.to_string_lossy();
         let path = if prefix.is_empty() { name.clone().into_owned() } else { format!("{prefix}/{name}") };
-        let stat = statat(folder, OsStr::from_bytes(bytes), AtFlags::SYMLINK_NOFOLLOW)
-            .map_err(|error| ScanError::io("look at", self.folder, &path, error))?;
-        let kind = FileType::from_raw_mode(stat.st_mode);
-        let verdict = self.judge(folder, &name, &path, kind == FileType::Directory, above);
-        if verdict.left_out && (verdict.wholly || kind != FileType::Directory) {
+        let kind =
+            inspect(folder, raw_name).map_err(|error| ScanError::io("look at", self.folder, &path, error))?;
+        let is_folder = matches!(kind, FoundEntry::Folder);
+        let verdict = self.judge(folder, &name, &path, is_folder, above);
+        if verdict.left_out && (verdict.wholly || !is_folder) {
             return Ok(());
         }
-        let Ok(name) = std::str::from_utf8(bytes) else {
-            return self.bad_name(prefix, bytes);
+        let Some(name) = raw_name.to_str() else {
+            return self.bad_name(prefix, raw_name);
         };
         self.check(&path)?;
         match kind {
-            FileType::Directory => self.visit_subfolder(folder, name, path, verdict),
-            FileType::RegularFile => {
-                let size = u64::try_from(stat.st_size).unwrap_or(0);
-                let executable = stat.st_mode & 0o100 != 0;
+            FoundEntry::Folder => self.visit_subfolder(folder, name, path, verdict),
+            FoundEntry::File { size, executable } => {
                 self.found.files.push(FoundFile { path, size, executable, followed: false });
                 Ok(())
             }
-            FileType::Symlink => self.link(folder, name, path),
-            FileType::Socket => self.handle_unsupported(path, "a socket cannot be kept"),
-            FileType::Fifo => self.handle_unsupported(path, "a named pipe cannot be kept"),
-            _ => self.handle_unsupported(path, "a device cannot be kept"),
+            FoundEntry::Link => self.link(folder, name, path),
+            FoundEntry::Unsupported(reason) => self.handle_unsupported(path, reason),
         }
     }
 
     /// Applies the ignore rules to an entry, and records it if it is left out.
     fn judge(
         &mut self,
-        parent: &OwnedFd,
+        parent: &OpenFolder,
         name: &str,
         path: &str,
         is_folder: bool,
@@ -142,7 +126,7 @@ impl Walk<'_> {
     /// Lists a subfolder. An ignored folder is kept if a rule includes something in it again.
     fn visit_subfolder(
         &mut self,
-        parent: &OwnedFd,
+        parent: &OpenFolder,
         name: &str,
         path: String,
         verdict: IgnoreVerdict,
@@ -179,10 +163,10 @@ impl Walk<'_> {
         check_path(path).or_else(refuse)
     }
 
-    fn link(&mut self, folder: &OwnedFd, name: &str, path: String) -> Result<(), ScanError> {
-        let target = readlinkat(folder.as_fd(), name, Vec::new())
+    fn link(&mut self, folder: &OpenFolder, name: &str, path: String) -> Result<(), ScanError> {
+        let target = read_link(folder, name)
             .map_err(|error| ScanError::io("read the link", self.folder, &path, error))?;
-        let Ok(target) = target.into_string() else {
+        let Some(target) = target else {
             return self.handle_unsupported(path, "the symbolic link's target is not UTF-8");
         };
         let target = self.relative(&path, &target).unwrap_or(target);
@@ -215,16 +199,16 @@ impl Walk<'_> {
         }
     }
 
-    fn bad_name(&mut self, prefix: &str, name: &[u8]) -> Result<(), ScanError> {
+    fn bad_name(&mut self, prefix: &str, name: &OsStr) -> Result<(), ScanError> {
         match self.unsupported {
             UnsupportedFiles::LeaveOut => {
-                let path = Path::new(prefix).join(OsStr::from_bytes(name));
+                let path = Path::new(prefix).join(name);
                 self.found.left_out.push((path.to_string_lossy().into_owned(), "the name is not UTF-8"));
                 Ok(())
             }
             UnsupportedFiles::Refuse => Err(ScanError::Name {
                 folder: self.folder.join(prefix),
-                name: OsStr::from_bytes(name).to_owned(),
+                name: name.to_owned(),
                 ignore_file: self.ignored.file(),
             }),
         }

@@ -7,8 +7,7 @@ use tidegate_os::env_vars;
 use super::OwnPackage;
 use crate::containers::PreparedImage;
 
-/// The name that users are shown for a run without an environment.
-pub const HOST_PROGRAMS: &str = "the host's own programs";
+use tidegate_wire::run_text::HOST_PROGRAMS;
 
 /// The environment that a command runs in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

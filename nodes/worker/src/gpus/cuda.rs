@@ -9,6 +9,7 @@ use std::{
 };
 
 use tidegate_os::{command::exchange_up_to, env_vars};
+use tidegate_wire::run_text::{CUDA_FAILED_CODE, CUDA_WORKS};
 
 use super::{call_gate::DriverCallGate, smi_output::clean_text};
 
@@ -36,7 +37,7 @@ pub enum CudaStart {
 
 impl CudaStart {
     /// The exit code of `tidegate check-cuda` if CUDA cannot start. It differs from the codes of all other errors.
-    pub const FAILED_CODE: i32 = 70;
+    pub const FAILED_CODE: i32 = CUDA_FAILED_CODE;
     const UNKNOWN_CODE: i32 = 69;
 
     /// Calls `cuInit` in this process, for the GPUs that its variables make visible.
@@ -111,7 +112,7 @@ impl fmt::Display for CudaStart {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Unknown => "CUDA cannot be tried: libcuda.so.1 is missing or a stub, or the GPUs are busy",
-            Self::Works => "CUDA starts",
+            Self::Works => CUDA_WORKS,
             Self::Failed(sentence) => sentence,
         })
     }

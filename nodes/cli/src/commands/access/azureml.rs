@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use std::{env, fs};
 use tidegate_client::{Client, user_folder};
 use tidegate_os::env_vars::{CURL_CA_BUNDLE, REQUESTS_CA_BUNDLE, XDG_CONFIG_HOME};
-use tidegate_scheduler::forecast::quoted;
 use tidegate_store::Digest;
+use tidegate_types::action::quoted;
 
 /// The paths of the system CA bundle on Debian, Red Hat, SUSE and macOS.
 const SYSTEM_BUNDLES: [&str; 4] = [
@@ -41,9 +41,17 @@ impl AzuremlCommand {
         if let Some(authority) = authority {
             variables.insert(REQUESTS_CA_BUNDLE, bundle_with(&authority.certificate)?.display().to_string());
         }
-        format.print(&variables, |all| {
-            all.iter().map(|(name, value)| format!("export {name}={}\n", quoted(value))).collect()
-        })
+        format
+            .print(&variables, |all| all.iter().map(|(name, value)| format_assignment(name, value)).collect())
+    }
+}
+
+/// Returns the line that sets a variable: in PowerShell on Windows, and elsewhere in a POSIX shell.
+fn format_assignment(name: &str, value: &str) -> String {
+    if cfg!(windows) {
+        format!("$env:{name} = '{}'\n", value.replace('\'', "''"))
+    } else {
+        format!("export {name}={}\n", quoted(value))
     }
 }
 

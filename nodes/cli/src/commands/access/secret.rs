@@ -9,8 +9,8 @@ use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use tidegate_api::{SecretPut, SecretView};
 use tidegate_client::Client;
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::DatastoreSpec;
+use tidegate_types::asset::AssetKind;
 
 /// The length in bytes below which a secret causes a warning: so short a value occurs in most logs by chance, and is
 /// masked there.

@@ -7,11 +7,11 @@ use crate::output::{OutputFormat, note};
 use crate::table::{count, table};
 use clap::{Args, Subcommand, ValueEnum};
 use std::time::Duration;
+use tidegate_api::format_amounts;
 use tidegate_api::{CreatedToken, Joins, NodeOffer, TokenCreate, TokenView};
 use tidegate_client::Client;
-use tidegate_scheduler::version;
-use tidegate_server::machine_pool::amounts;
 use tidegate_spec::MemorySize;
+use tidegate_types::version;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
@@ -193,7 +193,7 @@ fn row(token: &TokenView) -> [String; 7] {
         token.id.clone(),
         token.joins.to_string(),
         or_dash(token.pool.clone()),
-        or_dash(token.node.map(|node| amounts(node.vcpu, node.memory_mib, node.gpus))),
+        or_dash(token.node.map(|node| format_amounts(node.vcpu, node.memory_mib, node.gpus))),
         token.uses.to_string(),
         or_dash(token.expires_at.as_ref().map(|end| end.0.clone())),
         or_dash(token.workspace.clone()),

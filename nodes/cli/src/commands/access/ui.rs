@@ -71,10 +71,13 @@ pub(crate) fn page(client: &Client, run: Option<&str>) -> String {
     format!("{}/{path}{query}", client.current_server().trim_end_matches('/'))
 }
 
-/// Returns the program that opens a browser: the one in `BROWSER`, or else `xdg-open`. Without a display, `xdg-open` is
+/// Returns the program that opens a browser: the one in `BROWSER`, or else the system's own. Without a display, `xdg-open` is
 /// not used, because it would start a text browser, which cannot show the portal.
 pub(super) fn browser() -> Option<PathBuf> {
     let named = var_os(env_vars::BROWSER).filter(|name| !name.is_empty()).map(PathBuf::from);
+    if cfg!(not(target_os = "linux")) {
+        return named.or_else(|| Some(if cfg!(windows) { "explorer" } else { "open" }.into()));
+    }
     let has_display = [env_vars::DISPLAY, env_vars::WAYLAND_DISPLAY]
         .into_iter()
         .any(|name| var_os(name).is_some_and(|value| !value.is_empty()));

@@ -14,7 +14,7 @@ use tidegate_api::{
     RequestLimit, RoleName, RolePut, RunState, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
 };
 use tidegate_client::{Client, RunSelection};
-use tidegate_scheduler::access::{AccessRole, principal};
+use tidegate_types::access::{AccessRole, principal};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {

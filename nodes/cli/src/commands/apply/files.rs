@@ -11,8 +11,8 @@ use anyhow::Context as _;
 use serde::Serialize;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{FileKind, POLICY_TYPE, detect_file_kind, read_keys, suggest_kind_key};
+use tidegate_types::sorting::CompactSort;
 
 pub(super) struct PathToApply {
     pub(super) path: PathBuf,

@@ -14,8 +14,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use tidegate_api::{BookingPut, Problem, PutEffect, PutPreview, QuotaPut};
 use tidegate_client::{Client, ClientError};
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::EnvironmentRef;
+use tidegate_types::asset::AssetKind;
 
 pub(super) const BOOKING: &str = "booking";
 pub(super) const POOL: &str = "pool";

@@ -6,8 +6,8 @@
 use super::item::{POOL, RUN};
 use serde_json::Value;
 use tidegate_api::Problem;
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::CommandJob;
+use tidegate_types::asset::AssetKind;
 
 /// A request whose dry run was refused.
 pub(super) struct RefusedRequest<'a> {

@@ -3,7 +3,7 @@
 use super::item::{ApplyItem, Content};
 use crate::commands::assets::commands_of;
 use crate::error::CliError;
-use tidegate_scheduler::sorting::CompactSort;
+use tidegate_types::sorting::CompactSort;
 
 /// The sort key of an item. Items are applied in the order of these variants, and then in that of their fields.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -102,7 +102,7 @@ fn refuse_duplicates(items: &[ApplyItem]) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_scheduler::asset::AssetKind;
+    use tidegate_types::asset::AssetKind;
 
     #[test]
     fn apply_help_lists_kinds_in_the_actual_apply_order() {

@@ -12,8 +12,8 @@ use tidegate_api::{
     KeyDifference, PolicyApplied, PolicyChange, PolicyItem, PolicyItemEffect, PolicyKind, PolicyPut,
 };
 use tidegate_client::Client;
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_spec::{NamedZone, read_policy_file};
+use tidegate_types::ids::DEFAULT_WORKSPACE;
 
 /// The maximum number of stopped runs, and of blocked runs, that text output names.
 const MAX_RUNS_SHOWN: usize = 20;

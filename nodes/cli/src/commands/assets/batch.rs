@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_api::{AssetPut, AssetView, MODEL_PROPERTY};
 use tidegate_client::{Client, ClientError, Upload};
-use tidegate_scheduler::asset::{AssetKind, BatchDeploymentKind, BatchEndpointKind, KindType, LATEST};
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{BatchDeploymentFile, Converted, PipelineDocument, SpecError, SpecProblem, read_keys};
+use tidegate_types::asset::{AssetKind, BatchDeploymentKind, BatchEndpointKind, KindType, LATEST};
+use tidegate_types::sorting::CompactSort;
 
 #[derive(Debug, Subcommand)]
 enum BatchEndpointSubcommand {

@@ -11,8 +11,8 @@ use crate::upload::gather_pipeline;
 use std::path::Path;
 use tidegate_api::{AssetView, PutEffect};
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{ComponentKind, KindType};
 use tidegate_spec::{Converted, PipelineDocument, SpecError};
+use tidegate_types::asset::{ComponentKind, KindType};
 
 impl KindCommands for ComponentKind {
     /// Reads a component's file. The resulting definition includes the components that the file names by path, and has

@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use std::path::Path;
 use tidegate_api::{AssetView, DataDefinition, DataEntry, RunDetails};
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{AssetKind, DataAssetKind, KindType};
 use tidegate_spec::{DataAddress, read_keys};
 use tidegate_store::{ContentAddress, DATA_PROPERTY, PUBLISHES_PROPERTY};
+use tidegate_types::asset::{AssetKind, DataAssetKind, KindType};
 
 /// The maximum number of runs that `show` lists by name.
 const NAMED_RUNS: usize = 10;

@@ -12,8 +12,8 @@ use clap::{Arg, Command};
 use serde_json::Value;
 use tidegate_api::{AssetView, RunState};
 use tidegate_client::{Client, RunSelection};
-use tidegate_scheduler::asset::{AssetKind, DatastoreKind, KindType, LATEST};
 use tidegate_spec::{DatastoreSpec, RemotePath};
+use tidegate_types::asset::{AssetKind, DatastoreKind, KindType, LATEST};
 
 impl KindCommands for DatastoreKind {
     fn command(&self) -> Command {

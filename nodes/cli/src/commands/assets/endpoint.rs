@@ -22,8 +22,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use tidegate_api::{EndpointStatus, Problem, TrafficChange};
 use tidegate_client::{Client, ClientError, LogAttempts};
-use tidegate_scheduler::asset::{AssetKind, EndpointKind, KindType, LATEST};
 use tidegate_spec::{Converted, EndpointSpec, SpecError, read_keys};
+use tidegate_types::asset::{AssetKind, EndpointKind, KindType, LATEST};
 
 #[derive(Debug, Subcommand)]
 enum EndpointSubcommand {

@@ -14,8 +14,8 @@ use serde_json::json;
 use std::path::Path;
 use tidegate_api::AssetView;
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{EnvironmentKind, KindType};
 use tidegate_spec::{CommandJob, read_environment};
+use tidegate_types::asset::{EnvironmentKind, KindType};
 
 impl KindCommands for EnvironmentKind {
     fn command(&self) -> Command {

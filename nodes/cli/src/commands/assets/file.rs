@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_api::{AssetPut, AssetView, SecretPut};
 use tidegate_client::{Client, Upload};
-use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::{CommandJob, DataPath, SpecError};
+use tidegate_types::asset::{AssetKind, LATEST};
 
 /// A version of an asset, with the local content that its definition names.
 pub(crate) struct AssetFile {

@@ -11,8 +11,8 @@ use serde_json::Value;
 use std::path::Path;
 use tidegate_api::{AssetPut, AssetView};
 use tidegate_client::Client;
-use tidegate_scheduler::asset::KindType;
 use tidegate_spec::{Converted, SpecError, read_keys};
+use tidegate_types::asset::KindType;
 
 /// The subcommands of one kind of asset. The default methods provide `apply`, `list`, `show` and `delete`, and send the
 /// keys of an asset's file to the server unchanged.

@@ -19,10 +19,10 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use tidegate_api::{AssetView, MODEL_PROPERTY, ModelChange, RunDetails};
 use tidegate_client::{Client, SharedServerBlobs};
-use tidegate_scheduler::asset::{AssetKind, KindType, LATEST, ModelKind};
 use tidegate_spec::read_keys;
 use tidegate_store::tracking::job_of_run_id;
 use tidegate_store::{ContentAddress, DOWNLOAD_MARKER, FolderTree, MissingEntries};
+use tidegate_types::asset::{AssetKind, KindType, LATEST, ModelKind};
 
 #[derive(Debug, Subcommand)]
 enum ModelSubcommand {
@@ -308,6 +308,7 @@ fn download(
     let folder = path.unwrap_or_else(|| format!("{}-{}", model.name, view.version).into());
     let missing = MissingEntries::of(&tree, &folder).map_err(anyhow::Error::from)?;
     write_folder_marker(&folder)?;
+    crate::upload::warn_about_changes(&missing);
     let bar = progress("downloading", missing.bytes());
     missing
         .write_in_parallel(&SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) })

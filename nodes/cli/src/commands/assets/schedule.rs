@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use std::path::Path;
 use tidegate_api::{AssetPut, AssetView, ScheduleStatus, ScheduledTime};
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{AssetKind, KindType, LATEST, ScheduleKind};
 use tidegate_spec::{Converted, ScheduleFile, SpecError};
+use tidegate_types::asset::{AssetKind, KindType, LATEST, ScheduleKind};
 
 #[derive(Debug, Subcommand)]
 enum ScheduleSubcommand {

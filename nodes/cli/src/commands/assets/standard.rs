@@ -11,7 +11,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde_json::{Map, Value, json};
 use tidegate_api::AssetView;
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_types::asset::{AssetKind, LATEST};
 
 /// An asset's name with an optional version.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use crate::table::table;
 use clap::{Arg, ArgMatches, Command, Subcommand};
 use tidegate_api::{Page, WebhookStatus};
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{AssetKind, KindType, WebhookKind};
+use tidegate_types::asset::{AssetKind, KindType, WebhookKind};
 
 #[derive(Debug, Subcommand)]
 enum WebhookSubcommand {

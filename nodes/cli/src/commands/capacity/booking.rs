@@ -246,7 +246,10 @@ impl MaintenanceOptions {
         reason: &str,
     ) -> Result<(), CliError> {
         let start = self.at.clone().unwrap_or_else(|| "now".to_owned());
-        let time = DISPLAY_ZONE.parse_time(&start, tidegate_controller::wall());
+        let time = DISPLAY_ZONE.parse_time(
+            &start,
+            tidegate_types::time::WallMicros(tidegate_os::clock::read_wall().as_micros() as u64),
+        );
         let time = time.map_err(|error| CliError::Usage(format!("--at: {error}")))?;
         let name = format!("drain-{target}-{}", DISPLAY_ZONE.format_compact(time));
         let keys = BookingPut {

@@ -6,7 +6,7 @@ use crate::table::table;
 use clap::Args;
 use tidegate_api::{CostReport, CostRow, CostView, SpendingView};
 use tidegate_client::Client;
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_types::ids::DEFAULT_WORKSPACE;
 
 #[derive(Debug, Args)]
 pub(crate) struct CostArgs {

@@ -6,8 +6,8 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 use tidegate_api::{PolicyItem, PolicyKind};
 use tidegate_client::Client;
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{POLICY_TYPE, has_hidden_password};
+use tidegate_types::sorting::CompactSort;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {

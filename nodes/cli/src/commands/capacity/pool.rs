@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_api::{DrainReason, PoolView};
 use tidegate_client::Client;
-use tidegate_scheduler::forecast::in_workspace;
-use tidegate_scheduler::state::pools::{DEFAULT_POOL, THIS_MACHINE};
 use tidegate_spec::{Converted, Document, PoolSpec, find_unsupported_in_pool, read_file};
+use tidegate_types::action::in_workspace;
+use tidegate_types::ids::{DEFAULT_POOL, THIS_MACHINE};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PoolCommand {

@@ -1,10 +1,12 @@
 //! `tidegate backup` creates and verifies backups, and restores a cluster.
 
+#[cfg(feature = "server")]
+mod restore;
+
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::table::{count, pairs, size};
-use crate::tracing_setup::log_to_stderr;
 use crate::upload::progress;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
@@ -13,11 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tidegate_api::format_wall;
 use tidegate_client::{Client, parse_fingerprint};
-use tidegate_controller::{RestorableCluster, membership};
-use tidegate_scheduler::forecast::Blocker;
-use tidegate_server::token;
 use tidegate_store::{BackupError, BackupLoss, BackupManifest, BackupReceiver, BackupSubject, StoredBackup};
-use tidegate_transport::tls::Fingerprint;
 
 const NAMED_LOSSES: usize = 10;
 
@@ -163,72 +161,10 @@ fn check(backup: &StoredBackup) -> Result<u64, BackupError> {
     checked.map(|()| bytes)
 }
 
+#[cfg(not(feature = "server"))]
 impl BackupRestoreArgs {
-    fn restore(&self, source: &Path, data: &Path) -> Result<BackupReport, CliError> {
-        log_to_stderr();
-        let backup = match membership(source).map_err(anyhow::Error::from)? {
-            None if source.join("cluster.toml").exists() => {
-                let example = source.join("c1");
-                return Err(anyhow!(
-                    "{} has several controllers: name one, such as {}",
-                    source.display(),
-                    example.display()
-                )
-                .into());
-            }
-            None => Some(StoredBackup::open(source)?),
-            Some(_) => None,
-        };
-        if let Some(backup) = &backup {
-            check(backup)?;
-        }
-        let cluster =
-            backup.map_or_else(|| RestorableCluster::from_folder(source), RestorableCluster::from_backup);
-        let cluster = cluster.map_err(anyhow::Error::from)?;
-        let subject = cluster.subject.clone();
-        if let Some(wanted) = self.fingerprint.map(|bytes| Fingerprint(bytes).to_string())
-            && !subject.authorities.contains(&wanted)
-        {
-            return Err(anyhow!("{} is of another cluster: {subject}, not {wanted}", source.display()).into());
-        }
-        let clients = cluster.token.clone().map_or_else(|| read_survivor_token(source), Ok)?;
-        let bytes = cluster.blobs.iter().map(|(_, size)| size).sum();
-        let bar = progress("restoring", bytes);
-        let missing = cluster.write(data, self.take_over, &|size| bar.inc(size));
-        bar.finish_and_clear();
-        let missing = missing.map_err(anyhow::Error::from)?;
-        token::save(&data.join(token::FILE), &clients)?;
-        note(format_args!(
-            "start the cluster with `tidegate up --data {0}`, or with `tidegate controller run` and `data = \"{0}\"` in its file",
-            data.display()
-        ));
-        note(
-            "a backup has no configuration: give the former settings, such as providers, by `--config FILE`",
-        );
-        if self.take_over {
-            note("it takes over the workers and VMs when it starts: stop all former controllers first");
-        } else {
-            note(Blocker::Standby);
-            note(
-                "`tidegate up` sends your later commands to the copy; `tidegate context list` shows the way back",
-            );
-        }
-        Ok(BackupReport::of(data, subject, bytes, missing as u64))
-    }
-}
-
-/// Reads the clients' token from a surviving controller's data folder, or from the parent folder, where the controllers
-/// of `tidegate up` share it. Generates a new token if neither folder has one.
-fn read_survivor_token(folder: &Path) -> Result<String, CliError> {
-    let above = Some(folder.join("..")).filter(|above| above.join("cluster.toml").exists());
-    match [folder.to_owned()].into_iter().chain(above).find(|place| place.join(token::FILE).exists()) {
-        Some(place) => Ok(token::load_or_make(&place)?),
-        None => {
-            note(
-                "the directory lacks the clients' token, so the new data directory has a new one; tokens of users stay valid",
-            );
-            Ok(token::make())
-        }
+    fn restore(&self, _source: &Path, _data: &Path) -> Result<BackupReport, CliError> {
+        Err(crate::server_only::to_error("backup restore SOURCE"))
     }
 }
 

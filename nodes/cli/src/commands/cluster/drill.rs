@@ -15,7 +15,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 use tidegate_api::{Eviction, NodeState, NodeView, PoolView};
 use tidegate_client::{Client, ClientError, NodeSelection};
-use tidegate_scheduler::sorting::CompactSort;
+use tidegate_types::sorting::CompactSort;
 
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The page size for node lists; no pool has more nodes.

@@ -6,7 +6,7 @@ use crate::table::count;
 use clap::Args;
 use tidegate_api::{Drain, DrainEnd};
 use tidegate_client::Client;
-use tidegate_scheduler::version;
+use tidegate_types::version;
 
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {

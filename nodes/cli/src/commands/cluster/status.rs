@@ -6,10 +6,10 @@ use crate::commands::capacity::provider::warn_of_problems;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{pairs, span};
+use crate::wait_reason::describe_standby;
+use tidegate_api::format_amounts;
 use tidegate_api::{BuildTool, ControllerRole, ControllerView, NodeCounts, StatusView};
 use tidegate_client::Client;
-use tidegate_scheduler::forecast::Blocker;
-use tidegate_server::machine_pool::amounts;
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let status = super::majority::fetch_status(client)?;
@@ -50,7 +50,7 @@ fn table(server: &str, status: &StatusView) -> String {
         ("upgrade", upgrade(status)),
         ("refusing", refusing),
         ("draining", draining),
-        ("standby", status.standby.then(|| Blocker::Standby.to_string())),
+        ("standby", status.standby.then(describe_standby)),
         ("CA fingerprint", status.authority.as_ref().map(|authority| authority.fingerprint.clone())),
         (
             "former authority",
@@ -75,7 +75,7 @@ fn table(server: &str, status: &StatusView) -> String {
 
 fn offers(status: &StatusView) -> Option<String> {
     let machine = status.this_machine.as_ref()?;
-    Some(amounts(machine.vcpu, machine.memory_mib, machine.gpus))
+    Some(format_amounts(machine.vcpu, machine.memory_mib, machine.gpus))
 }
 
 /// Returns a warning if runs have booked more vCPUs on the machine of `tidegate up` than the machine has.

@@ -53,7 +53,8 @@ impl RunCopyArgs {
 /// Splits `NAME:PATH` into a run's name and a path. Returns `None` for a local path. Names contain no `/`, so `./a:b`
 /// is a local path.
 fn in_run(path: &str) -> Option<(&str, &str)> {
-    path.split_once(':').filter(|(name, _)| !name.is_empty() && !name.contains('/'))
+    let is_on_drive = cfg!(windows) && Path::new(path).is_absolute();
+    path.split_once(':').filter(|(name, _)| !name.is_empty() && !name.contains('/') && !is_on_drive)
 }
 
 fn download(client: &Client, run: &EnteredRun<'_>, path: &str, target: &Path) -> Result<(), CliError> {

@@ -212,6 +212,7 @@ impl RunDownloadArgs {
         if !found.is_empty() {
             write_folder_marker(folder)?;
         }
+        missing.iter().for_each(crate::upload::warn_about_changes);
         let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
         let blobs = SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) };
         for (missing, files) in missing.iter().zip(&trees) {

@@ -6,8 +6,8 @@ use crate::output::{OutputFormat, note};
 use clap::Args;
 use tidegate_api::{AdviceView, Explanation, Reason, RunState};
 use tidegate_client::Client;
-use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::NamedZone;
+use tidegate_types::time::WallMicros;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunExplainArgs {
@@ -153,6 +153,7 @@ mod tests {
         assert_eq!(window.unwrap(), "Fri 2027-01-08 08:00 UTC to Fri 2027-01-08 12:00 UTC");
         assert_eq!(format(json!({"reason": "deferred", "begin": from})).unwrap(), "Fri 2027-01-08 08:00 UTC");
         assert_eq!(format(json!(Blocker::Standby)), None);
+        assert_eq!(crate::wait_reason::describe_standby(), Blocker::Standby.to_string());
     }
 
     #[test]

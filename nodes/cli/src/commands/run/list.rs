@@ -9,7 +9,7 @@ use crate::table::{between, elements, table_without_empty};
 use clap::Args;
 use tidegate_api::{Page, RunSummary};
 use tidegate_client::{Client, ClientError, RunSelection};
-use tidegate_scheduler::duration::format_span;
+use tidegate_types::duration::format_span;
 
 /// The number of runs to list if `--limit` is not given.
 const LIMIT: usize = 50;

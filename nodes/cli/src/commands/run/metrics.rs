@@ -11,7 +11,7 @@ use clap::Args;
 use serde::Serialize;
 use tidegate_api::{MetricHistories, MetricPoint, MetricSummary, Page, TrackedRun};
 use tidegate_client::{Client, TrackedSelection};
-use tidegate_scheduler::sorting::CompactSort;
+use tidegate_types::sorting::CompactSort;
 
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// The maximum number of metrics, and of parameters, that `run show` prints.

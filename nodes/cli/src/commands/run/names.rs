@@ -6,7 +6,7 @@ use crate::error::CliError;
 use crate::output::note;
 use crate::prompt;
 use tidegate_client::{Client, ClientError, RunSelection, TrackedSelection};
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_types::ids::DEFAULT_WORKSPACE;
 
 /// The short name of the user's newest run, unless a run has exactly this name.
 const LAST: &str = "last";

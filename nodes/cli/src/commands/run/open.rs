@@ -13,9 +13,9 @@ use std::process::Command;
 use std::thread;
 use tidegate_api::ExecStart;
 use tidegate_client::Client;
-use tidegate_launch::enter::service::{ServiceAddress, WebService};
 use tidegate_os::search_path::find_program;
 use tidegate_spec::{CommandJob, Service, ServiceKind};
+use tidegate_wire::enter::{ServiceAddress, WebService};
 
 /// The maximum length in bytes of the line in which the run reports the service's address.
 const ADDRESS_BYTES: u64 = 4096;

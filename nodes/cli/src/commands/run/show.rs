@@ -22,9 +22,9 @@ use tidegate_api::{
     RunGoodput, RunSettings, RunState, SweepView, Timestamp, TrackedRun,
 };
 use tidegate_client::{Client, ClientError, TrackedSelection};
-use tidegate_scheduler::event::requeue_reason;
-use tidegate_scheduler::forecast::in_workspace;
 use tidegate_spec::{ArrayIndices, CommandJob, CommandReference, Literal, PipelineDocument, Template};
+use tidegate_types::action::in_workspace;
+use tidegate_types::event::requeue_reason;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunShowArgs {

@@ -9,8 +9,8 @@ use anyhow::anyhow;
 use clap::Args;
 use tidegate_api::{RunDetails, RunSummary, StackGroup};
 use tidegate_client::Client;
-use tidegate_scheduler::forecast::in_workspace;
 use tidegate_spec::ArrayIndices;
+use tidegate_types::action::in_workspace;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunStacksArgs {

@@ -5,9 +5,9 @@ use serde::Serialize;
 use std::collections::{HashMap, HashSet};
 use tidegate_api::{MetricSummary, MetricValue, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, TrackedSelection};
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::ArrayIndices;
 use tidegate_store::tracking::{RUN_STATES, job_of_run_id};
+use tidegate_types::sorting::CompactSort;
 
 /// The maximum number of runs that the server returns in one page.
 pub(super) const PAGE: usize = 1000;

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use tidegate_api::{RunDetails, RunState, RunSummary, Timestamp, format_wall};
 use tidegate_client::{Client, ClientError, RunSelection};
 use tidegate_os::env_vars::{SLURM_ARRAY_JOB_ID, SLURM_ARRAY_TASK_ID, SLURM_JOB_ID, USER};
-use tidegate_scheduler::limits::agreed;
+use tidegate_types::limits::agreed;
 
 /// The lower bound of the job IDs that `sbatch` assigns.
 const LOWEST_ID: u64 = 100_000_000;

@@ -8,8 +8,8 @@ use serde_json::Value;
 use std::cell::OnceCell;
 use tidegate_api::{BookingState, BookingView, Page, PoolView, RoleName, RunQuotaView, TeamView, UserView};
 use tidegate_client::ClientError;
-use tidegate_scheduler::access::principal::user_of;
-use tidegate_scheduler::policy::Band;
+use tidegate_types::access::principal::user_of;
+use tidegate_types::policy::Band;
 
 /// The amount of Slurm's `--nice` that costs one point of priority.
 pub(super) const NICE_PER_POINT: u32 = 100;

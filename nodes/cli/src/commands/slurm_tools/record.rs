@@ -17,9 +17,9 @@ use std::path::Path;
 use std::rc::Rc;
 use tidegate_api::{AttemptView, DependsOnName, ElementView, Reason, RunDetails, RunState, RunSummary};
 use tidegate_client::{Client, ClientError};
-use tidegate_scheduler::event::requeue_reason;
-use tidegate_scheduler::message::End;
 use tidegate_spec::{ArrayIndices, compress_host_list};
+use tidegate_types::event::requeue_reason;
+use tidegate_types::message::End;
 
 /// The name and the code of one of Slurm's states.
 pub(super) type SlurmState = [&'static str; 2];

@@ -12,8 +12,8 @@ use crate::output::{note, print_line};
 use clap::Args;
 use std::rc::Rc;
 use tidegate_client::ClientError;
-use tidegate_launch::ranks::FailedStep;
 use tidegate_os::env_vars::{SACCT_FORMAT, TIDEGATE_SLURM_DEFAULTS};
+use tidegate_wire::run_text::FailedStep;
 
 /// The default columns of `sacct`. Slurm also prints `Account` and `AllocCPUS`, but scripts rely on the positions of
 /// these released columns.

@@ -3,7 +3,7 @@
 use crate::global_options::find_calling_run;
 use crate::output::note;
 use tidegate_client::{Client, ClientError, ClusterChoice};
-use tidegate_scheduler::access::principal::user_of;
+use tidegate_types::access::principal::user_of;
 
 /// Returns a client with the saved login, if `client` has the token of a run and the login is that of the run's owner.
 pub(super) fn find_saved_login(client: &Client) -> Option<Client> {

@@ -17,7 +17,6 @@ use std::rc::Rc;
 use std::{env, io};
 use tidegate_api::{ExecStart, Problem};
 use tidegate_client::{Client, ClientError};
-use tidegate_launch::ranks::{RankEnd, run_slurm_part};
 use tidegate_os::env_vars::{SLURM_ARRAY_TASK_ID, TIDEGATE_RANKS_LAUNCHER};
 use tidegate_spec::LimitSignal;
 
@@ -137,7 +136,7 @@ impl ScancelArgs {
             );
             let args = ["--overlap", "--input=none", "--mpi=none", "--ntasks-per-node=1", "sh", "-c", &line]
                 .map(str::to_owned);
-            return exit_with((run_slurm_part("srun", &args) != RankEnd::Code(0)).into());
+            return exit_with((!super::launcher::run_part("srun", &args)?).into());
         }
         run_in_instances(
             &choose_entering_client(job)?,

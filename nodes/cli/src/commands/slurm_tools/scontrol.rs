@@ -17,10 +17,9 @@ use clap::Args;
 use std::rc::Rc;
 use tidegate_api::Problem;
 use tidegate_client::ClientError;
-use tidegate_launch::ranks::run_slurm_part;
 use tidegate_os::env_vars::SLURM_JOB_NODELIST;
-use tidegate_scheduler::limits::agreed;
 use tidegate_spec::compress_host_list;
+use tidegate_types::limits::agreed;
 
 const KNOWN: &str = "`show job`, `node`, `partition`, `reservation`, `config`, `hostnames` and `hostlist`, `hold`, \
     `release`, `requeue`, `update`, `ping` and `write batch_script`";
@@ -51,7 +50,7 @@ impl ScontrolArgs {
             "requeue" if rest.is_empty() => {
                 Err(CliError::Usage("scontrol: `requeue` needs the ID of a job".to_owned()))
             }
-            "requeue" if is_in_batch_script() => run_slurm_part("requeue", rest).repeat(),
+            "requeue" if is_in_batch_script() => super::launcher::replace_with_part("requeue", rest),
             verb @ ("hold" | "uhold" | "release" | "requeue") => {
                 let ids = rest
                     .iter()
@@ -278,7 +277,7 @@ fn describe_machines(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec
     if names.is_empty() {
         return Ok(machines.iter().map(|machine| describe_machine(machine, &machine.name)).collect());
     }
-    let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let own_name = crate::this_machine::find_host_name();
     let caller = find_calling_run(&cluster.client);
     let has_caller = |machine: &SlurmMachine| {
         let mut runs = machine.nodes.iter().flat_map(|node| &node.runs);

@@ -11,9 +11,9 @@ use crate::error::CliError;
 use crate::exec::{CommandStreams, EnteredRun, LocalSignals, RawTerminal, exec, terminal_here};
 use crate::global_options::{GlobalOptions, find_calling_run};
 use crate::output::{note, print_line};
+use crate::signals::{EventListener, ProcessEvent};
 use anyhow::Context;
 use std::io::{self, IsTerminal};
-use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +24,6 @@ use tidegate_os::env_vars::{
     TIDEGATE_CONTEXT, TIDEGATE_RANKS_LAUNCHER, TIDEGATE_SERVER, TIDEGATE_TOKEN, TIDEGATE_WORKSPACE,
 };
 use tidegate_spec::{SlurmOption, parse_slurm_options};
-use tokio::signal::unix::{SignalKind, signal};
 
 /// The options that concern only the step. All others describe the job, from which the step inherits them.
 const STEP_OPTIONS: &str = "label input output error open-mode kill-on-bad-exit wait mpi unbuffered exact overlap relative \
@@ -114,12 +113,10 @@ impl SrunCall<'_> {
         let program =
             self.command.first().and_then(|program| program.rsplit('/').next()).unwrap_or("interactive");
         let mut sbatch = Command::new(std::env::current_exe().context("cannot find this program")?);
-        sbatch.arg0("tidegate").args([
-            "sbatch",
-            "--parsable",
-            "--output=/dev/null",
-            &format!("--job-name={program}"),
-        ]);
+        // Under the name of a link, the program would take itself for `srun` again.
+        #[cfg(unix)]
+        std::os::unix::process::CommandExt::arg0(&mut sbatch, "tidegate");
+        sbatch.args(["sbatch", "--parsable", "--output=/dev/null", &format!("--job-name={program}")]);
         sbatch.args(self.format_options(|name| !is_step_option(name)));
         let is_shell = self.tool == "salloc" || self.find_option("pty").is_some();
         let hold = if is_shell { tidegate_spec::CommandJob::SHELL_ALLOCATION } else { "ranks slurm hold" };
@@ -203,9 +200,7 @@ impl SrunCall<'_> {
         let start = ExecStart { command, tidegate: true, terminal: has_terminal.then(terminal_here) };
         let mut streams = CommandStreams { reports_end: false, ..CommandStreams::own() };
         // Do not read stdin in a background process, which the terminal would stop with SIGTTIN.
-        if rustix::termios::tcgetpgrp(io::stdin()).is_ok_and(|group| group != rustix::process::getpgrp())
-            && !has_terminal
-        {
+        if crate::exec::is_in_background() && !has_terminal {
             streams.input = Box::new(io::empty());
         }
         let _raw = has_terminal.then(RawTerminal::begin).transpose().context("cannot use the terminal")?;
@@ -253,16 +248,16 @@ fn cancel_on_signal(client: &Client, name: &str) -> Result<Arc<AtomicBool>, CliE
         .context("cannot listen for signals")?;
     let listen = |kind| {
         let _entered = runtime.enter();
-        signal(kind).context("cannot listen for signals")
+        EventListener::new(kind).context("cannot listen for signals")
     };
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let (mut interrupt, mut terminate) = (listen(ProcessEvent::Interrupt)?, listen(ProcessEvent::Terminate)?);
     let (client, name, flag) = (client.clone().without_retries(), name.to_owned(), is_attached.clone());
     std::thread::spawn(move || {
         let code = runtime.block_on(async {
             loop {
                 tokio::select! {
-                    _ = interrupt.recv() => if !flag.load(Ordering::Relaxed) { break 130 },
-                    _ = terminate.recv() => break 143,
+                    () = interrupt.wait() => if !flag.load(Ordering::Relaxed) { break 130 },
+                    () = terminate.wait() => break 143,
                 }
             }
         });

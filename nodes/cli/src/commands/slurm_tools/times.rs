@@ -5,8 +5,8 @@ use crate::output::{note, print_line};
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_api::Timestamp;
-use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::{LocalTimeError, NamedZone, resolve_slurm_begin};
+use tidegate_types::time::WallMicros;
 
 pub(super) const DAY: u64 = 86_400;
 pub(super) const UNLIMITED: &str = "UNLIMITED";

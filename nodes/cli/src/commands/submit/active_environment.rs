@@ -6,6 +6,7 @@ use crate::error::CliError;
 use crate::log::failure::find_package_list;
 use crate::output::note;
 use crate::shell_record::UnusedEnvironment;
+use crate::this_machine::FOREIGN_SYSTEM;
 use anyhow::Context as _;
 use std::path::{Component, Path, PathBuf};
 use tidegate_client::Client;
@@ -29,7 +30,7 @@ pub(super) fn require_active(client: &Client, job: &CommandJob) -> Result<Enviro
         let why = "no virtual or conda environment is active in this shell; activate one, or give its path";
         return Err(refuse(why.to_owned()));
     };
-    if find_local_nodes(client, job).is_none() {
+    if FOREIGN_SYSTEM.is_none() && find_local_nodes(client, job).is_none() {
         return Err(refuse(format!(
             "the run would not execute on this machine; name its packages with `--environment {}`, or, if the nodes have \
              this environment too, write `--environment {}`",
@@ -109,6 +110,13 @@ fn find_active() -> Option<PathBuf> {
 
 fn refer_to(directory: &Path) -> Result<EnvironmentRef, CliError> {
     let shown = directory.display();
+    if let Some(system) = FOREIGN_SYSTEM {
+        return Err(CliError::Usage(format!(
+            "the environment {shown} has programs for {system}, and runs execute on Linux; name its packages with \
+             `--environment {}`",
+            suggest_package_list()
+        )));
+    }
     // Resolve symlinks only if the path contains `..`, because their targets may differ between machines.
     let has_parent = directory.components().any(|part| part == Component::ParentDir);
     let absolute = if has_parent { directory.canonicalize() } else { std::path::absolute(directory) };

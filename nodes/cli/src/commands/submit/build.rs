@@ -7,7 +7,7 @@ use crate::output::{OutputFormat, note};
 use clap::Args;
 use tidegate_api::friendly_name;
 use tidegate_spec::EnvironmentRef;
-use tidegate_worker::HOST_PROGRAMS;
+use tidegate_wire::run_text::HOST_PROGRAMS;
 
 #[derive(Debug, Args)]
 pub(crate) struct EnvironmentBuildArgs {

@@ -6,9 +6,9 @@ use crate::output::note;
 use tidegate_api::{BuildTool, PoolView, PreparationView, Problem, StatusView};
 use tidegate_client::Client;
 use tidegate_os::env_vars::TIDEGATE_RUN_TOKEN;
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
-use tidegate_scheduler::state::pools::{DEFAULT_POOL, SERVERLESS};
 use tidegate_spec::{CommandJob, EnvironmentRef, azure_environment};
+use tidegate_types::ids::DEFAULT_WORKSPACE;
+use tidegate_types::ids::{DEFAULT_POOL, SERVERLESS};
 
 const INSTALL_UV: &str = "the server's machine needs `uv` in its PATH, as from `pip install uv`";
 const INSTALL_CONDA: &str = "the server's machine needs `micromamba`, `mamba` or `conda` in its PATH";

@@ -4,9 +4,9 @@ use crate::error::CliError;
 use crate::output::note;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_spec::changes::JobChangeError;
 use tidegate_spec::{CommandJob, Literal};
+use tidegate_types::machine::GPU_LABEL;
 
 pub(super) fn with_changes(job: &CommandJob, changes: &[String]) -> Result<CommandJob, CliError> {
     job.with_changes(changes).map_err(|error| wrong_set(&error))

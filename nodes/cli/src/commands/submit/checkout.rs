@@ -2,23 +2,28 @@
 //! node then makes them resolve to the run's copy.
 
 use super::code_upload::find_code_directory;
-use crate::output::note;
 use serde_json::Value;
 use std::path::Path;
 use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::{CommandJob, DataPath, EnvironmentRef};
-use tidegate_store::PythonEnvironment;
 
 /// Returns the real path of `code`, if `environment` is on this machine and has an editable package there.
+#[cfg(target_os = "linux")]
 pub(super) fn find_checkout(environment: &EnvironmentRef, code: &Path) -> Option<String> {
     let path = environment.existing_path().filter(|path| path.exists())?;
     let checkout = code.canonicalize().ok()?;
-    let packages = PythonEnvironment::read(path).inspect_err(|error| {
-        note(format_args!(
+    let packages = tidegate_store::PythonEnvironment::read(path).inspect_err(|error| {
+        crate::output::note(format_args!(
             "warning: editable packages are imported from your own directory, because {error}"
         ));
     });
     packages.ok()?.has_editable_in(&checkout).then(|| checkout.display().to_string())
+}
+
+/// No node uses an environment of another system.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn find_checkout(_: &EnvironmentRef, _: &Path) -> Option<String> {
+    None
 }
 
 pub(super) fn record_checkout(job: &mut CommandJob, folder: &Path) {

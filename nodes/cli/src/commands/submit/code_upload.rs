@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use tidegate_client::{Client, CodeOptions};
 use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::{CommandJob, LocalPathRole};
-use tidegate_store::{IgnoredPath, find_credentials, is_home_or_root, is_recreated};
+use tidegate_store::{IgnoredPath, find_credentials, is_home_or_root, is_recreated, open_root};
 
 /// The maximum total length of the recorded paths, in bytes. The record is part of the job, whose size is limited.
 const MAX_RECORDED_BYTES: usize = 2 << 10;
@@ -43,6 +43,7 @@ impl SubmitArgs {
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let is_typed = matches!(source, Some(JobSource::Args(_) | JobSource::Script(_)));
         let code = find_code_directory(job, folder);
+        code.iter().try_for_each(|code| super::portability::check_command(&job.command, code))?;
         let mut included = IncludedPaths::resolve(&self.include, code.as_deref(), &|| Ok(client.clone()))?;
         if !self.dry_run {
             record_commit(job, folder);
@@ -139,7 +140,7 @@ fn list_missing(code: &Path, command: &str, ignored: &[IgnoredPath], is_typed: b
 /// Returns the paths that the user's ignore rules exclude, except for caches, results and credentials, which the user
 /// should not be advised to upload.
 fn list_left_out(code: &Path, ignored: &[IgnoredPath]) -> Vec<String> {
-    let root = std::fs::File::open(code).map(std::os::fd::OwnedFd::from);
+    let root = open_root(code);
     let is_needed = |path: &&str| {
         let bare = path.trim_end_matches('/');
         let is_cache = path.ends_with('/') && root.as_ref().is_ok_and(|root| is_recreated(root, bare));

@@ -1,5 +1,6 @@
 //! Joins the arguments of a typed command into a shell line, quoted so that the program receives the same arguments.
 
+use super::portability::convert_separators;
 use std::io::Read;
 use std::path::Path;
 use tidegate_os::env_vars;
@@ -18,6 +19,7 @@ pub(in crate::commands) fn command_line(args: &[String]) -> String {
 /// Builds a shell line like [`command_line`], but inserts unquoted whatever text `to_shell_code` returns for an
 /// argument.
 pub(super) fn command_line_with(args: &[String], to_shell_code: impl Fn(&str) -> Option<String>) -> String {
+    let args = &args.iter().map(|arg| convert_separators(arg).into_owned()).collect::<Vec<_>>();
     let Some((first, rest)) = args.split_first() else { return String::new() };
     let program =
         if is_shell_line(args) { first.clone() } else { script(first).unwrap_or_else(|| quote_arg(first)) };
@@ -45,7 +47,7 @@ pub(super) fn mistaken_for_file(file: &Path) -> Option<String> {
 fn script(arg: &str) -> Option<String> {
     let path = Path::new(arg);
     let is_bare = !arg.contains('/');
-    if path.is_absolute() || (is_bare && find_program(&[arg]).is_some()) {
+    if path.has_root() || (is_bare && find_program(&[arg]).is_some()) {
         return None;
     }
     let head = file_head(path)?;

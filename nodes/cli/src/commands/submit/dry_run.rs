@@ -6,8 +6,8 @@ use crate::output::{OutputFormat, note};
 use crate::table::{count, span, table_without_empty};
 use tidegate_api::{Preview, PriceView, StepPreview, SubmitRequest};
 use tidegate_client::Client;
-use tidegate_scheduler::forecast::{SUBMIT, quoted};
-use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_types::action::{SUBMIT, quoted};
+use tidegate_types::ids::THIS_MACHINE;
 
 /// Requests a dry run from the server and prints the preview. `obstacle` is the reason for which this command would
 /// refuse the submission, although the server would accept it.

@@ -7,8 +7,8 @@ use serde_json::json;
 use std::path::Path;
 use tidegate_api::Problem;
 use tidegate_client::{Client, ClientError};
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, azure_environment, read_str};
+use tidegate_types::asset::AssetKind;
 
 /// The extensions of files that describe environments. A value with another extension is the name of a registered
 /// environment, unless a file of that name exists.

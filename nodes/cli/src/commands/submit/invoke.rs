@@ -7,9 +7,9 @@ use crate::output::OutputFormat;
 use clap::Args;
 use serde_json::{Map, Value, json};
 use std::path::{Path, PathBuf};
-use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::changes::scalar;
 use tidegate_spec::{DataPath, PipelineDocument, read_keys};
+use tidegate_types::asset::{AssetKind, LATEST};
 
 const LITERAL_TYPES: [&str; 4] = ["string", "integer", "number", "boolean"];
 

@@ -3,8 +3,8 @@
 
 use crate::error::CliError;
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::{CommandJob, ModelReference, OutsideAccess, inputs_from_addresses};
+use tidegate_types::asset::{AssetKind, LATEST};
 
 /// Refuses a job with an input from an address for which the server has no content, before anything is uploaded.
 pub(super) fn check(client: &Client, job: &CommandJob) -> Result<(), CliError> {

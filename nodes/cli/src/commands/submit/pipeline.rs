@@ -20,7 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_api::{SubmitRequest, friendly_name};
 use tidegate_client::{Client, ClientError, CodeOptions};
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::changes::{mentions, set, set_entry};
 use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::{
@@ -28,6 +27,7 @@ use tidegate_spec::{
     nearest,
 };
 use tidegate_store::IgnoredPath;
+use tidegate_types::asset::AssetKind;
 
 /// The maximum number of distinct step environments that are checked against what the server can build.
 const CHECKED_ENVIRONMENTS: usize = 10;

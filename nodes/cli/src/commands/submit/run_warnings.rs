@@ -9,9 +9,9 @@ use crate::output::note;
 use std::path::Path;
 use tidegate_api::{PreparationView, RunDetails, StatusView, SubmitAnswer};
 use tidegate_client::Client;
-use tidegate_scheduler::state::pools::{SERVERLESS, THIS_MACHINE};
-use tidegate_server::default_pool::NAME as DEFAULT_POOL;
 use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, ignored};
+use tidegate_types::ids::DEFAULT_POOL;
+use tidegate_types::ids::{SERVERLESS, THIS_MACHINE};
 
 /// Prints warnings about the run of a job.
 pub(super) fn warn(client: &Client, job: &CommandJob) {
@@ -146,8 +146,7 @@ fn warnings(status: &StatusView, environment: &EnvironmentRef) -> Vec<String> {
     let made = status.preparation.clone().unwrap_or_default();
     let unknown =
         status.environments.as_ref().and_then(|known| unknown_environment(known, &made, environment));
-    let standby =
-        status.standby.then(|| format!("warning: {}", tidegate_scheduler::forecast::Blocker::Standby));
+    let standby = status.standby.then(|| format!("warning: {}", crate::wait_reason::describe_standby()));
     draining.into_iter().chain(standby).chain(unknown).collect()
 }
 

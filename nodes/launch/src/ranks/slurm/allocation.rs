@@ -168,7 +168,7 @@ impl SlurmAllocation {
         let tasks =
             settings.ntasks.or(settings.ntasks_per_node).and(number(settings.tasks(plan.instances())));
         let uid = nix::unistd::getuid();
-        let user = env::var(env_vars::USER).unwrap_or_else(|_| submitter::find_own_user_name());
+        let user = env::var(env_vars::USER).unwrap_or_else(|_| tidegate_os::unix_user::find_own_user_name());
         let of_slurm = [
             ("JOB_NODELIST NODELIST", Some(self.nodes.join(","))),
             ("JOB_NUM_NODES NNODES", number(plan.instances())),

@@ -21,6 +21,8 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+use tidegate_wire::run_text::FailedStep;
+
 use super::{
     SlurmAllocation, SlurmError,
     allocation::{format_counts, make_variables},
@@ -92,7 +94,9 @@ pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd,
     let code = supervise(&step, running, received, read_input(input, events)).await?;
     if code != 0 && !step.is_daemon {
         let program = step.command[0].rsplit('/').next().unwrap_or_default().to_owned();
-        if let Err(error) = (super::FailedStep { number, program, code }).record(job) {
+        if let Err(error) =
+            super::failed_steps::record_failed_step(&FailedStep { number, program, code }, job)
+        {
             eprintln!("srun: warning: cannot record the end of step {number}: {error}");
         }
     }

@@ -3,9 +3,8 @@
 //! The last two describe a Unix user, so they apply only if the run has the submitter's. Otherwise a private umask would hide the
 //! results from their owner.
 
-use std::{env, io, path::Path, sync::LazyLock};
+use std::{env, io, path::Path};
 
-use nix::unistd::{User, getuid};
 use rustix::{
     fs::Mode,
     process::{Resource, Rlimit, getrlimit, setrlimit, umask},
@@ -14,22 +13,13 @@ use tidegate_os::env_vars::{
     HOME, SLURM_RLIMIT_NOFILE, SLURM_RLIMIT_STACK, SLURM_SUBMIT_HOME, SLURM_SUBMIT_USER, SLURM_UMASK,
     TIDEGATE_SLURM_DEFAULTS,
 };
+use tidegate_os::unix_user::find_own_user_name;
 
 use super::SlurmAllocation;
 
 /// The variables that describe the submitter. The script does not get them.
 pub(super) const VARIABLES: [&str; 5] =
     [SLURM_SUBMIT_USER, SLURM_SUBMIT_HOME, SLURM_UMASK, SLURM_RLIMIT_STACK, SLURM_RLIMIT_NOFILE];
-
-/// Returns the name of this process's Unix user, or its number if it has none. `sbatch` and the job compare these.
-pub fn find_own_user_name() -> String {
-    // Cache the name, because the lookup may query a remote user database.
-    static NAME: LazyLock<String> = LazyLock::new(|| {
-        let uid = getuid();
-        User::from_uid(uid).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name)
-    });
-    NAME.clone()
-}
 
 fn is_submitter() -> bool {
     env::var(SLURM_SUBMIT_USER).is_ok_and(|submitter| submitter == find_own_user_name())

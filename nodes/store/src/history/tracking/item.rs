@@ -8,27 +8,11 @@ use rusqlite::{Connection, OptionalExtension, Params, Row};
 use serde::{Deserialize, Serialize};
 use tidegate_types::ids::{Fence, RunId};
 
+use super::{job_of_run_id, job_run_id};
 use crate::history::query::integer;
 
 /// The id of the experiment `Default`, which every workspace has.
 pub const DEFAULT_EXPERIMENT: &str = "0";
-
-/// The prefix of the id of a job's own tracked run.
-const JOB_PREFIX: &str = "71de6a7e";
-
-/// Returns the id of a job's own tracked run. `element` is 0 unless the job is an array. Nodes compute the id without a
-/// request to a controller.
-pub fn job_run_id(run: RunId, element: u32) -> String {
-    format!("{JOB_PREFIX}{:016x}{element:08x}", run.0)
-}
-
-/// Returns the job and element whose own tracked run has the id `id`, or `None` if `id` does not have that form.
-pub fn job_of_run_id(id: &str) -> Option<(RunId, u32)> {
-    let (run, element) = id.strip_prefix(JOB_PREFIX)?.split_at_checked(16)?;
-    let run = RunId(u64::from_str_radix(run, 16).ok()?);
-    let element = u32::from_str_radix(element, 16).ok()?;
-    (job_run_id(run, element) == id).then_some((run, element))
-}
 
 /// The kind of a tracked item. The discriminants are stored in the database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,44 +7,13 @@ use tidegate_types::ids::RunId;
 
 use super::item::{self, JOBS};
 use super::{
-    ItemValues, KeyKind, PointSummary, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue,
-    TrackedItem, ValueKind, values,
+    ItemValues, KeyKind, PointSummary, SearchFilter, SearchKey, SearchOrder, SearchValue, TrackedItem,
+    ValueKind, values,
 };
 use crate::cancellation;
 use crate::history::inputs::{INPUT_PREFIX, IS_INPUT};
 use crate::history::rows::unpack;
 use crate::history::{HistoryError, RunHistory};
-
-/// The keys that filters and orders of runs may use.
-pub const RUN_SCHEMA: SearchSchema = SearchSchema {
-    texts: &["run_id", "run_name", "status", "user_id", "artifact_uri", "experiment"],
-    numbers: &["start_time", "end_time", "duration"],
-    aliases: &[
-        ("created", "start_time"),
-        ("Created", "start_time"),
-        ("name", "run_name"),
-        ("run name", "run_name"),
-        ("Run name", "run_name"),
-        ("Run Name", "run_name"),
-    ],
-    kinds: &[
-        KeyKind::Metric,
-        KeyKind::MetricMin,
-        KeyKind::MetricMax,
-        KeyKind::Param,
-        KeyKind::Tag,
-        KeyKind::Dataset,
-    ],
-};
-
-/// MLflow's run statuses, each with the name that Tidegate's commands use for it. A filter accepts both.
-pub const RUN_STATES: [(&str, &str); 5] = [
-    ("SCHEDULED", "Queued"),
-    ("RUNNING", "Running"),
-    ("FINISHED", "Completed"),
-    ("FAILED", "Failed"),
-    ("KILLED", "Canceled"),
-];
 
 /// The set of runs that a search covers. A condition that is `None` matches every run.
 #[derive(Clone, Debug, Default)]

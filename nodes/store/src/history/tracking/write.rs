@@ -18,6 +18,7 @@ use super::{
     job_of_run_id, job_run_id, points, values,
 };
 use crate::history::query::integer;
+use crate::tracking::ATTEMPT_TAG;
 
 /// The tag in which clients before MLflow 3 look for the models of a run.
 const MODELS_TAG: &str = "mlflow.log-model.history";
@@ -30,9 +31,6 @@ const VERSIONS_TAG: &str = "mlflow.modelVersions";
 
 /// The tag with the name of the job that a run belongs to.
 const JOB_TAG: &str = "tidegate.run";
-
-/// The tag with the number of the attempt that has started a run, unless that is the first one.
-pub const ATTEMPT_TAG: &str = "tidegate.attempt";
 
 /// The reason why a request was not written.
 #[derive(Debug, thiserror::Error)]

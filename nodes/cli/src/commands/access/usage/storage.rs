@@ -6,7 +6,7 @@ use crate::table::{size, table};
 use std::cmp::Reverse;
 use tidegate_api::{StorageItemView, StorageView};
 use tidegate_client::Client;
-use tidegate_scheduler::sorting::CompactSort;
+use tidegate_types::sorting::CompactSort;
 
 pub(super) fn show(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     format.print(&client.storage()?, |page| page.items.iter().map(describe).collect::<Vec<_>>().join("\n\n"))

@@ -6,7 +6,7 @@ use crate::output::note;
 use crate::table::count;
 use tidegate_api::{BookingState, BookingView, RunQuotaPut, RunQuotaView, RunState};
 use tidegate_client::{Client, ClientError, RunSelection};
-use tidegate_scheduler::access::{SERVER_USER, principal};
+use tidegate_types::access::{SERVER_USER, principal};
 
 const RUNS_PER_PAGE: usize = 500;
 

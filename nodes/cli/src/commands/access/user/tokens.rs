@@ -7,7 +7,7 @@ use crate::table::table;
 use clap::{Args, Subcommand};
 use tidegate_api::{NamedTokenCreate, Timestamp, UserTokenCreate, UserTokenView};
 use tidegate_client::Client;
-use tidegate_scheduler::access::{AccessRole, principal};
+use tidegate_types::access::{AccessRole, principal};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserTokensCommand {

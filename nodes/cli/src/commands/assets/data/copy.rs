@@ -92,6 +92,7 @@ fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliErro
         let tree =
             FolderTree::new(tree.entries().iter().map(named).collect()).map_err(anyhow::Error::from)?;
         let missing = MissingEntries::of(&tree, &folder).map_err(anyhow::Error::from)?;
+        crate::upload::warn_about_changes(&missing);
         let bar = progress("downloading", missing.bytes());
         missing
             .write_in_parallel(&SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) })

@@ -5,8 +5,8 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::MODEL_PROPERTY;
 use tidegate_client::{Client, ClientError};
-use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_store::ContentAddress;
+use tidegate_types::asset::{AssetKind, LATEST};
 
 /// The maximum number of characters of a value that are shown.
 const SHOWN_CHARS: usize = 200;

@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidegate_api::{AssetPut, DeploymentState, EndpointStatus};
 use tidegate_client::{Client, ClientError};
-use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::{DeploymentSpec, EndpointSpec};
+use tidegate_types::asset::{AssetKind, LATEST};
 
 #[derive(Debug, Args)]
 pub(crate) struct DeployArgs {

@@ -18,8 +18,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus, Page, TrafficChange};
 use tidegate_client::{Client, LogAttempts};
-use tidegate_scheduler::asset::{AssetKind, DeploymentKind, KindType, LATEST};
 use tidegate_spec::{Converted, DeploymentSpec, SpecError};
+use tidegate_types::asset::{AssetKind, DeploymentKind, KindType, LATEST};
 
 #[derive(Debug, Subcommand)]
 enum DeploymentSubcommand {

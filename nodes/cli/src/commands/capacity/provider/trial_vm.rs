@@ -10,9 +10,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 use tidegate_api::{PoolView, ProviderFinding, RunState, SubmitRequest};
 use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_spec::Accelerator;
-use tidegate_worker::CudaStart;
+use tidegate_types::ids::DEFAULT_WORKSPACE;
+use tidegate_wire::run_text::{CUDA_FAILED_CODE, CUDA_WORKS};
 
 const POLL: Duration = Duration::from_millis(500);
 /// The time limit of the test run in seconds, so that a download that hangs does not keep the VM for ever.
@@ -117,7 +117,7 @@ fn try_pool(client: &Client, pool: &PoolView, with_package: bool) -> Result<Vec<
     let kind = pool.tidegate["accelerator"]["kind"].as_str();
     let tries_cuda = pool.gpus > 0.0 && matches!(kind, None | Some(Accelerator::NVIDIA | Accelerator::MIG));
     if tries_cuda {
-        script.push(format!("tidegate check-cuda || [ $? != {} ]", CudaStart::FAILED_CODE));
+        script.push(format!("tidegate check-cuda || [ $? != {CUDA_FAILED_CODE} ]"));
     }
     job["command"] = script.join("\n").into();
     let started = Instant::now();
@@ -126,7 +126,7 @@ fn try_pool(client: &Client, pool: &PoolView, with_package: bool) -> Result<Vec<
         return Ok(vec![finding("VM", "failed", failure)]);
     }
     if tries_cuda {
-        passed.push(if read_output(client, &run)?.lines().any(|line| line == CudaStart::Works.to_string()) {
+        passed.push(if read_output(client, &run)?.lines().any(|line| line == CUDA_WORKS) {
             finding("CUDA", "ok", "the run called cuInit".into())
         } else {
             finding("CUDA", "warning", format!("it was not tried; see `tidegate run logs {run}`"))

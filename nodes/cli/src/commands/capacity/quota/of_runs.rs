@@ -6,7 +6,7 @@ use crate::error::CliError;
 use crate::output::OutputFormat;
 use tidegate_api::{QuotaAllowance, RunQuotaPut, parse_quota_unit};
 use tidegate_client::Client;
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_types::ids::DEFAULT_WORKSPACE;
 
 impl QuotaSetArgs {
     /// Returns `true` if the command sets a quota on runs, and `false` if it sets a quota on VMs.

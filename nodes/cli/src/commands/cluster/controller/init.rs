@@ -2,6 +2,7 @@
 
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
+use crate::private_file::reserve_private;
 use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
@@ -9,7 +10,7 @@ use std::fs::DirBuilder;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
-use tidegate_controller::{BundleFile, create_cluster};
+use tidegate_controller::create_cluster;
 
 #[derive(Debug, Args)]
 pub(crate) struct ControllerInitArgs {
@@ -47,12 +48,14 @@ impl ControllerInitArgs {
         let mut files = Vec::new();
         for (bundle, address) in bundles.iter().zip(&self.addresses) {
             let path = self.out.join(format!("c{}.join", bundle.id));
-            files.push((bundle, BundleFile::make(&path).map_err(anyhow::Error::from)?));
+            files.push((bundle, reserve_private(&path)?));
             founders.push(Founder { id: bundle.id, address: *address, bundle: path });
         }
         for ((bundle, file), founder) in files.into_iter().zip(&founders) {
             tidegate_server::token::save(&tidegate_server::token_path(&founder.bundle), &token)?;
-            file.write(bundle).map_err(anyhow::Error::from)?;
+            let text = toml::to_string(bundle).map_err(anyhow::Error::from)?;
+            file.write(text.as_bytes())
+                .with_context(|| format!("cannot write {}", founder.bundle.display()))?;
         }
         note(
             "next: on each machine, write a controller.toml with at least `data` and `listen`, and run\n  \

@@ -3,17 +3,17 @@
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
 use crate::output::{OutputFormat, note};
+use crate::private_file::{reserve_private, write_private};
 use crate::prompt;
 use crate::table::table;
 use anyhow::Context as _;
 use clap::Args;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use tidegate_api::{ControllerRole, ControllerView, Invite};
 use tidegate_client::{Client, new_key};
-use tidegate_controller::{BundleFile, JoinBundle};
-use tidegate_scheduler::access::SERVER_USER;
-use tidegate_scheduler::controllers::Missing;
+use tidegate_types::access::SERVER_USER;
+use tidegate_types::replica::Missing;
 
 #[derive(Debug, Args)]
 pub(crate) struct ControllerAddArgs {
@@ -42,6 +42,14 @@ pub(crate) struct ControllerLeadArgs {
     id: u64,
 }
 
+/// A join bundle as the server has issued it. Only the new controller reads its other keys.
+#[derive(Serialize, Deserialize)]
+struct IssuedBundle {
+    id: u64,
+    #[serde(flatten)]
+    others: toml::Table,
+}
+
 #[derive(Serialize)]
 struct InvitedController {
     id: u64,
@@ -55,9 +63,9 @@ impl ControllerAddArgs {
         // so a user's token would outlive its user.
         let has_server_token = client.whoami()?.name == SERVER_USER;
         // Create the file first: if that fails, no controller is added to the cluster.
-        let file = BundleFile::make(&path).map_err(anyhow::Error::from)?;
+        let file = reserve_private(&path)?;
         let wanted = Invite { voter: !self.learner, replaces: self.replaces };
-        let bundle: JoinBundle = client.add_controller(&new_key(), &wanted)?;
+        let bundle: IssuedBundle = client.add_controller(&new_key(), &wanted)?;
         let lost = || {
             let id = bundle.id;
             format!(
@@ -65,10 +73,10 @@ impl ControllerAddArgs {
                  c{id}` and try again"
             )
         };
-        file.write(&bundle).with_context(lost)?;
-        let token_path = tidegate_server::token_path(&path);
+        file.write(toml::to_string(&bundle).with_context(lost)?.as_bytes()).with_context(lost)?;
+        let token_path = tidegate_api::token_path(&path);
         match client.token().filter(|_| has_server_token) {
-            Some(token) => tidegate_server::token::save(&token_path, token)?,
+            Some(token) => write_private(&token_path, format!("{token}\n").as_bytes())?,
             None => note(format_args!(
                 "the new controller needs the server's token, not yours: copy the file `token` from the data directory of \
                  another controller to {}",

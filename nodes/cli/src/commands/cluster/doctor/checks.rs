@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{
     ControllerRole, DiskView, NodeState, NodeVitalsView, PoolView, QuotaView, VitalsView, WebhookStatus,
 };
-use tidegate_scheduler::sorting::CompactSort;
+use tidegate_types::sorting::CompactSort;
 
 const CHECKS: [&str; 13] = [
     "majority",

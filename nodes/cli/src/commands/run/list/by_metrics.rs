@@ -12,10 +12,10 @@ use clap::Args;
 use std::collections::{BTreeSet, HashSet};
 use tidegate_api::{Page, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, RunSelection, TrackedSelection};
-use tidegate_scheduler::access::principal;
 use tidegate_store::tracking::{
     ATTEMPT_TAG, FilterError, KeyKind, RUN_SCHEMA, RUN_STATES, SearchFilter, SearchKey, SearchOrder,
 };
+use tidegate_types::access::principal;
 
 /// The number of parameters, and of metrics, that a table shows in addition to the requested ones.
 const DEFAULT_COLUMNS: usize = 3;

@@ -3,23 +3,28 @@
 use super::{NAME, SbatchArgs};
 use crate::duration::parse_duration_arg;
 use crate::output::{note, release_notes};
-use std::io::{IsTerminal, stderr, stdout};
+use std::io::{IsTerminal, stderr};
 use tidegate_api::{RunDetails, RunQuotaView, SuggestionView};
 use tidegate_client::Client;
-use tidegate_scheduler::access::principal::user_of;
-use tidegate_scheduler::forecast::{SUBMIT, quoted};
 use tidegate_spec::{CommandJob, parse_slurm_options};
+use tidegate_types::access::principal::user_of;
+use tidegate_types::action::{SUBMIT, quoted};
 
 /// Prints the warnings that were held back until the job's ID was printed.
 pub(in crate::commands::submit) fn print_held_notes(id: &str) {
-    if release_notes()
-        && !stderr().is_terminal()
-        && let (Ok(out), Ok(err)) = (rustix::fs::fstat(stdout()), rustix::fs::fstat(stderr()))
-        && (out.st_dev, out.st_ino) == (err.st_dev, err.st_ino)
-    {
+    if release_notes() && !stderr().is_terminal() && are_streams_joined() {
         // PSI/J joins both streams, and takes the last word as the ID.
         note(format_args!("sbatch: these notes are about job {id}"));
     }
+}
+
+/// Returns `true` if standard output and error lead to the same pipe or file. Windows cannot tell.
+fn are_streams_joined() -> bool {
+    #[cfg(unix)]
+    if let (Ok(out), Ok(err)) = (rustix::fs::fstat(std::io::stdout()), rustix::fs::fstat(stderr())) {
+        return (out.st_dev, out.st_ino) == (err.st_dev, err.st_ino);
+    }
+    false
 }
 
 /// Warns if the script that has become the run `name` exceeds a quota all by itself.

@@ -34,7 +34,7 @@ pub(super) fn in_place(
     pools: &[PoolView],
 ) -> Result<Option<String>, CliError> {
     let named = Path::new(job["tidegate"]["slurm"]["chdir"].as_str().unwrap_or("."));
-    if named.is_absolute() {
+    if named.has_root() {
         return Ok(None);
     }
     let here = std::env::current_dir().context("cannot find the current directory")?;

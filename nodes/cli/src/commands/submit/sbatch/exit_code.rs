@@ -8,7 +8,7 @@ use std::sync::Once;
 use tidegate_api::{RunState, RunStatus};
 use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::TIDEGATE_SLURM_DEFAULTS;
-use tidegate_scheduler::message::End;
+use tidegate_types::message::End;
 
 /// The tasks of an array can be separate runs, and one note is enough for all.
 static NOTED: Once = Once::new();

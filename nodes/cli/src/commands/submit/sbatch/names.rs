@@ -7,8 +7,8 @@ use crate::output::note;
 use serde_json::{Value, json};
 use tidegate_api::{BookingView, PoolView, format_wall};
 use tidegate_os::env_vars::SLURM_PARTITION_CLASS;
-use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::{Converted, SbatchCall, SlurmOption, compute_name};
+use tidegate_types::time::WallMicros;
 
 /// The options whose meaning depends on the cluster.
 const OPTIONS: [&str; 6] = ["account", "reservation", "partition", "qos", "nice", "clusters"];

@@ -3,15 +3,13 @@
 use crate::commands::slurm_tools::find_defaults_level;
 use crate::error::CliError;
 use crate::output::note;
-use rustix::fs::Mode;
-use rustix::process::{Resource, getrlimit, umask};
+use crate::this_machine::{FOREIGN_SYSTEM, find_host_name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use tidegate_api::ShellCreate;
 use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::{
-    HOME, LOCAL_RANK, MASTER_ADDR, MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PATH, PREFIX, PYTHONPATH,
-    RANK, SLURM_RLIMIT_NOFILE, SLURM_RLIMIT_STACK, SLURM_SUBMIT_HOME, SLURM_SUBMIT_USER, SLURM_UMASK,
+    LOCAL_RANK, MASTER_ADDR, MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PATH, PREFIX, PYTHONPATH, RANK,
     TIDEGATE_RANKS_FOLDER, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_SLURM_DEFAULTS, TIDEGATE_TOKEN,
     WORLD_SIZE,
 };
@@ -26,6 +24,12 @@ const OF_ONE_JOB: &str = "SLURM AZUREML_ AZURE_ML_ AZ_BATCH MLFLOW_RUN_ID MASTER
 /// Stores this shell's variables on the server, and returns the address by which the job refers to them. The address is
 /// empty in a dry run. Returns `None` if the server cannot store variables.
 pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<Option<String>, CliError> {
+    if let Some(system) = FOREIGN_SYSTEM {
+        note(format_args!(
+            "the script runs on Linux, so it gets only those variables of this {system} shell that --export names"
+        ));
+        return Ok(None);
+    }
     let variables = collect_variables(client.token());
     if is_dry_run {
         return Ok(Some(String::new()));
@@ -44,22 +48,37 @@ pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<Option<String>,
 
 /// Returns the variables of the job that tell its nodes about this process: its host, user, home, umask, limits and defaults.
 pub(super) fn describe_submitter() -> impl Iterator<Item = (&'static str, String)> {
-    let mask = umask(Mode::empty());
-    umask(mask);
-    let format_limit = |resource| getrlimit(resource).current.unwrap_or(u64::MAX).to_string();
-    let known = [
-        ("SLURM_SUBMIT_HOST", rustix::system::uname().nodename().to_string_lossy().into_owned()),
-        (SLURM_SUBMIT_USER, tidegate_launch::ranks::find_own_user_name()),
-        (SLURM_UMASK, format!("{:04o}", mask.as_raw_mode())),
-        (SLURM_RLIMIT_STACK, format_limit(Resource::Stack)),
-        (SLURM_RLIMIT_NOFILE, format_limit(Resource::Nofile)),
-    ];
-    let home = std::env::var(HOME).ok().map(|home| (SLURM_SUBMIT_HOME, home));
+    let host = ("SLURM_SUBMIT_HOST", find_host_name());
     // An explicit 0 is passed on too, because it overrides the operator's choice in the job's own calls.
     let defaults = Some(find_defaults_level())
         .filter(|level| *level > 0 || std::env::var_os(TIDEGATE_SLURM_DEFAULTS).is_some())
         .map(|level| (TIDEGATE_SLURM_DEFAULTS, level.to_string()));
-    known.into_iter().chain(home).chain(defaults)
+    [host].into_iter().chain(describe_unix_user()).chain(defaults)
+}
+
+#[cfg(target_os = "linux")]
+fn describe_unix_user() -> Vec<(&'static str, String)> {
+    use rustix::process::{Resource, getrlimit, umask};
+    use tidegate_os::env_vars::{
+        HOME, SLURM_RLIMIT_NOFILE, SLURM_RLIMIT_STACK, SLURM_SUBMIT_HOME, SLURM_SUBMIT_USER, SLURM_UMASK,
+    };
+    let mask = umask(rustix::fs::Mode::empty());
+    umask(mask);
+    let format_limit = |resource| getrlimit(resource).current.unwrap_or(u64::MAX).to_string();
+    let mut known = vec![
+        (SLURM_SUBMIT_USER, tidegate_os::unix_user::find_own_user_name()),
+        (SLURM_UMASK, format!("{:04o}", mask.as_raw_mode())),
+        (SLURM_RLIMIT_STACK, format_limit(Resource::Stack)),
+        (SLURM_RLIMIT_NOFILE, format_limit(Resource::Nofile)),
+    ];
+    known.extend(std::env::var(HOME).ok().map(|home| (SLURM_SUBMIT_HOME, home)));
+    known
+}
+
+/// The account and limits of another system do not apply on the nodes.
+#[cfg(not(target_os = "linux"))]
+fn describe_unix_user() -> Vec<(&'static str, String)> {
+    Vec::new()
 }
 
 fn collect_variables(token: Option<&str>) -> BTreeMap<String, String> {

@@ -6,8 +6,8 @@ use crate::output::note;
 use serde_json::Value;
 use std::path::Path;
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::ModelReference;
+use tidegate_types::asset::{AssetKind, LATEST};
 
 pub(super) struct TypedModel {
     name: String,

@@ -36,14 +36,14 @@ const COMPARATORS: [(&str, FilterComparator); 8] = [
 type Parsed<T> = Result<T, FilterError>;
 
 /// A parser of filters and sort keys, which holds the text that is left to parse.
-pub(in crate::history::tracking) struct FilterParser<'a> {
+pub(in crate::tracking) struct FilterParser<'a> {
     rest: &'a str,
     schema: &'a SearchSchema,
     tests: usize,
 }
 
 impl<'a> FilterParser<'a> {
-    pub(in crate::history::tracking) fn new(text: &'a str, schema: &'a SearchSchema) -> FilterParser<'a> {
+    pub(in crate::tracking) fn new(text: &'a str, schema: &'a SearchSchema) -> FilterParser<'a> {
         FilterParser { rest: text.trim_end(), schema, tests: 0 }
     }
 
@@ -52,7 +52,7 @@ impl<'a> FilterParser<'a> {
         if self.is_at_end() { Ok(clause) } else { Err(self.expected("AND or OR")) }
     }
 
-    pub(in crate::history::tracking) fn is_at_end(&self) -> bool {
+    pub(in crate::tracking) fn is_at_end(&self) -> bool {
         self.rest.trim().is_empty()
     }
 
@@ -217,7 +217,7 @@ impl<'a> FilterParser<'a> {
     }
 
     /// Parses a key such as `status`, `metrics.loss`, ``tags.`a b` `` or `min(metrics.loss)`.
-    pub(in crate::history::tracking) fn parse_key(&mut self) -> Parsed<SearchKey> {
+    pub(in crate::tracking) fn parse_key(&mut self) -> Parsed<SearchKey> {
         for (keyword, kind) in [("min", KeyKind::MetricMin), ("max", KeyKind::MetricMax)] {
             let before = self.rest;
             if self.schema.kinds.contains(&kind) && self.eat_keyword(keyword) && self.sign("(") {
@@ -301,7 +301,7 @@ impl<'a> FilterParser<'a> {
     }
 
     /// Consumes the word `wanted` if it comes next, ignoring case, and returns whether it did.
-    pub(in crate::history::tracking) fn eat_keyword(&mut self, wanted: &str) -> bool {
+    pub(in crate::tracking) fn eat_keyword(&mut self, wanted: &str) -> bool {
         let before = self.rest;
         let is_next = self.take_while(|c| c.is_alphanumeric() || c == '_').eq_ignore_ascii_case(wanted);
         if !is_next {
@@ -311,7 +311,7 @@ impl<'a> FilterParser<'a> {
     }
 
     /// Consumes the symbol `wanted` if it comes next, and returns whether it did.
-    pub(in crate::history::tracking) fn sign(&mut self, wanted: &str) -> bool {
+    pub(in crate::tracking) fn sign(&mut self, wanted: &str) -> bool {
         let Some(rest) = self.rest.trim_start().strip_prefix(wanted) else { return false };
         self.rest = rest;
         true

@@ -1,13 +1,12 @@
 //! A lock that lets only one process use a folder.
 
-use std::fs::{File, OpenOptions};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{File, TryLockError};
 use std::path::Path;
 
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
+use tidegate_os::atomic_file::PRIVATE;
+use tidegate_os::permissions::open_with_mode;
 
-use super::StoreError;
+use crate::StoreError;
 
 /// The lock of a folder. It is released when dropped or when the process ends, even by a crash.
 #[derive(Debug)]
@@ -22,17 +21,15 @@ impl FolderLock {
     /// [`StoreError::InUse`] if the folder is locked already, or an I/O error if the lock file cannot be created.
     pub fn take(folder: &Path) -> Result<Self, StoreError> {
         let path = folder.join("lock");
-        let file = OpenOptions::new()
-            .write(true)
+        let file = open_with_mode(PRIVATE)
             .create(true)
             .truncate(false)
-            .mode(0o600)
             .open(&path)
             .map_err(|error| StoreError::io("open the lock", &path, error))?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        match file.try_lock() {
             Ok(()) => Ok(Self { _file: file }),
-            Err(Errno::WOULDBLOCK) => Err(StoreError::InUse { folder: folder.to_owned() }),
-            Err(error) => Err(StoreError::io("lock", &path, error)),
+            Err(TryLockError::WouldBlock) => Err(StoreError::InUse { folder: folder.to_owned() }),
+            Err(TryLockError::Error(error)) => Err(StoreError::io("lock", &path, error)),
         }
     }
 }

@@ -1,0 +1,67 @@
+//! Names both versions when a server refuses something that only a later release knows.
+
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use tidegate_api::Problem;
+use tidegate_client::ConnectFailure;
+
+/// The words with which released servers refuse a path, method, key, parameter or value that they do not know.
+const UNKNOWN: [&str; 4] = ["there is no path ", " does not support ", "unknown ", "not supported"];
+
+/// Adds the versions to `failure` if an older server may be its cause.
+pub(crate) fn explain(mut failure: CliError, global: &GlobalOptions) -> CliError {
+    let is_suspect = match &failure {
+        CliError::Unreachable(text) => text.contains(ConnectFailure::INCOMPATIBLE),
+        other => other.refusal().is_some_and(is_about_unknown),
+    };
+    // The original error is the one to report, so a failure to ask for the version only leaves it as it is.
+    if is_suspect && let Ok(Some(versions)) = fetch_versions(global) {
+        failure = CliError::Explained(Box::new(failure), versions);
+    }
+    failure
+}
+
+fn is_about_unknown(problem: &Problem) -> bool {
+    let text = problem.to_string();
+    [400, 404, 405, 422].contains(&problem.status) && UNKNOWN.iter().any(|words| text.contains(words))
+}
+
+fn fetch_versions(global: &GlobalOptions) -> Result<Option<String>, CliError> {
+    let status = global.client()?.without_retries().status()?;
+    Ok(compare_versions(&status.version, env!("CARGO_PKG_VERSION")))
+}
+
+/// Returns a sentence with both versions if `server` is older than `own`.
+fn compare_versions(server: &str, own: &str) -> Option<String> {
+    let parse = |version: &str| {
+        version.split(['.', '-', ' ']).take(3).map(|part| part.parse().ok()).collect::<Option<Vec<u64>>>()
+    };
+    (parse(server)? < parse(own)?).then(|| {
+        format!(
+            "the server is older than this program, and may lack this feature: it has version {server}, and this program has \
+             {own}. Ask the cluster's operator for an upgrade"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_older_server_is_blamed() {
+        let sentence = compare_versions("0.9.1", "0.10.0").unwrap();
+        assert!(sentence.contains("version 0.9.1, and this program has 0.10.0"), "{sentence}");
+        for server in ["0.10.0", "0.11.0", "1.0.0", "unknown"] {
+            assert_eq!(compare_versions(server, "0.10.0"), None, "{server}");
+        }
+    }
+
+    #[test]
+    fn a_missing_run_is_not_taken_for_a_missing_feature() {
+        let check = |status, detail| is_about_unknown(&Problem::new(status, "any", "Any", detail));
+        assert!(check(404, "there is no path /api/v1/gpus; /openapi.json lists all paths"));
+        assert!(check(400, "tidegate.begin: unknown key"));
+        assert!(!check(404, "there is no run train"));
+    }
+}

@@ -1,0 +1,31 @@
+//! Tells the users of the client where to get the commands that only the full program has.
+
+use crate::args::TypedLine;
+use crate::error::CliError;
+
+const COMMANDS: [&str; 10] = [
+    "up",
+    "down",
+    "worker",
+    "plan",
+    "sim",
+    "sign-in",
+    "controller install",
+    "controller init",
+    "controller run",
+    "controller join",
+];
+
+/// Fails if `line` names a command that the client lacks.
+pub(crate) fn reject(line: &TypedLine<'_>) -> Result<(), CliError> {
+    let typed = line.path.iter().chain(line.rest.first()).copied().collect::<Vec<_>>().join(" ");
+    if COMMANDS.contains(&typed.as_str()) { Err(to_error(&typed)) } else { Ok(()) }
+}
+
+pub(crate) fn to_error(command: &str) -> CliError {
+    let place = if cfg!(windows) { "on Linux or in WSL" } else { "on Linux" };
+    CliError::Usage(format!(
+        "`tidegate {command}` needs the full program, and this is the client; `pip install tidegate` installs the full program \
+         {place}. To use an existing cluster from here, run `tidegate login`"
+    ))
+}
