@@ -77,7 +77,7 @@ async def _run(
         raise UsageError(f"`folder`: {os.path.abspath(folder)} is not a directory")
     command = [program(), "--output=json", *arguments]
     with (
-        open_terminal() as (stderr, terminal),
+        open_terminal() as (stderr, read_terminal),
         tempfile.TemporaryFile() as given,
         tempfile.TemporaryFile() as printed,
         create_temporary_file() as reported,
@@ -96,7 +96,7 @@ async def _run(
         try:
             while True:
                 code = process.poll()
-                while chunk := terminal.read(1 << 16):
+                while chunk := read_terminal():
                     terminal_output += chunk
                 if code is not None:
                     break

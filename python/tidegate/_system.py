@@ -38,19 +38,25 @@ def create_temporary_file() -> Iterator[Path]:
 
 
 @contextmanager
-def open_terminal() -> Iterator[tuple[IO[bytes], IO[bytes]]]:
-    """Opens a stream for a child's messages, and one that reads them without blocking.
+def open_terminal() -> Iterator[tuple[IO[bytes], Callable[[], bytes | None]]]:
+    """Opens a stream for a child's messages, with a function that reads the next ones without blocking.
 
     The program shows the progress of a transfer only to a terminal. Python can make none on Windows, so there it is a file.
     """
     if not hasattr(os, "openpty"):
         with create_temporary_file() as path, path.open("ab") as written, path.open("rb", buffering=0) as read:
-            yield written, read
+
+            def read_more() -> bytes:
+                # Wine's C library remembers the end of a file until the next seek.
+                read.seek(0, os.SEEK_CUR)
+                return read.read(1 << 16)
+
+            yield written, read_more
         return
     ours, theirs = os.openpty()
     os.set_blocking(ours, False)
     with open(theirs, "wb") as written, open(ours, "rb", buffering=0) as read:
-        yield written, read
+        yield written, lambda: read.read(1 << 16)
 
 
 def is_executable_on_nodes(path: Path) -> bool:

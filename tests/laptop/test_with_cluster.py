@@ -78,10 +78,13 @@ except tidegate.Refused as error:
 def test_functions_execute_on_linux(laptop):
     script = """
 import os, pathlib, pickle, sys, tidegate
+from os import getcwd
+from os.path import isdir, join
 from tools.sums import double
 
 @tidegate.function
 def describe(path):
+    assert isdir(getcwd()) and join("a", "b") == "a/b"
     return sys.platform, double(21), path / "b"
 
 assert describe.remote(pathlib.Path("x", "a")) == ("linux", 42, pathlib.PurePosixPath("x/a/b"))
@@ -97,3 +100,25 @@ except pickle.PicklingError as error:
     printed = laptop.python("main.py")
     assert "SIGKILL" in printed
     assert ("is a path on this Windows machine" in printed) == IS_WINDOWS
+
+
+def test_a_pipeline_of_functions_runs(laptop):
+    script = """
+import pathlib, tidegate
+
+@tidegate.function
+def count(words):
+    return len(pathlib.Path(words).read_text().split())
+
+@tidegate.function
+def double(number):
+    return 2 * number
+
+@tidegate.pipeline
+def both():
+    double(count(pathlib.Path("data/wörter/list.txt")))
+
+print(tidegate.Client().submit(both()).wait(progress=False)["state"])
+"""
+    write_files(PROJECT | {"main.py": script})
+    assert "Completed" in laptop.python("main.py")

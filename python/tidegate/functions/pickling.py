@@ -19,6 +19,7 @@ from typing import Any, ClassVar, NamedTuple
 
 import cloudpickle
 
+from .._system import IS_WINDOWS
 from ..errors import UsageError
 from .recording import is_atom
 
@@ -181,6 +182,18 @@ def _restore_cache(function: Any, name: str, version: str, parameters: dict[str,
     return functools.update_wrapper(_caches[name][1], function)
 
 
+def _find_portable_name(value: object) -> str | None:
+    """Windows implements `os` and `os.path` in modules of its own. On a node, those are missing or write backslashes."""
+    if value is os.path:
+        return "os:path"
+    if isinstance(value, FunctionType | BuiltinFunctionType) and value.__module__ in ("nt", "ntpath"):
+        for module, prefix in (os, "os:"), (os.path, "os:path."):
+            for name in module.__all__:
+                if getattr(module, name) is value:
+                    return prefix + name
+    return None
+
+
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     packed: Packed
     seen: dict[int, tuple[object, object]]
@@ -201,13 +214,15 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if reduced is not NotImplemented:
             variables = reduced[2][1]["__globals__"]
             for name, value in variables.items():
-                if value is os.environ or value is os.environb:
+                if value is os.environ or value is getattr(os, "environb", os.environ):
                     variables[name] = Made(pkgutil.resolve_name, "os:environ" if value is os.environ else "os:environb")
         return reduced
 
     def reducer_override(self, value: Any) -> Any:
         if isinstance(value, ModuleType) or callable(value):
             self.packed.needs.add(value.__name__ if isinstance(value, ModuleType) else str(getattr(value, "__module__", "")))
+        if IS_WINDOWS and (name := _find_portable_name(value)):
+            return pkgutil.resolve_name, (name,)
         if type(value) is FunctionType:
             return self._reduce_function(value)
         if type(value) is _CACHED_FUNCTION and (value.__module__ == "__main__" or "<locals>" in getattr(value, "__qualname__", "")):
