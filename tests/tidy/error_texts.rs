@@ -23,6 +23,7 @@ const BOUNDARIES: &[&str] = &[
     // These files parse errors that earlier releases stored or sent as text.
     "nodes/api/src/asset/schedule.rs",
     "nodes/api/src/problem.rs",
+    "nodes/cli/src/older_server.rs",
     "nodes/wire/src/note.rs",
     "scheduler/types/src/refusal/rule.rs",
 ];

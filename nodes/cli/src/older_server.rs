@@ -3,17 +3,13 @@
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use tidegate_api::Problem;
-use tidegate_client::ConnectFailure;
 
 /// The words with which released servers refuse a path, method, key, parameter or value that they do not know.
 const UNKNOWN: [&str; 4] = ["there is no path ", " does not support ", "unknown ", "not supported"];
 
 /// Adds the versions to `failure` if an older server may be its cause.
 pub(crate) fn explain(mut failure: CliError, global: &GlobalOptions) -> CliError {
-    let is_suspect = match &failure {
-        CliError::Unreachable(text) => text.contains(ConnectFailure::INCOMPATIBLE),
-        other => other.refusal().is_some_and(is_about_unknown),
-    };
+    let is_suspect = failure.refusal().is_some_and(is_about_unknown);
     // The original error is the one to report, so a failure to ask for the version only leaves it as it is.
     if is_suspect && let Ok(Some(versions)) = fetch_versions(global) {
         failure = CliError::Explained(Box::new(failure), versions);

@@ -102,7 +102,7 @@ pub enum ConnectFailure {
     Connection { server: String, cause: ConnectCause },
     #[error("{server} is not a Tidegate server: it answers {status}")]
     OtherProgram { server: String, status: StatusCode },
-    #[error("the answer of {server} {}: {cause}", Self::INCOMPATIBLE)]
+    #[error("the answer of {server} is not from a compatible Tidegate server: {cause}")]
     Incompatible { server: String, cause: serde_json::Error },
     #[error("no controller answers at {servers}: all refuse connections")]
     AllRefuse { servers: String },
@@ -118,11 +118,6 @@ pub enum ConnectFailure {
          `tidegate run logs {run}`"
     )]
     LogLost { run: String, cause: io::Error },
-}
-
-impl ConnectFailure {
-    /// The words by which the message of [`Self::Incompatible`] is recognised.
-    pub const INCOMPATIBLE: &str = "is not from a compatible Tidegate server";
 }
 
 const SELECT: &str = "or select another with --server or TIDEGATE_SERVER";

@@ -1,6 +1,7 @@
 """Tidegate, in the form that is most like each peer."""
 
 import json
+import os
 from pathlib import Path
 from typing import Any
 
@@ -59,13 +60,13 @@ class LocalTidegate(Tidegate):
 
 
 class SbatchTidegate(SbatchCluster, LocalTidegate):
-    """`tidegate up`, driven by the same commands as Slurm."""
+    """`tidegate up`, driven by the same commands as Slurm. They are the client in `TIDEGATE_CLIENT_BIN`, if that is set."""
 
     def start(self) -> None:
         self.commands = self.work / "bin"
         self.commands.mkdir()
         for name in ("sbatch", "squeue"):
-            (self.commands / name).symlink_to(self.program)
+            (self.commands / name).symlink_to(os.environ.get("TIDEGATE_CLIENT_BIN", self.program))
         super().start()
 
 
