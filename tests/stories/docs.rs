@@ -232,6 +232,7 @@ pages! {
     guides_existing_project: "docs/guides/existing-project.md",
     guides_project_results: "docs/guides/project-results.md",
     guides_interactive: "docs/guides/interactive.md",
+    guides_laptop: "docs/guides/laptop.md",
     guides_metrics: "docs/guides/metrics.md",
     guides_models: "docs/guides/models.md",
     guides_pipelines: "docs/guides/pipelines.md",

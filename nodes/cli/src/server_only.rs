@@ -25,7 +25,7 @@ pub(crate) fn reject(line: &TypedLine<'_>) -> Result<(), CliError> {
 pub(crate) fn to_error(command: &str) -> CliError {
     let place = if cfg!(windows) { "on Linux or in WSL" } else { "on Linux" };
     CliError::Usage(format!(
-        "`tidegate {command}` needs the full program, and this is the client; `pip install tidegate` installs the full program \
-         {place}. To use an existing cluster from here, run `tidegate login`"
+        "`tidegate {command}` needs the full program, and this is the client; install the Linux wheel or the Debian package \
+         {place} to get it (docs/start/install.md). To use an existing cluster from here, run `tidegate login`"
     ))
 }
