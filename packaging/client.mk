@@ -2,6 +2,8 @@
 .PHONY: client client-portable client-windows client-macos lint-client test-laptop test-laptop-stories test-laptop-linux test-laptop-windows
 
 CLIENT := --locked -p tidegate --no-default-features
+# Function names would be a third of the optimised client.
+STRIPPED := --config 'profile.release.package.tidegate.strip="symbols"'
 WINDOWS := x86_64-pc-windows-gnu
 MACOS := aarch64-apple-darwin
 # An explicit target keeps the client apart from the full program, which has the same name.
@@ -10,12 +12,12 @@ WINDOWS_CLIENT := $(abspath $(TARGET))/$(WINDOWS)/debug/tidegate.exe
 
 client: ## Build the optimised client for Linux, which has no server, and print its path
 	.ci/needs
-	cargo build --release $(CLIENT) --target $(PORTABLE)
+	cargo build --release $(STRIPPED) $(CLIENT) --target $(PORTABLE)
 	@echo $(LINUX_CLIENT)
 
 client-portable: $(ZIG)/installed ## Build that client for glibc 2.28 or later
 	.ci/needs
-	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --release $(CLIENT) --target $(PORTABLE).$(GLIBC)
+	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --release $(STRIPPED) $(CLIENT) --target $(PORTABLE).$(GLIBC)
 	@echo $(LINUX_CLIENT)
 
 client-windows: ## Build a debug client for Windows, which packaging/wine.sh runs

@@ -212,9 +212,10 @@ fn note_default_ignores(ignored: &[IgnoredPath]) {
     let (environments, rest): (Vec<&str>, Vec<&str>) =
         wanted.partition(|path| has_rule(path, VIRTUAL_ENVIRONMENT));
     let include = rest.first().map(|path| format!("to include it, {}", how_to_include(path)));
-    let use_in_place = environments.first().map(|path| {
-        format!("runs on this machine can use {0} in place, with `--environment {0}`", one_line(path))
-    });
+    let use_in_place =
+        environments.first().filter(|_| crate::this_machine::FOREIGN_SYSTEM.is_none()).map(|path| {
+            format!("runs on this machine can use {0} in place, with `--environment {0}`", one_line(path))
+        });
     let rule = (rest.is_empty() && !environments.is_empty())
         .then(|| "environments and caches need no line in .gitignore or .amlignore".to_owned());
     let advice: Vec<String> = include.into_iter().chain(use_in_place).chain(rule).collect();

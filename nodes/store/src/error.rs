@@ -119,11 +119,6 @@ pub enum MaterializeError {
     /// An entry of the tree exists already.
     #[error("{} exists already; move it away, or write to another directory", .0.display())]
     Exists(PathBuf),
-    /// Two entries of the tree would have the same name on this system.
-    #[error(
-        "{first} and {second} would be the same file here, because this system ignores letter case; download them on Linux"
-    )]
-    SameName { first: String, second: String },
     /// The source does not have a file's content.
     #[error("the content of {} is missing: blob {digest} is not stored", path.display())]
     Missing { path: PathBuf, digest: Digest },

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::beneath::set_modified;
-use crate::local_names::to_local_path;
+use crate::local_names::LocalPaths;
 use crate::{Digest, FolderTree, TreeEntry, TreeError, TreeKind, beneath};
 
 const NANOS: i64 = 1_000_000_000;
@@ -78,8 +78,9 @@ impl FileTimes {
     /// their order: otherwise they would be newer than what is written next.
     pub fn apply(&self, tree: &FolderTree, folder: &Path) -> io::Result<()> {
         let root = beneath::open_root(folder)?;
+        let local = LocalPaths::of(tree);
         let mut entries = tree.entries().iter().zip(self.clamp_to_present());
-        entries.try_for_each(|(entry, time)| set_modified(&root, &to_local_path(&entry.path), time))
+        entries.try_for_each(|(entry, time)| set_modified(&root, local.get(&entry.path), time))
     }
 
     /// Sets the times like [`apply`](Self::apply), but also gives the change times (`ctime`) the order of the

@@ -86,6 +86,7 @@ pub use history::{
     EventFilter, HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem, NotACursor,
     PinnedHistory, ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired, StorageMeter,
 };
+pub use local_names::LocalPaths;
 pub use lock::FolderLock;
 #[cfg(feature = "database")]
 pub use log_copies::LogCopies;

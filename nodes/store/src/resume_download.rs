@@ -3,7 +3,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek};
@@ -13,7 +12,7 @@ use tidegate_os::parallel::map_files;
 
 use crate::beneath::{self, OpenFolder, open_folder_at, open_root, split};
 use crate::hashing::BackgroundDigest;
-use crate::local_names::{check_distinct_without_case, to_local_path};
+use crate::local_names::LocalPaths;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
 use crate::{Digest, LARGE_FILE_BYTES, MaterializeError, StoreError, hash_reader};
 
@@ -43,6 +42,7 @@ pub struct MissingEntries<'a> {
     entries: Vec<&'a TreeEntry>,
     /// The paths of those `entries` that take the place of a different file or link.
     replaced: BTreeSet<&'a str>,
+    local: LocalPaths<'a>,
 }
 
 impl<'a> MissingEntries<'a> {
@@ -63,11 +63,9 @@ impl<'a> MissingEntries<'a> {
         dest: &Path,
         may_replace: bool,
     ) -> Result<MissingEntries<'a>, MaterializeError> {
-        if cfg!(any(windows, target_os = "macos")) {
-            check_distinct_without_case(tree)?;
-        }
-        let states =
-            map_files(tree.entries(), tree.total_bytes(), &|entry| inspect_entry(dest, entry, may_replace))?;
+        let local = LocalPaths::of(tree);
+        let inspect = |entry: &TreeEntry| inspect_entry(dest, local.get(&entry.path), entry, may_replace);
+        let states = map_files(tree.entries(), tree.total_bytes(), &inspect)?;
         let all = || tree.entries().iter().zip(&states);
         let entries =
             all().filter(|(_, state)| **state != LocalEntry::Same).map(|(entry, _)| entry).collect();
@@ -75,24 +73,21 @@ impl<'a> MissingEntries<'a> {
             .filter(|(_, state)| **state == LocalEntry::Outdated)
             .map(|(entry, _)| entry.path.as_str())
             .collect();
-        Ok(MissingEntries { dest: dest.to_owned(), entries, replaced })
+        Ok(MissingEntries { dest: dest.to_owned(), entries, replaced, local })
     }
 
     /// Returns the files and links that writing will replace.
     pub fn list_replaced(&self) -> Vec<PathBuf> {
-        self.replaced.iter().map(|path| self.dest.join(&*to_local_path(path))).collect()
+        self.replaced.iter().map(|path| self.dest.join(self.local.get(path))).collect()
     }
 
     /// Describes each missing entry that this system cannot store as it is, and what is written instead.
     pub fn describe_changes(&self) -> Vec<String> {
         let describe = |entry: &&TreeEntry| {
-            let (path, name) = (&entry.path, split(&entry.path).1);
-            match (&entry.kind, to_local_path(name)) {
-                (TreeKind::Symlink { target }, _) if cfg!(windows) => {
-                    Some(format!("the link {path} becomes a file that names its target, {target}"))
-                }
-                (_, local) => (local != name)
-                    .then(|| format!("{path} is named {local}, because Windows does not allow its name")),
+            let (path, local) = (&entry.path, self.local.get(&entry.path));
+            match &entry.kind {
+                TreeKind::Symlink { target } if cfg!(windows) => Some(format!("the link {local} becomes a file that names its target, {target}")),
+                _ => (split(local).1 != split(path).1).then(|| format!("{path} is written as {local}, because this system reserves its name, or takes it for another one")),
             }
         };
         self.entries.iter().filter_map(describe).collect()
@@ -156,8 +151,13 @@ enum LocalEntry {
 }
 
 /// Compares `entry` with what `dest` has at its path. Fails if that is something else, which may not be replaced.
-fn inspect_entry(dest: &Path, entry: &TreeEntry, may_replace: bool) -> Result<LocalEntry, MaterializeError> {
-    let path = dest.join(&*to_local_path(&entry.path));
+fn inspect_entry(
+    dest: &Path,
+    local: &str,
+    entry: &TreeEntry,
+    may_replace: bool,
+) -> Result<LocalEntry, MaterializeError> {
+    let path = dest.join(local);
     let io = |error| StoreError::io("look at", &path, error);
     let found = match fs::symlink_metadata(&path) {
         Ok(found) => found,
@@ -189,7 +189,7 @@ fn inspect_entry(dest: &Path, entry: &TreeEntry, may_replace: bool) -> Result<Lo
 struct EntryTarget<'a> {
     path: PathBuf,
     folder: OpenFolder,
-    name: Cow<'a, str>,
+    name: &'a str,
     replaces: bool,
 }
 
@@ -202,28 +202,28 @@ struct TreeFile<'a> {
 
 impl<'a> EntryTarget<'a> {
     fn of(
-        all: &MissingEntries<'_>,
+        all: &'a MissingEntries<'_>,
         root: &OpenFolder,
         entry: &'a str,
     ) -> Result<EntryTarget<'a>, MaterializeError> {
-        let (parent, name) = split(entry);
-        let path = all.dest.join(&*to_local_path(entry));
-        let folder = open_folder_at(root, &to_local_path(parent))
+        let (parent, name) = split(all.local.get(entry));
+        let path = all.dest.join(all.local.get(entry));
+        let folder = open_folder_at(root, parent)
             .map_err(|error| StoreError::io("open the directory of", &path, error))?;
-        Ok(EntryTarget { path, folder, name: to_local_path(name), replaces: all.replaced.contains(entry) })
+        Ok(EntryTarget { path, folder, name, replaces: all.replaced.contains(entry) })
     }
 
     fn write(&self, kind: &TreeKind, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
         match kind {
             TreeKind::Dir => {
-                beneath::create_folder(&self.folder, &self.name).map_err(|error| self.create_error(error))
+                beneath::create_folder(&self.folder, self.name).map_err(|error| self.create_error(error))
             }
             TreeKind::Symlink { target } => {
                 if self.replaces {
-                    beneath::remove_file(&self.folder, &self.name)
+                    beneath::remove_file(&self.folder, self.name)
                         .map_err(|error| self.io("replace", error))?;
                 }
-                beneath::create_link(&self.folder, &self.name, target)
+                beneath::create_link(&self.folder, self.name, target)
                     .map_err(|error| self.create_error(error))
             }
             TreeKind::File { digest, size, executable } => {
@@ -255,7 +255,7 @@ impl<'a> EntryTarget<'a> {
         if !fetched? {
             return Err(MaterializeError::Damaged { path: self.path.clone(), digest: *content.digest });
         }
-        beneath::rename(&self.folder, &part, &self.name, self.replaces)
+        beneath::rename(&self.folder, &part, self.name, self.replaces)
             .map_err(|error| self.create_error(error))
     }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};
+use ignore::gitignore::{Gitignore, gitconfig_excludes_path};
 
 use super::ScanError;
 
@@ -21,7 +21,7 @@ pub(super) fn read(repository: &Path) -> Result<Gitignore, ScanError> {
         configured.map(|file| repository.join(file)),
         Some(git.join("info/exclude")),
     ];
-    let mut rules = GitignoreBuilder::new(repository);
+    let mut rules = super::ignore_file::build_patterns(repository);
     for file in files.into_iter().flatten() {
         for line in read_text(&file)?.lines() {
             // As in git, an invalid pattern matches nothing.

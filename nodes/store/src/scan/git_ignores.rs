@@ -87,7 +87,9 @@ impl GitIgnores {
     fn read(&self, folder: &Path) -> FolderIgnores {
         let is_repository = folder.join(".git").exists();
         // As in git, an invalid pattern matches nothing.
-        let (patterns, _invalid) = Gitignore::new(folder.join(".gitignore"));
+        let mut patterns = super::ignore_file::build_patterns(folder);
+        let _invalid = patterns.add(folder.join(".gitignore"));
+        let patterns = patterns.build().unwrap_or_else(|_| Gitignore::empty());
         // Disregard an enclosing repository that ignores everything, such as one in a home directory: it is unrelated
         // to the scanned directory.
         let unless_foreign = |rules: Gitignore| {

@@ -158,14 +158,15 @@ impl IgnoreFile {
         // Some editors write a byte order mark.
         let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
         // Paths are already relative to the directory, so the patterns need no root.
-        let mut patterns = GitignoreBuilder::new("");
+        let mut patterns = build_patterns(Path::new(""));
         let mut lines = HashMap::new();
         for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
             // Skip comments before decoding, because they may be in any encoding.
             if line.starts_with(b"#") {
                 continue;
             }
-            let line = std::str::from_utf8(line).map_err(|error| pattern(number + 1, error.to_string()))?;
+            let line = std::str::from_utf8(line)
+                .map_err(|error| pattern(number + 1, format!("{error}; save the file as UTF-8")))?;
             let line = line.trim_end_matches('\r');
             patterns.add_line(None, line).map_err(|error| pattern(number + 1, error.to_string()))?;
             lines.insert(line.trim_end().to_owned(), number + 1);
@@ -240,4 +241,11 @@ impl IgnoreFile {
         let text = rules.lines.iter().find(|(_, line)| **line == verdict.line).map_or("", |(text, _)| text);
         IgnoredPath { path, rule: format!("{} line {}: {text}", rules.file, verdict.line), is_default: false }
     }
+}
+
+/// Returns a builder of patterns that ignore letter case where git does by default: on macOS and Windows.
+pub(super) fn build_patterns(root: &Path) -> GitignoreBuilder {
+    let mut builder = GitignoreBuilder::new(root);
+    builder.case_insensitive(crate::local_names::IGNORES_CASE).expect("this setting never fails");
+    builder
 }

@@ -26,11 +26,14 @@ pub(super) fn find_at(directory: &Path) -> Result<Option<EnvironmentRef>, CliErr
 /// this machine.
 pub(super) fn require_active(client: &Client, job: &CommandJob) -> Result<EnvironmentRef, CliError> {
     let refuse = |why: String| CliError::Usage(format!("--environment {ACTIVE}: {why}"));
+    if let Some(system) = FOREIGN_SYSTEM {
+        return Err(reject_foreign(system, "the active environment"));
+    }
     let Some(active) = find_active() else {
         let why = "no virtual or conda environment is active in this shell; activate one, or give its path";
         return Err(refuse(why.to_owned()));
     };
-    if FOREIGN_SYSTEM.is_none() && find_local_nodes(client, job).is_none() {
+    if find_local_nodes(client, job).is_none() {
         return Err(refuse(format!(
             "the run would not execute on this machine; name its packages with `--environment {}`, or, if the nodes have \
              this environment too, write `--environment {}`",
@@ -108,14 +111,17 @@ fn find_active() -> Option<PathBuf> {
     named.filter(|directory| directory.is_absolute() && is_environment(directory)).min_by_key(position)
 }
 
+fn reject_foreign(system: &str, environment: &str) -> CliError {
+    CliError::Usage(format!(
+        "{environment} would have programs for {system}, and runs execute on Linux; name its packages with `--environment {}`",
+        suggest_package_list()
+    ))
+}
+
 fn refer_to(directory: &Path) -> Result<EnvironmentRef, CliError> {
     let shown = directory.display();
     if let Some(system) = FOREIGN_SYSTEM {
-        return Err(CliError::Usage(format!(
-            "the environment {shown} has programs for {system}, and runs execute on Linux; name its packages with \
-             `--environment {}`",
-            suggest_package_list()
-        )));
+        return Err(reject_foreign(system, &format!("the environment {shown}")));
     }
     // Resolve symlinks only if the path contains `..`, because their targets may differ between machines.
     let has_parent = directory.components().any(|part| part == Component::ParentDir);

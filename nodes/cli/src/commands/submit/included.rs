@@ -72,7 +72,7 @@ impl IncludedPaths {
             if !source.is_file() && !source.is_dir() {
                 return Err(refuse(&format!("there is no file or directory {}", source.display())));
             }
-            let name = name.display().to_string();
+            let name = name.display().to_string().replace(std::path::MAIN_SEPARATOR, "/");
             if all.paths.iter().any(|known| known.name == name) {
                 continue;
             }

@@ -6,13 +6,16 @@ use crate::printable::one_line;
 use crate::table::cut;
 use anyhow::{Context as _, anyhow};
 use serde::Serialize;
+use std::collections::HashSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use tidegate_api::{OutputList, OutputView, TrackedRun};
 use tidegate_client::{BlobDownload, Client, SharedServerBlobs};
 use tidegate_store::checkpoint::{CheckpointRecord, OTHER_RUN};
-use tidegate_store::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES, ResumableSource, StoreError};
+use tidegate_store::{
+    Digest, FileTimes, FolderTree, LocalPaths, MAX_TREE_BYTES, ResumableSource, StoreError,
+};
 
 /// An output and its target folder.
 #[derive(Serialize)]
@@ -171,7 +174,9 @@ pub(super) fn note_leftovers(tree: &FolderTree, place: &Path) {
     let entries = std::fs::read_dir(place).into_iter().flatten().flatten();
     let mut names: Vec<String> =
         entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.retain(|name| tree.get(name).is_none());
+    let local = LocalPaths::of(tree);
+    let own: HashSet<&str> = tree.entries().iter().map(|entry| local.get(&entry.path)).collect();
+    names.retain(|name| !own.contains(name.as_str()));
     names.sort();
     if !names.is_empty() {
         note(format_args!(
