@@ -8,7 +8,7 @@ use tidegate_scheduler::command::{ClientCommand, Command, Entry, Observation, Pl
 use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::forecast::{self, Fork};
 use tidegate_scheduler::ids::{ContentId, ControllerId, NodeId};
-use tidegate_scheduler::machine::{Admits, JoinToken, JoiningMachine, Labels};
+use tidegate_scheduler::machine::{Admits, GPU_LABEL, JoinToken, JoiningMachine, Labels};
 use tidegate_scheduler::message::{End, FromWorker};
 use tidegate_scheduler::policy::{Gang, Topology};
 use tidegate_scheduler::resources::{Need, Resources};
@@ -31,15 +31,13 @@ fn amount(vcpu: u32, gpus: u32) -> Resources {
 }
 
 fn machine(number: u8, capacity: Resources) -> ClientCommand {
+    labelled_machine(number, capacity, Labels::new())
+}
+
+fn labelled_machine(number: u8, capacity: Resources, labels: Labels) -> ClientCommand {
     let name = format!("m{number}");
     let key = ContentId([number; 32]);
-    ClientCommand::JoinMachine(Box::new(JoiningMachine {
-        token: TOKEN,
-        name,
-        key,
-        capacity,
-        labels: Labels::new(),
-    }))
+    ClientCommand::JoinMachine(Box::new(JoiningMachine { token: TOKEN, name, key, capacity, labels }))
 }
 
 /// Three machines of different sizes. The largest comes first, so that no node is chosen for its number.
@@ -119,6 +117,20 @@ fn runs_go_to_the_smallest_machine_that_fits() {
     assert_eq!(place(&mut cluster, run("whole", 2, Need::WholeNode)), [3, 2]);
     let given: Vec<Resources> = cluster.executions.iter().map(|start| start.resources).collect();
     assert_eq!(given, [amount(4, 0), amount(16, 1)]);
+}
+
+#[test]
+fn a_scarce_model_decides_only_among_whole_machines_of_one_size() {
+    let mut cluster = ManualCluster::new();
+    cluster.execute(token()).unwrap();
+    for (number, (gpus, model)) in (1..).zip([(4, "V100"), (1, "A100"), (1, "V100")]) {
+        let labels = [(GPU_LABEL.into(), model.into())].into_iter().collect();
+        cluster.execute(labelled_machine(number, amount(16, gpus), labels)).unwrap();
+        cluster.boot(NodeId(number.into()));
+        cluster.run_effects();
+    }
+    assert_eq!(place(&mut cluster, run("first", 1, Need::WholeNode)), [3]);
+    assert_eq!(place(&mut cluster, run("second", 1, Need::WholeNode)), [2]);
 }
 
 #[test]

@@ -30,6 +30,9 @@ impl PoolPlacement<'_, '_> {
         while found.len() < NODES_COMPARED
             && let Some(best) = self.nodes.pool_mut(self.id)?.find_best_fit(&demand.need, &without)
         {
+            if demand.need == Need::WholeNode && self.has_smaller_choice(&found, best.0) {
+                break;
+            }
             let (node, preferred) =
                 self.best_by_locality(who.run, &demand.need, best.0, &without).unwrap_or(best);
             let choose = |who| self.choose_devices(&who, demand, node, preferred);
@@ -57,6 +60,17 @@ impl PoolPlacement<'_, '_> {
             without.to_mut().insert(node);
         }
         found.into_iter().min_by_key(|(drawbacks, _)| *drawbacks).map(|(_, place)| place)
+    }
+
+    /// Returns whether `found` has a whole node that is smaller than `next`, and whose only drawback is a scarce model.
+    /// A run that takes a whole machine gets the smallest one, so scarcity decides only among machines of one size.
+    fn has_smaller_choice(&self, found: &[(Drawbacks, Place)], next: NodeId) -> bool {
+        let is_equal = |node| {
+            self.nodes.pool(self.id).is_some_and(|nodes| nodes.is_as_good(next, node, &Need::WholeNode))
+        };
+        found
+            .iter()
+            .any(|(drawbacks, place)| drawbacks.find_lone_scarcity().is_some() && !is_equal(place.node))
     }
 
     /// Chooses the GPUs for one element on `node`, and returns them with their drawbacks. `preferred` is the choice of
