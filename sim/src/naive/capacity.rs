@@ -1,6 +1,7 @@
 //! Free capacity of the nodes of a pool, recalculated from the attempts on them.
 
 use super::demand::NaiveDemand;
+use super::gpus::count_gpus_of_same_model;
 use super::node::{NaiveFree, NaiveNode};
 use super::quota::over_quota;
 use std::cmp::Reverse;
@@ -105,17 +106,28 @@ impl<'a> NaivePoolCapacity<'a> {
     }
 
     /// Returns the node in `open` that an element with `need` should get, which is the fullest one. For a whole node,
-    /// it is the smallest one or the one that became idle last. Returns `None` for pools with GPUs, where several rules
-    /// decide.
-    pub(crate) fn best(&self, need: &Need, open: &NodeCounts) -> Option<NodeId> {
+    /// it is the smallest one or the one that became idle last, and of equal ones that with the most plentiful GPU model.
+    /// Returns `None` for pools with GPUs, where several rules decide.
+    pub(crate) fn best(&self, state: &State, need: &Need, open: &NodeCounts) -> Option<NodeId> {
         let open = self.nodes.iter().filter(|(id, _)| open.contains_key(id));
+        let count_alike = |node: &NodeId| count_gpus_of_same_model(state, *node);
         match need {
             Need::WholeNode if self.has_gpu_records => None,
             Need::WholeNode if self.is_unequal => open
-                .map(|(id, node)| (node.free.gpus.len(), node.free.vcpu, node.free.memory_mib, *id))
+                .map(|(id, node)| {
+                    (
+                        node.free.gpus.len(),
+                        node.free.vcpu,
+                        node.free.memory_mib,
+                        Reverse(count_alike(id)),
+                        *id,
+                    )
+                })
                 .min()
                 .map(|(.., node)| node),
-            Need::WholeNode => open.map(|(id, node)| (node.since, *id)).max().map(|(_, node)| node),
+            Need::WholeNode => {
+                open.map(|(id, node)| (count_alike(id), node.since, *id)).max().map(|(.., node)| node)
+            }
             Need::Part(_) if self.size.gpu_milli > 0 => None,
             Need::Part(_) => open.map(|(id, node)| (node.free.vcpu, *id)).min().map(|(_, node)| node),
         }

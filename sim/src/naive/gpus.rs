@@ -22,6 +22,15 @@ pub(crate) fn find_model_name(state: &State, node: NodeId, device: usize) -> Opt
     state.gpu_records(node).get(device).map(|record| &record.model).or_else(label).map(String::as_str)
 }
 
+/// Counts the GPUs in the pool of `node` that are of the same model as its first one.
+pub(crate) fn count_gpus_of_same_model(state: &State, node: NodeId) -> usize {
+    let Some(own) = state.node(node).filter(|_| count_gpus(state, node) > 0) else { return 0 };
+    let nodes = state.nodes().filter(|(_, other)| other.pool == own.pool && other.is_up());
+    let models = nodes
+        .flat_map(|(id, _)| (0..count_gpus(state, id)).map(move |device| find_model_name(state, id, device)));
+    models.filter(|model| *model == find_model_name(state, node, 0)).count()
+}
+
 fn find_model(state: &State, node: NodeId, device: usize) -> Option<SimulatedGpuModel> {
     let name = find_model_name(state, node, device)?;
     GPU_MODELS.into_iter().find(|model| model.name == name)

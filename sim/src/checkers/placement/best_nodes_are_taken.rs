@@ -42,7 +42,7 @@ fn find_flaw(at: &AppliedEntry<'_>, steps: &[StartStep], coverage: &mut Coverage
         let domains: BTreeSet<&str> = places.iter().map(|place| capacity.domain(place.node)).collect();
         let is_scattered = domains.len() > count_fewest_domains(&capacity, &open, demand.members);
         (is_scattered && demand.topology != Topology::Any).then_some("more domains than it needs")?
-    } else if capacity.best(&run.need, &open).is_some_and(|best| best != node) {
+    } else if capacity.best(state, &run.need, &open).is_some_and(|best| best != node) {
         "a node that is not the best fit"
     } else {
         // A whole-node run takes all GPUs of its node, so it is right to skip a smaller node with a GPU in foreign use.
