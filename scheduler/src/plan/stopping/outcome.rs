@@ -117,8 +117,16 @@ impl<'a> StopProblem<'a> {
         });
         let places = scenario.fit(who, &self.challenger.demand, nodes)?;
         if depth == SimulationDepth::Complete && !moving.is_empty() {
+            let mut served = scenario.clone();
             scenario.start(self.challenger.id, self.challenger.run.need, &places);
-            restarts.extend(self.rehouse(scenario, moving)?);
+            for (id, places) in self.rehouse(scenario, moving)? {
+                served.start(id, input.state.run(id)?.need, &places);
+                restarts.push((id, places));
+            }
+            // The claims of restarts are served first. The order matters, since an owner needs no lent quota but uses it up.
+            if !served.fits_at(self.challenger.id, &self.challenger.demand, &places) {
+                return None;
+            }
         }
         Some(StopDecision { concessions, places, restarts })
     }
