@@ -64,3 +64,24 @@ fn an_elastic_owner_reclaims_its_guarantee_at_a_save() {
     let last = play_text(text).decisions.pop().unwrap().to_string();
     assert!(last.ends_with("v starts on m1.0 m1.1"), "{}", describe(text));
 }
+
+/// While `u` restarts, it is charged for its attempt and for its claim. Its team's guarantee then looks used up.
+#[test]
+fn an_owners_restart_lends_nothing_that_it_withholds() {
+    let text = "
+        pool
+        node gpus=1
+        node gpus=1
+        node gpus=1
+        quota guarantee=2 lends=0
+        submit t time=50
+        submit v team=b
+        submit u max-nodes=2
+        submit w team=b
+        wait for=300
+        save u
+    ";
+    assert_properties_hold(text);
+    let order: String = play_text(text).decisions.iter().map(|decision| decision.run).collect();
+    assert_eq!(order, "tvuuu", "{}", describe(text));
+}

@@ -213,8 +213,8 @@ impl RunQuotas {
 
     /// Returns the names of the teams that cause a [`QuotaCause::Kept`] for `team`.
     pub(crate) fn list_withholding_teams(&self, scope: &QuotaScope, team: &str) -> Vec<String> {
-        let withheld = self.locate(scope).into_iter().flat_map(|at| self.meters[at].list_withheld(team));
-        withheld.map(|(team, _)| team.to_owned()).collect()
+        let teams = self.locate(scope).into_iter().flat_map(|at| self.meters[at].list_withholders(team));
+        teams.map(str::to_owned).collect()
     }
 
     /// Returns the time until a budget that applies to `pool` may next start a new period, which is the next midnight.

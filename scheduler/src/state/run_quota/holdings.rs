@@ -252,6 +252,12 @@ impl State {
                 let idle = node.gpus.free().iter().enumerate().filter(|(_, free)| **free == 1000);
                 self.count_outage(&mut quota, id, idle.map(|(device, _)| device).collect());
             }
+            let is_stopping = |id| self.run(id).is_some_and(|run| run.elements.counts().placed > 0);
+            for (id, _) in self.claims().filter(|(id, claim)| claim.is_restart && is_stopping(*id)) {
+                for meter in quota.meters.iter_mut().filter(|meter| meter.knows_capacity()) {
+                    Arc::make_mut(meter).note_restart(self.charged_team(id));
+                }
+            }
         }
         for (subject, holdings) in self.claims().filter_map(|(id, _)| self.find_claim_charge(id)) {
             quota.charge(&subject, &holdings, now);

@@ -36,6 +36,10 @@ pub(crate) struct Meter {
     /// The part of `capacity` that is idle but out of service.
     #[serde(skip)]
     outage: u64,
+    /// What each team withheld before its restarting runs were charged twice, for their attempts and their claims. It is
+    /// set only in the planner's copy.
+    #[serde(skip)]
+    withheld_before_restarts: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -236,7 +240,10 @@ impl Meter {
     /// owner that only that limit blocks could not get its guarantee back.
     fn find_lending_bound(&self, team: &str) -> Option<UseBound> {
         let capacity = self.capacity?;
-        let kept @ 1.. = self.list_withheld(team).map(|(_, kept)| kept).sum() else { return None };
+        let kept: u64 = self.list_withheld(team).map(|(_, kept)| kept).sum();
+        // A double charge moves an amount from `kept` to `used`, which must not lift the bound.
+        let hidden = self.withheld_before_restarts.iter().filter(|(owner, _)| *owner != team);
+        let withheld @ 1.. = kept.max(hidden.map(|(_, kept)| kept).sum()) else { return None };
         let used = self.everyone.used;
         let shared = self
             .find_binding_limit()
@@ -246,7 +253,7 @@ impl Meter {
         let own = self.nominal(team).saturating_sub(self.used_by_team(team));
         Some(UseBound {
             level: AccountLevel::Everyone,
-            cause: QuotaCause::Kept(kept),
+            cause: QuotaCause::Kept(withheld),
             used,
             available: shared.max(own),
         })
@@ -259,14 +266,31 @@ impl Meter {
     }
 
     /// Lists the teams other than `team` that own an amount which they neither use nor lend, each with that amount.
-    pub(super) fn list_withheld<'a>(&'a self, team: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
+    fn list_withheld<'a>(&'a self, team: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
+        self.list_all_withheld().filter(move |(owner, _)| *owner != team)
+    }
+
+    /// Lists the teams because of which `team` has a lending bound.
+    pub(super) fn list_withholders<'a>(&'a self, team: &'a str) -> BTreeSet<&'a str> {
+        let restarting =
+            self.withheld_before_restarts.keys().map(String::as_str).filter(|owner| *owner != team);
+        self.list_withheld(team).map(|(owner, _)| owner).chain(restarting).collect()
+    }
+
+    fn list_all_withheld(&self) -> impl Iterator<Item = (&str, u64)> {
         let (lends, scale) = (self.find_binding_limit().is_none(), self.scope.unit.scale());
-        self.teams.iter().filter(move |(name, _)| &***name != team).filter_map(move |(name, account)| {
+        self.teams.iter().filter_map(move |(name, account)| {
             let Allowance { nominal, lending_limit, .. } = account.allowance?;
             let lent = if lends { lending_limit? } else { 0 };
             let kept = (nominal.saturating_sub(lent) * scale).saturating_sub(account.used);
             (kept > 0).then_some((&**name, kept))
         })
+    }
+
+    /// Records what `team` withholds, before the claim of one of its runs that is still stopping is charged.
+    pub(super) fn note_restart(&mut self, team: &str) {
+        let withheld = self.list_all_withheld().find(|(owner, _)| *owner == team).map(|(_, kept)| kept);
+        self.withheld_before_restarts.extend(withheld.map(|kept| (team.to_owned(), kept)));
     }
 
     /// Returns whether a team may withhold a part of the capacity from others.
