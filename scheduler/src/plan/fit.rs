@@ -118,9 +118,12 @@ impl PoolScenario<'_> {
         }
         let window = self.find_window(node, who.run, demand.time, leaving)?;
         let members = self.constraints.filter(|_| !who.is_within_booking).map_or(u32::MAX, |pool| {
-            pool.count_spare_fits_without(node, demand.need, &|fence, attempt| {
-                self.has_ended(fence, attempt) || leaving.contains(&fence)
-            })
+            pool.count_spare_fits_without(
+                node,
+                demand.need,
+                &mut self.list_started(node),
+                &|fence, attempt| self.has_ended(fence, attempt) || leaving.contains(&fence),
+            )
         });
         self.narrow(FittingHost { node, window, members }, who, &demand.need)
     }

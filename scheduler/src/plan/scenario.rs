@@ -36,7 +36,8 @@ pub(crate) struct PoolScenario<'a> {
     /// Whether all nodes count as empty, although their attempts still use quota.
     is_vacant: bool,
     stopped: BTreeSet<Fence>,
-    started: BTreeMap<NodeId, Vec<Hold>>,
+    /// The need of each element that starts on a node, and what it holds there.
+    started: BTreeMap<NodeId, Vec<(Need, Hold)>>,
 }
 
 impl<'a> PoolScenario<'a> {
@@ -108,12 +109,17 @@ impl<'a> PoolScenario<'a> {
         for place in places {
             let amount = NodeAmount::from_need(&need, place.devices);
             let hold = Hold { reservation: usize::MAX, from: input.now, to: Millis::NEVER, amount };
-            self.started.entry(place.node).or_default().push(hold);
+            self.started.entry(place.node).or_default().push((need, hold));
         }
         if !self.quota.is_empty() {
             let holdings = input.state.list_holdings_at(run, pool, need, places);
             self.quota.charge(&input.state.find_subject(run, pool), &holdings, input.moment());
         }
+    }
+
+    /// Lists the needs of the elements that the scenario has started on `node`.
+    pub(super) fn list_started(&self, node: NodeId) -> impl Iterator<Item = Need> {
+        self.started.get(&node).into_iter().flatten().map(|(need, _)| *need)
     }
 
     /// Returns whether the nodes are as the pass has left them.
@@ -138,7 +144,7 @@ impl<'a> PoolScenario<'a> {
         }
         let mut holds = self.timeline.list_holds(view.input.state, node, run);
         holds.retain(|hold| !self.overridden.contains(&hold.reservation));
-        holds.extend(self.started.get(&node).into_iter().flatten());
+        holds.extend(self.started.get(&node).into_iter().flatten().map(|(_, hold)| hold));
         if self.is_present() && leaving.is_empty() {
             return self.timeline.find_free(view, node, &holds, time);
         }

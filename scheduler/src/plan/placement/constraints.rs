@@ -321,17 +321,22 @@ impl<'a> PoolConstraints<'a> {
         spare.map_or(u32::MAX, |spare| spare.count_fits(&to_part(need)))
     }
 
-    /// Counts like [`Self::count_spare_fits`], but as if the attempts that `is_gone` selects had ended.
+    /// Counts like [`Self::count_spare_fits`], but as if the attempts that `is_gone` selects had ended, and elements with the
+    /// needs in `started` had started.
     pub(crate) fn count_spare_fits_without(
         &self,
         node: NodeId,
         need: Need,
+        started: &mut dyn Iterator<Item = Need>,
         is_gone: &dyn Fn(Fence, &Attempt) -> bool,
     ) -> u32 {
-        let count = || {
+        let mut count = || {
             self.find_spare(need)?.get(&node)?;
             let mut spare = self.measure_spare(node, &self.share_of_gpu?, is_gone)?;
             self.spare_taken.get(&node).into_iter().flatten().for_each(|part| spare.take(part));
+            for other in started.filter(|other| self.find_share_of_gpu(*other).is_some()) {
+                spare.take(&to_part(other));
+            }
             Some(spare.count_fits(&to_part(need)))
         };
         count().unwrap_or(u32::MAX)
