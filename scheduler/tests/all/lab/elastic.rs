@@ -1,6 +1,6 @@
 //! Elastic runs: they start with what is free, go on after a loss, grow at a checkpoint, and give back what they borrow.
 
-use super::support::{save, with_time};
+use super::support::{save, set_options, with_time};
 use super::{
     A100, build_array, build_gang, build_job, complete, count_running, create_lab, list_attempts, set_quota,
     submit, try_submit,
@@ -12,9 +12,9 @@ use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::job::{Elasticity, Job};
 use tidegate_scheduler::limits::agreed;
-use tidegate_scheduler::message::FromWorker;
+use tidegate_scheduler::message::{End, FromWorker};
 use tidegate_scheduler::policy::Gang;
-use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 use tidegate_scheduler::time::Millis;
 
@@ -30,6 +30,11 @@ fn with_range(mut job: Job, max: u32, step: u32) -> Job {
 /// Builds ann's run `train`, whose members need one GPU each.
 fn build_elastic(min: u32, max: u32, step: u32) -> Job {
     with_range(build_gang("train", "ann", min, 1), max, step)
+}
+
+fn with_only_cpus(mut job: Job, vcpu: u32) -> Job {
+    job.submit.need = Need::Part(Resources { vcpu, memory_mib: 0, gpu_milli: 0 });
+    job
 }
 
 /// Lists the size of each start of `train`, as its rank 0 was told.
@@ -113,6 +118,28 @@ fn a_run_that_is_nearly_done_does_not_grow() {
         save_and_restart(&mut cluster);
         assert_eq!(list_sizes(&cluster), sizes);
     }
+}
+
+#[test]
+fn a_run_without_gpus_does_not_restart_for_the_cpus_that_gpus_need() {
+    let mut cluster = create_lab(&[(4, A100)]);
+    set_options(&mut cluster, |options| options.rules.defaults.cpus_per_gpu = Some(6));
+    submit(&mut cluster, with_only_cpus(build_elastic(2, 4, 1), 4));
+    (0..2).for_each(|_| save_and_restart(&mut cluster));
+    assert_eq!(list_sizes(&cluster), [2]);
+}
+
+#[test]
+fn a_run_starts_on_what_a_shrink_frees_while_another_member_is_still_stopping() {
+    let mut cluster = create_lab(&[(4, A100)]);
+    submit(&mut cluster, with_only_cpus(build_elastic(1, 2, 1), 12));
+    submit(&mut cluster, with_only_cpus(build_job("small", "ben", 0), 12));
+    let (node, fence) = *cluster.running().last().unwrap();
+    cluster.end(node, fence, End::Stopped);
+    assert_eq!((list_attempts(&cluster, true).len(), count_running(&cluster, "small")), (1, 1));
+    cluster.end_stopped();
+    cluster.check();
+    assert_eq!(list_sizes(&cluster), [2, 1]);
 }
 
 #[test]

@@ -3,10 +3,11 @@
 use super::PoolPlacement;
 use crate::command::Place;
 use crate::command::PlanCommand;
-use crate::ids::Slot;
+use crate::ids::{RunId, Slot};
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::claims::{LiveClaim, list_claims};
 use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::scenario::PoolScenario;
 
 impl PoolPlacement<'_, '_> {
     /// Processes each claim in the pool by starting its run, reserving its resources or releasing it. Returns whether
@@ -19,8 +20,8 @@ impl PoolPlacement<'_, '_> {
             claims.iter().for_each(|claim| state.refund_claim(&mut constraints.quota, claim.id, now));
         }
         for claim in claims {
-            let places =
-                (claim.run.startable() > 0).then(|| claim.find_places(&self.to_scenario())).flatten();
+            let is_due = claim.run.startable() > 0 && !self.awaits_restart(claim.id);
+            let places = is_due.then(|| claim.find_places(&self.count_restarts_once())).flatten();
             let served = match places.filter(|places| places.len() as u32 <= self.limit.of(state, claim.id)) {
                 Some(places) => self.start_claimant(claim, places, plan),
                 None => self.keep_claim(claim, plan),
@@ -30,6 +31,40 @@ impl PoolPlacement<'_, '_> {
             }
         }
         !self.started_claimants.is_empty()
+    }
+
+    /// Returns the present scenario without the stopping attempts whose places are reserved for their own restart. They would
+    /// count twice, and a slow one would keep a claimant from the resources that are already free.
+    fn count_restarts_once(&self) -> PoolScenario<'_> {
+        let (state, mut scenario) = (self.input.state, self.to_scenario());
+        for kept in self.timeline.reservations() {
+            let Some((claim, run)) = state.claim(kept.run).zip(state.run(kept.run)) else { continue };
+            let own = run.elements.placed().filter_map(|(_, fence)| Some((fence, state.attempt(fence)?)));
+            let mut places = claim.places.clone();
+            for (fence, attempt) in own.filter(|(_, attempt)| claim.is_restart && attempt.stopping.is_some())
+            {
+                let held = Place { node: attempt.node, devices: attempt.devices };
+                if let Some(at) = places.iter().position(|place| *place == held) {
+                    places.swap_remove(at);
+                    scenario.stop(fence, attempt);
+                }
+            }
+        }
+        scenario
+    }
+
+    /// Returns whether `run` is at a limit, and a run that restarts for it is still stopping. A start within a booking needs
+    /// no quota but is charged, so it would take the quota of that restart.
+    pub(super) fn awaits_restart(&self, run: RunId) -> bool {
+        let state = self.input.state;
+        let Some(own) = state.claim(run).filter(|own| !own.is_restart) else { return false };
+        let is_stopping = |other: &LiveClaim<'_>| {
+            other.stored.is_restart && other.stored.since == own.since && other.run.startable() == 0
+        };
+        self.unplaced.constraints.as_ref().zip(state.run(run)).is_some_and(|(constraints, found)| {
+            constraints.count_allowed(run, &found.demand()) == 0
+                && list_claims(state, self.id).iter().any(is_stopping)
+        })
     }
 
     /// Reserves the places and the quota of a claim. Returns `None` if the attempts that are stopping free too little.

@@ -181,7 +181,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         // them.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
         let is_gathering = self.is_gathering(run, plan);
-        let result = if is_gathering || self.has_larger_claim(run, &demand) {
+        let result = if is_gathering || self.has_larger_claim(run, &demand) || self.awaits_restart(run) {
             PlaceResult::Blocked(0)
         } else {
             self.place_elements(run, &mut group, max, plan)
