@@ -23,6 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The longest time for which a holder may have to wait for a run to stop. A run with a longer grace period gets its
 /// notice before the window, even if the holder has submitted nothing.
 const MAX_RECALL_TIME: Millis = Millis::seconds(300);
+/// The maximum number of victims for which a window is simulated again, to see whether they can be spared.
+const MAX_SPARING_TRIES: usize = 16;
 
 /// Gives the notices that are due, and returns whether there were any.
 pub(crate) fn give_notices(
@@ -116,7 +118,7 @@ fn find_needed(
     runs: &[RunId],
 ) -> BTreeSet<Fence> {
     let (state, now) = (view.input.state, view.input.now);
-    let (timeline, guarantees) = (PoolTimeline::new(bookings.to_vec()), Guarantees::new(state, view.pool));
+    let timeline = PoolTimeline::new(bookings.to_vec());
     let nodes = Vec::from_iter(booking.parts.keys().copied());
     let mut base = PoolScenario::new(view, &timeline, view.input.silent, None).finish_stops();
     base.at = start;
@@ -129,7 +131,34 @@ fn find_needed(
         .filter(|unit| is_always_stopped(booking, start, unit, now))
         .flat_map(|unit| unit.members.iter().copied());
     ending.chain(leaving).for_each(|(fence, attempt)| base.stop(fence, attempt));
-    let (mut needed, mut counted) = (BTreeSet::new(), booking.clone());
+    let (mut needed, started) = simulate_window(base.clone(), booking, &Vec::from_iter(units), runs);
+    // The victims of a later run may leave room for an earlier one too.
+    for spared in Vec::from_iter(needed.iter().copied().take(MAX_SPARING_TRIES)) {
+        if started.len() > 1 && needed.len() > 1 && needed.contains(&spared) {
+            let is_kept =
+                |unit: &&StopUnit<'_>| unit.members[0].0 != spared && needed.contains(&unit.members[0].0);
+            let others = Vec::from_iter(units.iter().filter(is_kept));
+            let (fewer, still_started) = simulate_window(base.clone(), booking, &others, runs);
+            if still_started == started {
+                needed = fewer;
+            }
+        }
+    }
+    needed
+}
+
+/// Starts `runs` one by one within `booking`, and stops `units` as far as each needs that. Returns the first attempt of
+/// each unit that is stopped, and the run of each start.
+fn simulate_window(
+    mut base: PoolScenario<'_>,
+    booking: &PlannedBooking,
+    units: &[&StopUnit<'_>],
+    runs: &[RunId],
+) -> (BTreeSet<Fence>, Vec<RunId>) {
+    let (state, start) = (base.view.input.state, base.at);
+    let (guarantees, nodes) =
+        (Guarantees::new(state, base.view.pool), Vec::from_iter(booking.parts.keys().copied()));
+    let (mut needed, mut started, mut counted) = (BTreeSet::new(), Vec::new(), booking.clone());
     for (id, run) in runs.iter().filter_map(|id| Some((*id, state.run(*id)?))) {
         let challenger = Challenger::new(&base, &guarantees, id, run);
         let who = Eligibility::new(id, &challenger.demand).keep_to_bookings(state);
@@ -159,7 +188,8 @@ fn find_needed(
             }
             base.start(id, run.need, &decision.places);
             counted.record_start(state, id, &decision.places);
+            started.push(id);
         }
     }
-    needed
+    (needed, started)
 }
