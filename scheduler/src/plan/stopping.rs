@@ -362,7 +362,7 @@ impl StopStage<'_> {
             let mut units = list_units(view);
             units.retain(|unit| state.charged_team(unit.id) != state.charged_team(id));
             let mut challenger = Challenger::new(&base, &guarantees, id, own.run);
-            challenger.is_owner = true;
+            challenger.keep_to_guarantee();
             let result = [max, chance.min_size].into_iter().find_map(|size| {
                 challenger.demand.members = size;
                 self.challenge(&base, &challenger, &units, false, plan)

@@ -121,6 +121,12 @@ impl<'a> Challenger<'a> {
         }
     }
 
+    /// Limits the run to the rights of an owner. A booking recalls resources for waiting runs, but not for growth.
+    pub(super) fn keep_to_guarantee(&mut self) {
+        self.is_owner = true;
+        self.intruders.clear();
+    }
+
     /// Returns the size of the run, in millionths of a node.
     pub(super) fn measure_size(&self) -> u64 {
         let capacity = self.view.pool.capacity();
