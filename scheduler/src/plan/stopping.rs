@@ -374,14 +374,14 @@ impl StopStage<'_> {
     }
 }
 
-/// Returns how many members of a run at its limit lack room, if its own team's runs can give it the quota. Their
+/// Returns how many members of a run at its limit lack room, if the runs that it may stop can give it the quota. Their
 /// nodes are rented first, so that no run is stopped for its place alone.
 fn count_members_without_room(
     base: &PoolScenario<'_>,
     challenger: &Challenger<'_>,
     units: &[StopUnit<'_>],
 ) -> Option<u32> {
-    let (state, demand) = (base.view.input.state, &challenger.demand);
+    let demand = &challenger.demand;
     let who = Eligibility::new(challenger.id, demand);
     if base.has_quota(&who, demand)
         || demand.topology == Topology::Required
@@ -390,9 +390,7 @@ fn count_members_without_room(
         return None;
     }
     let (mut refunded, mut concessions) = (base.clone(), Vec::new());
-    for unit in units.iter().filter(|unit| state.charged_team(unit.id) == state.charged_team(challenger.id)) {
-        challenger.add_concessions(unit, &mut concessions);
-    }
+    units.iter().for_each(|unit| challenger.add_concessions(unit, &mut concessions));
     for concession in concessions.iter().filter(|concession| concession.from <= base.at) {
         if let rights::Conceded::Unit(unit, size) = concession.what {
             unit.members[size..].iter().for_each(|(fence, attempt)| refunded.stop(*fence, attempt));

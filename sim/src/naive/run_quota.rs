@@ -223,7 +223,7 @@ impl<'a> NaiveMeter<'a> {
         self.find_allowance(holder).into_iter().chain(inherited)
     }
 
-    fn find_limit(&self, holder: &QuotaHolder) -> Option<u64> {
+    pub(crate) fn find_limit(&self, holder: &QuotaHolder) -> Option<u64> {
         let limit = self.list_allowances(holder).find_map(|own| Some(own.nominal + own.borrowing_limit?))?;
         // A limit on all runs that is at least the nodes' capacity never blocks a run.
         let is_void = |limit: &u64| {

@@ -16,6 +16,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, PlanCommand, ReleaseReason};
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId, WorkspaceId};
 use tidegate_scheduler::policy::Preemption;
+use tidegate_scheduler::run_quota::QuotaHolder;
 use tidegate_scheduler::state::nodes::{Draining, Node, NodePhase};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::quota::Now;
@@ -142,19 +143,23 @@ fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool, now: Now) -> Vec<
     waiting.filter(|(run, _)| !quota.forbids(state, *run, pool)).collect()
 }
 
-/// Returns the size of the largest run that is at a limit, and could get its quota from runs of its own team that can be
-/// stopped. The pool rents nodes for such a run before it stops any.
+/// Returns the size of the largest run that is at a limit, and could get its quota from runs that share an account with it
+/// and can be stopped. The pool rents nodes for such a run before it stops any.
 fn count_members_at_limit(state: &State, id: PoolId, pool: &Pool, now: Now) -> u32 {
     let quota = NaiveRunQuota::of(state, now);
     let may_stop =
         pool.settings.policy.preemption != Preemption::None || state.pool_options(id).yield_after.is_some();
+    let has_common_limit =
+        quota.list_meters(pool).any(|meter| meter.find_limit(&QuotaHolder::Everyone).is_some());
     let can_get_quota = |waiting: RunId| {
         let mut victims = group_attempts(state);
         victims.retain(|group| {
             let may_shrink =
                 |run: &Run| run.elastic().is_some() && run.elements.count() > run.submitted_count();
             group.run != waiting
-                && state.charged_team(group.run) == state.charged_team(waiting)
+                && (has_common_limit
+                    || state.charged_team(group.run) == state.charged_team(waiting)
+                    || state.owner(group.run) == state.owner(waiting))
                 && state.run(group.run).is_some_and(|run| run.pool == id && (may_stop || may_shrink(run)))
         });
         quota.allows_without(state, waiting, pool, &victims)
