@@ -60,6 +60,13 @@ pub(crate) struct PlannedStart {
     horizon: Millis,
 }
 
+impl PlannedStart {
+    /// Returns whether the start has no time, although no attempt without a known end is in its way.
+    pub(crate) fn is_out_of_reach(&self) -> bool {
+        self.at == Millis::NEVER && self.uncertain == 0
+    }
+}
+
 /// A node that could take members of a waiting run.
 #[derive(Clone, Copy)]
 struct HostCapacity {
@@ -129,6 +136,11 @@ impl PoolTimeline {
                 }
             }
         });
+        // A run collects booked resources only until its bookings end.
+        let periods =
+            self.list_own_bookings(state, run, view.input.now).map(|booking| booking.periods[0].end);
+        let is_collecting = kind == ReservationKind::Booked && start.at == Millis::NEVER;
+        let to = periods.filter(|_| is_collecting).max().unwrap_or(to);
         self.add(
             Reservation { run, kind, is_owner, from, to, future_nodes: start.future_nodes },
             amounts.collect(),

@@ -12,6 +12,7 @@ use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
 use crate::plan::placement::timeline::{PoolInPass, ReservationKind};
 use crate::policy::Backfill;
+use crate::time::Millis;
 
 /// The maximum number of one holder's demands that may fail to fit before the rest are left to the queue.
 const MAX_BLOCKED_DEMANDS: usize = 64;
@@ -122,6 +123,9 @@ impl PoolPlacement<'_, '_> {
                     ReservationRequest { demand, who, without, growth: None, scenario: Some(&scenario) };
                 StartSearch::new(&self.timeline, view, request).find_start(is_overdue)
             });
+        // Collecting resources is futile if the attempts in the way are known to outlast the booking.
+        let is_known = anywhere.as_ref().is_some_and(|start| start.at != Millis::NEVER);
+        let within = within.filter(|start| !(is_known && start.is_out_of_reach()));
         let sooner = anywhere.filter(|start| within.as_ref().is_none_or(|within| start.at < within.at));
         for start in within.iter().chain(&sooner) {
             self.timeline.reserve(view, demand, start, ReservationKind::Booked, false);
