@@ -57,7 +57,9 @@ pub(crate) fn fall_back(
         let arrivals = Vec::from_iter(growth.arrivals.iter().copied().filter(|run| !decided.contains(run)));
         list_charges(input, &arrivals, id)
             .for_each(|(subject, holding)| growth.quota.charge(&subject, &[holding], input.moment()));
-        Mover::new(input, pools, growth, plan).move_queue(id, pool, queue);
+        // Without backfill, new nodes help no run while the first one cannot start on them.
+        let is_stuck = unplaced.head.is_some_and(|(head, _)| !awaits_nodes(input, head, pools, growth));
+        Mover::new(input, pools, growth, plan).move_queue(id, pool, queue, is_stuck);
         list_charges(input, &arrivals, id)
             .for_each(|(subject, holding)| growth.quota.refund(&subject, &[holding], input.moment()));
     }
@@ -173,8 +175,9 @@ impl<'a, 'g> Mover<'a, 'g> {
     }
 
     /// Moves runs from `queue` to the fallbacks of `pool`. Every branch of the queue whose runs have not waited long
-    /// enough or are too large is skipped, so that the queue's length does not matter.
-    fn move_queue(&mut self, id: PoolId, pool: &Pool, queue: &Queue) {
+    /// enough or are too large is skipped, so that the queue's length does not matter. If the queue `is_stuck`, no run
+    /// stays for new nodes.
+    fn move_queue(&mut self, id: PoolId, pool: &Pool, queue: &Queue, is_stuck: bool) {
         let input = self.input;
         let fallbacks = self.routes.find_fallbacks(id).to_vec();
         let delay = fallback_delay(input.state, id);
@@ -194,7 +197,7 @@ impl<'a, 'g> Mover<'a, 'g> {
                 for side in sides {
                     walk.push(lane, side.bounds.first, side);
                 }
-            } else if awaits_nodes(input, first.run(), self.pools, self.growth) {
+            } else if !is_stuck && awaits_nodes(input, first.run(), self.pools, self.growth) {
                 self.tries_left -= 1;
             } else if let Some(shape) = lane.shape(min) {
                 self.move_equal_runs(shape, fallbacks.len());
