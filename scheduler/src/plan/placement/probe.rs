@@ -37,10 +37,16 @@ pub(crate) fn can_start_in(
     let demand = found.demand();
     let is_limited =
         state.workspace_of(found.workspace).is_some_and(|workspace| workspace.room() < demand.members);
-    // It is unknown which nodes the runs moved earlier in this pass will get, so only runs with the same demand may
-    // follow them.
-    let earlier = || growth.moved.iter().filter(|(_, to)| *to == pool).filter_map(|(run, _)| state.run(*run));
-    if is_limited || earlier().any(|other| other.demand() != demand) {
+    // It is unknown which nodes the runs moved earlier in this pass will get, so only runs with the same demand and the
+    // same bookings may follow them.
+    let moved = || growth.moved.iter().filter(|(_, to)| *to == pool).map(|(run, _)| *run);
+    let earlier = || moved().filter_map(|run| state.run(run));
+    let has_other_bookings = |other| {
+        let mut bookings = state.list_pool_bookings(pool).map(|stored| &stored.booking);
+        bookings
+            .any(|booking| state.is_booking_holder(other, booking) != state.is_booking_holder(run, booking))
+    };
+    if is_limited || earlier().any(|other| other.demand() != demand) || moved().any(has_other_bookings) {
         return false;
     }
     // The run may be ahead of them in that pool, with all its elements.
@@ -48,7 +54,12 @@ pub(crate) fn can_start_in(
     let members = earlier().fold(own, |sum, other| sum.saturating_add(other.startable()));
     let all = Demand { members, ..demand };
     build_probe(input, pool, &all, pools, &growth.quota).is_some_and(|probe| {
-        // The ledger is already charged with the earlier runs.
+        // The ledger is already charged with the earlier runs, but not with what depends on their places.
+        if !growth.moved.is_empty()
+            && probe.constraints.as_ref().is_some_and(|pool| pool.is_intricate(demand.need))
+        {
+            return false;
+        }
         let mut without_quota = probe.to_scenario();
         without_quota.quota = RunQuotas::default();
         probe.fits(&probe.to_scenario(), &demand, run)
