@@ -53,7 +53,7 @@ pub(super) fn assign_gpus(input: &PlanInput<'_>, bookings: &mut [PlannedBooking]
         if chosen.len() < *count as usize {
             let candidates =
                 rank_candidates(input, &bookings[at], &bookings[at + 1..], &chosen, &find_available);
-            let is_replacement = !chosen.is_empty();
+            let is_replacement = !stored.gpus.is_empty();
             chosen.extend(candidates.into_iter().take(*count as usize - chosen.len()));
             if is_replacement
                 && let Some(compact) = find_compact_choice(input, &bookings[at], &chosen, &find_available)
