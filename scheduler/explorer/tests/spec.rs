@@ -47,6 +47,8 @@ pub(crate) const COOLDOWN: Seconds = 10;
 const RESERVATION_WAIT: Seconds = HOUR;
 /// A reservation that begins within this time is not lost to a change of shares.
 const IMMINENT: Seconds = 60;
+/// A reservation may keep its run first within its band from this long before it begins.
+const PINNING_TIME: Seconds = 120;
 /// A run that has moved to another pool may stay there for this long.
 const SETTLING_TIME: Seconds = 30;
 /// An elastic run is resized "just after a checkpoint" within this time of one.

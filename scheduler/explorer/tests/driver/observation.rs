@@ -1,6 +1,6 @@
 //! Reads what the scheduler has decided from its state, and passes that to the specification.
 //!
-//! Only decisions are read: attempts, notices, the pools of runs, and the GPUs chosen for bookings. Everything that a
+//! Only decisions are read: attempts, notices and whom they serve, the pools of runs, and the GPUs chosen for bookings. Everything that a
 //! rule depends on comes from the case.
 
 use super::CaseDriver;
@@ -11,6 +11,7 @@ use crate::spec::starts::check_starts;
 use crate::spec::stops::check_stops;
 use crate::spec::{COOLDOWN, Seconds};
 use std::fmt;
+use tidegate_scheduler::command::Place;
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::gpus::Devices;
 use tidegate_scheduler::ids::{DEFAULT_WORKSPACE, Fence, NodeId, RunId};
@@ -139,6 +140,20 @@ impl CaseDriver<'_> {
             }
             _ => None,
         });
+        // The event of a recall names no run, but the claim on the recalled GPUs does.
+        let find_claimant = || {
+            let mut claims =
+                self.state.claims().filter(|(_, claim)| !claim.is_restart && claim.since == self.state.now());
+            let is_freed = |place: &Place| {
+                members().any(|(_, attempt)| {
+                    attempt.node == place.node && !attempt.devices.intersection(place.devices).is_empty()
+                })
+            };
+            claims
+                .find(|(_, claim)| claim.places.iter().any(is_freed))
+                .map(|(run, _)| self.find_run_by_id(run))
+        };
+        let beneficiary = beneficiary.or_else(|| (cause == StopCause::Booked).then(find_claimant)?);
         let reaches_all_members = members().all(|(_, attempt)| attempt.stopping.is_some());
         Some(UnitNotice { kind: classify(cause), beneficiary, reaches_all_members })
     }
@@ -195,7 +210,10 @@ impl CaseDriver<'_> {
                     notice,
                     gpus: unit.gpus(),
                 });
-                if unit.notice.is_some_and(|notice| notice.beneficiary.is_some()) {
+                if unit
+                    .notice
+                    .is_some_and(|notice| notice.beneficiary.is_some() && notice.kind != NoticeKind::Booking)
+                {
                     self.cooldown_ends = self.cooldown_ends.max(before.now + COOLDOWN);
                 }
             }

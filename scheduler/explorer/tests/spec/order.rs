@@ -4,7 +4,7 @@
 
 use super::cluster::{TinyBackfill, TinyCluster, TinyOrder};
 use super::gpu_set::GpuSet;
-use super::{RESERVATION_WAIT, RuleReading, Seconds};
+use super::{PINNING_TIME, RESERVATION_WAIT, RuleReading, Seconds};
 
 /// The effect of a start on the runs that may be ahead of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,15 @@ impl TinyCluster {
         let known_at = self.runs[second].waits_since.max(self.runs[second].queued);
         let has_history = self.runs.iter().any(|run| run.job.time.is_some_and(|time| time <= known_at));
         let [one, other] = [first, second].map(|run| self.job(run).time.unwrap_or(Seconds::MAX));
-        one <= 60 && other >= 300 && !has_history
+        one <= 60 && other >= 300 && !has_history && !self.may_be_pinned(second, first)
+    }
+
+    /// Returns whether `run` may stay ahead of a `newcomer`, because its reservation for several GPUs is about to begin.
+    fn may_be_pinned(&self, run: usize, newcomer: usize) -> bool {
+        self.count_needed(run) > 1
+            && self.pool_of(run).order != TinyOrder::Strict
+            && self.runs[run].waits_since <= self.runs[newcomer].waits_since
+            && self.forecast(run, RuleReading::May).is_some_and(|(start, _)| start <= self.now + PINNING_TIME)
     }
 
     /// Applies the rules that go before the order of the queue: fallbacks, bookings and guarantees.

@@ -14,10 +14,14 @@ pub(crate) fn check_starts(
 ) {
     let is_new = |unit: &RunningUnit| before.units.iter().all(|old| old.id != unit.id);
     let started: Vec<RunningUnit> = after.units.iter().filter(|unit| is_new(unit)).cloned().collect();
-    for (position, unit) in started.iter().enumerate() {
-        breaches.extend(after.without_units(&started[position..]).check_legality(unit));
-        breaches.extend(after.check_model_choice(unit));
+    // An elastic run gets its further members after all other starts, although the entry lists them with its first ones.
+    let mut widened_last = started.clone();
+    widened_last.sort_by_key(|unit| unit.size() > after.job(unit.run).min_size);
+    let illegal = after.list_illegal_starts(&started);
+    if !illegal.is_empty() && !after.list_illegal_starts(&widened_last).is_empty() {
+        breaches.extend(illegal);
     }
+    breaches.extend(started.iter().filter_map(|unit| after.check_model_choice(unit)));
     if !started.is_empty() {
         breaches.extend(after.list_waiting().filter_map(|run| after.check_reservation(run, &started)));
     }
@@ -39,6 +43,13 @@ pub(crate) fn check_starts(
 impl TinyCluster {
     fn without_units(&self, units: &[RunningUnit]) -> TinyCluster {
         self.without(|unit| units.iter().any(|other| other.id == unit.id))
+    }
+
+    /// Checks the starts of `units`, which happen in this order.
+    fn list_illegal_starts(&self, units: &[RunningUnit]) -> Vec<PropertyBreach> {
+        (0..units.len())
+            .filter_map(|at| self.without_units(&units[at..]).check_legality(&units[at]))
+            .collect()
     }
 
     fn check_legality(&self, unit: &RunningUnit) -> Option<PropertyBreach> {

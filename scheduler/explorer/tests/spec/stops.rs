@@ -62,7 +62,10 @@ fn check_stops_for(
     undecided.units.iter_mut().filter(is_victim).for_each(|unit| unit.notice = None);
     let verdict = undecided.check_decision(run, victims).or_else(|breach| {
         // The entry may have decided the stops before its starts, which change who is within a guarantee.
-        let is_about_rights = matches!(breach.kind, BreachKind::ForbiddenStop | BreachKind::GuaranteeTaken);
+        let is_about_rights = matches!(
+            breach.kind,
+            BreachKind::ForbiddenStop | BreachKind::GuaranteeTaken | BreachKind::CostlierVictim
+        );
         let earlier = undecided.without(|unit| before.units.iter().all(|old| old.id != unit.id));
         earlier.check_decision(run, victims).ok().filter(|_| is_about_rights).ok_or(breach)
     });
@@ -91,12 +94,18 @@ impl TinyCluster {
         self.runs[run].promise = Some(StartPromise { reason, since: self.now, size, is_binding });
     }
 
-    /// A unit that is resized or moved restarts, unless another waiting run could have preempted it anyway.
+    /// A unit that is resized or moved restarts, unless another run that waits, or is on its way back to the queue, could
+    /// have preempted it anyway.
     fn promise_restart(&mut self, unit: &RunningUnit, size: u32, beneficiary: Option<usize>) {
         let may_preempt =
             |rival: usize| self.may_preempt(unit, rival, self.job(rival).min_size, RuleReading::May);
         let is_served = |rival: usize| Some(rival) == beneficiary && self.runs[rival].pending == 1;
-        let is_exposed = self.list_waiting().any(|rival| !is_served(rival) && may_preempt(rival));
+        let is_requeued = |other: &&RunningUnit| {
+            other.notice.is_some_and(|notice| matches!(notice.kind, NoticeKind::Preempt | NoticeKind::Yield))
+        };
+        let requeued = self.units.iter().filter(is_requeued).map(|other| other.run);
+        let is_exposed =
+            self.list_waiting().chain(requeued).any(|rival| !is_served(rival) && may_preempt(rival));
         self.promise(unit.run, PromiseReason::Restart, size, !is_exposed);
     }
 
@@ -229,12 +238,16 @@ impl TinyCluster {
         Ok(ways.iter().map(find_least_size).filter(|(_, size)| *size > 0).collect())
     }
 
-    /// Returns whether `ways` let `run` start beyond doubt: nothing else has to be rearranged, and no run is delayed.
+    /// Returns whether `ways` let `run` start beyond doubt: nothing else has to be rearranged, and no run is delayed,
+    /// also if the units that are stopping end at once.
     pub(super) fn surely_suffices(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
+        let finish_stops = |cluster: &TinyCluster| cluster.without(|unit| unit.notice.is_some());
         self.respects_guarantees(ways, run, size)
             && self.list_outcomes(ways, run, size, RuleReading::Must).iter().any(|outcome| {
                 outcome.is_in_place
                     && self.rate_start(run, outcome.gpus, &outcome.cluster) == StartEffect::Harmless
+                    && finish_stops(self).rate_start(run, outcome.gpus, &finish_stops(&outcome.cluster))
+                        == StartEffect::Harmless
             })
     }
 
@@ -265,8 +278,12 @@ impl TinyCluster {
             let is_cheaper =
                 cost[..2] != actual[..2] && cost.iter().zip(actual).all(|(cost, actual)| *cost <= actual);
             let team = self.job(unit.run).team;
-            let keeps_guarantee =
-                team == self.job(run).team || self.count_borrowed(team) >= unit.gpus().count();
+            // An elastic run grows only at the expense of other teams, since its own team's run would take the members back.
+            let keeps_guarantee = if team == self.job(run).team {
+                size == self.job(run).min_size
+            } else {
+                self.count_borrowed(team) >= unit.gpus().count()
+            };
             is_cheaper
                 && keeps_guarantee
                 && self
