@@ -36,6 +36,8 @@ pub struct RankedServer {
     pub hours_saved_per_month: f64,
     /// Whether every seed meets the question's targets.
     pub meets_targets: bool,
+    /// Whether the answer's sentence advises this purchase. [`Answer::best`] never contains a new server.
+    pub is_recommended: bool,
 }
 
 impl RankedServer {
@@ -91,9 +93,16 @@ pub(in crate::question) fn rank_servers(
     let is_enough = today.met == today.seeds && !targets.iter().all(Target::is_cost);
     if is_unchanged
         && !is_enough
-        && let Some(sentence) = recommend(&answer.servers, targets, today.mean_wait.p50)
+        && let Some(best) = choose_purchase(&mut answer.servers, targets, today.mean_wait.p50)
     {
-        answer.sentence = sentence;
+        best.is_recommended = true;
+        answer.sentence = format!(
+            "Buy {} for {} a month: runs then wait {} on average, instead of {}.",
+            best.what,
+            value(Unit::Dollars, best.dollars_per_month),
+            span(best.mean_wait),
+            span(today.mean_wait.p50)
+        );
     }
     answer.notes.push("Each new server has 16 vCPUs and 256 GiB for each GPU, unless its name is `MODEL:GPUS:CPUS:MEMORY`. Runs are taken to be as fast on it.".to_owned());
     Ok(())
@@ -151,6 +160,7 @@ impl ServerSearch<'_, '_> {
                 p90_wait: figures.p90_wait.p50,
                 hours_saved_per_month: (today.mean_wait.p50 - mean_wait).max(0.0) * runs_per_month / 3600.0,
                 meets_targets,
+                is_recommended: false,
             }));
             if !gains || is_done || !is_affordable {
                 break;
@@ -160,22 +170,20 @@ impl ServerSearch<'_, '_> {
     }
 }
 
-/// Names the cheapest purchase that meets a target for waits, or the one with the shortest waits within a budget.
-fn recommend(servers: &[RankedServer], targets: &[Target], today: f64) -> Option<String> {
-    let fitting =
-        || servers.iter().filter(|server| server.meets_targets && server.hours_saved_per_month > 0.0);
-    let shortest = fitting().map(|server| server.mean_wait).fold(today, f64::min);
-    let near = fitting().filter(|server| {
-        !targets.iter().all(Target::is_cost) || server.mean_wait - shortest <= MIN_GAIN * today
-    });
-    let best = near.min_by(|one, other| one.dollars_per_month.total_cmp(&other.dollars_per_month))?;
-    Some(format!(
-        "Buy {} for {} a month: runs then wait {} on average, instead of {}.",
-        best.what,
-        value(Unit::Dollars, best.dollars_per_month),
-        span(best.mean_wait),
-        span(today)
-    ))
+/// Chooses the cheapest purchase that meets a target for waits, or the one with the shortest waits within a budget.
+fn choose_purchase<'a>(
+    servers: &'a mut [RankedServer],
+    targets: &[Target],
+    today: f64,
+) -> Option<&'a mut RankedServer> {
+    let helps = |server: &RankedServer| server.meets_targets && server.hours_saved_per_month > 0.0;
+    let shortest =
+        servers.iter().filter(|server| helps(server)).map(|server| server.mean_wait).fold(today, f64::min);
+    let is_budget = targets.iter().all(Target::is_cost);
+    let near = servers
+        .iter_mut()
+        .filter(|server| helps(server) && (!is_budget || server.mean_wait - shortest <= MIN_GAIN * today));
+    near.min_by(|one, other| one.dollars_per_month.total_cmp(&other.dollars_per_month))
 }
 
 /// Returns the headings of the ranking, and a row for each purchase.

@@ -111,6 +111,8 @@ fn priced_servers_are_ranked_by_the_waits_that_they_end_for_their_money() {
         ]
     );
     assert!(bought.sentence.starts_with("Buy +1 own:H100:8 for $3,65"), "{}", bought.sentence);
+    let advised = Vec::from_iter(bought.servers.iter().map(|server| server.is_recommended));
+    assert_eq!(advised, [false, true, false, false]);
     let budget = ask("cost < 3000/month").sentence;
     assert!(budget.starts_with("Buy +1 own:L40S:4"), "{budget}");
 }
