@@ -14,6 +14,8 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 
+const MINUTE: i128 = 60_000;
+
 /// Returns how many elements of `run` are in the queue, and how many are on a node.
 pub(crate) fn count_elements(run: &Run) -> (u32, u32) {
     let mut waiting = 0;
@@ -115,12 +117,28 @@ pub(crate) type QueuePosition = (Reverse<u8>, i128, RunId);
 /// Returns the sort key of `run` among the runs with the same shares, or among all runs if the order is strict. The
 /// smallest key starts first.
 pub(crate) fn queue_position(pool: &PoolSettings, id: RunId, run: &Run) -> QueuePosition {
-    let priority = i128::from(run.priority);
-    match pool.order {
+    let (priority, queued) = (i128::from(run.priority), i128::from(run.queued.0));
+    match (pool.order, find_handicap(run)) {
         // Six minutes of waiting are worth a point of priority.
-        QueueOrder::Fair | QueueOrder::People => {
-            (Reverse(run.band as u8), i128::from(run.queued.0) - priority * 6 * 60 * 1000, id)
+        (QueueOrder::Fair | QueueOrder::People, None) => {
+            (Reverse(run.band as u8), queued - priority * 6 * MINUTE, id)
         }
-        QueueOrder::Strict => (Reverse(0), -priority, id),
+        (QueueOrder::Fair | QueueOrder::People, Some(handicap)) => {
+            (Reverse(run.band as u8), queued + handicap - priority * 4 * 60 * MINUTE, id)
+        }
+        (QueueOrder::Strict, None) => (Reverse(0), -priority, id),
+        (QueueOrder::Strict, Some(handicap)) => (Reverse(0), queued + handicap - (priority << 64), id),
     }
+}
+
+/// Returns the milliseconds by which `short_first` puts `run` back, or `None` if its pool does not have that setting.
+fn find_handicap(run: &Run) -> Option<i128> {
+    let predicted = run.terms.as_ref()?.ranking_time?;
+    let stated = run.backfill_time().unwrap_or(run.expected_time());
+    let time = match (predicted.min(stated), run.service().served) {
+        (Millis::NEVER, Millis(0)) => 20 * MINUTE,
+        (Millis::NEVER, served) => i128::from(served.0),
+        (known, served) => i128::from(known.max(served).0),
+    };
+    Some(96 * 60 * MINUTE * time / (time + 20 * MINUTE))
 }

@@ -39,7 +39,9 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
             let Some((id, _)) = find_pool(before, workspace, pool) else { return Ok(RequestEffect::Nothing) };
             check_pool_drain(id, matches!(command, Cmd::DrainPool { .. }), after)
         }
-        Cmd::SetPoolOptions { workspace, pool, options } => check_options(workspace, pool, options, after),
+        Cmd::SetPoolOptions { workspace, pool, options } => {
+            check_options(workspace, pool, options, before, after)
+        }
         Cmd::SetSecret { workspace, name, value, .. } => check_secret(workspace, name, value, before, after),
         Cmd::DeleteSecret { workspace, name } => deleted_secret(workspace, name, after),
         Cmd::Asset(_)
@@ -117,9 +119,18 @@ fn require_effect(is_so: bool, command: &ClientCommand) -> Judged {
     is_so.then_some(RequestEffect::Set).ok_or_else(|| format!("the state is not as requested by {command:?}"))
 }
 
-fn check_options(workspace: &str, pool: &str, options: &PoolOptions, after: &State) -> (Difference, bool) {
-    let found = find_pool(after, workspace, pool);
-    (Difference::default(), found.is_some_and(|(id, _)| after.pool_options(id) == *options))
+fn check_options(
+    workspace: &str,
+    pool: &str,
+    options: &PoolOptions,
+    before: &State,
+    after: &State,
+) -> (Difference, bool) {
+    let Some((id, _)) = find_pool(after, workspace, pool) else { return (Difference::default(), false) };
+    // A change of `short_first` ranks the pool's runs again.
+    let is_reordered = before.pool_options(id).short_first != options.short_first;
+    let runs = before.runs().iter().filter(|(_, run)| is_reordered && run.pool == id).map(|(run, _)| run);
+    (Difference { runs: runs.collect(), ..Difference::default() }, after.pool_options(id) == *options)
 }
 
 fn judged_elsewhere(command: &ClientCommand) -> String {

@@ -36,6 +36,7 @@ pub(crate) struct LabFeatures {
     yield_after: Option<Millis>,
     defragments: bool,
     has_elastic_runs: bool,
+    puts_short_first: bool,
 }
 
 impl LabFeatures {
@@ -54,6 +55,7 @@ impl LabFeatures {
             yield_after: (random.below(5) < 2).then(|| Millis::seconds(random.scale(4..=30))),
             defragments: random.below(5) < 2,
             has_elastic_runs: random.flip(),
+            puts_short_first: random.below(4) == 0,
         }
     }
 
@@ -61,6 +63,7 @@ impl LabFeatures {
         options.gpus.excludes_foreign = self.excludes_foreign;
         options.yield_after = self.yield_after;
         options.defragments = self.defragments;
+        options.short_first = self.puts_short_first;
     }
 
     fn change_job(&self, job: &mut Job, at: Micros, random: &mut Random) {
