@@ -12,7 +12,7 @@ use crate::message::{End, Report, ToWorker};
 use crate::policy::Scarcity;
 use crate::refusal::Refusal;
 use crate::state::State;
-use crate::state::apply::Changes;
+use crate::state::apply::{Changes, IndexUpdate};
 use crate::state::runs::Attempt;
 use crate::state::scarce::Source;
 use crate::time::{Millis, WallMicros};
@@ -331,7 +331,12 @@ impl<O: DurationModel> Simulation<O> {
         self.outside.applies(&entry);
         let IndexedFork { fork, index, .. } = &mut self.present;
         let changes = fork.state.apply(fork.state.applied() + 1, &entry);
+        let mut last_run = None;
         for touched in &changes.touched {
+            // Each member of a gang touches its run, and one refresh from the final state is enough.
+            if matches!(touched, IndexUpdate::Run(run) if last_run.replace(*run) == Some(*run)) {
+                continue;
+            }
             index.refresh(*touched, &fork.state);
         }
         self.schedule_effects(&changes);

@@ -66,8 +66,11 @@ impl State {
             fences.push(fence?);
         }
         // Each member receives the addresses of all members, so send the starts only after all are placed.
-        for fence in fences {
-            self.send_start(fence, context);
+        let rendezvous = self.runs.get(id).and_then(|run| self.rendezvous(run));
+        for (fence, place) in fences.into_iter().zip(places) {
+            if let Some(assignment) = self.build_assignment(fence, &|_| rendezvous.clone()) {
+                context.send(place.node, ToWorker::Start(Box::new(assignment)));
+            }
         }
         Some(())
     }

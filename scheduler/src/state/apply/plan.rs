@@ -6,12 +6,12 @@ use crate::command::{Place, PlanCommand, ReleaseReason};
 use crate::event::{NodeChange, What, requeue_reason};
 use crate::gpus::Gpus;
 use crate::ids::{Fence, NodeId, PoolId, RunId, Slot};
-use crate::message::{Assignment, StopCause, ToWorker};
+use crate::message::{Assignment, Rendezvous, StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::resources::Resources;
 use crate::state::elements::ElementState;
 use crate::state::nodes::{Node, NodePhase};
-use crate::state::runs::Attempt;
+use crate::state::runs::{Attempt, Run};
 use crate::time::Millis;
 
 impl State {
@@ -220,6 +220,14 @@ impl State {
 
     /// Returns the `Assignment` that an agent needs to start the attempt `fence`, or `None` if the attempt has ended.
     pub fn assignment(&self, fence: Fence) -> Option<Assignment> {
+        self.build_assignment(fence, &|run| self.rendezvous(run))
+    }
+
+    pub(super) fn build_assignment(
+        &self,
+        fence: Fence,
+        find_rendezvous: &dyn Fn(&Run) -> Option<Rendezvous>,
+    ) -> Option<Assignment> {
         let attempt = self.attempts.get(&fence)?;
         let run = self.runs.get(attempt.slot.run)?;
         let is_on_machine = self.machines.node(attempt.node).is_some();
@@ -235,7 +243,7 @@ impl State {
             devices: attempt.granted_devices(),
             checkpoint: run.checkpoint(attempt.slot.element),
             resume: run.resume_order(attempt.slot.element),
-            gang: self.rendezvous(run),
+            gang: find_rendezvous(run),
             body: run.digest,
             on_disconnect: run.on_disconnect,
             grace: run.grace,
