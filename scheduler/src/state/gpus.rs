@@ -118,7 +118,8 @@ impl State {
 
     /// Returns the GPUs of a node that have an [outage](State::find_gpu_outage).
     pub fn find_blocked_gpus(&self, node: NodeId) -> Devices {
-        let count = self.gpus.get(&node).and(self.node(node)).map_or(0, |node| node.gpus.free().len());
+        let count =
+            self.gpus.get(&node).and_then(|_| self.node(node)).map_or(0, |node| node.gpus.free().len());
         (0..count).filter(|device| self.find_gpu_outage(node, *device).is_some()).collect()
     }
 

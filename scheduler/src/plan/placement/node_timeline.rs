@@ -26,6 +26,13 @@ impl NodeAmount {
         NodeAmount { cpu: resources.vcpu.into(), memory_mib: resources.memory_mib, gpus }
     }
 
+    /// Returns the CPUs and memory of `members` elements with `resources`.
+    pub(crate) fn without_gpus(resources: &Resources, members: u32) -> NodeAmount {
+        let [cpu, memory_mib] =
+            [resources.vcpu.into(), resources.memory_mib].map(|each| each * u64::from(members));
+        NodeAmount { cpu, memory_mib, ..NodeAmount::default() }
+    }
+
     /// Returns the amount that an element with `need` takes on `devices`, or `None` for the whole node.
     pub(crate) fn from_need(need: &Need, devices: Devices) -> Option<NodeAmount> {
         if let Need::Part(part) = need { Some(NodeAmount::from_placement(part, devices)) } else { None }

@@ -4,6 +4,7 @@
 //! no more than that. An idle node that is not reserved would be released, and be missing when the new nodes are ready.
 
 use super::eligibility::Eligibility;
+use super::node_map::NodeMap;
 use super::node_timeline::Hold;
 use super::node_timeline::NodeAmount;
 use super::node_timeline::{AFTER_KNOWN_ENDS, Window};
@@ -18,9 +19,8 @@ use crate::mutants::{self, Mutant};
 use crate::plan::scaling::node_count::{count_fits_on, elements_per_node};
 use crate::plan::scenario::{FutureScenario, PoolScenario};
 use crate::policy::{Backfill, Topology};
-use crate::resources::Need;
+use crate::resources::{Need, Resources};
 use crate::time::Millis;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of runs that get a reservation.
@@ -98,6 +98,10 @@ impl PoolTimeline {
         let from = if start.at == Millis::NEVER { view.input.now } else { start.at };
         let to = start.at.after(demand.time);
         let on_nodes = start.nodes.iter().filter(|_| start.places.is_empty()).filter_map(|&(id, members)| {
+            // Only the choice of GPUs depends on the node's timeline.
+            if let Need::Part(part @ Resources { gpu_milli: 0, .. }) = &demand.need {
+                return Some((id, Some(NodeAmount::without_gpus(part, members))));
+            }
             let node = self.load_node(view, id)?;
             let window = node.find_window(&self.list_holds(state, id, run), start.horizon, to);
             Some((
@@ -231,15 +235,18 @@ impl<'a> StartSearch<'a> {
         }
         // These counts ignore reservations, so they are an upper bound that only grows over time.
         let hosts = self.view.nodes.pool(self.view.id).map(|nodes| nodes.hosts(&demand.need));
-        let mut counts: BTreeMap<NodeId, u32> =
-            hosts.into_iter().flatten().filter(|(node, _)| !without.contains(node)).collect();
-        let mut total: u64 = counts.values().copied().map(u64::from).sum();
+        let (mut counts, mut total) = (NodeMap::default(), 0);
+        for (node, count) in hosts.into_iter().flatten().filter(|(node, _)| !without.contains(node)) {
+            *counts.entry(node) = Some(count);
+            total += u64::from(count);
+        }
         let per_new_node = u64::from(self.count_per_new_node());
         let mut at = self.view.input.now;
         loop {
             while let Some((_, node)) = ends.next_if(|(end, _)| *end <= at) {
                 if let count @ 1.. = self.count_unreserved(node, at) {
-                    total = total + u64::from(count) - u64::from(counts.insert(node, count).unwrap_or(0));
+                    total =
+                        total + u64::from(count) - u64::from(counts.entry(node).replace(count).unwrap_or(0));
                 }
             }
             future.iter_mut().for_each(|future| future.advance_to(at));
@@ -247,7 +254,7 @@ impl<'a> StartSearch<'a> {
             if total + new_nodes * per_new_node >= demand.members.into()
                 && let Some(start) = match &future {
                     Some(future) => self.try_start_in(&future.scenario, &counts),
-                    None => self.try_start(at, counts.keys().copied()),
+                    None => self.try_start(at, counts.keys()),
                 }
             {
                 return Some(start);
@@ -266,22 +273,18 @@ impl<'a> StartSearch<'a> {
     }
 
     /// Returns a start on `hosts` that `scenario` allows, on the nodes that [`StartSearch::try_start`] prefers if possible.
-    fn try_start_in(
-        &self,
-        scenario: &PoolScenario<'_>,
-        hosts: &BTreeMap<NodeId, u32>,
-    ) -> Option<PlannedStart> {
+    fn try_start_in(&self, scenario: &PoolScenario<'_>, hosts: &NodeMap<u32>) -> Option<PlannedStart> {
         let (ReservationRequest { demand, who, .. }, at) = (self.request, scenario.at);
         let has_quota = scenario.has_quota(&who, demand);
         if !has_quota && !self.timeline.is_holder(self.view.input.state, who.run, at) {
             return None;
         }
-        let preferred = self.try_start(at, hosts.keys().copied());
+        let preferred = self.try_start(at, hosts.keys());
         if has_quota && preferred.as_ref().is_some_and(|start| start.future_nodes > 0) {
             return preferred;
         }
         let preferred = preferred.map(|start| Vec::from_iter(start.nodes.iter().map(|(node, _)| *node)));
-        let mut choices = preferred.into_iter().chain([hosts.keys().copied().collect()]);
+        let mut choices = preferred.into_iter().chain([hosts.keys().collect()]);
         let places = choices.find_map(|nodes| scenario.fit(who, demand, &nodes))?;
         Some(PlannedStart {
             at,
@@ -320,11 +323,13 @@ impl<'a> StartSearch<'a> {
                 self.restrict(id, node.find_window(&self.list_holds(id), at, at.after(demand.time)), at);
             let count = window.count_fitting(&demand.need);
             let is_skipped = count == 0 || (mutants::is(Mutant::ReserveEmptyNodes) && !window.is_empty());
-            (!is_skipped).then(|| {
-                (Reverse((node.find_last_end(at), id)), HostCapacity { node: id, known: count, max: count })
-            })
+            (!is_skipped).then(|| (node.find_last_end(at), id, count))
         });
-        self.assign(at, hosts.collect::<BTreeMap<_, _>>().into_values().collect())
+        let mut hosts = Vec::from_iter(hosts);
+        hosts.sort_unstable();
+        let hosts =
+            hosts.into_iter().rev().map(|(_, node, count)| HostCapacity { node, known: count, max: count });
+        self.assign(at, hosts.collect())
     }
 
     /// Chooses nodes for a run that waits for attempts without a known end, preferring the nodes with the smallest

@@ -5,6 +5,7 @@
 //! so an attempt that ends early or late moves the reservations.
 
 use super::eligibility::Eligibility;
+use super::node_map::NodeMap;
 use super::node_timeline::{Hold, NodeAmount, NodeTimeline, Window};
 use super::scarcity::ModelScarcity;
 use crate::access::principal;
@@ -93,12 +94,12 @@ impl Reservation {
 pub(crate) struct PoolTimeline {
     pub(crate) bookings: Vec<PlannedBooking>,
     reservations: Vec<Reservation>,
-    holds: BTreeMap<NodeId, Vec<Hold>>,
+    holds: NodeMap<Vec<Hold>>,
     /// The elements with a known end that the pass has started, which are not in the state yet. The second part of the
     /// key only distinguishes entries on the same node.
     started: BTreeMap<(NodeId, usize), (Millis, NodeAmount)>,
     started_ends: BTreeSet<(Millis, NodeId)>,
-    cache: RefCell<BTreeMap<NodeId, Rc<NodeTimeline>>>,
+    cache: RefCell<NodeMap<Rc<NodeTimeline>>>,
     scarcity: OnceCell<Option<ModelScarcity>>,
     /// The stated ends of the pool's attempts, once the pass no longer relies on predictions.
     stated_ends: Option<BTreeSet<(Millis, NodeId)>>,
@@ -121,7 +122,7 @@ impl PoolTimeline {
 
     /// Sets whether the rest of the pass plans with stated times instead of predicted ones.
     pub(crate) fn set_stated_times(&mut self, view: PoolInPass<'_>, is_stated: bool) {
-        self.cache.get_mut().clear();
+        self.cache.take();
         self.stated_ends = is_stated.then(|| {
             let attempts =
                 view.list_ready_nodes().into_iter().flat_map(|node| view.input.state.attempts_on(node));
@@ -144,7 +145,7 @@ impl PoolTimeline {
 
     /// Lists the holds on `node` that bind `run`.
     pub(crate) fn list_holds(&self, state: &State, node: NodeId, run: RunId) -> Vec<Hold> {
-        let holds = self.holds.get(&node).into_iter().flatten();
+        let holds = self.holds.get(node).into_iter().flatten();
         holds.filter(|hold| self.reservations[hold.reservation].binds(state, run)).copied().collect()
     }
 
@@ -152,7 +153,7 @@ impl PoolTimeline {
     pub(crate) fn list_reserved_nodes(&self, position: usize) -> Vec<NodeId> {
         let nodes =
             self.holds.iter().filter(|(_, holds)| holds.iter().any(|hold| hold.reservation == position));
-        nodes.map(|(node, _)| *node).collect()
+        nodes.map(|(node, _)| node).collect()
     }
 
     /// Lists the bookings that `run` holds, and that are active at the time `at`.
@@ -181,7 +182,7 @@ impl PoolTimeline {
 
     /// Records an element that the pass has started. The index already counts its resources as taken.
     pub(crate) fn record_start(&mut self, node: NodeId, amount: impl FnOnce() -> NodeAmount, until: Millis) {
-        self.cache.get_mut().remove(&node);
+        self.cache.get_mut().remove(node);
         if until != Millis::NEVER {
             self.started.insert((node, self.started.len()), (until, amount()));
             self.started_ends.insert((until, node));
@@ -194,19 +195,19 @@ impl PoolTimeline {
         for (node, amount) in amounts {
             let amount = amount.filter(|_| !mutants::is(Mutant::ReserveWholeNodes));
             let hold = Hold { reservation: self.reservations.len(), from, to, amount };
-            self.holds.entry(node).or_default().push(hold);
+            self.holds.entry(node).get_or_insert_default().push(hold);
         }
         self.reservations.push(reservation);
     }
 
     /// Returns the timeline of a node, or `None` if the node is not ready.
     pub(crate) fn load_node(&self, view: PoolInPass<'_>, node: NodeId) -> Option<Rc<NodeTimeline>> {
-        if let Some(known) = self.cache.borrow().get(&node) {
+        if let Some(known) = self.cache.borrow().get(node) {
             return Some(Rc::clone(known));
         }
         let built =
             Rc::new(self.build_node(view, node, &|_, attempt| self.find_end(attempt, view.input.now))?);
-        self.cache.borrow_mut().insert(node, Rc::clone(&built));
+        *self.cache.borrow_mut().entry(node) = Some(Rc::clone(&built));
         Some(built)
     }
 
@@ -296,7 +297,7 @@ impl PoolTimeline {
 
     /// Returns whether a run that starts at `now` and takes `time` overlaps a reservation on `node`.
     pub(crate) fn is_restricted(&self, node: NodeId, now: Millis, time: Millis) -> bool {
-        self.holds.get(&node).into_iter().flatten().any(|hold| hold.overlaps(now, now.after(time)))
+        self.holds.get(node).into_iter().flatten().any(|hold| hold.overlaps(now, now.after(time)))
     }
 
     /// Computes where the run `who` may be placed if it starts now and takes `time`, excluding the nodes in `barred`.
@@ -312,7 +313,7 @@ impl PoolTimeline {
         let has_room =
             |node| !needs_cpus || view.nodes.find_ready(node).is_some_and(|(free, _)| free.cpu > 0);
         let reserved =
-            self.holds.keys().copied().filter(|node| has_room(*node) && self.is_restricted(*node, now, time));
+            self.holds.keys().filter(|node| has_room(*node) && self.is_restricted(*node, now, time));
         let excluding = self.bookings.iter().filter(|booking| booking.excludes(state, who, now));
         let booked = excluding.flat_map(|booking| booking.parts.keys().copied());
         // The index does not know GPU models, booking boundaries or which members need distinct machines, so check the

@@ -186,7 +186,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         // before the busy nodes are free.
         let soon = self.input.now.after(self.pool.settings.idle_time_before_scale_down);
         if !is_scattered || start.at <= soon {
-            self.unplaced.kept.extend(&nodes);
+            // Busy nodes are not released anyway, and they are most of a wide reservation.
+            self.unplaced.kept.extend(nodes.iter().filter(|node| self.nodes.is_idle(**node)));
         }
         plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
         if start.at != Millis::NEVER {
