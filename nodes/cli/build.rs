@@ -17,7 +17,7 @@ fn main() {
         println!("cargo::rustc-env=BUILD_COMMIT={commit}");
         version = format!("{version} ({commit})");
     }
-    if env::var_os("CARGO_FEATURE_SERVER").is_none() {
+    if cfg!(not(feature = "server")) {
         version.push_str(" client");
     }
     println!("cargo::rustc-env=BUILD_VERSION={version}");

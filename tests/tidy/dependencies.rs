@@ -390,7 +390,8 @@ fn dependency_versions_are_declared_only_in_the_root_manifest() {
             if line.starts_with('[') {
                 in_dependencies = line.contains("dependencies");
             }
-            let is_dependency = in_dependencies && line.contains('=') && !line.trim_start().starts_with('#');
+            let is_dependency =
+                in_dependencies && line.contains('=') && !line.trim_start().starts_with(['#', '[']);
             if is_dependency && !line.contains("workspace") {
                 offenders.push(format!("{}:{}: {line}", file.path, at + 1));
             }

@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use crate::{refuse, tree};
 
 /// The names that several types may have, by the reason.
-const SHARED: [&[&str]; 5] = [
+const SHARED: [&[&str]; 6] = [
     // These names denote the same concept in a file, in the REST API, in a message, or in the replicated state.
     // OpenAPI's names must stay stable.
     &["After", "DependsOn", "Job"],
     &["OnDisconnect", "TerminalSize", "Tier"],
     // Each kind of cgroup defines these types in its own module.
     &["Cgroup", "CgroupRoot"],
+    // Each operating system has its own definition of these types.
+    &["EventListener", "RawTerminal"],
     // These names are public API of the scheduler library, so they cannot be renamed.
     &["Controller", "LeaderView", "Progress"],
     // One type is the embeddable scheduler, and the other is the capacity planner's simulation of it.

@@ -192,6 +192,13 @@ pub(crate) enum CliCommand {
     Man(man::ManArgs),
     /// Show the full help of a command
     Help(help::HelpArgs),
+    #[command(flatten)]
+    Helper(HelperCommand),
+}
+
+// Hidden commands, which other programs start. clap would show a doc comment as help.
+#[derive(Debug, Subcommand)]
+pub(crate) enum HelperCommand {
     /// Run the process that owns the runs of a node; started by the node's agent
     #[command(hide = true)]
     #[cfg(feature = "server")]
@@ -218,13 +225,6 @@ pub(crate) enum CliCommand {
     #[command(hide = true)]
     #[cfg(feature = "server")]
     Contained(contained::ContainedArgs),
-    #[command(flatten)]
-    Helper(HelperCommand),
-}
-
-// Hidden commands that need neither a server nor the global options. clap would show a doc comment as help.
-#[derive(Debug, Subcommand)]
-pub(crate) enum HelperCommand {
     /// Check whether CUDA initialises; started by nodes
     #[command(hide = true)]
     #[cfg(feature = "server")]
@@ -239,8 +239,20 @@ pub(crate) enum HelperCommand {
 }
 
 impl HelperCommand {
-    fn run(self) -> Result<(), CliError> {
+    fn run(self, global: &GlobalOptions) -> Result<(), CliError> {
         match self {
+            #[cfg(feature = "server")]
+            Self::Keeper(keeper) => keeper.run(),
+            #[cfg(feature = "server")]
+            Self::PlanForServer => plan::for_server::run(),
+            Self::SshProxy(proxy) => proxy.run(global),
+            #[cfg(feature = "server")]
+            Self::Inside(inside) => inside.run(),
+            #[cfg(feature = "server")]
+            Self::Ranks(ranks) => ranks.run(),
+            Self::AsSlurm(tool) => tool.run(global),
+            #[cfg(feature = "server")]
+            Self::Contained(contained) => contained.run(),
             #[cfg(feature = "server")]
             Self::CheckCuda => check_cuda::run(),
             #[cfg(feature = "server")]
@@ -314,8 +326,6 @@ impl Cli {
             #[cfg(feature = "server")]
             CliCommand::Plan(plan) => plan.run(format, global),
             #[cfg(feature = "server")]
-            CliCommand::PlanForServer => plan::for_server::run(),
-            #[cfg(feature = "server")]
             CliCommand::Sim(sim) => sim.run(format),
             CliCommand::Progress(progress) => progress.run(format),
             CliCommand::Checkpoint => checkpoint::run(format),
@@ -324,18 +334,8 @@ impl Cli {
             CliCommand::Completions(completions) => completions.run(format, &mut help::build_documented()),
             CliCommand::Man(man) => man.run(format, &help::build_documented()),
             CliCommand::Help(help) => help.run(),
-            #[cfg(feature = "server")]
-            CliCommand::Keeper(keeper) => keeper.run(),
             CliCommand::SshConfig(config) => config.run(format, global),
-            CliCommand::SshProxy(proxy) => proxy.run(global),
-            #[cfg(feature = "server")]
-            CliCommand::Inside(inside) => return inside.run().map(Ok),
-            CliCommand::AsSlurm(tool) => tool.run(global),
-            #[cfg(feature = "server")]
-            CliCommand::Ranks(ranks) => ranks.run(),
-            CliCommand::Helper(helper) => helper.run(),
-            #[cfg(feature = "server")]
-            CliCommand::Contained(contained) => contained.run(),
+            CliCommand::Helper(helper) => helper.run(global),
         })
     }
 }

@@ -4,12 +4,12 @@ use std::io;
 
 #[derive(Clone, Copy)]
 pub(crate) enum ProcessEvent {
-    /// Ctrl-C.
+    /// The user has pressed Ctrl-C.
     Interrupt,
     Terminate,
     /// The terminal was closed.
     Hangup,
-    /// Ctrl-Z.
+    /// The user has pressed Ctrl-Z.
     Suspend,
     /// The terminal has a new size.
     Resize,

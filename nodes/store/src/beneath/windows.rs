@@ -17,9 +17,11 @@ const FILE_WRITE_ATTRIBUTES: u32 = 0x100;
 /// The flag without which a folder cannot be opened.
 const FILE_FLAG_BACKUP_SEMANTICS: u32 = 0x0200_0000;
 
-/// A folder that was found to be no link.
+/// The path of a folder that was found to be no link.
 #[derive(Debug)]
-pub struct OpenFolder(PathBuf);
+pub struct CheckedFolder(PathBuf);
+
+pub type OpenFolder = CheckedFolder;
 
 /// Opens the top folder. Only its path may contain links.
 pub fn open_root(path: &Path) -> io::Result<OpenFolder> {
@@ -32,13 +34,13 @@ pub(crate) fn open_folder(parent: &OpenFolder, name: &str) -> io::Result<OpenFol
 }
 
 fn expect_folder(found: fs::Metadata, path: PathBuf) -> io::Result<OpenFolder> {
-    if found.is_dir() { Ok(OpenFolder(path)) } else { Err(io::ErrorKind::NotADirectory.into()) }
+    if found.is_dir() { Ok(CheckedFolder(path)) } else { Err(io::ErrorKind::NotADirectory.into()) }
 }
 
 /// Opens the folder at the relative `path`; the empty path is `root` itself.
 pub(crate) fn open_folder_at(root: &OpenFolder, path: &str) -> io::Result<OpenFolder> {
     let mut names = path.split('/').filter(|name| !name.is_empty());
-    names.try_fold(OpenFolder(root.0.clone()), |folder, name| open_folder(&folder, name))
+    names.try_fold(CheckedFolder(root.0.clone()), |folder, name| open_folder(&folder, name))
 }
 
 /// Opens the regular file at the relative `path` for reading.

@@ -29,9 +29,7 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         Cmd::Hold { workspace, run, held } => {
             of_run(workspace, run, &|_, run| run.is_some_and(|run| run.elements.is_held() == *held))
         }
-        Cmd::SetRun { workspace, run, settings } => {
-            check_settings(find(before, workspace, run), settings, after)
-        }
+        Cmd::SetRun { workspace: of, run, settings: to } => check_settings(find(before, of, run), to, after),
         Cmd::DeleteRun { workspace, run } => of_run(workspace, run, &|_, run| run.is_none()),
         Cmd::DrainNode { node, .. } | Cmd::DrainNodeWithin { node, .. } => check_drain(*node, true, after),
         Cmd::ResumeNode { node } => check_drain(*node, false, after),

@@ -20,7 +20,7 @@ impl PoolPlacement<'_, '_> {
             claims.iter().for_each(|claim| state.refund_claim(&mut constraints.quota, claim.id, now));
         }
         for claim in claims {
-            let is_due = claim.run.startable() > 0 && !self.awaits_restart(claim.id);
+            let is_due = claim.run.startable() > 0 && !self.is_waiting_for_restart(claim.id);
             let places = is_due.then(|| claim.find_places(&self.count_restarts_once())).flatten();
             let served = match places.filter(|places| places.len() as u32 <= self.limit.of(state, claim.id)) {
                 Some(places) => self.start_claimant(claim, places, plan),
@@ -55,7 +55,7 @@ impl PoolPlacement<'_, '_> {
 
     /// Returns whether `run` is at a limit, and a run that restarts for it is still stopping. A start within a booking needs
     /// no quota but is charged, so it would take the quota of that restart.
-    pub(super) fn awaits_restart(&self, run: RunId) -> bool {
+    pub(super) fn is_waiting_for_restart(&self, run: RunId) -> bool {
         let state = self.input.state;
         let Some(own) = state.claim(run).filter(|own| !own.is_restart) else { return false };
         let is_stopping = |other: &LiveClaim<'_>| {

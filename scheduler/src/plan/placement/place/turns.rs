@@ -181,11 +181,12 @@ impl<'q> PoolPlacement<'_, 'q> {
         // them.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
         let is_gathering = self.is_gathering(run, plan);
-        let result = if is_gathering || self.has_larger_claim(run, &demand) || self.awaits_restart(run) {
-            PlaceResult::Blocked(0)
-        } else {
-            self.place_elements(run, &mut group, max, plan)
-        };
+        let result =
+            if is_gathering || self.has_larger_claim(run, &demand) || self.is_waiting_for_restart(run) {
+                PlaceResult::Blocked(0)
+            } else {
+                self.place_elements(run, &mut group, max, plan)
+            };
         let (PlaceResult::Placed(count) | PlaceResult::Blocked(count)) = result;
         self.count_placed(run, &mut group, count, walk);
         let is_blocked = matches!(result, PlaceResult::Blocked(_));
