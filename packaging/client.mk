@@ -35,8 +35,10 @@ SOAK_PARTS += test-laptop
 test-laptop: ## Test the clients for Linux and Windows against a full server, and link the one for macOS
 	.ci/phases --keep-going test-laptop-stories test-laptop-linux test-laptop-windows client-macos
 
-# The stories in which the commands that a user types need no server code.
-CLIENT_STORIES := binary(stories) and test(/^(runs|transfers|interactive_access|management_commands|sweep_command)::/)
+# The stories in which the commands that a user types need no server code. The one that is left out compares the
+# version with the server's.
+CLIENT_STORIES := binary(stories) and test(/^(runs|transfers|interactive_access|management_commands|sweep_command)::/) \
+	and not test(json_output_of_all_commands)
 FULL_PROGRAM := $(abspath $(or $(NAMED_PROGRAM),$(TARGET)/debug/tidegate))
 LAPTOP_TESTS := TIDEGATE_BIN=$(FULL_PROGRAM) $(PYTHON_BIN)/pytest -p no:cacheprovider -c python/pyproject.toml tests/laptop
 
