@@ -32,7 +32,7 @@ def log_in(laptop, server):
     laptop.tidegate("login", server.url, "--fingerprint", server.fingerprint, stdin=f"{server.token}\r\n")
 
 
-def test_the_login_is_saved_in_the_usual_place_of_the_system(laptop, server):
+def test_the_login_is_saved_in_the_default_directory_of_the_system(laptop, server):
     assert json.loads(laptop.tidegate("user", "whoami", "--output=json"))["name"] == "student"
     pattern = ".wine/drive_c/users/*/AppData/Roaming/tidegate/**/*" if IS_WINDOWS else ".config/tidegate/**/*"
     [saved] = [path for path in laptop.home.glob(pattern) if path.is_file() and server.token in path.read_text()]
