@@ -5,7 +5,15 @@ use crate::global_options::GlobalOptions;
 use tidegate_api::Problem;
 
 /// The words with which released servers refuse a path, method, key, parameter or value that they do not know.
-const UNKNOWN: [&str; 4] = ["there is no path ", " does not support ", "unknown ", "not supported"];
+const UNKNOWN: [&str; 7] = [
+    "there is no path ",
+    " does not support ",
+    " has no query parameter ",
+    "unknown ",
+    "not supported",
+    "there is no event ",
+    "the units are ",
+];
 
 /// Adds the versions to `failure` if an older server may be its cause.
 pub(crate) fn explain(mut failure: CliError, global: &GlobalOptions) -> CliError {
@@ -58,6 +66,7 @@ mod tests {
         let check = |status, detail| is_about_unknown(&Problem::new(status, "any", "Any", detail));
         assert!(check(404, "there is no path /api/v1/gpus; /openapi.json lists all paths"));
         assert!(check(400, "tidegate.begin: unknown key"));
+        assert!(check(400, "POST /api/v1/runs/a/cancel has no query parameter `now`; it has element"));
         assert!(!check(404, "there is no run train"));
     }
 }

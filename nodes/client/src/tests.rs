@@ -19,6 +19,7 @@ enum ServerBehaviour {
     Full,
     NoSpace,
     WithoutDetails,
+    WithoutNotifications,
     /// Answers with this status and a web page.
     WebPage(&'static str),
     BreakOff,
@@ -90,6 +91,13 @@ fn serve(mut stream: &TcpStream, behaviour: ServerBehaviour) -> ReceivedRequest 
             respond("400 Bad Request", "", r#"{"type":"t","title":"t","status":400,"detail":"d"}"#)
         }
         ServerBehaviour::WithoutDetails => respond("200 OK", "", r#"{"items":[]}"#),
+        ServerBehaviour::WithoutNotifications if String::from_utf8_lossy(&body).contains("notify") => {
+            let problem = r#"{"type":"t","title":"t","status":422,"detail":"d","key":"job.tidegate.notify"}"#;
+            respond("422 Unprocessable Entity", "", problem)
+        }
+        ServerBehaviour::WithoutNotifications => {
+            respond("200 OK", "", r#"{"name":"a","workspace":"default","known":false,"url":"/a"}"#)
+        }
         ServerBehaviour::WebPage(status) => respond(status, "", "<html></html>"),
         ServerBehaviour::BreakOff => {
             "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 100\r\n\r\n{\"a\"".to_owned()
@@ -273,6 +281,14 @@ fn run_list_retries_without_details_on_an_older_server() {
     let (earlier, _came) = server(ServerBehaviour::WithoutDetails);
     let which = RunSelection { details: true, ..Default::default() };
     assert!(client(&[&earlier]).runs(&which, 1, None).unwrap().items.is_empty());
+}
+
+#[test]
+fn job_is_submitted_without_its_notifications_to_an_older_server() {
+    let (earlier, came) = server(ServerBehaviour::WithoutNotifications);
+    let body = r#"{"job":{"tidegate":{"notify":["failed"],"notify_email":["a@example.com"],"retries":1}}}"#;
+    assert_eq!(client(&[&earlier]).submit(&serde_json::from_str(body).unwrap()).unwrap().name, "a");
+    assert_eq!(came.iter().nth(1).unwrap().body, r#"{"job":{"tidegate":{"retries":1}}}"#);
 }
 
 #[test]

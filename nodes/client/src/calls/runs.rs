@@ -10,7 +10,22 @@ use tidegate_api::{
     OutputView, Page, Preview, RunChange, RunCounts, RunDetails, RunState, RunSummary, SaveList,
     SubmitAnswer, SubmitRequest, SweepView, Touched, TrialsQuery,
 };
-use tidegate_spec::{JOB_KEYS, PipelineDocument};
+use tidegate_spec::{JOB_KEYS, JobKey, PipelineDocument};
+
+type JobKeyFilter = fn(&JobKey) -> bool;
+
+/// The groups of keys that servers of earlier releases refuse and that a job can do without, each with its warning.
+const DISPENSABLE_KEYS: [(JobKeyFilter, &str); 2] = [
+    (
+        |key| key.is_added_by_clients,
+        "the server does not take file times and `keep_files`; if it has an earlier release, only outputs/ and logs/ are kept",
+    ),
+    // Many batch scripts have `--mail-type`, and they must still run if only the client was upgraded.
+    (
+        |key| ["notify", "notify_email"].contains(&key.name),
+        "no notification will be sent, because the server has an earlier release",
+    ),
+];
 
 /// A filter for listing runs. The fields are the query parameters of `GET /runs`.
 #[derive(Debug, Clone, Default)]
@@ -87,24 +102,22 @@ impl Client {
         self.post_job("/runs:dry-run", body)
     }
 
-    /// Posts a job to `path`. Servers of earlier releases refuse the keys that clients add automatically, so after such
-    /// a refusal the job is sent again without them.
+    /// Posts a job to `path`. If the server refuses one of [`DISPENSABLE_KEYS`], the job is sent again without its group.
     fn post_job<T: DeserializeOwned>(&self, path: &str, body: &SubmitRequest) -> Result<T, ClientError> {
-        let is_added = |refused: &str| {
-            let added = JOB_KEYS.paths(|key| key.is_added_by_clients);
-            added.iter().any(|path| refused == format!("job.{path}"))
+        let result = self.post(path, &[], body);
+        let Err(ClientError::Refused(problem)) = &result else { return result };
+        let Some(refused) = problem.key.as_deref().and_then(|key| key.strip_prefix("job.")) else {
+            return result;
         };
-        match self.post(path, &[], body) {
-            Err(ClientError::Refused(problem)) if problem.key.as_deref().is_some_and(is_added) => {
-                let mut body = body.clone();
-                JOB_KEYS.remove_from(&mut body.job, |key| key.is_added_by_clients);
-                let warning = "warning: the server does not take file times and `keep_files`; if it has an earlier release, only \
-                               outputs/ and logs/ are kept";
-                (self.sender.notify)(warning.to_owned());
-                self.post(path, &[], &body)
+        for (is_in_group, warning) in DISPENSABLE_KEYS {
+            let mut reduced = body.clone();
+            JOB_KEYS.remove_from(&mut reduced.job, is_in_group);
+            if reduced != *body && JOB_KEYS.paths(is_in_group).iter().any(|key| key == refused) {
+                (self.sender.notify)(format!("warning: {warning}"));
+                return self.post_job(path, &reduced);
             }
-            result => result,
         }
+        result
     }
 
     /// Returns the details of a run as the raw JSON of the server, including any keys of later releases.
