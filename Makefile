@@ -3,8 +3,8 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .PHONY: check test-quick build-all client-tools lint-format
-.PHONY: docs client-wheel program test-core reference lint-workflows test-releases record-release released-source released-program advisories
-.PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench mutants upgrade-test fmt lint build portable \
+.PHONY: docs client-wheel program test-core reference lint-workflows advisories
+.PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench mutants fmt lint build portable \
 	install uninstall deb deny fuzz wheel test-wheel python-package lint-code lint-python lint-embedded test-python test-azure-sdk python-types clients portal test-portal
 
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
@@ -315,37 +315,6 @@ mutants: explore-mutants ## Switch on known bugs one by one; the explorer or the
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 	cargo test --release --locked -p tidegate-sim-tests --features mutants --test sim mutants::
 
-RELEASED = $(shell grep -v '^\#' RELEASES | tail -n 1)
-RELEASED_SOURCE := $(TARGET)/released/source
-RELEASED_PROGRAM = $(TARGET)/released/tidegate-$(RELEASED)
-
-released-source:
-	rm -rf $(RELEASED_SOURCE)
-	git clone --quiet . $(RELEASED_SOURCE)
-	git -C $(RELEASED_SOURCE) checkout --quiet --detach $(RELEASED)
-
-released-program:
-	if [ ! -x $(RELEASED_PROGRAM) ]; then \
-		$(MAKE) --no-print-directory released-source; \
-		cd $(RELEASED_SOURCE); \
-		CARGO_TARGET_DIR=$(TARGET) cargo build --locked -p tidegate; \
-		cp $(TARGET)/debug/tidegate $(RELEASED_PROGRAM); \
-	fi
-
-record-release: $(if $(NAMED_PROGRAM),,released-program) $(if $(SOURCE),,released-source) ## Record what the last commit in RELEASES promises (PROGRAM=... saves its build, SOURCE=... its checkout)
-	.ci/needs test
-	python3 tests/releases/record.py $(or $(NAMED_PROGRAM),$(RELEASED_PROGRAM)) $(or $(SOURCE),$(RELEASED_SOURCE))
-
-test-releases: $(if $(NAMED_PROGRAM),,program) ## Compare this build with the records of releases (ONLY="part..." selects some; PROGRAM=... saves the build)
-	.ci/needs test
-	python3 tests/releases/check.py $(or $(NAMED_PROGRAM),$(TARGET)/debug/tidegate) $(if $(ONLY),--only $(ONLY))
-	python3 -m unittest discover --quiet --start-directory tests/releases
-
-upgrade-test: $(TOOLS)/nextest released-program ## Upgrade three controllers from the last release to this build, one by one, under load
-	.ci/needs python
-	$(MAKE) --no-print-directory program
-	TIDEGATE_RELEASED=$(RELEASED_PROGRAM) cargo nextest run --locked --workspace --test upgrade --profile upgrade --no-capture
-
 deny: $(TOOLS)/deny ## Check licences, bans and sources of all dependencies
 	cargo deny --locked check licenses bans sources
 
@@ -414,6 +383,7 @@ $(TOOLS)/deny:
 		--profile dev --config profile.dev.debug=false cargo-deny
 	touch $@
 
+include tests/releases/releases.mk
 include tests/soak/parts.mk
 include packaging/client.mk
 include scheduler/explorer/explore.mk

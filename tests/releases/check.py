@@ -47,9 +47,13 @@ def run_comparison(comparison: Comparison) -> list[str]:
         return [str(error)]
 
 
-def remove_accepted(breaks: list[str], accepted: str) -> list[str]:
+def list_accepted(accepted: str) -> list[str]:
     """A line accepts a difference if it repeats the message, and gives a reason after ` # `."""
-    messages = {line.rstrip().rpartition(" # ")[0] for line in accepted.splitlines()}
+    return [message for line in accepted.splitlines() if (message := line.rstrip().rpartition(" # ")[0])]
+
+
+def remove_accepted(breaks: list[str], accepted: str) -> list[str]:
+    messages = list_accepted(accepted)
     return [message for message in breaks if message not in messages]
 
 
@@ -71,8 +75,7 @@ def main() -> None:
     with ThreadPoolExecutor(4) as pool:
         results = zip(comparisons, pool.map(run_comparison, comparisons.values()), strict=True)
         breaks = [f"{name}: {message}" for name, messages in results for message in messages]
-    accepted = REPOSITORY / ACCEPTED
-    if breaks := remove_accepted(breaks, accepted.read_text() if accepted.exists() else ""):
+    if breaks := remove_accepted(breaks, (REPOSITORY / ACCEPTED).read_text()):
         advice = f"Restore the behaviour. If the release's result was wrong, add `MESSAGE # REASON` to {ACCEPTED}."
         sys.exit("\n".join([*breaks, "", advice]))
     print(f"{len(comparisons)} comparisons with {', '.join(record.commit for record in records)} found no break")

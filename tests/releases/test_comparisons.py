@@ -7,6 +7,7 @@ from pathlib import Path
 
 import check
 import python_names
+import released_tests
 import routes
 import scripts
 from facts import Fact, find_breaks
@@ -50,6 +51,18 @@ class Comparisons(unittest.TestCase):
 
     def test_an_accepted_change_needs_a_reason(self) -> None:
         self.assertEqual(check.remove_accepted(["a", "b", "c"], "a # It was wrong.\nb # \nc\n"), ["b", "c"])
+
+    def test_a_released_test_must_fail_exactly_if_and_as_it_is_accepted(self) -> None:
+        results = {"a::passes": None, "a::fails": "no hint was printed"}
+        for accepted, is_complete, expected in [
+            (["a::fails: no hint"], True, []),
+            ([], True, ["a::fails fails"]),
+            (["a::fails: timed out"], True, ["a::fails fails, but not with `timed out`"]),
+            (["a::fails: hint", "a::passes: hint"], True, ["a::passes is accepted, but passes"]),
+            (["a::fails: hint", "b: hint"], True, ["b is accepted, but has not run"]),
+            (["a::fails: hint", "b: hint"], False, []),
+        ]:
+            self.assertEqual(released_tests.judge(results, accepted, is_complete=is_complete), expected)
 
     def test_edited_and_missing_release_records_are_detected(self) -> None:
         with tempfile.TemporaryDirectory() as name:
