@@ -74,8 +74,7 @@ pub(crate) fn plan_ahead(
     dirty: &BTreeSet<PoolId>,
 ) -> (Plan, Vec<TakenCapacity>) {
     let mut plan = Plan::default();
-    let mut taken = Vec::new();
-    let mut requests = Vec::new();
+    let (mut taken, mut requests, mut started) = (Vec::new(), Vec::new(), Vec::new());
     let mut limits = RunningLimits::default();
     let mut growth = Growth::of(input);
     prepare_pass(input, index, &mut plan);
@@ -109,12 +108,14 @@ pub(crate) fn plan_ahead(
         if let Some(queue) = queue.filter(|_| !pool.deleting) {
             queue::band_promotion::promote(input, queue, &mut plan);
             let open = u32::try_from(growth.nodes(*id, pool)).unwrap_or(u32::MAX);
-            let constraints = PoolConstraints::find(input, *id, &growth.quota);
+            let constraints =
+                PoolConstraints::find(input, *id, &growth.quota).map(|pool| pool.after(&started));
             let queued =
                 QueuedPool { id: *id, pool, queue, growth: open, constraints, bookings: bookings.clone() };
             unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(elastic, &mut plan);
             unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(id));
             unplaced.hand_over_quota(input, pool, &mut growth.quota, &mut plan);
+            unplaced.constraints.iter().for_each(|pool| started.clone_from(&pool.started));
             let pools = PoolsView { queues, nodes };
             moves::fallback::fall_back(input, *id, pool, pools, &unplaced, &mut growth, &mut plan);
         }

@@ -38,7 +38,7 @@ pub(super) fn find_order_blockers(
     owner.into_iter().chain(position.by_person.then(|| compare_people(present, id, run, pool)))
 }
 
-/// Returns a `Blocker::OwnRunFirst` if the planner keeps the quota of the run's user for an earlier run.
+/// Returns a blocker if the planner keeps quota that the run would take for an earlier run.
 pub(super) fn find_own_run_first(
     present: &mut IndexedFork,
     id: RunId,
@@ -47,11 +47,19 @@ pub(super) fn find_own_run_first(
 ) -> Option<Blocker> {
     let input =
         Some(present.fork.plan_input()).filter(|input| input.state.run_quota().covers(&pool.settings))?;
-    let promised = crate::plan::plan(&input, &mut present.index, &BTreeSet::from([run.pool])).promised;
+    let crate::plan::Plan { promised, kept, .. } =
+        crate::plan::plan(&input, &mut present.index, &BTreeSet::from([run.pool]));
     let (state, shares) = (input.state, PoolShares::new(&input, pool));
     let is_own = |first: RunId| principal::user_of(state.owner(first)) == principal::user_of(state.owner(id));
-    let first = promised.into_iter().find(|first| is_own(*first) && shares.is_ahead(*first, id))?;
-    Some(Blocker::OwnRunFirst { run: state.run(first)?.name.to_string() })
+    let mut ahead = promised.into_iter().filter(|first| shares.is_ahead(*first, id));
+    if let Some(first) = ahead.clone().find(|first| is_own(*first)) {
+        return Some(Blocker::OwnRunFirst { run: state.run(first)?.name.to_string() });
+    }
+    let first = ahead.find(|first| kept.iter().any(|kept| kept.run == *first))?;
+    let name = &state.run(first)?.name;
+    Some(Blocker::LimitRule {
+        rule: format!("it may not take the quota that {name} needs for its reservation"),
+    })
 }
 
 /// Returns a blocker if `run` is backfilled by its time limit instead of its expected time.

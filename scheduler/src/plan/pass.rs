@@ -78,7 +78,7 @@ pub struct Plan {
     pub over_quota: BTreeSet<NodeId>,
     /// The reservations of waiting runs. No run may take resources that would delay them.
     pub kept: Vec<ReservedNodes>,
-    /// The runs that wait for quota, and for which a later run of the same user was held back.
+    /// The runs whose quota is kept, and for which a later run was held back.
     pub(crate) promised: Vec<RunId>,
     /// The number of times that the pass examined a demand, or a branch of several. It is a measure of the pass's cost.
     pub steps: u64,

@@ -5,7 +5,7 @@
 
 use super::placement::constraints::PoolConstraints;
 use super::placement::node_timeline::{AFTER_KNOWN_ENDS, Hold, NodeAmount, Window};
-use super::placement::timeline::{PoolInPass, PoolTimeline, predict_end};
+use super::placement::timeline::{PoolInPass, PoolTimeline, ReservationKind, predict_end};
 use crate::command::Place;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::Need;
@@ -117,6 +117,14 @@ impl<'a> PoolScenario<'a> {
         }
     }
 
+    /// Starts a waiting run like [`PoolScenario::start`], and ends its reservations, which would count it twice.
+    pub(super) fn start_reserved(&mut self, run: RunId, need: Need, places: &[Place]) {
+        self.start(run, need, places);
+        let reservations = self.timeline.reservations().iter().enumerate();
+        let own = reservations.filter(|(_, own)| own.run == run && own.kind != ReservationKind::Claim);
+        self.overridden.extend(own.map(|(position, _)| position));
+    }
+
     /// Lists the needs of the elements that the scenario has started on `node`.
     pub(super) fn list_started(&self, node: NodeId) -> impl Iterator<Item = Need> {
         self.started.get(&node).into_iter().flatten().map(|(need, _)| *need)
@@ -179,7 +187,8 @@ impl<'a> FutureScenario<'a> {
     }
 
     pub(super) fn find_next_end(&self) -> Option<Millis> {
-        self.ends.first().map(|(end, _)| *end)
+        let of_pass = self.scenario.constraints.and_then(|pool| pool.find_next_refund(self.scenario.at));
+        self.ends.first().map(|(end, _)| *end).into_iter().chain(of_pass).min()
     }
 
     pub(super) fn advance_to(&mut self, at: Millis) {

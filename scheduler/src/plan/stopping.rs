@@ -166,7 +166,7 @@ impl StopStage<'_> {
                         match self.challenge(&base, &challenger, units, is_for_holders, plan) {
                             Some(ChallengeResult::Needs(decision)) => return Some(decision),
                             Some(ChallengeResult::Fits(places)) if base.stops_end.is_some() => {
-                                base.start(id, run.need, &places);
+                                base.start_reserved(id, run.need, &places);
                                 served.insert(id);
                             }
                             _ if is_for_holders => break 'group,
@@ -222,7 +222,7 @@ impl StopStage<'_> {
             return None;
         }
         let mut base = base.clone();
-        base.overridden = self.list_overridden(&base, challenger, is_for_holders);
+        base.overridden.extend(self.list_overridden(&base, challenger, is_for_holders));
         let nodes = list_nodes(&base, challenger);
         // Placement has left these places to a reservation, and only a stop can create the claim that overrides it.
         if is_waiting
@@ -343,6 +343,7 @@ impl StopStage<'_> {
     fn grow_owner(&self, plan: &mut Plan) -> Option<Rearrangement> {
         let (view, state) = (self.view, self.view.input.state);
         let is_quiet = !self.has_started
+            && view.nodes.pool(view.id).is_none_or(|nodes| nodes.coming().len() == 0)
             && self.unplaced.elastic_nodes == 0
             && state.claims().all(|(_, claim)| claim.pool != view.id);
         if !self.has_owners() || !is_quiet || state.version() < version::REARRANGEMENTS {
@@ -352,6 +353,10 @@ impl StopStage<'_> {
             let chance =
                 find_growth_chance(state, id, view.input.now).ok().filter(|chance| chance.is_fresh)?;
             let (own, guarantees) = (self.find_elastic_unit(id)?, Guarantees::new(state, view.pool));
+            // Nothing is stopped for a run that new nodes can serve.
+            if self.open > 0 && own.run.demand().topology != Topology::Required {
+                return None;
+            }
             let (elastic, mut base) = (own.run.elastic()?, self.to_scenario());
             own.members.iter().for_each(|(fence, attempt)| base.stop(*fence, attempt));
             let member = state.find_holding(id, view.pool, own.run.need, 1, Some(own.first().node));

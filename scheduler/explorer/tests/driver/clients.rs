@@ -246,6 +246,10 @@ impl<'a> CaseDriver<'a> {
         if matches!(action, CaseAction::Vacate { .. } | CaseAction::Evict { .. }) {
             self.cluster.leaving = before | gpus;
         }
+        // A reservation ends with its node, so a newer run with a lower share may be first when the node is replaced.
+        if matches!(action, CaseAction::Evict { .. }) {
+            self.cluster.runs.iter_mut().for_each(|run| run.reserved_since = None);
+        }
         if self.request(command).is_some() {
             self.cluster.out_of_service = self.cluster.out_of_service | gpus;
         } else {

@@ -19,11 +19,7 @@ impl TinyCluster {
     /// Returns whether `first` is ahead of `second`, whatever their shares are.
     pub(super) fn is_surely_ahead(&self, first: usize, second: usize) -> bool {
         let [one, other] = [first, second].map(|run| &self.runs[run]);
-        let has_same_share = match self.pool_of(first).order {
-            TinyOrder::People => one.job.user == other.job.user,
-            TinyOrder::Fair => one.job.team == other.job.team,
-            TinyOrder::Strict => true,
-        };
+        let has_same_share = self.have_same_share(first, second);
         // A deferred run has its place from its earliest start, but strict order goes by submission. Either may win.
         let is_older = (one.queued, first) < (other.queued, second)
             && (first < second || self.pool_of(first).order != TinyOrder::Strict);
@@ -32,6 +28,15 @@ impl TinyCluster {
         let is_ahead_in_queue =
             one.job.band > other.job.band || (one.job.band == other.job.band && has_same_share && goes_first);
         self.is_ahead_given(first, second, is_ahead_in_queue)
+    }
+
+    /// Returns whether the order of two runs of one band is independent of shares.
+    pub(super) fn have_same_share(&self, first: usize, second: usize) -> bool {
+        match self.pool_of(first).order {
+            TinyOrder::People => self.job(first).user == self.job(second).user,
+            TinyOrder::Fair => self.job(first).team == self.job(second).team,
+            TinyOrder::Strict => true,
+        }
     }
 
     /// With `short_first`, a run of a minute is ahead of one of five minutes or more. Once any run has ended, a prediction
@@ -142,6 +147,13 @@ impl TinyCluster {
                 StartEffect::Delays
             }
             Some((start, _)) if end <= start => StartEffect::Harmless,
+            // The run ends in time, but with its time rounded up it would still hold quota that the other run needs.
+            Some((start, _))
+                if (is_own || !is_at_limit)
+                    && self.advance_to(start).with_start(run, gpus).is_at_limit(rival, reading) =>
+            {
+                StartEffect::MayCollide
+            }
             // A holder also keeps its earliest start within its booking, in case it loses an earlier one elsewhere.
             Some(_) if gpus.overlaps(self.booked_for(rival)) => StartEffect::MayCollide,
             Some((_, reserved)) if gpus.overlaps(if is_anywhere { usable() } else { reserved }) => {

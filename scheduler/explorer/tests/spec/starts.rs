@@ -28,6 +28,11 @@ pub(crate) fn check_starts(
     for unit in &started {
         after.runs[unit.run].reserved_since = None;
         let promise = after.runs[unit.run].promise.take();
+        // An element of an array may have started on other GPUs, while those that were promised are still being freed.
+        if after.runs[unit.run].pending > 0 && after.units.iter().any(|other| other.notice.is_some()) {
+            after.runs[unit.run].promise =
+                promise.map(|promise| StartPromise { is_binding: false, ..promise });
+        }
         if promise.is_some_and(|promise| promise.is_binding && unit.size() < promise.size) {
             breaches.push(after.report(BreachKind::BrokenPromise, unit.run).with(["too-small"]));
         }
@@ -138,7 +143,8 @@ impl TinyCluster {
                 && self.runs[first].reserved_since.is_some_and(|since| since < self.runs[run].queued)
                 && self.runs[first].reserved_start == Some(earliest)
                 && self.runs[run].queued + IMMINENT >= earliest
-                && self.job(run).band == self.job(first).band;
+                && self.job(run).band == self.job(first).band
+                && !self.have_same_share(first, run);
             stages.iter().all(|stage| {
                 stage.is_surely_ahead(first, run) || (is_latecomer && stage.is_ahead_given(first, run, true))
             })
@@ -151,27 +157,22 @@ impl TinyCluster {
         let must_wait = |run: usize| {
             is_rival(&run) && is_behind(run) && (!is_at_limit || self.job(run).user == self.job(first).user)
         };
-        let mut undisturbed = self.clone();
         // A booking is used without regard to quota, so it does not stay idle for a run that waits for quota elsewhere.
         let is_exempt = |unit: &RunningUnit| {
             (is_at_limit
                 || (!unit.gpus().overlaps(wanted) && self.pool_of(first).backfill != TinyBackfill::None))
                 && self.booked_for(unit.run).contains(unit.gpus())
         };
-        for unit in undisturbed
-            .units
-            .iter_mut()
-            .filter(|unit| is_new(unit) && must_wait(unit.run) && !is_exempt(unit))
-        {
-            let promised = self.runs[unit.run].promise.map_or(0, |promise| promise.size);
-            unit.members.truncate(promised as usize);
-        }
-        undisturbed.units.retain(|unit| unit.size() > 0);
+        let undisturbed = self.undo_starts(&is_new, &|unit| must_wait(unit.run) && !is_exempt(unit));
         let (reserved, _) = undisturbed.forecast(first, RuleReading::Must)?;
         let is_delayed = self.forecast(first, RuleReading::May).is_none_or(|(start, _)| start > reserved);
-        let is_passed =
-            self.pool_of(first).backfill == TinyBackfill::None && undisturbed.units.len() < self.units.len();
         let later = || started.iter().map(|unit| unit.run).filter(|run| must_wait(*run));
+        // Outside its bookings, a holder at its limit holds up only its own user's runs.
+        let may_be_passed = later().all(|run| self.job(run).user != self.job(first).user)
+            && TinyCluster { bookings: Vec::new(), ..before.clone() }.is_at_limit(first, RuleReading::Must);
+        let is_passed = self.pool_of(first).backfill == TinyBackfill::None
+            && undisturbed.units.len() < self.units.len()
+            && !may_be_passed;
         (is_delayed || is_passed).then(|| {
             self.report(BreachKind::FirstRunDelayed, first)
                 .with_if(
@@ -182,6 +183,24 @@ impl TinyCluster {
                 )
                 .with_if(self.advance_to(reserved).is_holder(first), "in-booking")
         })
+    }
+
+    /// Returns the cluster without the new units that `is_undone` selects, except for the members that were promised.
+    fn undo_starts(
+        &self,
+        is_new: &dyn Fn(&RunningUnit) -> bool,
+        is_undone: &dyn Fn(&RunningUnit) -> bool,
+    ) -> TinyCluster {
+        let mut cluster = self.clone();
+        for unit in cluster.units.iter_mut().filter(|unit| is_new(unit)) {
+            if is_undone(unit) {
+                unit.members.truncate(self.runs[unit.run].promise.map_or(0, |promise| promise.size) as usize);
+            }
+            // The scheduler may have rounded up the times of the runs that it started in the same pass.
+            unit.started += self.job(unit.run).time.map_or(0, |time| RuleReading::Must.round(time) - time);
+        }
+        cluster.units.retain(|unit| unit.size() > 0);
+        cluster
     }
 
     /// A run may return to its own pool at any time. It may use the first pool's fallbacks after `fallback_after`, unless

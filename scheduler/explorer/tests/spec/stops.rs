@@ -138,12 +138,24 @@ impl TinyCluster {
         let spared = window.without(|other| {
             other.id != unit.id && other.notice.is_some_and(|notice| !notice.kind.restarts())
         });
+        let of_holder =
+            window.bookings.iter().filter(|other| other.holder == booking.holder && other.from <= window.now);
+        let all_booked = of_holder.map(|other| other.gpus).collect();
         let own_units: Vec<_> =
             self.list_units_of_holder(booking, booking.until).into_iter().map(|run| vec![run]).collect();
         list_selections(&own_units).iter().any(|runs| {
-            [booking.gpus, GpuSet::ALL].into_iter().any(|within| {
+            [booking.gpus, all_booked, GpuSet::ALL].into_iter().any(|within| {
+                // A run cannot use GPUs that are reserved for a run ahead of it.
+                let is_kept_out = |run| {
+                    !spared.list_placements(run, self.job(run).min_size, RuleReading::Must).any(|gpus| {
+                        within.contains(gpus)
+                            && spared.rate_start(run, gpus, &spared.with_start(run, gpus))
+                                != StartEffect::Delays
+                    })
+                };
                 cleared.fit_together(runs, within, RuleReading::May)
-                    && !spared.fit_together(runs, within, RuleReading::Must)
+                    && (!spared.fit_together(runs, within, RuleReading::Must)
+                        || (self.now >= booking.from && matches!(runs[..], [run] if is_kept_out(run))))
             })
         })
     }

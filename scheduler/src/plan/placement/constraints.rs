@@ -17,6 +17,7 @@ use crate::plan::scaling::node_count::{count_fits_on, elements_on};
 use crate::policy::Backfill;
 use crate::resources::{Need, Resources};
 use crate::run_quota::QuotaUnit;
+use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, QuotaSubject, RunQuotas};
 use crate::state::runs::Attempt;
@@ -42,9 +43,18 @@ pub(crate) struct PoolConstraints<'a> {
     spare: OnceCell<BTreeMap<NodeId, SpareCapacity>>,
     /// What this pass has taken from `spare`.
     spare_taken: BTreeMap<NodeId, Vec<Resources>>,
-    /// The starts of this pass that have a known end, each with that end.
-    started: Vec<(Millis, RunId, Vec<Holding<'a>>)>,
+    /// The starts of this pass that have a known end, including those in the pools that were planned earlier.
+    pub(crate) started: Vec<TimedCharge>,
     promises: Vec<QuotaPromise<'a>>,
+}
+
+/// The quota that a start of this pass holds until `end`.
+#[derive(Clone)]
+pub(crate) struct TimedCharge {
+    end: Millis,
+    who: Eligibility,
+    need: Need,
+    places: Vec<Place>,
 }
 
 /// Quota that is kept for a waiting run, against the later runs of its user.
@@ -56,6 +66,8 @@ pub(crate) struct QuotaPromise<'a> {
     pub(crate) from: Millis,
     /// The ledger as it will be at that time.
     pub(crate) ledger: RunQuotas,
+    /// Whether the quota is kept against all later runs, because the run has the pool's first reservation.
+    pub(crate) is_first: bool,
 }
 
 impl<'a> PoolConstraints<'a> {
@@ -90,6 +102,12 @@ impl<'a> PoolConstraints<'a> {
         })
     }
 
+    /// Adds the starts that the pass has made in other pools, whose quota becomes free when they end.
+    #[must_use]
+    pub(crate) fn after(self, started: &[TimedCharge]) -> PoolConstraints<'a> {
+        PoolConstraints { started: started.to_vec(), ..self }
+    }
+
     pub(crate) fn has_owners(&self) -> bool {
         self.quota.has_owners(&self.pool.settings)
     }
@@ -104,13 +122,13 @@ impl<'a> PoolConstraints<'a> {
         self.promises.push(promise);
     }
 
-    /// Returns whether `run` can hold `holdings` for `time`, without taking the quota that an earlier run of its user
-    /// waits for. Without backfill, it may not pass such a run at all.
+    /// Returns whether `run` can hold `holdings` for `time`, without taking the quota that is kept for an earlier
+    /// run. Without backfill, it may not pass such a run at all.
     pub(crate) fn keeps_promises(&self, run: RunId, time: Millis, holdings: &[Holding<'_>]) -> bool {
         let now = self.input.moment();
         self.promises.iter().all(|promise| {
             let (subject, waiting) = (self.find_subject(run), self.find_subject(promise.run));
-            if promise.run == run || subject.user != waiting.user {
+            if promise.run == run || (subject.user != waiting.user && !promise.is_first) {
                 return true;
             }
             let mut ledger = promise.ledger.clone();
@@ -123,10 +141,18 @@ impl<'a> PoolConstraints<'a> {
         })
     }
 
+    /// Returns the first end of a start of this pass after the time `after`.
+    pub(crate) fn find_next_refund(&self, after: Millis) -> Option<Millis> {
+        self.started.iter().map(|charge| charge.end).filter(|end| *end > after).min()
+    }
+
     /// Gives `quota` back what the starts of this pass free between the times `after` and `until`.
     pub(crate) fn refund_starts(&self, quota: &mut RunQuotas, after: Millis, until: Millis) {
-        for (_, run, holdings) in self.started.iter().filter(|(end, ..)| after < *end && *end <= until) {
-            quota.refund(&self.find_subject(*run), holdings, self.input.moment());
+        let state = self.input.state;
+        for charge in self.started.iter().filter(|charge| after < charge.end && charge.end <= until) {
+            let Some(pool) = state.run(charge.who.run).and_then(|run| state.pool(run.pool)) else { continue };
+            let holdings = list_charges(state, pool, &charge.who, charge.need, &charge.places);
+            quota.refund(&state.find_subject(charge.who.run, pool), &holdings, self.input.moment());
         }
     }
 
@@ -285,13 +311,17 @@ impl<'a> PoolConstraints<'a> {
     pub(crate) fn charge(&mut self, who: &Eligibility, demand: &Demand, places: &[Place]) {
         let (subject, now, end) =
             (self.find_subject(who.run), self.input.moment(), self.input.now.after(demand.time));
-        let mut holdings = self.input.state.list_holdings_at(who.run, self.pool, demand.need, places);
-        holdings.iter_mut().for_each(|holding| holding.running *= u64::from(!who.is_started));
+        let holdings = list_charges(self.input.state, self.pool, who, demand.need, places);
         self.quota.charge(&subject, &holdings, now);
         for promise in self.promises.iter_mut().filter(|promise| end > promise.from) {
             promise.ledger.charge(&subject, &holdings, now);
         }
-        self.started.extend((end != Millis::NEVER).then_some((end, who.run, holdings)));
+        self.started.extend((end != Millis::NEVER).then(|| TimedCharge {
+            end,
+            who: *who,
+            need: demand.need,
+            places: places.to_vec(),
+        }));
         self.take_spare(demand.need, places);
     }
 
@@ -384,6 +414,19 @@ impl<'a> PoolConstraints<'a> {
                 .collect()
         }))
     }
+}
+
+/// Lists what a start in `places` is charged. Further members of a run that has started count as no further running run.
+fn list_charges<'a>(
+    state: &'a State,
+    pool: &Pool,
+    who: &Eligibility,
+    need: Need,
+    places: &[Place],
+) -> Vec<Holding<'a>> {
+    let mut holdings = state.list_holdings_at(who.run, pool, need, places);
+    holdings.iter_mut().for_each(|holding| holding.running *= u64::from(!who.is_started));
+    holdings
 }
 
 fn to_part(need: Need) -> Resources {

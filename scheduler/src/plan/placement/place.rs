@@ -19,6 +19,7 @@ use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
 use super::node_timeline::NodeAmount;
+use super::reservation::PlannedStart;
 use super::running_limit::RunningLimit;
 use super::timeline::{Openings, PoolInPass, PoolTimeline};
 use super::unplaced::Unplaced;
@@ -64,6 +65,10 @@ pub(crate) struct PoolPlacement<'a, 'q> {
     holder_turn: Option<HolderTurn>,
     /// The runs that each user's later runs may not keep from their quota.
     own_orders: BTreeMap<&'q str, OwnOrder>,
+    /// The run with the first reservation and its start, until a later run could take its quota.
+    first_start: Option<(RunId, PlannedStart)>,
+    /// That run, once its quota is kept.
+    first_promised: Option<RunId>,
     /// The runs that have started on their claims in this pass, and that the walk has not passed yet.
     started_claimants: BTreeSet<RunId>,
     /// The first elastic run that did not fit.
@@ -134,6 +139,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             is_owners_round: false,
             holder_turn: None,
             own_orders: BTreeMap::new(),
+            first_start: None,
+            first_promised: None,
             started_claimants: BTreeSet::new(),
             first_blocked_elastic: None,
             unplaced,

@@ -5,6 +5,7 @@ use super::rights::{Challenger, Conceded, Concession};
 use super::victims::{StopCost, StopUnit, measure_work};
 use crate::command::{Place, PlanCommand, PlannedStop, Rearrangement, StopRule};
 use crate::demand::Demand;
+use crate::gpus::Devices;
 use crate::ids::{NodeId, RunId};
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::Plan;
@@ -41,7 +42,8 @@ pub(super) struct StopDecision<'a> {
 pub(super) enum SimulationDepth {
     /// Only what further concessions cannot spoil is checked, so that the solver can bisect.
     Room,
-    /// Runs that change their places must find new ones, and no start may run into a booking after the grace periods.
+    /// Runs that change their places must find new ones, no start may run into a booking after the grace periods, and
+    /// recalled resources must be used.
     Complete,
 }
 
@@ -115,7 +117,10 @@ impl<'a> StopProblem<'a> {
             self.could_recall(victim, scenario.at)
                 || self.could_recall(victim, scenario.at.after(scenario.delay))
         });
-        let places = scenario.fit(who, &self.challenger.demand, nodes)?;
+        let mut places = scenario.fit(who, &self.challenger.demand, nodes)?;
+        if depth == SimulationDepth::Complete {
+            places = self.use_recalls(&scenario, who, &concessions, nodes, places)?;
+        }
         if depth == SimulationDepth::Complete && !moving.is_empty() {
             let mut served = scenario.clone();
             scenario.start(self.challenger.id, self.challenger.run.need, &places);
@@ -129,6 +134,28 @@ impl<'a> StopProblem<'a> {
             }
         }
         Some(StopDecision { concessions, places, restarts })
+    }
+
+    /// Returns `places` if they use every recall among `concessions`, or else other places on `nodes` that do.
+    fn use_recalls(
+        &self,
+        scenario: &PoolScenario<'_>,
+        who: Eligibility,
+        concessions: &[&Concession<'_>],
+        nodes: &[NodeId],
+        places: Vec<Place>,
+    ) -> Option<Vec<Place>> {
+        let find_idle =
+            |places: &[Place]| concessions.iter().find(|one| self.challenger.is_idle_recall(one, places));
+        let Some(idle) = find_idle(&places) else { return Some(places) };
+        // Packing has preferred nodes that the recalled gang frees too, but on which nothing is booked.
+        let Conceded::Unit(unit, _) = idle.what else { return None };
+        let is_unbooked = |node: NodeId| {
+            unit.list_attempts().any(|member| member.node == node)
+                && self.challenger.is_idle_recall(idle, &[Place { node, devices: Devices::NONE }])
+        };
+        let nodes = Vec::from_iter(nodes.iter().copied().filter(|node| !is_unbooked(*node)));
+        scenario.fit(who, &self.challenger.demand, &nodes).filter(|places| find_idle(places).is_none())
     }
 
     /// Returns whether `victim` holds a booking that the challenger could only borrow. It would recall its GPUs at once,

@@ -4,7 +4,7 @@ use super::guarantees::{Guarantees, TeamLosses};
 use super::victims::{StopCost, StopSeverity, StopUnit, cooldown_ends};
 use super::yielding::is_interruptible;
 use crate::access::principal;
-use crate::command::{QueueOrder, StopRule};
+use crate::command::{Place, QueueOrder, StopRule};
 use crate::demand::Demand;
 use crate::ids::{Fence, RunId};
 use crate::index::PoolNodes;
@@ -213,6 +213,17 @@ impl<'a> Challenger<'a> {
         }
     }
 
+    /// Returns whether `concession` recalls booked resources that the challenger leaves unused in `places`. A booking gives
+    /// no right to the rest of a gang's resources.
+    pub(super) fn is_idle_recall(&self, concession: &Concession<'_>, places: &[Place]) -> bool {
+        let (StopRule::Booking(_), Conceded::Unit(unit, _)) = (&concession.rule, concession.what) else {
+            return false;
+        };
+        !unit.members.iter().any(|(fence, member)| {
+            self.intruders.contains_key(fence) && places.iter().any(|place| place.node == member.node)
+        })
+    }
+
     fn uses_own_booking(&self, unit: &StopUnit<'_>) -> bool {
         let input = self.view.input;
         unit.list_attempts().any(|member| {
@@ -241,10 +252,26 @@ impl<'a> Challenger<'a> {
         let rule = if reclaims {
             StopRule::Guarantee
         } else {
-            self.find_policy_rule(unit).filter(|_| !unit.first().tries.is_exhausted())?
+            self.find_policy_rule(unit)
+                .filter(|_| !unit.first().tries.is_exhausted() && !self.would_forfeit_guarantee(unit))?
         };
         let is_exposed = !unit.is_protected() || self.outlook == StopOutlook::Unprotected;
         (is_exposed || self.guarantees.is_uncovered(unit)).then_some(rule)
+    }
+
+    /// Returns whether the guarantee of the challenger's own team covers `unit`, but would not cover any of the challenger.
+    /// Another team could then preempt the challenger, and `unit` would reclaim from that team, in a cycle.
+    fn would_forfeit_guarantee(&self, unit: &StopUnit<'_>) -> bool {
+        let (PoolInPass { input, pool, .. }, node) = (self.view, Some(unit.first().node));
+        let uses_owned = || {
+            let subject = input.state.find_subject(self.id, pool);
+            let holding = input.state.find_holding(self.id, pool, self.demand.need, 1, node);
+            let meter = input.state.run_quota().find_owning_meter(subject.pool, &holding);
+            meter.is_some_and(|meter| meter.measure(&subject, &[holding]) > 0)
+        };
+        !self.guarantees.find_losses(unit, 0).are_permitted(false)
+            && !self.is_of_other_team(unit.id)
+            && !uses_owned()
     }
 
     /// Applies the pool's `preemption`. A higher band always wins. In the same band a unit stays, unless its team would
@@ -376,7 +403,9 @@ impl<'a> Challenger<'a> {
         };
         let is_protected = run.is_protected() && (claim.is_restart || run.startable() == 0);
         let wins = is_booked_for(self.id) || (!is_protected && self.outranks(other, reservation.is_owner));
-        (wins && !is_booked_for(other) && self.run.queued >= claim.since).then(|| Concession {
+        // Within one millisecond, the ids tell which run was submitted first.
+        let is_newcomer = (self.run.queued, self.id) > (claim.since, other);
+        (wins && !is_booked_for(other) && is_newcomer).then(|| Concession {
             what: Conceded::Claim(position),
             rule: StopRule::Priority,
             cost: StopCost::new((StopSeverity::Withdraw, false, run.band), 0, claim.since),

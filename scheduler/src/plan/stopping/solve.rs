@@ -195,11 +195,18 @@ impl<'a> Solver<'a, '_> {
                     }
                     break;
                 }
-                // A run cannot restart, or takes too long to stop, so try again without the likeliest culprit.
+                // A run is recalled in vain, cannot restart, or takes too long to stop. Try again without the likeliest culprit.
                 let room = self.simulate(&chosen, SimulationDepth::Room);
                 let is_seated = |run| room.as_ref().is_some_and(|room| room.has_restart(run));
+                let is_idle = |at: usize| {
+                    room.as_ref().is_some_and(|room| {
+                        self.problem.challenger.is_idle_recall(self.all[at], &room.places)
+                    })
+                };
                 let culprit = chosen.into_iter().max_by_key(|at| match self.all[*at].what {
-                    Conceded::Unit(unit, size) => Some((size > 0 && !is_seated(unit.id), unit.run.grace)),
+                    Conceded::Unit(unit, size) => {
+                        Some((is_idle(*at), size > 0 && !is_seated(unit.id), unit.run.grace))
+                    }
                     Conceded::Claim(_) => None,
                 });
                 order.retain(|at| Some(*at) != culprit && self.steps.get() < MAX_SEED_STEPS);

@@ -11,6 +11,7 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::limits::Limits;
 use tidegate_scheduler::policy::Preemption;
+use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 use tidegate_scheduler::time::Millis;
 
@@ -62,6 +63,25 @@ fn a_run_within_its_guarantee_is_not_preempted_at_any_priority() {
     assert_eq!((count_running(&cluster, "owner"), count_running(&cluster, "guest")), (3, 1));
     complete(&mut cluster, "owner");
     assert_eq!(count_running(&cluster, "owner"), 3, "the owner is ahead of a higher band");
+}
+
+/// Each run needs all CPUs. The guest could preempt the run without GPUs, and the owner would then reclaim from the guest.
+#[test]
+fn a_run_without_gpus_does_not_preempt_a_run_within_the_gpu_guarantee_of_its_team() {
+    let mut cluster = create_lab(&[(2, A100)]);
+    set_preemption(&mut cluster, Preemption::Bands);
+    guarantee(&mut cluster, "nlp", 2);
+    for (name, user, gpus, priority) in
+        [("owner", "ann@nlp", 2, 10), ("cpus", "ann@nlp", 0, 50), ("guest", "ben", 2, 90)]
+    {
+        let mut job = build_job(name, user, gpus);
+        job.submit.need = Need::Part(Resources { vcpu: 32, memory_mib: 0, gpu_milli: gpus * 1000 });
+        job.submit.priority = priority;
+        submit(&mut cluster, job);
+    }
+    settle(&mut cluster);
+    assert_eq!(list_attempts(&cluster, false), ["owner"]);
+    assert_eq!(cluster.executions.len(), 1);
 }
 
 #[test]

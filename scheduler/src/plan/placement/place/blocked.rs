@@ -113,16 +113,16 @@ impl<'q> PoolPlacement<'_, 'q> {
         let due = start.map(|start| (start.run, start.from.since(IMMINENT)));
         due.into_iter().filter(|(_, at)| *at > now).for_each(|(_, at)| plan.look_again_at(at));
         let run = due.filter(|(_, at)| *at <= now).map(|(run, _)| run);
-        // A more urgent run goes first anyway, and must not cost the pinned run its turn within its own band.
+        // A more urgent run or an owner goes first anyway, and must not cost the pinned run its turn within its own band.
         let pinned = state
             .pinned_run(self.id)
             .and_then(|id| state.run(id))
             .filter(|run| run.pool == self.id && run.startable() > 0);
         let is_passed = pinned.is_some_and(|pinned| {
-            self.timeline
-                .reservations()
-                .iter()
-                .any(|other| state.run(other.run).is_some_and(|other| other.band > pinned.band))
+            self.timeline.reservations().iter().any(|other| {
+                (other.is_owner && Some(other.run) != state.pinned_run(self.id))
+                    || state.run(other.run).is_some_and(|other| other.band > pinned.band)
+            })
         });
         if run != state.pinned_run(self.id) && (run.is_some() || !is_passed) {
             plan.commands.push(PlanCommand::Pin { pool: self.id, run });

@@ -3,6 +3,8 @@
 //! A run that waits for quota holds up no other person. Its user's later runs, however, could keep taking the quota as it
 //! becomes free, so they start only if they do not delay it. Most users at a limit have no run that could start, so the
 //! search for the waiting run's start is put off until one does.
+//!
+//! The run with the pool's first reservation waits for resources, and keeps its quota against everyone.
 
 use super::PoolPlacement;
 use crate::command::Place;
@@ -35,6 +37,13 @@ impl<'q> PoolPlacement<'_, 'q> {
     pub(super) fn note_waiting(&mut self, lane: &'q Lane, run: RunId, start: Option<PlannedStart>) {
         if self.holder_turn.is_none() && self.constraints().is_some() && self.input.state.claim(run).is_none()
         {
+            let reservations = self.timeline.reservations().iter();
+            if reservations.filter(|other| other.kind == ReservationKind::Queue).count() == 1
+                && start.is_some()
+            {
+                self.first_start = start.map(|start| (run, start));
+                return;
+            }
             let order = self.own_orders.entry(lane.user()).or_default();
             order.untried.extend((order.tries < MAX_TRIES).then_some((run, start)));
             order.tries += 1;
@@ -54,23 +63,38 @@ impl<'q> PoolPlacement<'_, 'q> {
         let mut is_beyond = constraints.count_allowed(run, min) == 0;
         if is_beyond {
             self.note_waiting(lane, run, None);
-        } else if let Some(order) = self.own_orders.get(lane.user()) {
-            if !order.untried.is_empty() && self.may_fit(run, min) {
-                let mut order = self.own_orders.remove(lane.user()).unwrap_or_default();
-                order.promised = order
-                    .untried
-                    .drain(..)
-                    .find_map(|(first, start)| self.promise_quota(first, start).map(|()| first));
-                if order.promised.is_some() {
-                    order.tries = MAX_TRIES;
-                }
-                self.own_orders.insert(lane.user(), order);
+        } else {
+            self.make_promises(lane, run, min);
+            let own = self.own_orders.get(lane.user()).and_then(|order| order.promised);
+            if own.or(self.first_promised).is_some() {
+                is_beyond = !self.to_scenario().has_quota(&Eligibility::new(run, min), min);
+                plan.promised.extend(own.into_iter().chain(self.first_promised).filter(|_| is_beyond));
             }
-            is_beyond = !self.to_scenario().has_quota(&Eligibility::new(run, min), min);
-            plan.promised.extend(self.own_orders[lane.user()].promised.filter(|_| is_beyond));
         }
         self.unplaced.has_limited |= is_beyond;
         is_beyond
+    }
+
+    /// Keeps the quota of the waiting runs that `run` could delay, if it may fit.
+    fn make_promises(&mut self, lane: &'q Lane, run: RunId, min: &Demand) {
+        let has_untried = self.own_orders.get(lane.user()).is_some_and(|order| !order.untried.is_empty());
+        if !(has_untried || self.first_start.is_some()) || !self.may_fit(run, min) {
+            return;
+        }
+        if let Some((first, start)) = self.first_start.take() {
+            self.first_promised = self.promise_quota(first, Some(start), true).map(|()| first);
+        }
+        if let Some(mut order) = self.own_orders.remove(lane.user()) {
+            let found = order
+                .untried
+                .drain(..)
+                .find_map(|(first, start)| self.promise_quota(first, start, false).map(|()| first));
+            order.promised = order.promised.or(found);
+            if order.promised.is_some() {
+                order.tries = MAX_TRIES;
+            }
+            self.own_orders.insert(lane.user(), order);
+        }
     }
 
     /// Returns whether a run that did not fit waits for a quota that depends on its places, and records that.
@@ -111,7 +135,7 @@ impl<'q> PoolPlacement<'_, 'q> {
 
     /// Keeps the quota that the run `id` needs for its earliest start. If that start is unknown and the run has waited
     /// too long, the quota is kept as it becomes free.
-    fn promise_quota(&mut self, id: RunId, reserved: Option<PlannedStart>) -> Option<()> {
+    fn promise_quota(&mut self, id: RunId, reserved: Option<PlannedStart>, is_first: bool) -> Option<()> {
         let (input, pool, state) = (self.input, self.pool, self.input.state);
         let (run, view) = (state.run(id)?, PoolInPass { input, id: self.id, pool, nodes: self.nodes });
         let (demand, scenario, has_reservation) = (run.demand(), self.to_scenario(), reserved.is_some());
@@ -154,7 +178,13 @@ impl<'q> PoolPlacement<'_, 'q> {
             self.openings.clear();
         }
         let holdings = if is_booked { Vec::new() } else { holdings };
-        self.unplaced.constraints.as_mut()?.add_promise(QuotaPromise { run: id, holdings, from, ledger });
+        self.unplaced.constraints.as_mut()?.add_promise(QuotaPromise {
+            run: id,
+            holdings,
+            from,
+            ledger,
+            is_first,
+        });
         Some(())
     }
 }
