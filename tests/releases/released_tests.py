@@ -114,7 +114,7 @@ def main() -> None:
         summaries += [f"{prefix}{list(results.values()).count(None)} of {len(results)} tests pass"] if results else []
     print("", *summaries, sep="\n", flush=True)
     if problems:
-        advice = f"Restore the behaviour, or correct {ACCEPTED} as CONTRIBUTING.md says under `Keep releases working`."
+        advice = f"Restore the behaviour, or correct {ACCEPTED} as CONTRIBUTING.md says under `Make a release`."
         sys.exit("\n".join(["", *problems, "", advice]))
     if not summaries:
         sys.exit("no test has one of these names")
