@@ -2,10 +2,14 @@
 
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
+use crate::output::note;
 use tidegate_api::Problem;
+use tidegate_client::Client;
+use tidegate_os::env_vars::SLURM_NO_REQUEUE;
+use tidegate_spec::CommandJob;
 
 /// The words with which released servers refuse a path, method, key, parameter or value that they do not know.
-const UNKNOWN: [&str; 7] = [
+const UNKNOWN: [&str; 9] = [
     "there is no path ",
     " does not support ",
     " has no query parameter ",
@@ -13,6 +17,8 @@ const UNKNOWN: [&str; 7] = [
     "not supported",
     "there is no event ",
     "the units are ",
+    " has no such setting",
+    "`checkpoint` is one of ",
 ];
 
 /// Adds the versions to `failure` if an older server may be its cause.
@@ -23,6 +29,18 @@ pub(crate) fn explain(mut failure: CliError, global: &GlobalOptions) -> CliError
         failure = CliError::Explained(Box::new(failure), versions);
     }
     failure
+}
+
+/// Warns of `--no-requeue` if the server predates it. The option is passed as a variable, which no server refuses.
+pub(crate) fn warn_about_ignored(client: &Client, job: &CommandJob) {
+    // The job is accepted, so a failed request must not fail the command.
+    if job.environment_variables.contains_key(SLURM_NO_REQUEUE)
+        && let Ok(status) = client.clone().without_retries().status()
+        && compare_versions(&status.version, "0.5.0").is_some()
+    {
+        let version = status.version;
+        note(format_args!("warning: --no-requeue has no effect, because the server has version {version}"));
+    }
 }
 
 fn is_about_unknown(problem: &Problem) -> bool {

@@ -416,6 +416,7 @@ impl SubmitArgs {
             note(format_args!("for its output: `{logs}`"));
         }
         sbatch::warn_about_quota(client, &response.name, job);
+        crate::older_server::warn_about_ignored(client, job);
         if let Some(team) = &job.tidegate.team {
             let run = client.run(&response.name, None).ok();
             ClusterNames::warn(client, |known| {
