@@ -22,7 +22,7 @@ jobs:
       # The best trial's model is registered under this name.
       model: {type: custom_model, name: wine}
     search_space:
-      rate: {type: choice, values: [0.03, 0.01, 0.1, 0.003, 0.001, 0.0003, 0.0001, 0.00003]}
+      rate: {type: choice, values: [0.03, 0.01, 0.1, 0.001, 0.0003, 0.0001]}
     sampling_algorithm: grid
     objective: {goal: minimize, primary_metric: loss}
     early_termination: {type: median_stopping, delay_evaluation: 8}

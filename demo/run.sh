@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes a model from data to endpoint on a local cluster, and then shares simulated GPUs between two people. Run
+# Takes a model from data to endpoint on a local cluster, and then shares simulated GPUs between two teams. Run
 # `make demo`, or `demo/run.sh path/to/tidegate`. Everything happens in a temporary folder, which is removed at the end.
 # With KEEP=1 the server stays up until Ctrl-C.
 set -euo pipefail
@@ -10,21 +10,21 @@ command -v python3 >/dev/null || { echo "the demo needs python3" >&2; exit 1; }
 source demo/tell.sh
 
 home=$(mktemp -d "${TMPDIR:-/tmp}/tidegate-demo.XXXXXX")
-server='' worker=''
+server='' worker='' mail=''
 
 # The user's contexts and settings are neither used nor changed.
 for variable in "${!TIDEGATE_@}"; do unset "$variable"; done
 export XDG_CONFIG_HOME=$home/config XDG_DATA_HOME=$home/share XDG_STATE_HOME=$home/state XDG_CACHE_HOME=$home/cache
 
+# Under the name of one of Slurm's commands, the program acts as that command.
+mkdir "$home/bin"
+for name in tidegate sbatch squeue scancel; do ln -s "$tidegate" "$home/bin/$name"; done
+
 # Processes of the demo: those that name its data folder or work in its folder.
 demo_processes() {
-  local process
-  for process in /proc/[0-9]*; do
-    if tr '\0' '\n' 2>/dev/null <"$process/cmdline" | grep -qF "$home/data" ||
-      [[ "$(readlink "$process/cwd" 2>/dev/null)" == "$home"/* ]]; then
-      basename "$process"
-    fi
-  done
+  # Processes end while they are listed, so errors mean nothing. grep reads its pattern from standard input, or it would find itself.
+  { grep -lFf - /proc/[0-9]*/cmdline <<<"$home/data" || true; find /proc/[0-9]*/cwd -maxdepth 0 -lname "$home/*" || true; } 2>/dev/null |
+    cut -d/ -f3 | sort -u
 }
 
 stop_server() {
@@ -43,9 +43,17 @@ stop_worker() {
   worker=''
 }
 
+stop_mail() {
+  [ -n "$mail" ] || return 0
+  kill "$mail" 2>/dev/null || true
+  wait "$mail" 2>/dev/null || true
+  mail=''
+}
+
 clean_up() {
   stop_worker
   stop_server
+  stop_mail
   local left
   left=$(demo_processes)
   # shellcheck disable=SC2086
@@ -61,9 +69,17 @@ leader() { value 'next(c["id"] for c in x["items"] if c["leader"])' controller l
 holds() { [ "$(value "$@")" = True ]; }
 
 heading "1. Three controllers, and a pool of low-priority nodes under a quota"
+read -r mail_port < <(exec python3 demo/src/mail_server.py "$home/data-inbox" 2>"$home/mail.log") ||
+  { cat "$home/mail.log" >&2; exit 1; }
+mail=$!
+cat >"$home/server.toml" <<END
+[notifications]
+allow_domains = ["example.com"]
+smtp = {host = "127.0.0.1", port = $mail_port, tls = "none", from = "tidegate@example.com"}
+END
 address=127.0.0.1:$(free_port)
-typed "tidegate up --controllers 3 &"
-"$tidegate" up --controllers 3 --data "$home/data" --http "$address" >"$home/server.log" 2>&1 &
+typed "tidegate up --controllers 3 --config server.toml &"
+"$tidegate" up --controllers 3 --config "$home/server.toml" --data "$home/data" --http "$address" >"$home/server.log" 2>&1 &
 server=$!
 # Without its context, a command would ask the default address, where the user may have a server.
 check "the server has started" within 60 holds 'bool(x["items"])' context list
@@ -71,14 +87,14 @@ show pool apply demo/pool.yml
 show quota set standardDSv3Family 4 --tier low_priority
 check "the pool has no node before there is work" holds 'not x["items"]' node list --pool spot
 
-heading "2. A pipeline prepares the data, and a sweep tries eight learning rates"
+heading "2. A pipeline prepares the data, and a sweep tries six learning rates"
 show data register wine demo/wine.csv
 show submit demo/pipeline.yml --name wine
 for trial in 1 2; do
   check "trial $trial trains, and has saved a checkpoint" within 60 holds '"checkpointed_at" in x' run show wine-tune-$trial
 done
 show run logs wine-prepare
-show run explain wine-tune-8
+show run explain wine-tune-6
 check "the other trials wait for quota" grep -qi quota <<<"$output"
 
 heading "3. A node is evicted, and the leader is killed"
@@ -87,8 +103,11 @@ former=$(leader)
 process=$(tr -dc 0-9 <"$home/data/c$former/lock")
 typed "kill -9 $process    # controller $former"
 kill -KILL "$process"
-check "another controller leads, and the killed one is back" within 60 \
-  holds "all(c['heard'] for c in x['items']) and any(c['leader'] and c['id'] != $former for c in x['items'])" controller list
+# On a busy machine, the restarted controller may be back in time to win the election itself.
+has_recovered() {
+  ! kill -0 "$process" && holds "all(c['heard'] for c in x['items']) and any(c['leader'] for c in x['items'])" controller list
+}
+check "the cluster has a leader again, and the killed controller is back" within 60 has_recovered
 show controller list
 
 heading "4. The sweep goes on, and stops the trials that fall behind"
@@ -99,7 +118,7 @@ holds 'len(x["attempts"]) > 1' run show $evicted || evicted=wine-tune-2
 show run logs $evicted
 check "the evicted trial went on from its checkpoint" grep -q "resuming after epoch" <<<"$output"
 check "each rate counts once, none failed, and poor ones stopped early" \
-  holds 'x["counts"]["completed"] + x["counts"]["stopped"] == 8 and x["counts"]["stopped"] > 0' run trials wine-tune
+  holds 'x["counts"]["completed"] + x["counts"]["stopped"] == 6 and x["counts"]["stopped"] > 0' run trials wine-tune
 check "the pool has released its nodes" within 60 holds 'not x["items"]' node list --pool spot
 
 heading "5. The best model is registered, deployed and asked"
@@ -119,19 +138,20 @@ answer=$("$tidegate" plan --from-cluster 1h --details "$question") || fail "the 
 awk '!NF { gaps++ } gaps < 2 || /^back-test/ { print "    " $0 }' <<<"$answer"
 check "today's two nodes stand beside the answer, with their cost" grep -qE ' 2 x .*\(today\) +[$][0.]*[1-9]' <<<"$answer"
 
-heading "7. Two people share four GPUs, and an urgent run preempts"
 # shellcheck source=demo/lab/scene.sh
 source demo/lab/scene.sh
 
 heading "All $checks checks passed in $SECONDS seconds"
 if [ -n "${KEEP:-}" ]; then
-  say "The server stays up until Ctrl-C. For commands in another terminal:"
+  say "The server stays up until Ctrl-C, and Ann's run goes on. The portal's page GPUs has the timeline of the lab."
+  say "For commands in another terminal:"
   say "  alias tidegate='XDG_CONFIG_HOME=$XDG_CONFIG_HOME $tidegate'"
   show ui --print
   wait "$server"
 else
   stop_worker
   stop_server
+  stop_mail
   check "no process of the demo is left" test -z "$(demo_processes)"
   say "The portal was at http://$address/. \`make demo KEEP=1\` leaves it up, and signs you in."
 fi

@@ -12,6 +12,7 @@ checks=0
 heading() { printf '\n%s%s%s\n' "$bold" "$1" "$plain"; }
 say() { printf '  %s\n' "$1"; }
 typed() { printf '  %s%s$ %s%s\n' "$dim" "${prompt_user:-}" "$1" "$plain"; }
+indent() { while IFS= read -r line || [ -n "$line" ]; do say "  $line"; done; }
 
 # Each part needs those before it, so the first failure ends the demo.
 fail() {
@@ -24,13 +25,14 @@ fail() {
   exit 1
 }
 
-# Prints a `tidegate` command, runs it, and prints its output indented. Sets `output` to that output.
-show() {
-  typed "tidegate $*"
-  "$tidegate" "$@" 2>&1 | tee "$home/output" | while IFS= read -r line || [ -n "$line" ]; do say "  $line"; done ||
-    fail "the command failed"
+# show_program PROGRAM ARGUMENTS...: prints a command, runs it, and prints its output indented. Sets `output` to that output.
+show_program() {
+  typed "$*"
+  "$home/bin/$1" "${@:2}" 2>&1 | tee "$home/output" | indent || fail "the command failed"
   output=$(<"$home/output")
 }
+
+show() { show_program tidegate "$@"; }
 
 # check DESCRIPTION COMMAND...: passes if the command succeeds.
 check() {
