@@ -153,7 +153,7 @@ impl TinyCluster {
             return None;
         }
         // A run that waits for quota holds up only its own user's runs.
-        let is_at_limit = self.is_at_limit(first, RuleReading::Must);
+        let is_at_limit = [before, self].iter().any(|stage| stage.is_at_limit(first, RuleReading::Must));
         let must_wait = |run: usize| {
             is_rival(&run) && is_behind(run) && (!is_at_limit || self.job(run).user == self.job(first).user)
         };

@@ -5,7 +5,6 @@ use super::rights::{Challenger, Conceded, Concession};
 use super::victims::{StopCost, StopUnit, measure_work};
 use crate::command::{Place, PlanCommand, PlannedStop, Rearrangement, StopRule};
 use crate::demand::Demand;
-use crate::gpus::Devices;
 use crate::ids::{NodeId, RunId};
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::Plan;
@@ -14,6 +13,7 @@ use crate::plan::placement::timeline::ReservationKind;
 use crate::plan::scenario::PoolScenario;
 use crate::sorting::CompactSort;
 use crate::time::Millis;
+use std::borrow::Cow;
 
 /// The time that a moved run is assumed to need before it makes progress again.
 const RESTART_TIME: Millis = Millis::seconds(60);
@@ -143,19 +143,18 @@ impl<'a> StopProblem<'a> {
         who: Eligibility,
         concessions: &[&Concession<'_>],
         nodes: &[NodeId],
-        places: Vec<Place>,
+        mut places: Vec<Place>,
     ) -> Option<Vec<Place>> {
-        let find_idle =
-            |places: &[Place]| concessions.iter().find(|one| self.challenger.is_idle_recall(one, places));
-        let Some(idle) = find_idle(&places) else { return Some(places) };
-        // Packing has preferred nodes that the recalled gang frees too, but on which nothing is booked.
-        let Conceded::Unit(unit, _) = idle.what else { return None };
-        let is_unbooked = |node: NodeId| {
-            unit.list_attempts().any(|member| member.node == node)
-                && self.challenger.is_idle_recall(idle, &[Place { node, devices: Devices::NONE }])
-        };
-        let nodes = Vec::from_iter(nodes.iter().copied().filter(|node| !is_unbooked(*node)));
-        scenario.fit(who, &self.challenger.demand, &nodes).filter(|places| find_idle(places).is_none())
+        let mut nodes = Cow::Borrowed(nodes);
+        while let Some(idle) = concessions.iter().find(|one| self.challenger.is_idle_recall(one, &places)) {
+            // Packing has preferred a node that the recalled gang frees too, but on which nothing is booked.
+            let Conceded::Unit(unit, _) = idle.what else { return None };
+            let is_freed = |node: &NodeId| unit.list_attempts().any(|member| member.node == *node);
+            let unbooked = places.iter().map(|place| place.node).rfind(is_freed)?;
+            nodes.to_mut().retain(|node| *node != unbooked);
+            places = scenario.fit(who, &self.challenger.demand, &nodes)?;
+        }
+        Some(places)
     }
 
     /// Returns whether `victim` holds a booking that the challenger could only borrow. It would recall its GPUs at once,

@@ -175,7 +175,10 @@ impl<'a> Challenger<'a> {
         }
         if let Some(booking) = recall {
             add(StopSeverity::Recall, StopRule::Booking((*booking).to_owned()), 0, input.now);
-            return;
+            // The members outside the booking can be taken by the ordinary rules.
+            if unit.members.iter().all(|(fence, _)| self.intruders.contains_key(fence)) {
+                return;
+            }
         }
         if let Some(rule) = preemption {
             add(StopSeverity::Preempt, rule, 0, rested);
