@@ -165,6 +165,11 @@ impl Requests {
             (ClientCommand::SetQuota { key, allowance }, RequestEffect::Set) => {
                 self.requested.allowance(index, key, *allowance);
             }
+            (ClientCommand::ChangeUser(change), RequestEffect::Set)
+                if before.users().get(change.name()).is_none() =>
+            {
+                self.requested.record_new_user(index, change.name(), before);
+            }
             (ClientCommand::SetWorkspace { workspace, limits }, RequestEffect::Set) => {
                 self.requested.workspace(index, workspace, *limits);
             }

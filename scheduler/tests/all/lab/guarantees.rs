@@ -53,6 +53,21 @@ fn a_guarantee_is_reclaimed_once_while_its_victims_are_slow_to_stop() {
 }
 
 #[test]
+fn an_owner_does_not_wait_for_the_slow_victim_of_another_run() {
+    let mut cluster = create_lab(&[(2, A100)]);
+    guarantee(&mut cluster, "nlp", 2);
+    for (name, user) in [("older", "ben"), ("newer", "ben"), ("first", "ann@nlp"), ("second", "ann@nlp")] {
+        let mut job = build_job(name, user, 1);
+        job.submit.need = Need::Part(Resources { vcpu: 16, memory_mib: 0, gpu_milli: 1000 });
+        submit(&mut cluster, job);
+        cluster.advance(Millis::seconds(15));
+    }
+    assert_eq!(list_attempts(&cluster, true), ["newer", "older"]);
+    complete(&mut cluster, "older");
+    assert_eq!(list_attempts(&cluster, false), ["second"]);
+}
+
+#[test]
 fn a_run_within_its_guarantee_is_not_preempted_at_any_priority() {
     let mut cluster = create_lab(&[(4, A100)]);
     set_preemption(&mut cluster, Preemption::Bands);

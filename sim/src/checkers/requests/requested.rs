@@ -11,7 +11,7 @@ use tidegate_scheduler::command::{
 };
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::job::RunSetting;
-use tidegate_scheduler::run_quota::RunQuotaKey;
+use tidegate_scheduler::run_quota::{QuotaHolder, RunQuotaKey};
 use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::state::runs::Run;
 
@@ -117,6 +117,17 @@ impl RequestedState {
             self.allowance(index, &of_vms, None);
         }
         self.run_allowances.entry(key).or_default().set(index, allowance);
+    }
+
+    /// A new user does not inherit the allowances of a deleted user with the same name.
+    pub(super) fn record_new_user(&mut self, index: u64, name: &str, before: &State) {
+        for (key, register) in &mut self.run_allowances {
+            if matches!(&key.holder, QuotaHolder::User(user) if user == name)
+                && before.run_quota().is_left_behind(key)
+            {
+                register.set(index, None);
+            }
+        }
     }
 
     pub(super) fn workspace(&mut self, index: u64, name: &str, limits: RunLimits) {

@@ -21,7 +21,7 @@ impl PoolPlacement<'_, '_> {
         }
         for claim in claims {
             let is_due = claim.run.startable() > 0 && !self.is_waiting_for_restart(claim.id);
-            let places = is_due.then(|| claim.find_places(&self.count_restarts_once())).flatten();
+            let places = is_due.then(|| self.find_free_places(claim)).flatten();
             let served = match places.filter(|places| places.len() as u32 <= self.limit.of(state, claim.id)) {
                 Some(places) => self.start_claimant(claim, places, plan),
                 None => self.keep_claim(claim, plan),
@@ -31,6 +31,35 @@ impl PoolPlacement<'_, '_> {
             }
         }
         !self.started_claimants.is_empty()
+    }
+
+    /// Returns the places of a claim if its run can start there now.
+    ///
+    /// An earlier claim that waits for the GPUs of a stopping attempt gets that attempt's CPUs and memory too, so it need
+    /// not keep those that are free already.
+    fn find_free_places(&self, claim: LiveClaim<'_>) -> Option<Vec<Place>> {
+        let (state, mut present) = (self.input.state, self.count_restarts_once());
+        claim.find_places(&present).or_else(|| {
+            let mut handed_over = present.clone();
+            for (position, kept) in self.timeline.reservations().iter().enumerate() {
+                let Some(earlier) = state.claim(kept.run).filter(|earlier| !earlier.is_restart) else {
+                    continue;
+                };
+                for place in &earlier.places {
+                    for (fence, attempt) in state.attempts_on(place.node) {
+                        if attempt.stopping.is_some()
+                            && !attempt.devices.intersection(place.devices).is_empty()
+                        {
+                            handed_over.stop(fence, attempt);
+                        }
+                    }
+                }
+                present.overridden.insert(position);
+            }
+            claim
+                .find_places(&handed_over)
+                .filter(|places| present.fits_at(claim.id, &claim.run.demand(), places))
+        })
     }
 
     /// Returns the present scenario without the stopping attempts whose places are reserved for their own restart. They would
