@@ -4,6 +4,7 @@
 //! A driver passes each input to `step`, then calls `poll_effect` until it returns `None`. The driver must call `step`
 //! again at `next_wakeup` at the latest.
 
+mod agent_protocols;
 mod applying;
 mod authority;
 mod clocks;

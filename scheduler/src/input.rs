@@ -135,6 +135,12 @@ pub enum Input {
         /// What is wrong, or `None` if nothing is.
         problem: Option<String>,
     },
+    /// Tells which protocol version an agent speaks. A driver whose agents can be of earlier releases sends this before
+    /// each [`FromWorker::Attach`].
+    WorkerIdentified {
+        node: NodeId,
+        protocol: u32,
+    },
 }
 
 /// An event that a provider reports about a node.

@@ -419,8 +419,19 @@ impl State {
         largest
     }
 
-    /// Returns whether a node has the name, the labels and the capacity that a run requires, and any GPU that suits it.
+    /// Returns whether both the machine and the agent of a node meet the requirements of a run.
     pub(crate) fn fulfils(&self, node: NodeId, run: RunId) -> bool {
+        self.is_suitable_machine(node, run) && !self.is_agent_too_old(node, run)
+    }
+
+    /// Returns whether the agent of a node is of a release that could not honour all of a run's job.
+    pub(crate) fn is_agent_too_old(&self, node: NodeId, run: RunId) -> bool {
+        let needed = self.settings(run).map_or(0, |settings| settings.min_agent_protocol);
+        needed != 0 && self.node(node).and_then(|node| node.agent_protocol).is_some_and(|own| own < needed)
+    }
+
+    /// Returns whether a node has the name, the labels and the capacity that a run requires, and any GPU that suits it.
+    pub(crate) fn is_suitable_machine(&self, node: NodeId, run: RunId) -> bool {
         let Some(JobSettings { require, least_machine: min_machine, matching_pools, machines, .. }) =
             self.settings(run)
         else {

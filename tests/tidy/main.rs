@@ -1,6 +1,7 @@
 //! Checks the repository against its own rules, which no compiler knows. Each test is one rule and lists all places
 //! that break it, with a remedy.
 
+mod agent_protocols;
 mod asset_kinds;
 mod dependencies;
 mod documents;

@@ -62,6 +62,7 @@ pub(crate) fn convert(
     let code_times = job.tidegate.code_times.take().and_then(|address| ContentAddress::parse_blob(&address));
     settings.attempts.code_times = code_times.map(ContentId::from);
     leave_out_of_body(&mut job);
+    settings.min_agent_protocol = job.find_min_agent_protocol();
     let elements = job.element_count(request.count).map_err(AdmissionError::in_job)?;
     set_single_array_vars(&mut job, elements);
     job.experiment_name = request.experiment.or(job.experiment_name.take());

@@ -1,5 +1,6 @@
 //! Command jobs: the command, its inputs and outputs, and the resources that it needs.
 
+mod agent_protocol;
 pub mod changes;
 mod container_options;
 mod distribution;

@@ -67,6 +67,9 @@ pub struct JobKey {
     pub is_compared: bool,
     /// Whether the key is set on a pipeline or sweep itself, and applies to its children from there.
     pub is_of_parent: bool,
+    /// The first protocol version whose agents know the key, or 0 for a key of 0.4.0 or earlier. A job that stores the
+    /// key starts only on such agents.
+    pub protocol: u32,
 }
 
 /// The options of `#[key(...)]`. Each sets the field of a similar name.
@@ -84,6 +87,7 @@ impl JobKey {
             is_added_by_clients: false,
             is_compared: true,
             is_of_parent: false,
+            protocol: 0,
         }
     }
 
@@ -117,6 +121,10 @@ impl JobKey {
 
     pub(crate) const fn of_parent(self) -> JobKey {
         JobKey { is_of_parent: true, ..self }
+    }
+
+    pub(crate) const fn protocol(self, protocol: u32) -> JobKey {
+        JobKey { protocol, ..self }
     }
 }
 
@@ -194,6 +202,22 @@ impl KeyMap {
             }
         }
         paths
+    }
+
+    /// Returns the highest [`JobKey::protocol`] of the keys that `map` has, at any depth.
+    pub(crate) fn find_protocol(&self, map: &Value) -> u32 {
+        let find = |(name, value): (&String, &Value)| {
+            let key = self.get(name)?;
+            let below = key.shape.inner_keys().and_then(|inner| match (key.shape, value) {
+                (KeyShape::MapOf(_), Value::Object(items)) => {
+                    items.values().map(|item| inner.find_protocol(item)).max()
+                }
+                (_, Value::Array(items)) => items.iter().map(|item| inner.find_protocol(item)).max(),
+                _ => Some(inner.find_protocol(value)),
+            });
+            Some(key.protocol.max(below.unwrap_or(0)))
+        };
+        map.as_object().into_iter().flatten().filter_map(find).max().unwrap_or(0)
     }
 
     /// Removes the keys for which `is_chosen` holds from `map`, at any depth. Unknown keys are kept, since they may be

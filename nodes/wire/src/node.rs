@@ -6,6 +6,8 @@ use tidegate_types::ids::ContentId;
 use tidegate_types::message::{FromWorker, Report, ToWorker};
 use tidegate_types::time::Millis;
 
+pub use tidegate_types::message::SAVES_PROTOCOL;
+
 /// A message from a controller to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ToNode {
@@ -69,9 +71,6 @@ pub const DATASTORES_PROTOCOL: u32 = 6;
 
 /// The first protocol version in which an agent understands `Assignment::resume`, and keeps checkpoints in datastores.
 pub const CHECKPOINTS_PROTOCOL: u32 = 7;
-
-/// The first protocol version in which both ends distinguish saves from other snapshots.
-pub const SAVES_PROTOCOL: u32 = 9;
 
 /// The first protocol version of a link in which both ends understand the messages about stalls.
 pub const STALLS_PROTOCOL: u32 = 7;

@@ -150,7 +150,9 @@ fn find_options_version(options: &PoolOptions) -> u32 {
 
 fn find_tree_version(command: &TreeCommand) -> u32 {
     let TreeCommand::Step { job, .. } = command else { return version::TREES };
-    if job.settings.starts_once {
+    if job.settings.min_agent_protocol != 0 {
+        version::AGENT_PROTOCOLS
+    } else if job.settings.starts_once {
         version::SLURM_LABS
     } else if job.settings.elasticity.is_some() {
         version::ELASTIC_RUNS
@@ -169,6 +171,7 @@ fn job_since(settings: &JobSettings) -> u32 {
         (settings.begin.is_some() || settings.crosses_bookings.is_some(), version::BOOKINGS),
         (settings.starts_once, version::SLURM_LABS),
         (settings.notifications.is_some(), version::NOTIFICATIONS),
+        (settings.min_agent_protocol != 0, version::AGENT_PROTOCOLS),
         (settings.is_service, version::YIELDING),
         (settings.elasticity.is_some(), version::ELASTIC_RUNS),
         (!settings.machines.is_empty() || !settings.milestones.is_empty(), version::MACHINE_CHOICES),

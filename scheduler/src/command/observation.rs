@@ -132,4 +132,9 @@ pub enum Observation {
         node: NodeId,
         records: Vec<GpuRecord>,
     },
+    /// The protocol version of a node's agent has become known, or has changed.
+    AgentIdentified {
+        node: NodeId,
+        protocol: u32,
+    },
 }

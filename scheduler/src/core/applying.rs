@@ -25,7 +25,7 @@ impl Core {
         if mutants::is(Mutant::DependOnReplica) && self.id.is_multiple_of(2) {
             entry.commands.reverse();
         }
-        let was_standby = self.state.is_standby();
+        let (was_standby, earlier_version) = (self.state.is_standby(), self.state.version());
         let changes = self.state.apply(log_entry.index, &entry);
         if changes.touched.contains(&IndexUpdate::Controllers) {
             self.effects.push_back(Effect::Members);
@@ -35,6 +35,9 @@ impl Core {
         }
         self.refresh_planned();
         self.follow_up(log_entry.index, log_entry.term, changes);
+        if self.state.version() > earlier_version {
+            self.log_agent_protocols();
+        }
         // Treat a standby's takeover like winning an election: pending work is derived from the state, and every node
         // gets a full lease.
         if let Some(term) = self.leading_term().filter(|_| was_standby && !self.state.is_standby()) {

@@ -41,6 +41,7 @@ impl Core {
                 self.request_attach(node);
             }
             Input::Worker { node, message } => self.on_worker(node, message),
+            Input::WorkerIdentified { node, protocol } => self.on_worker_identified(node, protocol),
             Input::WorkerCertified { node, authority } => self.on_certified(node, authority),
             // The lease is measured from the node's last message, so a disconnect changes nothing.
             Input::WorkerDisconnected { node: _ } => {}

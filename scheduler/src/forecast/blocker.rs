@@ -573,4 +573,12 @@ pub enum Blocker {
         /// The run's own predicted time, or `None` if nothing is known about it.
         predicted_ms: Option<u64>,
     },
+    /// Nodes that would suit the run have agents of a release that could not honour all of its job.
+    #[non_exhaustive]
+    OutdatedAgents {
+        /// The names of the first joined machines, or the ids of other nodes.
+        machines: Vec<String>,
+        /// The number of further machines that `machines` does not name.
+        others: u64,
+    },
 }

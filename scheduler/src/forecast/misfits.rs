@@ -1,4 +1,4 @@
-//! Finds why no node of a pool could hold a run even if all were empty: their sizes, their names, their labels or their GPUs.
+//! Finds why no node of a pool could hold a run even if all were empty: their sizes, names, labels, GPUs or agents.
 
 use super::blocker::{Blocker, GpuStock};
 use super::gpu_blockers::count_gpu_stock;
@@ -6,11 +6,16 @@ use super::wording::amount;
 use crate::gpus::Devices;
 use crate::ids::{NodeId, RunId};
 use crate::machine::GPU_LABEL;
+use crate::plan::elements_on;
 use crate::resources::Need;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
+use std::collections::BTreeSet;
 use std::fmt;
+
+/// The number of machines with outdated agents that a reason names.
+const NAMED_OUTDATED: usize = 10;
 
 /// Returns the reasons why `run` fits no node of its pool. The list is empty if the run only has to wait for a node.
 pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> Vec<Blocker> {
@@ -37,13 +42,52 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
     let lacks_labels = !labels.is_empty()
         && !has_model
         && !is_met_by_vms
-        && !nodes.iter().any(|node| state.fulfils(*node, id));
+        && !nodes.iter().any(|node| state.is_suitable_machine(*node, id));
     let of_labels = lacks_labels.then(|| Blocker::Labels { pool: pool.settings.name.clone(), labels });
     let mut misfits: Vec<Blocker> = of_labels.into_iter().chain(of_gpus).collect();
     if !misfits.is_empty() {
         misfits.extend(describe_named_machines(state, id, false));
+    } else if state.machines().has_pool(run.pool) {
+        // Other pools can get new nodes, which have the controller's program.
+        let outdated = find_outdated_agents(state, id, run);
+        misfits.extend(outdated.filter(|_| lacks_current_agents(state, id, run, pool, &nodes)));
     }
     misfits
+}
+
+/// Returns whether none of `nodes` is both large enough for a run and has an agent for it, whatever their phase.
+fn lacks_current_agents(state: &State, id: RunId, run: &Run, pool: &Pool, nodes: &[NodeId]) -> bool {
+    !nodes.iter().any(|node| state.fulfils(*node, id) && is_large_enough(state, *node, run, pool))
+}
+
+fn is_large_enough(state: &State, node: NodeId, run: &Run, pool: &Pool) -> bool {
+    state.node(node).is_some_and(|node| elements_on(node.capacity(pool), &run.need) > 0)
+}
+
+/// Names the machines that a run could use if their agents were upgraded.
+pub(super) fn find_outdated_agents(state: &State, id: RunId, run: &Run) -> Option<Blocker> {
+    let pool = state.pool(run.pool)?;
+    let of_pool = state.nodes().filter(|(_, node)| node.pool == run.pool).map(|(node, _)| node);
+    let outdated = of_pool.filter(|node| {
+        state.is_agent_too_old(*node, id)
+            && state.is_suitable_machine(*node, id)
+            && is_large_enough(state, *node, run, pool)
+    });
+    let name = |node: NodeId| state.find_machine_name(node).map_or_else(|| node.to_string(), str::to_owned);
+    let names: BTreeSet<String> = outdated.map(name).collect();
+    let others = names.len().saturating_sub(NAMED_OUTDATED) as u64;
+    let machines: Vec<String> = names.into_iter().take(NAMED_OUTDATED).collect();
+    (!machines.is_empty()).then_some(Blocker::OutdatedAgents { machines, others })
+}
+
+/// Writes a [`Blocker::OutdatedAgents`] as a sentence.
+pub(super) fn write_outdated(f: &mut fmt::Formatter<'_>, machines: &[String], others: u64) -> fmt::Result {
+    write!(
+        f,
+        "its job needs a later release of the agent; an operator must upgrade {}",
+        machines.join(", ")
+    )?;
+    if others > 0 { write!(f, " and {others} more") } else { Ok(()) }
 }
 
 /// Tells which machines a run names, since the other reasons count only those that it may use.

@@ -3,7 +3,7 @@
 use super::blocker::{Blocker, TeamShare};
 use super::booking_blockers::{build_booking_hint, write_booking_reason};
 use super::gpu_blockers::{build_gpu_hint, write_gpu_reason};
-use super::misfits::write_named;
+use super::misfits::{write_named, write_outdated};
 use super::quota_blockers::{build_raise_hint, write_quota_reason};
 use super::sharing_blockers::write_sharing_reason;
 use super::shortage::format_shortage;
@@ -164,6 +164,7 @@ impl Blocker {
             Self::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
             Self::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
             Self::NamedMachines { only, except, leaves_none } => write_named(f, only, except, *leaves_none),
+            Self::OutdatedAgents { machines, others } => write_outdated(f, machines, *others),
             Self::Milestones { awaited } => write!(f, "it starts once {}", format_milestones(awaited)),
             Self::ShortFirst { predicted_ms } => super::overtaking::write_short_first(f, *predicted_ms),
             Self::Scattered { pool, team, .. } => super::scattered_runs::write_reason(f, pool, team),

@@ -44,6 +44,10 @@ pub struct Node {
     /// in its `MachineNode`.
     #[serde(default)]
     pub problem: Option<Box<str>>,
+    /// The protocol version of the node's agent. With `None`, the agent counts as current: the node is new and gets the
+    /// controller's program, or its driver has no agents of other releases.
+    #[serde(default)]
+    pub agent_protocol: Option<u32>,
 }
 
 /// The phase of a node.
@@ -100,6 +104,7 @@ impl Node {
             size: None,
             drain_deadline: None,
             problem: None,
+            agent_protocol: None,
         }
     }
 

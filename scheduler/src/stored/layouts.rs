@@ -77,6 +77,7 @@ layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain,
     size if size.is_some(),
     drain_deadline if drain_deadline.is_some(),
     problem if problem.is_some(),
+    agent_protocol if agent_protocol.is_some(),
 });
 
 layout!(RunExtras always {

@@ -12,6 +12,7 @@ mod limits;
 mod machine_choices;
 mod milestones;
 mod notifications;
+mod outdated_agents;
 mod personal_bookings;
 mod pool_rules;
 mod repairs;

@@ -128,6 +128,10 @@ pub struct JobSettings {
     /// What the run overrides of its owner's notification settings.
     #[serde(default)]
     pub notifications: Option<Box<crate::notification::RunNotifications>>,
+    /// The oldest protocol version whose agents can honour all of the job, or 0 if any agent can. The run does not start
+    /// on a node whose agent is known to be older.
+    #[serde(default)]
+    pub min_agent_protocol: u32,
 }
 
 /// A dependency that can be met while the other run goes on.
@@ -202,7 +206,18 @@ impl JobSettings {
     #[inline]
     pub fn accepts_vms(&self, pool: PoolId) -> bool {
         let has_only_choice = !self.machines.is_empty() && self.require.is_empty() && self.gpus.is_empty();
-        self.machines.allows(None) && (has_only_choice || self.matching_pools.contains(&pool))
+        let is_suitable = has_only_choice || self.matching_pools.contains(&pool) || !self.selects_machines();
+        self.machines.allows(None) && is_suitable
+    }
+
+    /// Returns whether the run requires anything of a machine other than a recent agent, which every new node has.
+    #[doc(hidden)]
+    #[inline]
+    pub fn selects_machines(&self) -> bool {
+        !(self.require.is_empty()
+            && self.least_machine.is_none()
+            && self.gpus.is_empty()
+            && self.machines.is_empty())
     }
 
     /// Returns a hash of the run's requirements on machines, by which the queue groups runs. The hash is 0 if any
@@ -221,6 +236,9 @@ impl JobSettings {
         }
         if !self.machines.is_empty() {
             hash = extend(&[hash, self.machines.to_hash()]);
+        }
+        if self.min_agent_protocol != 0 {
+            hash = extend(&[hash, self.min_agent_protocol.into()]);
         }
         hash
     }
@@ -342,6 +360,16 @@ impl ResumeFrom {
     #[inline]
     pub fn is_latest(&self) -> bool {
         *self == ResumeFrom::Latest
+    }
+
+    /// Returns the [`JobSettings::min_agent_protocol`] that a run needs to resume from this checkpoint.
+    #[doc(hidden)]
+    #[inline]
+    pub fn min_agent_protocol(&self) -> u32 {
+        match self {
+            ResumeFrom::Latest | ResumeFrom::Previous | ResumeFrom::Nothing => 0,
+            ResumeFrom::Save(_) => crate::message::SAVES_PROTOCOL,
+        }
     }
 }
 

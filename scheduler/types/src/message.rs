@@ -9,6 +9,10 @@ use crate::stall::StallReport;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
+/// The first protocol version in which agents and controllers distinguish saves from other snapshots.
+#[doc(hidden)]
+pub const SAVES_PROTOCOL: u32 = 9;
+
 /// A message to an agent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ToWorker {

@@ -321,6 +321,10 @@ pub const CLOCK_STEPS: u32 = 6;
 /// The first machine version in which a pool can order its queue by predicted run times.
 pub const SHORT_FIRST: u32 = 6;
 
+/// The first machine version in which the state knows the protocol version of each node's agent, and a run can require
+/// a [minimum](crate::job::JobSettings::min_agent_protocol).
+pub const AGENT_PROTOCOLS: u32 = 6;
+
 /// The highest machine version that this build supports. The build also supports all earlier versions.
 pub const NEWEST: u32 = 6;
 

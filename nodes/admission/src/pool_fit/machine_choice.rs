@@ -36,15 +36,11 @@ impl RequestedMachines {
     /// Takes the constraint out of the job, because agents of earlier releases would refuse it. Returns `None` if the job may
     /// run anywhere.
     pub(crate) fn take(job: &mut CommandJob) -> Option<RequestedMachines> {
-        let is_gang = job.instance_count() > 1;
+        let (is_gang, is_strict) = (job.instance_count() > 1, job.follows_slurm_strictly());
         let keys = &mut job.tidegate;
         let request = RequestedMachines {
             is_script: keys.slurm.is_some(),
-            is_strict: keys.slurm.is_some()
-                && job
-                    .environment_variables
-                    .get(tidegate_os::env_vars::TIDEGATE_SLURM_DEFAULTS)
-                    .is_some_and(|level| level.to_text() == "2"),
+            is_strict,
             constraint: keys.slurm.as_mut().and_then(|slurm| slurm.constraint.take()),
             is_distinct: is_gang && keys.distinct_machines.unwrap_or(keys.slurm.is_some()),
             is_default: keys.distinct_machines.is_none(),

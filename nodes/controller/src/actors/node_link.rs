@@ -10,19 +10,20 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use tidegate_scheduler::gpu_record::GpuPolicy;
 use tidegate_scheduler::ids::{ContentId, Fence, NodeId};
-use tidegate_scheduler::job::{AttemptSettings, ResumeFrom};
+use tidegate_scheduler::job::AttemptSettings;
 use tidegate_scheduler::message::{End, FromWorker, Report, ResumeOrder, StopCause, ToWorker};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Core, Input, version};
 use tidegate_spec::CommandJob;
 use tidegate_transport::close::CloseCode;
+use tidegate_transport::config::PROTOCOL;
 use tidegate_transport::error::LinkSendError;
 use tidegate_transport::link::{Link, MessageClass};
 use tidegate_wire::Digest;
 use tidegate_wire::gpu_faults::GpuFaultFallback;
 use tidegate_wire::node::{
     ATTEMPT_SETTINGS_PROTOCOL, CHECKPOINTS_PROTOCOL, DATASTORES_PROTOCOL, FromNode, GPU_RECORDS_PROTOCOL,
-    HELD_LIMITS_PROTOCOL, SAVES_PROTOCOL, STALLS_PROTOCOL, ToNode,
+    HELD_LIMITS_PROTOCOL, STALLS_PROTOCOL, ToNode,
 };
 use tokio::sync::oneshot;
 
@@ -93,6 +94,9 @@ async fn read(node: NodeId, link: Link, handles: Arc<Handles>) {
             if !keeps_gpu_records && matches!(message, FromNode::Say(FromWorker::Gpus(_))) {
                 let is_supported = |core: &Core| core.state().version() >= version::GPU_RECORDS;
                 keeps_gpu_records = handles.core.read(is_supported).await.unwrap_or(false);
+            }
+            if matches!(message, FromNode::Say(FromWorker::Attach { .. })) {
+                handles.core.input(Input::WorkerIdentified { node, protocol: link.protocol() });
             }
             match message {
                 FromNode::Say(message) => {
@@ -166,8 +170,7 @@ impl Handler<SendToNode> for NodeLinkActor {
             assignment.gpu_policy = GpuPolicy::default();
         }
         if let ToWorker::Start(assignment) = &message
-            && self.link.protocol() < SAVES_PROTOCOL
-            && matches!(assignment.resume.from, ResumeFrom::Save(_))
+            && self.link.protocol() < assignment.resume.from.min_agent_protocol()
         {
             return self.fail_for_old_agent(assignment.fence, "the choice of a save");
         }
@@ -190,11 +193,12 @@ impl NodeLinkActor {
     /// Returns `true` if it did so.
     ///
     /// The agent would otherwise report the job as invalid, and no other node would get it. Or it would start a fork
-    /// from an outdated checkpoint, without a word.
+    /// from an outdated checkpoint, without a word. The core avoids such agents, but it may have placed the attempt
+    /// before it knew the agent's protocol version.
     fn fail_if_unsupported(&self, message: &ToWorker, spec: &[u8]) -> bool {
         let ToWorker::Start(assignment) = message else { return false };
         let protocol = self.link.protocol();
-        if protocol >= SAVES_PROTOCOL {
+        if protocol >= PROTOCOL {
             return false;
         }
         let Ok(job) = CommandJob::from_json_bytes(spec) else { return false };
@@ -203,8 +207,7 @@ impl NodeLinkActor {
             Some(data) if protocol < CHECKPOINTS_PROTOCOL && data.checkpoints.is_some() => {
                 "checkpoints in a datastore"
             }
-            _ if job.tidegate.keep_saves.is_some() => "`tidegate.keep_saves`",
-            _ if job.find_fork_source(0).is_some() => "a start from the final checkpoint of another run",
+            _ if protocol < job.find_min_agent_protocol() => "this job",
             _ => return false,
         };
         self.fail_for_old_agent(assignment.fence, unknown);

@@ -213,7 +213,7 @@ job_keys! {
         pub checkpoint_hidden: Option<bool>,
 
         /// How many [saves](saves.md#listing-and-choosing-saves) are kept, also after the run has completed.
-        #[key(between(1, 20), changes = Run, default = "2, and 1 after a success")]
+        #[key(between(1, 20), changes = Run, protocol = 9, default = "2, and 1 after a success")]
         pub keep_saves: Option<u32>,
 
         /// How long to wait for an [unresponsive datastore](data.md#transfer-and-mount-failures).
@@ -235,12 +235,12 @@ job_keys! {
 
         /// Makes inputs [appear in the working directory](submit.md#including-files), as `--include` does. It maps the name
         /// of an input to a relative path, such as `{images: data/raw}`.
-        #[key(INPUT_PATHS, changes = Result)]
+        #[key(INPUT_PATHS, changes = Result, protocol = 9)]
         pub input_paths: IndexMap<String, String>,
 
         /// Keeps everything that the run installs with pip or uv out of an
         /// [existing environment](environments.md#environments-by-path).
-        #[key(BOOLEAN, changes = Result, default = "`false`")]
+        #[key(BOOLEAN, changes = Result, protocol = 9, default = "`false`")]
         pub private_packages: Option<bool>,
 
         /// The resolved locations of the inputs, outputs and mounts that are in datastores. Set during admission.

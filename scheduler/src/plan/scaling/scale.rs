@@ -279,9 +279,9 @@ fn plan_gang_requests(
             each = each.min(constraints.count_spare_fits_on_new_node(*need));
         }
         let each @ 1.. = u64::from(each) else { continue };
-        let hosts = hosts.into_iter().filter(|(node, _)| !input.silent.contains(node));
+        hosts.retain(|(id, _)| !input.silent.contains(id) && !input.state.is_agent_too_old(*id, *first));
         // Capacity that an earlier gang will use is not available to this gang.
-        let mut capacity = hosts.map(|(_, times)| u64::from(times)).sum::<u64>().saturating_sub(used);
+        let mut capacity = hosts.iter().map(|(_, times)| u64::from(*times)).sum::<u64>().saturating_sub(used);
         let members = u64::from(*members);
         for _ in 0..*count {
             let missing = members.saturating_sub(capacity).div_ceil(each);

@@ -35,6 +35,9 @@ impl State {
                     node.address = address.as_str().into();
                 }
             }
+            Observation::AgentIdentified { node, protocol } => {
+                self.on_agent_identified(*node, *protocol, context)
+            }
             Observation::NodeEvicted { node, notice } => self.on_node_evicted(*node, *notice, context),
             Observation::NodeRefused { node, scarce, reason } => {
                 self.on_node_refused(*node, *scarce, reason, context);
@@ -64,6 +67,13 @@ impl State {
             Observation::NodeCertified { node, authority } => {
                 self.on_node_certified(*node, *authority, context);
             }
+        }
+    }
+
+    fn on_agent_identified(&mut self, id: NodeId, protocol: u32, context: &mut ApplyContext<'_>) {
+        if let Some(node) = self.nodes.get_mut(&id) {
+            node.agent_protocol = Some(protocol);
+            context.touch(IndexUpdate::Node(id));
         }
     }
 

@@ -7,7 +7,7 @@ use super::{ApplyContext, IndexUpdate, State, submit};
 use crate::command::Outcome;
 use crate::event::What;
 use crate::ids::{Fence, RunId};
-use crate::job::{Ending, RunSetting};
+use crate::job::{Ending, JobSettings, RunSetting};
 use crate::message::ToWorker;
 use crate::refusal::{BrokenRule, Refusal};
 use crate::state::runs::{Band, Run, RunExtras};
@@ -104,6 +104,7 @@ impl State {
         }
         let has_new_time =
             run.expected_time() != previous_time || (time_limit.is_some() && run.backfill_time().is_some());
+        self.require_agents_to_resume(id, settings);
         self.change_home_terms(id, settings);
         self.update_backfill_time(id, context);
         if has_new_time && self.version >= version::UPDATED_ENDS {
@@ -112,6 +113,19 @@ impl State {
         context.event(What::RunSet { run: id, settings: settings.to_vec() });
         self.set_descendants(id, previous_priority, &previous_team, context);
         Ok(Outcome::Done)
+    }
+
+    /// Keeps a run off the agents that could not resume it from the checkpoints which `changes` choose.
+    fn require_agents_to_resume(&mut self, id: RunId, changes: &[RunSetting]) {
+        let needs = changes.iter().filter_map(|change| {
+            if let RunSetting::Resume { from, .. } = change { Some(from.min_agent_protocol()) } else { None }
+        });
+        let Some(needed @ 1..) = needs.max() else { return };
+        self.settings.change(id, |own| own.min_agent_protocol = own.min_agent_protocol.max(needed));
+        let require = self.settings(id).map_or(0, JobSettings::requirement_hash);
+        if let Some(run) = self.runs.get_mut(id) {
+            run.terms.get_or_insert_default().require = require;
+        }
     }
 
     /// Applies a run's new expected time to its running attempts. It replaces any prediction, which rested on the old time.

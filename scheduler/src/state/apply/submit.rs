@@ -109,7 +109,7 @@ impl State {
             return Err(Refusal::PrerequisiteNotMet { run, after });
         }
         self.check_milestones(workspace, &submit.name, &settings.milestones)?;
-        if require != 0 && has_pool {
+        if settings.selects_machines() && has_pool {
             self.check_pool_has_labels(workspace, submit, settings)?;
         }
         let (pool_id, suitable_pools) = if has_pool {

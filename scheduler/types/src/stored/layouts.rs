@@ -83,6 +83,7 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     milestones if !milestones.is_empty(),
     starts_once if *starts_once,
     notifications if notifications.is_some(),
+    min_agent_protocol if *min_agent_protocol != 0,
 });
 
 layout!(PoolOptions always { fallback_after, rules, classes, gpus, yield_after, defragments } then {

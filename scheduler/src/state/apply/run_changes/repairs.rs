@@ -103,7 +103,7 @@ impl State {
         if pool != run.pool && !self.may_choose_pool(pool) {
             return Err(refuse(run, "that pool takes no runs from other pools now; choose another"));
         }
-        if settings.requirement_hash() != 0 {
+        if settings.selects_machines() {
             self.check_pool_has_labels(run.workspace, &submit, &settings)?;
         }
         // The run must not count against the limits on queued runs twice.

@@ -17,7 +17,7 @@ const REASONS: [(&str, &str); 6] = [
         "AssociationResourceLimit",
     ),
     ("booked", "ReqNodeNotAvail, May be reserved for other job"),
-    ("labels machines named_machines nodes_drained pool_drained", "ReqNodeNotAvail"),
+    ("labels machines named_machines nodes_drained outdated_agents pool_drained", "ReqNodeNotAvail"),
     ("queue share personal_share", "Priority"),
 ];
 
