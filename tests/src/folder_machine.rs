@@ -3,19 +3,40 @@
 use std::{
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt,
+    path::PathBuf,
     process::{Child, Command, Stdio},
 };
 
 use anyhow::{Context, Result};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::{CommandResult, TestCluster, wait};
+use crate::{CommandResult, TestCluster, TestHome, wait};
 
 /// A machine with running agents. It leaves the cluster when it is dropped.
 #[derive(Debug)]
 pub struct FolderMachine {
     agents: Child,
     leave: Command,
+    place: MachinePlace,
+}
+
+/// Where a machine has its folder and its programs.
+#[derive(Debug)]
+struct MachinePlace {
+    name: String,
+    /// The value of `PATH`.
+    path: String,
+    home: PathBuf,
+}
+
+impl MachinePlace {
+    fn build_command(&self, tidegate: &dyn Fn() -> Command, action: &str) -> Command {
+        let mut command = tidegate();
+        command.args(["worker", action, "--data", &self.name]).current_dir(&self.home);
+        command.env("PATH", &self.path).env("MARKS", &self.home);
+        command
+    }
 }
 
 impl FolderMachine {
@@ -37,9 +58,7 @@ impl FolderMachine {
         models: &[&str],
         options: &[&str],
     ) -> Result<FolderMachine> {
-        let lines = models.iter().enumerate().map(|(index, model)| format!("echo 'GPU {index}: {model}'\n"));
-        let listing = format!("#!/bin/sh\n[ \"$1\" = -L ] || exit 1\n{}", lines.collect::<String>());
-        FolderMachine::join_with_driver(cluster, name, cpus, &listing, options)
+        FolderMachine::join_with_driver(cluster, name, cpus, &build_listing(models), options)
     }
 
     /// Joins like [`FolderMachine::join`], with eight mock H100s. Files in the folder `NAME-bin` of the cluster's home
@@ -50,6 +69,26 @@ impl FolderMachine {
         FolderMachine::join_with_driver(cluster, name, 8, &script, &[])
     }
 
+    /// Joins `pool` of any cluster with any release, and does not wait. `tidegate` creates commands for that cluster.
+    pub fn join_by(
+        tidegate: &dyn Fn() -> Command,
+        home: &TestHome,
+        (pool, name): (&str, &str),
+        (cpus, gpus): (u32, u32),
+    ) -> Result<FolderMachine> {
+        let driver = build_listing(&vec!["Test"; gpus as usize]);
+        FolderMachine::start(tidegate, home, (pool, name), cpus, &driver, &[])
+    }
+
+    /// Restarts the agents with the program of `tidegate`, as systemd does after an upgrade. Runs go on.
+    pub fn restart(&mut self, tidegate: &dyn Fn() -> Command) -> Result<()> {
+        kill_process(Pid::from_child(&self.agents), Signal::TERM)?;
+        wait::until("the agents to stop", || Ok(self.agents.try_wait()?))?;
+        self.agents = self.place.build_command(tidegate, "run").stdout(Stdio::null()).spawn()?;
+        self.leave = self.place.build_command(tidegate, "leave");
+        Ok(())
+    }
+
     fn join_with_driver(
         cluster: &TestCluster,
         name: &str,
@@ -57,27 +96,40 @@ impl FolderMachine {
         script: &str,
         options: &[&str],
     ) -> Result<FolderMachine> {
-        let program = cluster.home().write(&format!("{name}-bin/nvidia-smi"), script)?;
+        let tidegate = || cluster.command();
+        let machine = FolderMachine::start(&tidegate, cluster.home(), ("lab", name), cpus, script, options)?;
+        wait_for_machine(cluster, name, "idle")?;
+        Ok(machine)
+    }
+
+    fn start(
+        tidegate: &dyn Fn() -> Command,
+        home: &TestHome,
+        (pool, name): (&str, &str),
+        cpus: u32,
+        script: &str,
+        options: &[&str],
+    ) -> Result<FolderMachine> {
+        let program = home.write(&format!("{name}-bin/nvidia-smi"), script)?;
         fs::set_permissions(&program, Permissions::from_mode(0o755))?;
         let path = format!("{}:{}", program.with_file_name("").display(), std::env::var("PATH")?);
-        let worker = |action: &str| {
-            let mut command = cluster.command();
-            command
-                .args(["worker", action, "--data", name])
-                .env("PATH", &path)
-                .env("MARKS", cluster.home().path());
-            command
-        };
-        let token = cluster.json(["token", "create", "--for", "worker", "--pool", "lab"])?;
+        let place = MachinePlace { name: name.to_owned(), path, home: home.path().to_owned() };
+        let worker = |action: &str| place.build_command(tidegate, action);
+        let create = ["token", "create", "--for", "worker", "--pool", pool, "-o", "json"];
+        let token: Value = CommandResult::run(tidegate().args(create))?.succeeded()?.json()?;
         let token = token["token"].as_str().context("no token")?;
         let size = ["--cpus", &cpus.to_string(), "--memory", &format!("{cpus}Gi")];
         CommandResult::run(worker("join").args([token, "--name", name]).args(size).args(options))?
             .succeeded()?;
-        let machine =
-            FolderMachine { agents: worker("run").stdout(Stdio::null()).spawn()?, leave: worker("leave") };
-        wait_for_machine(cluster, name, "idle")?;
-        Ok(machine)
+        let (agents, leave) = (worker("run").stdout(Stdio::null()).spawn()?, worker("leave"));
+        Ok(FolderMachine { agents, leave, place })
     }
+}
+
+/// Returns a mock `nvidia-smi` that lists one GPU for each of these models.
+fn build_listing(models: &[&str]) -> String {
+    let lines = models.iter().enumerate().map(|(index, model)| format!("echo 'GPU {index}: {model}'\n"));
+    format!("#!/bin/sh\n[ \"$1\" = -L ] || exit 1\n{}", lines.collect::<String>())
 }
 
 impl Drop for FolderMachine {

@@ -1,10 +1,16 @@
-//! Upgrades three controllers of the last release to this build, one by one, while runs are submitted and executed.
+//! Upgrades three controllers and then the joined machines from the last release to this build, one by one, while runs
+//! are submitted and executed.
 //!
 //! `TIDEGATE_RELEASED` is the path of the released program, which `make upgrade-test` builds.
 
+mod client;
+mod lab;
+mod late_machines;
+mod new_commands;
+
 use std::{
     env,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -12,13 +18,18 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tidegate_scheduler::version::NEWEST;
 use tidegate_tests::{
-    ExecutionTally, Replicas,
+    ExecutionTally, Replicas, TestHome,
     faults::{ClientModel, ExpectedExecutions},
     tidegate_binary, wait,
 };
 
-/// The machine version of the last commit in `RELEASES`.
-const RELEASED_VERSION: u64 = 4;
+use client::ReleaseClient;
+use lab::{UpgradedLab, check_waits};
+use late_machines::{choose_new_option, replace_rented_nodes, run_ordinary_jobs, upgrade_while_runs_wait};
+use new_commands::{VersionedCommand, expect_refusals, list_new_commands};
+
+/// The pause between two submissions of a client.
+const PAUSE: Duration = Duration::from_millis(200);
 /// The clients' timeout, after which they ask another controller.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Submissions that take longer than this are counted.
@@ -40,15 +51,36 @@ fn machine_version(replicas: &Replicas) -> Result<u64> {
     Ok(status["machine_version"].as_u64().unwrap_or(1))
 }
 
-/// Restarts a controller with another program; returns how long that took.
-fn exchange(replicas: &mut Replicas, at: usize, program: PathBuf) -> Result<Duration> {
+/// Waits until a new cluster has risen to the machine version that its program supports, and returns that.
+fn await_released_version(replicas: &Replicas) -> Result<u64> {
+    wait::until("the released machine version", || {
+        let controllers =
+            replicas.tidegate(0, &["controller", "list", "-o", "json"])?.succeeded()?.json::<Value>()?;
+        let version = machine_version(replicas)?;
+        Ok((controllers["items"][0]["supports"] == version).then_some(version))
+    })
+}
+
+/// Restarts a controller with another program.
+fn exchange(replicas: &mut Replicas, at: usize, program: &Path) -> Result<()> {
     let started = Instant::now();
     let status = replicas.stop(at)?;
     ensure!(status.success(), "controller {at} ended with {status}:\n{}", replicas.log(at));
-    replicas.install(program);
+    replicas.install(program.to_owned());
     replicas.start(at)?;
     replicas.wait_for_all()?;
-    Ok(started.elapsed())
+    println!("restarted controller {at} with {} in {:.3?}", program.display(), started.elapsed());
+    Ok(())
+}
+
+fn lead_from(replicas: &mut Replicas, at: usize) -> Result<()> {
+    replicas.tidegate(at, &["controller", "lead", &replicas.id(at).to_string()])?.succeeded()?;
+    wait::until_value(
+        "the upgraded controller to lead",
+        || Ok(replicas.leader()?.at),
+        |leader| *leader == at,
+    )?;
+    replicas.wait_for_all().map(drop)
 }
 
 fn apply_pools(replicas: &Replicas) -> Result<()> {
@@ -62,50 +94,59 @@ fn apply_pools(replicas: &Replicas) -> Result<()> {
 }
 
 #[test]
-fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
-    let old = released_binary()?;
-    let new = tidegate_binary()?;
-    let mut replicas = Replicas::create_with(old.clone(), 3)?;
+fn a_cluster_is_upgraded_one_machine_at_a_time_under_load() -> Result<()> {
+    let programs = (released_binary()?, tidegate_binary()?);
+    let mut replicas = Replicas::create_with(programs.0.clone(), 3)?;
     replicas.start_all()?;
     apply_pools(&replicas)?;
+    let released = await_released_version(&replicas)?;
+    let new_commands = list_new_commands(released)?;
+    let new_option = choose_new_option(&replicas.caller(0).send("GET /openapi.json", b"")?.json()?)?;
+    let home = TestHome::new()?;
+    let old = ReleaseClient::new(&home, &programs.0, &replicas)?;
+    let new = ReleaseClient::new(&home, &programs.1, &replicas)?;
+    let lab = UpgradedLab::set_up(&old)?;
     let tally = ExecutionTally::new(&replicas.home().path().join("tally"))?;
     let clients = |prefix: &str| {
         let callers = replicas.callers().into_iter().map(|caller| caller.timeout(TIMEOUT));
         ClientModel::new(callers.collect(), tally.clone(), prefix)
     };
     let lasting = clients("lasts").pool("lasting").body(LASTS);
-    let model = clients("it").body("sleep 0.1").pause(Duration::from_millis(50));
+    let model = clients("it").body("sleep 0.1").pause(PAUSE);
     lasting.submit(LONG_RUNS, 1)?;
-    let newest = u64::from(NEWEST);
-    wait::until_value(
-        "the released machine version",
-        || machine_version(&replicas),
-        |now| *now == RELEASED_VERSION,
-    )?;
 
     model.submit_during(3, || {
         model.wait_for_more(BETWEEN)?;
-        let away = exchange(&mut replicas, 0, new.clone())?;
-        println!("upgraded controller 0 in {away:.3?}");
+        exchange(&mut replicas, 0, &programs.1)?;
         a_new_follower_forwards_to_an_old_leader(&replicas)?;
-        a_new_follower_refuses_what_an_old_leader_cannot_read(&replicas)?;
+        expect_refusals(&new.through(0), &new_commands)?;
+        lead_from(&mut replicas, 0)?;
+        expect_refusals(&new.through(0), &new_commands)?;
+        check_waits(&old)?;
         model.wait_for_more(BETWEEN)?;
-        let away = exchange(&mut replicas, 0, old.clone())?;
-        println!("downgraded controller 0 in {away:.3?}");
+        exchange(&mut replicas, 0, &programs.0)?;
         for at in 0..replicas.count() {
             model.wait_for_more(BETWEEN)?;
+            let version = machine_version(&replicas)?;
             ensure!(
-                machine_version(&replicas)? == RELEASED_VERSION,
-                "the machine version must not rise before all controllers support it"
+                version == released,
+                "the machine version is {version} before all controllers support it"
             );
-            let away = exchange(&mut replicas, at, new.clone())?;
-            println!("upgraded controller {at} in {away:.3?}");
+            exchange(&mut replicas, at, &programs.1)?;
         }
         model.wait_for_more(BETWEEN)
     })?;
-    wait::until_value("the new machine version", || machine_version(&replicas), |now| *now == newest)?;
+    wait::until_value(
+        "the new machine version",
+        || machine_version(&replicas),
+        |now| *now == u64::from(NEWEST),
+    )?;
+    new_commands.iter().try_for_each(|command| new.run(command.line).map(drop))?;
+    println!("machine version {released} refused {} commands that {NEWEST} accepts", new_commands.len());
 
     the_next_leader_knows_new_runs(&mut replicas)?;
+    check_waits(&old)?;
+    upgrade_machines(lab, &new, new_option.as_deref(), &new_commands)?;
 
     tally.release()?;
     let caller = replicas.caller(replicas.leader()?.at);
@@ -115,6 +156,26 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     }
     print_waits(&model);
     replicas.finish()
+}
+
+fn upgrade_machines(
+    mut lab: UpgradedLab,
+    new: &ReleaseClient<'_>,
+    new_option: Option<&str>,
+    new_commands: &[VersionedCommand],
+) -> Result<()> {
+    run_ordinary_jobs(new)?;
+    lab.grow_elastic_run(new)?;
+    match new_option {
+        Some(option) => upgrade_while_runs_wait(&mut lab, new, option)?,
+        None => println!("the release knows all job keys"),
+    }
+    lab.upgrade_all(new)?;
+    replace_rented_nodes(new)?;
+    for run in new_commands.iter().filter_map(|command| command.run) {
+        new.wait_for_state(run, "Completed")?;
+    }
+    lab.finish(new)
 }
 
 fn the_next_leader_knows_new_runs(replicas: &mut Replicas) -> Result<()> {
@@ -145,16 +206,6 @@ fn a_new_follower_forwards_to_an_old_leader(replicas: &Replicas) -> Result<()> {
     ensure!(response.status == 201, "{response:?}");
     let file = replicas.home().write("environment.yml", "{name: known, image: python}")?;
     replicas.tidegate(0, &["environment", "apply", &file.display().to_string()])?.succeeded()?;
-    Ok(())
-}
-
-fn a_new_follower_refuses_what_an_old_leader_cannot_read(replicas: &Replicas) -> Result<()> {
-    let job = json!({"command": "false", "compute": "busy"});
-    let response = replicas.caller(0).post("/runs", &json!({"name": "failing", "job": job}))?;
-    ensure!(response.status == 201, "{response:?}");
-    replicas.tidegate(0, &["run", "wait", "failing"])?.ended_with(1)?;
-    let response = replicas.caller(0).post("/runs/failing/retry?checkpoint=none", &json!({}))?;
-    ensure!(response.status == 409 && response.body.contains("not-upgraded"), "{response:?}");
     Ok(())
 }
 
