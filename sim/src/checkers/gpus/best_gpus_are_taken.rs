@@ -7,7 +7,7 @@ use crate::checkers::placement::steady_pool::{StartStep, find_uncontested_capaci
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::constraints::is_constrained;
-use crate::naive::gpus::{count_gpus, has_places, is_foreign, is_usable};
+use crate::naive::gpus::{count_gpus, find_model_name, has_places, is_foreign, is_usable};
 use crate::naive::node::NaiveFree;
 use tidegate_scheduler::command::Place;
 use tidegate_scheduler::ids::NodeId;
@@ -26,11 +26,17 @@ fn judge(
     let run = state.run(id).filter(|run| run.gang().is_none() && run.failed_on().is_none())?;
     let records =
         Some(state.gpu_records(node)).filter(|records| !records.is_empty() && !devices.is_empty())?;
+    // Quota can allow one node or one model and forbid another, so then only equal GPUs are an alternative.
+    let is_limited = is_constrained(state, run.pool);
+    let is_alternative = |device: usize| {
+        let model = find_model_name(state, node, device);
+        !is_limited || devices.iter().all(|taken| find_model_name(state, node, taken) == model)
+    };
     let without_foreign = |(node, free): (NodeId, NaiveFree)| {
-        (node, free.keep_gpus(&|device| !is_foreign(state, node, device)))
+        (node, free.keep_gpus(&|device| !is_foreign(state, node, device) && is_alternative(device)))
     };
     let mut nodes = find_uncontested_capacity(at, steps)?.list_free();
-    nodes.retain(|(other, _)| *other == node || !is_constrained(state, run.pool));
+    nodes.retain(|(other, _)| *other == node || !is_limited);
     let clean: Vec<_> = nodes.into_iter().map(without_foreign).collect();
     if (0..count_gpus(state, node)).any(|device| is_foreign(state, node, device)) {
         coverage.mark(Mark::ForeignGpuJudged);

@@ -142,7 +142,7 @@ impl PreemptionPromise {
     }
 
     /// Describes how entry `at` breaks the promise, or returns `None` if it does not.
-    fn find_breach(&mut self, at: &AppliedEntry<'_>, silent: &BTreeSet<NodeId>) -> Option<String> {
+    fn find_breach(&mut self, at: &AppliedEntry<'_>, id: RunId, silent: &BTreeSet<NodeId>) -> Option<String> {
         if !self.fits(at.after, silent, true) {
             let started = at.changes.events.iter().filter_map(|event| match event.what {
                 What::Started { slot, node, .. } if at.after.node(node)?.pool == self.pool => {
@@ -152,7 +152,8 @@ impl PreemptionPromise {
             });
             return Some(format!("it no longer fits after the starts {:?}", started.collect::<Vec<_>>()));
         }
-        let have_ended = self.victims.iter().all(|victim| at.before.attempt(*victim).is_none());
+        let have_ended = self.victims.iter().all(|victim| at.before.attempt(*victim).is_none())
+            && !is_claimed_gpu_held(at.before, id);
         if !have_ended || is_budget_spent(at) || !self.fits(at.before, silent, false) {
             self.fits_since = None;
             return None;
@@ -173,6 +174,18 @@ impl PreemptionPromise {
             coverage.mark(Mark::GangStartedOnFreed);
         }
     }
+}
+
+/// Returns whether an attempt that is stopping still holds a GPU that `run` has claimed. A claim also counts on the
+/// attempts that were stopped before it, and on other nodes its run starts only in its turn.
+fn is_claimed_gpu_held(state: &State, run: RunId) -> bool {
+    let mut stopping = state.attempts().filter(|(_, attempt)| attempt.stopping.is_some());
+    state.claim(run).is_some_and(|claim| {
+        stopping.any(|(_, attempt)| {
+            let on_node = claim.places.iter().filter(|place| place.node == attempt.node);
+            on_node.map(|place| place.devices.intersection(attempt.devices)).any(|both| !both.is_empty())
+        })
+    })
 }
 
 /// Returns whether the place of a victim is kept for the run `by`. Before machine version 6 a claim names no GPUs, so
@@ -250,7 +263,7 @@ impl Checker for FreedCapacityIsKept {
             if promise.has_lapsed(at, *run, silent) {
                 return false;
             }
-            let Some(breach) = promise.find_breach(at, silent) else { return true };
+            let Some(breach) = promise.find_breach(at, *run, silent) else { return true };
             problems.push(format!(
                 "S10 freed capacity: entry {}: {:?} were stopped for {run} in entry {}, but {breach}; it needs {:?}",
                 at.index, promise.victims, promise.entry, promise.demand

@@ -50,7 +50,7 @@ fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
     let late = state.runs().iter().filter(|(_, run)| is_late(run, now) && is_cheap(run));
     let admits = |run: RunId, id: PoolId, pool: &Pool| {
         state.pool_options(id).rules.is_empty()
-            && !NaiveRunQuota::of(state, state.moment()).forbids(state, run, pool)
+            && !NaiveRunQuota::for_pass(state, state.moment()).forbids(state, run, pool)
     };
     let place = |late: RunId, run: &Run| {
         state

@@ -93,6 +93,15 @@ fn gives_way(state: &State, pool: PoolId) -> bool {
     options.yield_after.is_some() || options.defragments || list_elastic(state, pool).next().is_some()
 }
 
+/// Returns whether an attempt in a pool has outlasted its stated time. A forecast trusts that time, even if backfill plans
+/// with a longer one because its user has understated before.
+fn has_understated_attempt(at: &AppliedEntry<'_>, pool: PoolId) -> bool {
+    at.before.attempts().any(|(_, attempt)| {
+        attempt.stated_end() <= at.after.now()
+            && at.before.node(attempt.node).is_some_and(|node| node.pool == pool)
+    })
+}
+
 /// Returns the first run of pool `id` if that run is blocked and the length of its wait depends only on the ends of
 /// attempts in that pool.
 fn find_blocked(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> Option<RunId> {
@@ -106,6 +115,7 @@ fn find_blocked(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> Option<RunId>
         || !nodes.all(|(id, node)| node.is_ready() && !silent.contains(&id))
         || is_disturbed(at, id, pool)
         || !is_steady(at, id, pool)
+        || has_understated_attempt(at, id)
     {
         return None;
     }
