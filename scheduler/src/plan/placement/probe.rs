@@ -105,8 +105,10 @@ fn build_probe<'a>(
     }
     let mut probe = Probe { view, nodes, excluded, constraints, timeline };
     for claim in list_claims(input.state, id) {
-        let mut scenario = probe.to_scenario().finish_stops();
-        input.state.refund_claim(&mut scenario.quota, claim.id, input.moment());
+        // The ledger lacks the charge of a claim that this pass has released, so it cannot judge the claims.
+        let mut scenario = probe.to_scenario();
+        scenario.quota = RunQuotas::default();
+        let scenario = scenario.finish_stops();
         let (places, start) = (claim.find_places(&scenario)?, claim.find_start(input.state, input.now)?);
         probe.timeline.reserve_claim(claim, &places, input.now..start, false);
     }

@@ -8,9 +8,9 @@ use crate::manual_cluster::ManualCluster;
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{ClientCommand, RunLimits};
 use tidegate_scheduler::ids::NodeId;
-use tidegate_scheduler::job::Job;
+use tidegate_scheduler::job::{Job, RunSetting};
 use tidegate_scheduler::limits::Limits;
-use tidegate_scheduler::policy::Preemption;
+use tidegate_scheduler::policy::{Backfill, Preemption};
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 use tidegate_scheduler::time::Millis;
@@ -65,6 +65,30 @@ fn an_owner_does_not_wait_for_the_slow_victim_of_another_run() {
     assert_eq!(list_attempts(&cluster, true), ["newer", "older"]);
     complete(&mut cluster, "older");
     assert_eq!(list_attempts(&cluster, false), ["second"]);
+}
+
+#[test]
+fn a_run_whose_victim_is_stuck_takes_another_gpu_of_its_node() {
+    let mut cluster = create_lab(&[(2, A100)]);
+    let mut settings = cluster.core.state().pools().next().unwrap().1.settings.clone();
+    (settings.policy.preemption, settings.policy.backfill) = (Preemption::Bands, Backfill::None);
+    settings.size.capacity = Resources::default();
+    cluster.execute(ClientCommand::ApplyMachinePool(Box::new(settings))).unwrap();
+    submit(&mut cluster, make_urgent_and_protected(build_job("protected", "ben", 1)));
+    submit(&mut cluster, build_job("stuck", "ben", 1));
+    submit(&mut cluster, make_urgent_and_protected(build_job("urgent", "ann", 1)));
+    let mut wide = build_job("wide", "ann", 2);
+    wide.submit.priority = 100;
+    submit(&mut cluster, wide);
+    cluster.advance(Millis::seconds(1));
+    let (workspace, run) = ("default".into(), "urgent".into());
+    let settings = vec![RunSetting::Priority(90)];
+    cluster.execute(ClientCommand::SetRun { workspace, run, settings }).unwrap();
+    complete(&mut cluster, "protected");
+    assert_eq!(list_attempts(&cluster, true), ["stuck"]);
+    assert_eq!(count_running(&cluster, "urgent"), 0, "the idle GPU is kept for the wide run");
+    cluster.advance(Millis::seconds(60));
+    assert_eq!(list_attempts(&cluster, false), ["urgent"]);
 }
 
 #[test]

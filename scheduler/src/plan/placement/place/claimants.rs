@@ -3,7 +3,7 @@
 use super::PoolPlacement;
 use crate::command::Place;
 use crate::command::PlanCommand;
-use crate::ids::{RunId, Slot};
+use crate::ids::{NodeId, RunId, Slot};
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::claims::{LiveClaim, list_claims};
 use crate::plan::placement::eligibility::Eligibility;
@@ -21,7 +21,8 @@ impl PoolPlacement<'_, '_> {
         }
         for claim in claims {
             let is_due = claim.run.startable() > 0 && !self.is_waiting_for_restart(claim.id);
-            let places = is_due.then(|| self.find_free_places(claim)).flatten();
+            let find = || self.find_free_places(claim).or_else(|| self.find_substitute_places(claim));
+            let places = is_due.then(find).flatten();
             let served = match places.filter(|places| places.len() as u32 <= self.limit.of(state, claim.id)) {
                 Some(places) => self.start_claimant(claim, places, plan),
                 None => self.keep_claim(claim, plan),
@@ -60,6 +61,29 @@ impl PoolPlacement<'_, '_> {
                 .find_places(&handed_over)
                 .filter(|places| present.fits_at(claim.id, &claim.run.demand(), places))
         })
+    }
+
+    /// Returns other free places on the claimed nodes, if a claimed GPU is held beyond a grace period. Such an attempt may
+    /// never end. Nodes that other runs have claimed too are left out, because their places may not be reserved yet.
+    fn find_substitute_places(&self, claim: LiveClaim<'_>) -> Option<Vec<Place>> {
+        let (state, now) = (self.input.state, self.input.now);
+        let is_overdue = |place: &Place| {
+            state.attempts_on(place.node).any(|(_, attempt)| {
+                attempt.stopping.is_some()
+                    && attempt.until < now
+                    && !attempt.devices.intersection(place.devices).is_empty()
+            })
+        };
+        if claim.stored.is_restart || !claim.stored.places.iter().any(is_overdue) {
+            return None;
+        }
+        let is_shared = |node: &NodeId| {
+            let mut others = state.claims().filter(|(run, _)| *run != claim.id);
+            others.any(|(_, other)| other.nodes.iter().any(|(claimed, _)| claimed == node))
+        };
+        let nodes = claim.stored.nodes.iter().map(|(node, _)| *node).filter(|node| !is_shared(node));
+        let demand = claim.run.demand();
+        self.to_scenario().fit(Eligibility::new(claim.id, &demand), &demand, &Vec::from_iter(nodes))
     }
 
     /// Returns the present scenario without the stopping attempts whose places are reserved for their own restart. They would
