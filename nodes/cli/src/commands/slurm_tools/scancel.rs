@@ -131,9 +131,7 @@ impl ScancelArgs {
         };
         let index = job.task.as_ref().map(|task| task.index.to_string());
         if find_calling_run(client).as_ref() == Some(name) && index == env::var(SLURM_ARRAY_TASK_ID).ok() {
-            let line = format!(
-                "exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks slurm signal {number} {target} >/dev/null"
-            );
+            let line = format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks slurm signal {number} {target}");
             let args = ["--overlap", "--input=none", "--mpi=none", "--ntasks-per-node=1", "sh", "-c", &line]
                 .map(str::to_owned);
             return exit_with((!super::launcher::run_part("srun", &args)?).into());
@@ -160,8 +158,8 @@ pub(super) fn choose_entering_client(job: &SlurmJob) -> Result<Client, CliError>
     })
 }
 
-/// Runs a part of the launcher in the first `count` instances of a job. Their input ends at the same moment, once each
-/// has printed something or has ended.
+/// Runs a part of the launcher in the first `count` instances of a job. Each gets an empty line, and their input ends at
+/// the same moment, once each has printed something or has ended.
 pub(super) fn run_in_instances(
     client: &Client,
     job: &SlurmJob,
@@ -174,7 +172,8 @@ pub(super) fn run_in_instances(
         let mut instances = Vec::new();
         for instance in 0..count {
             let (ready, stdout) = io::pipe().context("cannot create a pipe")?;
-            let input = Box::new(input.try_clone().context("cannot create a pipe")?);
+            let input =
+                Box::new(io::Cursor::new("\n").chain(input.try_clone().context("cannot create a pipe")?));
             let streams = CommandStreams {
                 input,
                 stdout: Box::new(stdout),

@@ -37,9 +37,12 @@ pub(super) fn send(job: &SlurmAllocation, number: &str, target: &str) -> Result<
     receivers.dedup();
     // Skip our own helpers: `srun` would forward the signal, and its tasks would get it twice.
     receivers.retain(|pid| !["srun", "task", "signal"].iter().any(|part| is_part(*pid, part)));
-    // Tell `scancel` that this node is ready. It closes the input once all nodes are, so that they signal together.
-    println!();
-    io::copy(&mut io::stdin(), &mut io::sink())?;
+    // `scancel` sends a line to ask whether this node is ready, and closes the input once all nodes are, so that they
+    // signal together. That of 0.4.0 sends nothing, and would print the answer.
+    if io::stdin().read_line(&mut String::new())? > 0 {
+        println!();
+        io::copy(&mut io::stdin(), &mut io::sink())?;
+    }
     receivers.into_iter().try_for_each(|pid| send_signal(Some(pid.cast_unsigned()), number))?;
     Ok(RankEnd::SUCCESS)
 }
