@@ -89,10 +89,10 @@ fn count_gpu_fits(gpus: &Gpus, need: GpuNeed) -> u64 {
 }
 
 /// Returns the number of machines that must join before `run` can start, or 0 if the run only has to wait for others to
-/// end.
+/// end, or for agents to be upgraded.
 pub(super) fn count_missing_machines(state: &State, id: RunId, run: &Run, pool: &Pool) -> u64 {
     let is_usable = |(node_id, node): &(NodeId, &Node)| {
-        node.pool == run.pool && node.phase == NodePhase::Ready && state.fulfils(*node_id, id)
+        node.pool == run.pool && node.phase == NodePhase::Ready && state.is_suitable_machine(*node_id, id)
     };
     let mut missing = u64::from(run.members());
     let max = if state.wants_distinct_nodes(id) { 1 } else { u32::MAX };

@@ -68,6 +68,8 @@ fn a_gang_needs_enough_upgraded_machines() {
     let mut cluster = create_lab_with(&[OLD, NEW, OLD]);
     submit(&mut cluster, with_new_key(build_gang("pair", "ann", 2, 2)));
     assert_reason(&cluster, "pair", &format!("{UPGRADE} m1, m3"));
+    let reasons = super::explanations::list_reasons(&cluster, "pair", "admin");
+    assert!(!reasons.iter().any(|reason| reason.contains("lets machines join")), "{reasons:#?}");
     identify(&mut cluster, 3, NEW);
     assert_eq!(list_nodes(&cluster, "pair"), [2, 3]);
 }

@@ -7,7 +7,7 @@ use crate::commands::run::show::format_defaults;
 use crate::error::CliError;
 use crate::output::note;
 use std::path::Path;
-use tidegate_api::{PreparationView, RunDetails, StatusView, SubmitAnswer};
+use tidegate_api::{PreparationView, Reason, RunDetails, StatusView, SubmitAnswer};
 use tidegate_client::Client;
 use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, ignored};
 use tidegate_types::ids::DEFAULT_POOL;
@@ -86,7 +86,11 @@ pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
             .and_then(|estimate| estimate.unsure)
             .is_some_and(|unsure| unsure["why"] == "never")
     {
-        for reason in explanation.advice.reasons {
+        // A place in the queue only delays a run.
+        let is_cause = |reason: &&Reason| {
+            !["queue", "share", "short_first"].iter().any(|kind| reason.details["reason"] == *kind)
+        };
+        for reason in explanation.advice.reasons.iter().filter(is_cause) {
             note(format_args!("warning: run {name} cannot start unless something changes: {}", reason.text));
         }
     }
