@@ -322,6 +322,16 @@ fn a_running_job_is_requeued_from_outside_and_its_failed_step_is_listed() -> Res
 }
 
 #[test]
+fn srun_prints_the_same_version_inside_a_job() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = "export TIDEGATE_SLURM_DEFAULTS=2; srun -V
+        sbatch --wait -o out --wrap 'srun --version; srun echo a --version' >&2; cat out";
+    let expected = "slurm 22.05.8\nslurm 22.05.8\na --version\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    Ok(())
+}
+
+#[test]
 fn a_worker_in_an_allocation_offers_only_that_and_hands_back_its_run() -> Result<()> {
     let cluster = TestCluster::up()?;
     let lines = r#"tidegate token create --for worker --pool trial 2>&1 | grep -o 'tdg1[.][^ ]*' | sed -n 1p > ../token

@@ -361,6 +361,8 @@ fn pool_table(pool: &PoolView) -> String {
         ("limits", format_run_values(&pool.tidegate["limits"])),
         ("classes", format_classes(&pool.tidegate["classes"])),
         ("default class", pool.tidegate["default_class"].as_str().map(str::to_owned)),
+        ("Slurm level", pool.tidegate["slurm"]["defaults"].as_u64().map(|level| level.to_string())),
+        ("Slurm cluster", pool.tidegate["slurm"]["cluster_name"].as_str().map(str::to_owned)),
         ("headroom", (pool.headroom > 0).then(|| format!("{} more than in use", pool.headroom))),
         ("fallbacks", Some(pool.fallbacks.join(", "))),
         ("fall back after", pool.tidegate["fallback_after"].as_f64().map(span)),

@@ -1,7 +1,9 @@
 # The programs that a batch script finds first. Each is a copy of this file.
 name=${0##*/}
 case $name in
-  srun) exec "$TIDEGATE_RANKS_LAUNCHER" ranks slurm -- srun "$@" ;;
+  srun)
+    case $* in -V | --version) exec "$TIDEGATE_RANKS_LAUNCHER" as-slurm -- srun "$@" ;; esac
+    exec "$TIDEGATE_RANKS_LAUNCHER" ranks slurm -- srun "$@" ;;
   sbatch) exec "$TIDEGATE_RANKS_LAUNCHER" sbatch "$@" ;;
   salloc | squeue | sacct | sinfo | scancel | scontrol | seff | sstat | sshare | sprio | sacctmgr | sreport)
     # `requeue` stops the run at once, but its program must learn that the call has succeeded.
