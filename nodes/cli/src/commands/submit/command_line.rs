@@ -9,6 +9,7 @@ use tidegate_os::search_path::{find_program, is_executable};
 /// The number of bytes at the start of a script that are searched for its interpreter and for directives of other
 /// schedulers.
 const HEAD_BYTES: u64 = 16 << 10;
+const ELF_MAGIC: &[u8] = b"\x7fELF";
 
 /// Returns a shell line that passes `args` to a program unchanged. A first argument that is itself a shell line is not
 /// quoted.
@@ -65,13 +66,19 @@ fn script(arg: &str) -> Option<String> {
     Some(interpreter.chain([file]).collect::<Vec<_>>().join(" "))
 }
 
-/// Returns the first `HEAD_BYTES` of the file at `path`, or `None` if it is not a regular file or cannot be read.
+/// Returns the first `HEAD_BYTES` of the file at `path`, or only the magic number of a compiled program. Returns `None` if
+/// it is not a regular file or cannot be read.
 pub(super) fn file_head(path: &Path) -> Option<String> {
     if !path.is_file() {
         return None;
     }
     let mut head = Vec::new();
-    std::fs::File::open(path).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
+    let mut file = std::fs::File::open(path).ok()?.take(HEAD_BYTES);
+    file.by_ref().take(ELF_MAGIC.len() as u64).read_to_end(&mut head).ok()?;
+    // Commands often name a compiled program, and searching that as text would only delay the submission.
+    if head != ELF_MAGIC {
+        file.read_to_end(&mut head).ok()?;
+    }
     Some(String::from_utf8_lossy(&head).into_owned())
 }
 
