@@ -36,7 +36,7 @@ const WAITS: [(&str, &str); 4] = [
 const SAVES_AND_FAILS: &str = "cd $TIDEGATE_CHECKPOINT_DIR; cat step || { echo step 7 > step; exit 3; }";
 
 /// Returns shell code that waits for [`ReleaseClient::mark`].
-fn await_mark(name: &str) -> String {
+pub(crate) fn await_mark(name: &str) -> String {
     format!("while [ ! -e $MARKS/{name} ]; do sleep 0.2; done")
 }
 
@@ -159,7 +159,7 @@ impl UpgradedLab {
     }
 }
 
-fn submit_small(user: &ReleaseClient<'_>, options: &str, script: &str) -> Result<String> {
+pub(crate) fn submit_small(user: &ReleaseClient<'_>, options: &str, script: &str) -> Result<String> {
     let marks = user.home.path().display();
     user.run(&format!("submit {options} --cpus 1 --memory 256Mi --env MARKS={marks} -- {script}"))
 }

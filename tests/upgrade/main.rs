@@ -25,8 +25,11 @@ use tidegate_tests::{
 
 use client::ReleaseClient;
 use lab::{UpgradedLab, check_waits};
-use late_machines::{choose_new_option, replace_rented_nodes, run_ordinary_jobs, upgrade_while_runs_wait};
-use new_commands::{VersionedCommand, expect_refusals, list_new_commands};
+use late_machines::{
+    choose_new_option, choose_unnumbered_save, replace_rented_nodes, run_ordinary_jobs,
+    upgrade_while_runs_wait,
+};
+use new_commands::{VersionedCommand, expect_refusals, expect_slurm_warning, is_new, list_new_commands};
 
 /// The pause between two submissions of a client.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -106,6 +109,9 @@ fn a_cluster_is_upgraded_one_machine_at_a_time_under_load() -> Result<()> {
     let old = ReleaseClient::new(&home, &programs.0, &replicas)?;
     let new = ReleaseClient::new(&home, &programs.1, &replicas)?;
     let lab = UpgradedLab::set_up(&old)?;
+    if is_new(&new_commands, "SLURM_LABS") {
+        expect_slurm_warning(&new)?;
+    }
     let tally = ExecutionTally::new(&replicas.home().path().join("tally"))?;
     let clients = |prefix: &str| {
         let callers = replicas.callers().into_iter().map(|caller| caller.timeout(TIMEOUT));
@@ -165,6 +171,9 @@ fn upgrade_machines(
     new_commands: &[VersionedCommand],
 ) -> Result<()> {
     run_ordinary_jobs(new)?;
+    if is_new(new_commands, "SAVES") {
+        choose_unnumbered_save(new)?;
+    }
     lab.grow_elastic_run(new)?;
     match new_option {
         Some(option) => upgrade_while_runs_wait(&mut lab, new, option)?,

@@ -7,6 +7,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use tidegate_scheduler::Refusal;
+use tidegate_tests::CommandResult;
 
 use crate::client::ReleaseClient;
 
@@ -72,6 +73,11 @@ pub(crate) fn list_new_commands(released: u64) -> Result<Vec<VersionedCommand>> 
     Ok(commands)
 }
 
+/// Returns whether the release lacks the feature that has this name in `version.rs`.
+pub(crate) fn is_new(commands: &[VersionedCommand], feature: &str) -> bool {
+    commands.iter().any(|command| command.version == feature)
+}
+
 /// Checks that each command is refused, with the advice to upgrade the controllers.
 pub(crate) fn expect_refusals(client: &ReleaseClient<'_>, commands: &[VersionedCommand]) -> Result<()> {
     for command in commands.iter().map(|command| command.line) {
@@ -79,5 +85,14 @@ pub(crate) fn expect_refusals(client: &ReleaseClient<'_>, commands: &[VersionedC
         let is_refused = result.code != Some(0) && result.stderr.contains(&Refusal::NotUpgraded.to_string());
         ensure!(is_refused, "`{command}` must be refused until all controllers are upgraded: {result:?}");
     }
+    Ok(())
+}
+
+/// Checks that `sbatch` warns when the release's server accepts level 2 of Slurm's defaults without knowing it.
+pub(crate) fn expect_slurm_warning(client: &ReleaseClient<'_>) -> Result<()> {
+    let mut sbatch = client.build_command();
+    sbatch.env("TIDEGATE_SLURM_DEFAULTS", "2").args(["sbatch", "--hold", "-p", "lab", "--wrap", "true"]);
+    let warnings = CommandResult::run(&mut sbatch)?.succeeded()?.stderr;
+    ensure!(warnings.contains("level 2 of Slurm's defaults has no effect"), "{warnings}");
     Ok(())
 }

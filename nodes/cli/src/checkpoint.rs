@@ -1,6 +1,7 @@
 //! Explains how to continue from the checkpoint of a run, and sets up new runs that start from one.
 
 use crate::error::CliError;
+use crate::older_server::fetch_version_before;
 use crate::output::note;
 use crate::table::{count, size};
 use std::collections::HashMap;
@@ -62,8 +63,8 @@ pub(crate) fn begin_from(
             .push(tree.map(|tree| ContentAddress::Tree(tree).to_string()).unwrap_or_default());
     }
     match job.tidegate.checkpoints.iter().filter(|address| !address.is_empty()).count() {
-        // A server of an earlier release counts no saves, and cannot look the final one up.
-        _ if is_deferred && run.save_count.is_some() => note(format_args!(
+        // A server of an earlier release cannot look the final checkpoint up.
+        _ if is_deferred && fetch_version_before(client, "0.5.0")?.is_none() => note(format_args!(
             "the new run starts from the final checkpoint of run {name}, once that has ended"
         )),
         0 => return Err(none(&run)),

@@ -31,16 +31,26 @@ pub(crate) fn explain(mut failure: CliError, global: &GlobalOptions) -> CliError
     failure
 }
 
-/// Warns of `--no-requeue` if the server predates it. The option is passed as a variable, which no server refuses.
+/// Warns of the options that the server predates. They are passed as variables, which no server refuses.
 pub(crate) fn warn_about_ignored(client: &Client, job: &CommandJob) {
+    let options = [
+        job.environment_variables.contains_key(SLURM_NO_REQUEUE).then_some("--no-requeue has no effect"),
+        job.follows_slurm_strictly().then_some("level 2 of Slurm's defaults has no effect inside the job"),
+    ];
     // The job is accepted, so a failed request must not fail the command.
-    if job.environment_variables.contains_key(SLURM_NO_REQUEUE)
-        && let Ok(status) = client.clone().without_retries().status()
-        && compare_versions(&status.version, "0.5.0").is_some()
+    if options.iter().any(Option::is_some)
+        && let Ok(Some(version)) = fetch_version_before(&client.clone().without_retries(), "0.5.0")
     {
-        let version = status.version;
-        note(format_args!("warning: --no-requeue has no effect, because the server has version {version}"));
+        for option in options.into_iter().flatten() {
+            note(format_args!("warning: {option}, because the server has version {version}"));
+        }
     }
+}
+
+/// Returns the server's version if it is older than `release`.
+pub(crate) fn fetch_version_before(client: &Client, release: &str) -> Result<Option<String>, CliError> {
+    let version = client.status()?.version;
+    Ok(compare_versions(&version, release).map(|_| version))
 }
 
 fn is_about_unknown(problem: &Problem) -> bool {

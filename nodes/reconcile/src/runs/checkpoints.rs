@@ -1,7 +1,7 @@
 //! Loads the checkpoint of a run as its next attempt would find it, for downloads, models and retries.
 
 use crate::assets::data::source;
-use crate::error::{ReconcileResult, internal, not_found};
+use crate::error::{ReconcileResult, internal, invalid, not_found};
 use crate::rights::require_role;
 use crate::runs::history;
 use crate::runs::live::LiveRun;
@@ -13,7 +13,7 @@ use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
 use tidegate_scheduler::ids::Slot;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::checkpoint::{
-    CheckpointRecord, CheckpointSave, SaveStatus, SavedEntry, find_save, resumable,
+    CheckpointRecord, CheckpointSave, Resumable, SaveStatus, SavedEntry, find_save, resumable,
 };
 use tidegate_store::{Digest, FolderTree};
 
@@ -21,6 +21,8 @@ use tidegate_store::{Digest, FolderTree};
 pub(crate) const NAME: &str = "checkpoint";
 /// File times come from a coarse clock, so a metric that was logged just before a save may seem this much later.
 const FILE_CLOCK_LAG_MS: i64 = 10;
+const SHIFTING_NUMBERS: &str = "an agent of an earlier release has stored these saves, so their numbers can change while the \
+    run executes; take the latest checkpoint without a number, or choose a save once the run has stopped";
 
 /// The saves from which an element can resume.
 #[derive(Default)]
@@ -30,13 +32,16 @@ pub struct RunCheckpoints {
     /// The address of the datastore that holds the content of the saves, if there is one.
     store: Option<String>,
     notes: Vec<String>,
+    /// Whether the next save can renumber the others. Records of earlier releases have no numbers, so their saves are
+    /// counted from the oldest one that is still kept.
+    has_shifting_numbers: bool,
 }
 
 impl RunCheckpoints {
     pub async fn of(app: &Services, run: &LiveRun, element: u32) -> ReconcileResult<RunCheckpoints> {
         let (elements, rank) =
             if run.gang.is_some() { (0..run.max_count(), element) } else { (element..element + 1, 0) };
-        let run = run.id;
+        let (run, is_on_node) = (run.id, run.elements.running > 0);
         let rows = history::query(app, move |history| {
             Ok(elements
                 .map(|element| history.checkpoint(Slot { run, element }))
@@ -51,15 +56,21 @@ impl RunCheckpoints {
             records.insert(rank, record);
         }
         let store = records.values().find_map(|record| record.store.clone());
+        let last_attempt = records.values().map(|record| record.attempt).max();
+        let mut current = records.values().filter(|record| Some(record.attempt) == last_attempt);
+        let has_shifting_numbers = is_on_node && current.any(|record| record.last_number.is_none());
         run_blocking(move || {
-            let found = resumable(&records, rank);
-            ReconcileResult::Ok(RunCheckpoints { saves: found.checkpoints, store, notes: found.notes })
+            let Resumable { checkpoints: saves, notes, .. } = resumable(&records, rank);
+            ReconcileResult::Ok(RunCheckpoints { saves, store, notes, has_shifting_numbers })
         })
         .await
     }
 
-    /// Makes the save `number` of `run` the latest one. Fails if it is not kept.
+    /// Makes the save `number` of `run` the latest one. Fails if it is not kept, or if the number may have meant another save.
     pub fn select(mut self, run: &str, number: u32) -> ReconcileResult<RunCheckpoints> {
+        if self.has_shifting_numbers {
+            return Err(invalid(format!("cannot choose save {number} of run {run}: {SHIFTING_NUMBERS}")));
+        }
         let Some(position) = find_save(&self.saves, number) else {
             let mut kept: Vec<String> =
                 self.saves.iter().filter_map(|save| Some(save.number()?.to_string())).collect();
@@ -107,7 +118,8 @@ impl RunCheckpoints {
             Ok(items)
         });
         // While the command runs, what is missing is normally still being written or uploaded.
-        let notes = if run.state == RunState::Running { Vec::new() } else { self.notes };
+        let mut notes = if run.state == RunState::Running { Vec::new() } else { self.notes };
+        notes.extend(self.has_shifting_numbers.then(|| SHIFTING_NUMBERS.to_owned()));
         Ok(SaveList { items: items.await?, notes })
     }
 
