@@ -1,5 +1,5 @@
 //! Limits the length of functions. The sources are formatted, so a function ends at the first closing brace with the
-//! function's own indentation.
+//! function's own indentation. Only code counts, so that paragraphs and comments cost nothing.
 
 use crate::{
     refuse,
@@ -8,7 +8,7 @@ use crate::{
 
 const MAX_LINES: usize = 70;
 
-/// `lines` includes the signature.
+/// `lines` counts the lines of code, including the signature.
 struct Function<'a> {
     line: usize,
     name: &'a str,
@@ -17,6 +17,11 @@ struct Function<'a> {
 
 fn indent(line: &str) -> usize {
     line.len() - line.trim_start().len()
+}
+
+fn is_code(line: &str) -> bool {
+    let line = line.trim_start();
+    !line.is_empty() && !line.starts_with("//")
 }
 
 /// The name of the function that starts in this line, if one does.
@@ -46,13 +51,14 @@ fn functions(file: &File) -> Vec<Function<'_>> {
             } else {
                 1 + lines[at + 1..].iter().position(|line| indent(line) == depth && line.trim() == "}")?
             };
-            Some(Function { line: at + 1, name, lines: more + 1 })
+            let code_lines = lines[at..=at + more].iter().filter(|line| is_code(line)).count();
+            Some(Function { line: at + 1, name, lines: code_lines })
         })
         .collect()
 }
 
 #[test]
-fn functions_have_fewer_than_70_lines() {
+fn functions_have_fewer_than_70_lines_of_code() {
     let mut seen = 0;
     let mut offenders = Vec::new();
     for file in tree::files(".rs") {
@@ -60,12 +66,16 @@ fn functions_have_fewer_than_70_lines() {
             seen += 1;
             if function.lines >= MAX_LINES {
                 let Function { line, name, lines } = function;
-                offenders.push(format!("{}:{line}: {name} has {lines} lines", file.path));
+                offenders.push(format!("{}:{line}: {name} has {lines} lines of code", file.path));
             }
         }
     }
     assert!(seen > 500, "found only {seen} functions: the check no longer recognises them");
-    refuse("a function has fewer than 70 lines", "Move a part of it into a function of its own.", &offenders);
+    refuse(
+        "a function has fewer than 70 lines of code",
+        "Move a part of it into a function of its own.",
+        &offenders,
+    );
 }
 
 #[test]
@@ -76,4 +86,11 @@ fn function_lengths_are_measured() {
     let found: Vec<(usize, &str, usize)> =
         functions(&file).iter().map(|function| (function.line, function.name, function.lines)).collect();
     assert_eq!(found, [(2, "one", 6), (9, "two", 1), (11, "three", 2), (14, "four", 1)]);
+}
+
+#[test]
+fn blank_lines_and_comments_do_not_count() {
+    let text = "fn one() {\n    // A comment.\n    first();\n\n    second(); // Code.\n}\n";
+    let file = File { path: String::new(), text: text.to_owned() };
+    assert_eq!(functions(&file)[0].lines, 4);
 }
