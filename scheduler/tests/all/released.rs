@@ -11,6 +11,8 @@ fn any<T>() -> T {
 }
 
 mod enums_846a018;
+mod enums_9971449;
 mod enums_e9a3432;
 mod structs_846a018;
+mod structs_9971449;
 mod structs_e9a3432;

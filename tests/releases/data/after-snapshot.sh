@@ -19,3 +19,5 @@ tidegate submit pipeline.yml --name steps --wait
 tidegate quota set queued 500 --for-each-user
 tidegate booking apply --name repair --pool lab --whole-pool --maintenance --at '2099-01-09 09:00' --for 4h --time-zone UTC
 tidegate submit --name deferred --pool small --begin '2099-01-01T22:00Z' -- true
+tidegate submit --name forked --from-checkpoint saved@2 --include old=run:trained/outputs --memory 256Mi --hold -- \
+  'cat $TIDEGATE_CHECKPOINT_DIR/state old/model.txt'

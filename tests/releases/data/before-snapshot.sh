@@ -40,3 +40,16 @@ tidegate quota set gpus --for-team speech --pool lab --nominal 8 --budget 10000/
 tidegate quota set gpus 20 --for-each-user
 tidegate booking apply --name course --pool lab --whole-pool --for-team speech --at '2099-01-06 14:00' --for 3h --time-zone UTC
 TIDEGATE_TOKEN=$(cat ../ann.token) tidegate submit --name elastic --pool lab --nodes 2-4 --gpus 1 --class debug --hold -- true
+
+cat >> lab.yml <<'END'
+  default_class: debug
+  short_first: true
+  slurm: {defaults: 2}
+  personal_bookings: {gpus: 2, duration: 8h, ahead: 7d}
+END
+tidegate pool apply lab.yml
+TIDEGATE_TOKEN=$(cat ../ann.token) tidegate team default speech
+tidegate quota set memory 512 --for-team speech
+TIDEGATE_TOKEN=$(cat ../ann.token) tidegate notify set --events failed,idle_gpus
+tidegate submit --name saved --set tidegate.keep_saves=3 --memory 256Mi --notify failed --wait -- \
+  'cd $TIDEGATE_CHECKPOINT_DIR; for step in 1 2 3; do echo $step > state; tidegate checkpoint; done'

@@ -24,8 +24,11 @@ tidegate team list -o json
 tidegate booking list -o json
 tidegate run show elastic -o json
 tidegate run show deferred -o json
+tidegate run saves saved -o json
+TIDEGATE_TOKEN=$(cat ../ann.token) tidegate notify show -o json | tr -d ' \n' | grep -o '"events":[^]]*]'
 
 # The stored runs, code, checkpoint and secret can still be used.
 tidegate run release held >&2; tidegate run wait held >&2; tidegate run logs held
 tidegate run retry interrupted >&2; tidegate run wait interrupted >&2; tidegate run logs interrupted | tail -n 1
+tidegate run release forked >&2; tidegate run wait forked >&2; tidegate run logs forked
 tidegate submit --env 'KEY=${{secrets.service}}' --stream -- 'echo $KEY | tr a-z A-Z'
