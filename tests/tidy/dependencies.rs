@@ -71,7 +71,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-provider", "nodes/provider", &["scheduler"]),
     ("tidegate-cloud", "nodes/cloud", &["provider", "scheduler", "spec", "transport"]),
     ("tidegate-oidc", "nodes/oidc", &["types", "transport"]),
-    ("tidegate-wire", "nodes/wire", &["types"]),
+    ("tidegate-wire", "nodes/wire", &["frame", "types"]),
     ("tidegate-store", "nodes/store", &["wire", "types"]),
     ("tidegate-disk", "nodes/disk", &["wire", "scheduler"]),
     ("tidegate-embedded", "nodes/embedded", &["disk", "transport", "wire", "scheduler"]),

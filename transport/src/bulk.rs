@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use quinn::{Connection, RecvStream, SendStream};
-use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::mpsc,
@@ -12,7 +11,7 @@ use tokio::{
 
 use crate::{
     error::BulkError,
-    frame::{self, HEADER_BYTES, KEEP_BYTES},
+    frame::{self, HEADER_BYTES, KEEP_BYTES, Message},
 };
 
 mod body;
@@ -55,8 +54,8 @@ impl BulkSend {
     /// # Errors
     ///
     /// The message is too large, the peer has abandoned the stream, or the link has closed.
-    pub async fn send_message<T: Serialize + ?Sized>(&mut self, message: &T) -> Result<(), BulkError> {
-        let frame = frame::encode(message, self.max_frame)?;
+    pub async fn send_message<T: Message>(&mut self, message: &T) -> Result<(), BulkError> {
+        let frame = message.encode_frame(self.max_frame)?;
         self.stream.write_chunk(frame.into()).await.map_err(BulkError::write)
     }
 
@@ -154,8 +153,8 @@ impl BulkRecv {
     ///
     /// The message is too large or of another type, the peer has finished or abandoned the stream, or the link has
     /// closed.
-    pub async fn message<T: DeserializeOwned>(&mut self) -> Result<T, BulkError> {
-        Ok(frame::decode(&read_body(&mut self.stream, self.max_frame).await?)?)
+    pub async fn message<T: Message>(&mut self) -> Result<T, BulkError> {
+        Ok(T::decode_body(&read_body(&mut self.stream, self.max_frame).await?)?)
     }
 
     /// Starts to read a body. A body longer than `limit` is refused before any of it is read.
@@ -212,12 +211,12 @@ async fn read_body(stream: &mut RecvStream, max: usize) -> Result<Vec<u8>, BulkE
     Ok(body)
 }
 
-pub(crate) async fn open<R: Serialize + ?Sized>(
+pub(crate) async fn open<R: Message>(
     connection: &Connection,
     request: &R,
     max_frame: usize,
 ) -> Result<BulkStream, BulkError> {
-    let frame = frame::encode(request, max_frame)?;
+    let frame = request.encode_frame(max_frame)?;
     let stream = connection.open_bi().await.map_err(|error| BulkError::Closed(error.into()))?;
     let mut stream = BulkStream::new(stream, max_frame);
     stream.send.stream.write_all(&frame).await.map_err(BulkError::write)?;
@@ -231,8 +230,8 @@ pub(crate) struct IncomingBulk {
 }
 
 impl IncomingBulk {
-    pub(crate) fn decode<R: DeserializeOwned>(self) -> Result<(R, BulkStream), BulkError> {
-        Ok((frame::decode(&self.request)?, self.stream))
+    pub(crate) fn decode<R: Message>(self) -> Result<(R, BulkStream), BulkError> {
+        Ok((R::decode_body(&self.request)?, self.stream))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::{
     close::{CloseCode, CloseReason},
     config::{Config, FrameLimits},
     error::{BulkError, LinkRecvError, LinkSendError},
-    frame,
+    frame::{self, Message},
     hello::Hello,
     tls::{Fingerprint, PeerId, VerifiedPeer},
 };
@@ -222,7 +222,7 @@ impl Link {
     /// # Errors
     ///
     /// The request is too large or cannot be encoded, or the link has closed.
-    pub async fn open_bulk<R: Serialize + ?Sized>(&self, request: &R) -> Result<BulkStream, BulkError> {
+    pub async fn open_bulk<R: Message>(&self, request: &R) -> Result<BulkStream, BulkError> {
         bulk::open(&self.0.connection, request, self.0.limits.bulk).await.map_err(|error| self.explain(error))
     }
 
@@ -233,7 +233,7 @@ impl Link {
     ///
     /// The link has closed ([`BulkError::Closed`]; no more requests will come), or one request was invalid; then only
     /// its stream is abandoned.
-    pub async fn accept_bulk<R: DeserializeOwned>(&self) -> Result<(R, BulkStream), BulkError> {
+    pub async fn accept_bulk<R: Message>(&self) -> Result<(R, BulkStream), BulkError> {
         match self.0.bulk.lock().await.recv().await {
             Some(incoming) => incoming?.decode(),
             None => Err(BulkError::Closed(self.reason())),

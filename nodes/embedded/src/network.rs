@@ -36,6 +36,13 @@ const SNAPSHOT_BYTES: u64 = 64 << 30;
 /// The version of [`ReplicaMessage`].
 const PROTOCOL: u32 = 1;
 
+/// The request that precedes the bytes of a snapshot.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(transparent)]
+struct SnapshotOffer(Box<PeerMessage>);
+
+tidegate_transport::frame::impl_message!(SnapshotOffer);
+
 /// The replicas of your service, and which of them this one is.
 #[must_use]
 #[derive(Clone)]
@@ -314,8 +321,8 @@ impl ReplicaMesh {
                     let message = message?;
                     self.inbox.run(move |driver| driver.receive(peer, message));
                 }
-                request = link.accept_bulk::<Box<PeerMessage>>() => {
-                    let (message, stream) = request?;
+                request = link.accept_bulk() => {
+                    let (SnapshotOffer(message), stream) = request?;
                     transfers.spawn(self.clone().receive_snapshot(message, stream));
                 }
                 Some(Ok(Err(error))) = transfers.join_next() => tracing::warn!(peer, %error, "a snapshot was not received"),
@@ -337,7 +344,7 @@ impl ReplicaMesh {
             Ok(bytes)
         };
         let bytes = spawn_blocking(read).await??;
-        let mut stream = link.open_bulk(&message).await?;
+        let mut stream = link.open_bulk(&SnapshotOffer(Box::new(message))).await?;
         stream.send.copy_body(bytes.as_slice(), bytes.len() as u64).await?;
         stream.send.finish()?;
         Ok(stream.recv.message::<()>().await?)

@@ -44,3 +44,20 @@ pub mod usage;
 
 pub use content_address::{ContentAddress, InvalidContentAddress};
 pub use digest::{Digest, NotADigest};
+
+// These are the messages of bulk streams.
+tidegate_frame::impl_message!(
+    bulk::BlobData,
+    bulk::BulkReply,
+    bulk::BulkRequest,
+    enter::FromCommand,
+    enter::ToCommand,
+    log_copy::ChunksAccepted,
+    log_copy::LogChunks,
+    peer::HttpPart,
+    peer::PeerReply,
+    peer::PeerRequest,
+    serve::FromInstance,
+    serve::ToInstance,
+    usage::NodeSample,
+);

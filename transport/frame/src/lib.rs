@@ -15,7 +15,10 @@ use std::io::{self, Read, Write};
 
 use serde::{Serialize, de::DeserializeOwned};
 
+mod message;
 pub mod shape;
+
+pub use message::Message;
 
 /// The size in bytes of the length field that precedes a frame's body.
 pub const HEADER_BYTES: usize = 4;

@@ -18,6 +18,12 @@ enum SampleRequest {
     Fetch,
 }
 
+/// A message that is a plain value.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Plain<T>(T);
+
+tidegate_transport::frame::impl_message!(SampleRequest, Plain<u64>, Plain<String>, Plain<Vec<u8>>);
+
 /// Generates pseudo-random bytes, so that the test needs no large buffer.
 fn fill(chunk: &mut [u8], state: &mut u64) {
     for bytes in chunk.chunks_mut(8) {
@@ -54,7 +60,7 @@ async fn serve(link: &Link) {
     let mut back = Vec::with_capacity(body.len() as usize);
     body.read_to_end(&mut back).await.unwrap();
     let digest = ring::digest::digest(&SHA256, &back);
-    stream.send.send_message(digest.as_ref()).await.unwrap();
+    stream.send.send_message(&Plain(digest.as_ref().to_vec())).await.unwrap();
     stream.send.copy_body(&back[..], back.len() as u64).await.unwrap();
     stream.send.wait_delivered().await.unwrap();
 }
@@ -80,7 +86,7 @@ async fn messages_are_not_delayed_by_a_large_transfer() {
         let near = near.clone();
         async move {
             let (sent, mut stream) = store(&near, LEN).await;
-            let stored: Vec<u8> = stream.recv.message().await.unwrap();
+            let Plain::<Vec<u8>>(stored) = stream.recv.message().await.unwrap();
             assert_eq!(stored, sent);
             let mut digest = Context::new(&SHA256);
             let mut body = stream.recv.start_body(LEN as u64).await.unwrap();
@@ -194,10 +200,10 @@ async fn a_body_must_have_its_announced_length() {
 async fn an_invalid_request_closes_only_its_own_stream() {
     let pair = EndpointPair::new();
     let (near, far) = pair.link().await;
-    let error = near.open_bulk(&"x".repeat(2 << 20)).await.unwrap_err();
+    let error = near.open_bulk(&Plain("x".repeat(2 << 20))).await.unwrap_err();
     assert!(matches!(error, BulkError::Frame(FrameError::TooLargeToSend { .. })), "{error}");
 
-    let _wrong = near.open_bulk(&77u64).await.unwrap();
+    let _wrong = near.open_bulk(&Plain(77u64)).await.unwrap();
     let error = soon("the refusal", far.accept_bulk::<SampleRequest>()).await.unwrap_err();
     assert!(matches!(error, BulkError::Frame(FrameError::Decode(_))), "{error}");
 
@@ -220,8 +226,8 @@ async fn finished_streams_do_not_count_against_the_peers_limit() {
         let mut stream = soon("a free stream", near.open_bulk(&SampleRequest::Fetch)).await.unwrap();
         stream.send.finish().unwrap();
         let (_, mut other) = soon("the request", far.accept_bulk::<SampleRequest>()).await.unwrap();
-        other.send.send_message(&1u8).await.unwrap();
+        other.send.send_message(&Plain(1u64)).await.unwrap();
         other.send.finish().unwrap();
-        assert_eq!(soon("the answer", stream.recv.message::<u8>()).await.unwrap(), 1);
+        assert_eq!(soon("the answer", stream.recv.message::<Plain<u64>>()).await.unwrap(), Plain(1));
     }
 }
