@@ -28,10 +28,19 @@ impl OutputFormat {
         value: &T,
         table: impl FnOnce(&T) -> String,
     ) -> Result<(), CliError> {
+        self.print_erased(value, Box::new(|| table(value)))
+    }
+
+    /// Does the work of `print`. It is not generic, so the two serialisers are not compiled again for each type.
+    fn print_erased(
+        self,
+        value: &dyn erased_serde::Serialize,
+        table: Box<dyn FnOnce() -> String + '_>,
+    ) -> Result<(), CliError> {
         let text = match self {
-            OutputFormat::Table => printable::lines(&table(value)).into_owned(),
+            OutputFormat::Table => printable::lines(&table()).into_owned(),
             OutputFormat::Json => serde_json::to_string_pretty(value).map_err(anyhow::Error::from)?,
-            OutputFormat::Yaml => serde_saphyr::to_string(value).map_err(anyhow::Error::from)?,
+            OutputFormat::Yaml => serde_saphyr::to_string(&value).map_err(anyhow::Error::from)?,
         };
         print_line(text.trim_end())
     }
