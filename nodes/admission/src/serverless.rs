@@ -10,6 +10,7 @@ use tidegate_scheduler::Refusal;
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::resources::{Need, Resources, VmSize};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_spec::{CommandJob, DEFAULT_SIZE};
 
@@ -93,7 +94,7 @@ pub(crate) fn suitable_sizes<'a>(
             size.hourly_price_micros,
         )
     };
-    fitting.sort_by(|a, b| (price(a), &a.name).cmp(&(price(b), &b.name)));
+    fitting.compact_sort_by(|a, b| (price(a), &a.name).cmp(&(price(b), &b.name)));
     let mut families = BTreeSet::new();
     let (first, others): (Vec<&VmSize>, Vec<&VmSize>) =
         fitting.into_iter().partition(|size| families.insert(size.family.as_str()));

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tidegate_os::atomic_file::{self, DRAFT_SUFFIX, Durability, PRIVATE, sync_folder};
 use tidegate_scheduler::consensus::SnapshotPoint;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::snapshot::ImageError;
 
 use super::folder::DataFolder;
@@ -188,7 +189,7 @@ impl SnapshotStore {
                 paths.push(path);
             }
         }
-        paths.sort_unstable_by(|left, right| right.cmp(left));
+        paths.compact_sort_by(|left, right| right.cmp(left));
         Ok(paths)
     }
 }

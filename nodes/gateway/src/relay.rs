@@ -39,6 +39,7 @@ use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
 use local_routes::ControllerReply;
 use tidegate_controller::{LEADER_TIMEOUT, LeaderWatch, NotCaughtUp};
+use tidegate_scheduler::sorting::CompactSort;
 use tokio::time::timeout;
 
 /// The paths that every controller serves itself, even if it knows no leader.
@@ -202,7 +203,7 @@ impl RelayedRequest<'_> {
         let known = self.app.read(|core| core.state().controllers().map(|(id, _)| id).collect::<Vec<_>>());
         let mut others = known.await.unwrap_or_default();
         others.retain(|id| *id != now.own);
-        others.sort_by_key(|id| (Some(*id) != now.leader, *id));
+        others.compact_sort_by_key(|id| (Some(*id) != now.leader, *id));
         for id in others {
             let attempt = forward::send_request(self.app, id, self.request, Payload::None, true);
             if let Ok(ControllerReply::Response(response)) = timeout(LEADER_TIMEOUT, attempt).await {

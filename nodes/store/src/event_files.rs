@@ -10,6 +10,7 @@ mod tests;
 use std::fs;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use tidegate_types::sorting::CompactSort;
 
 use thiserror::Error;
 
@@ -71,7 +72,7 @@ pub fn find_event_files(mut folders: Vec<PathBuf>) -> Vec<PathBuf> {
             }
         }
     }
-    found.sort_by(|a, b| (a.file_name(), a).cmp(&(b.file_name(), b)));
+    found.compact_sort_by(|a, b| (a.file_name(), a).cmp(&(b.file_name(), b)));
     found
 }
 

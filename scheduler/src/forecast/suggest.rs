@@ -17,6 +17,7 @@ use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::PoolNodes;
 use crate::policy::Topology;
 use crate::resources::{Need, Resources, Tier};
+use crate::sorting::CompactSort;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::{Band, Run};
@@ -293,7 +294,7 @@ impl<'a> SuggestionSearch<'a> {
                 (size.hourly_price_micros, id, instead)
             })
             .collect();
-        others.sort_unstable_by_key(|(price, id, _)| (*price, *id));
+        others.compact_sort_by_key(|(price, id, _)| (*price, *id));
         let tried = others.into_iter().take(4 * POOLS);
         tried.filter_map(|(_, _, instead)| self.try_one(Change::Instead(instead))).take(POOLS).collect()
     }

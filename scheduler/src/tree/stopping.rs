@@ -5,6 +5,7 @@
 
 use super::sweep::TrialScore;
 use crate::mutants::{self, Mutant};
+use crate::sorting::CompactSort;
 use std::collections::BTreeMap;
 pub use tidegate_types::sweep::{Goal, StoppingPolicy, StoppingRule};
 
@@ -122,7 +123,7 @@ fn compute_threshold(
     let all: Vec<TrialStanding> = curves.iter().filter_map(at).collect();
     let sorted = |part: fn(&TrialStanding) -> Option<f64>| {
         let mut values: Vec<f64> = all.iter().filter_map(part).collect();
-        values.sort_by(|one, other| goal.order(Some(*one), Some(*other)));
+        values.compact_sort_by(|one, other| goal.order(Some(*one), Some(*other)));
         values
     };
     let best = || sorted(|standing| standing.best).first().copied();

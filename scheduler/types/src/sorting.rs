@@ -1,7 +1,7 @@
 //! A stable sort for lists that are short or rarely sorted.
 //!
 //! The standard library's sort is compiled again for each closure, at over 5 KB of machine code each. This one sorts indices
-//! through one function. It is slower, so planning passes and long lists keep the standard sort.
+//! through one function. It is slower, so hot loops and long lists keep the standard sort.
 
 use std::cmp::Ordering;
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tidegate_scheduler::sorting::CompactSort;
 
 use serde::Serialize;
 
@@ -98,7 +99,7 @@ pub fn back_test(workload: &Workload, outcome: &ClusterOutcome) -> Option<BackTe
     }
     let all: Vec<(f64, f64)> = by_pool.values().flatten().copied().collect();
     let mut errors: Vec<f64> = all.iter().map(|(happened, predicted)| (happened - predicted).abs()).collect();
-    errors.sort_by(f64::total_cmp);
+    errors.compact_sort_by(f64::total_cmp);
     let near = errors.partition_point(|error| *error <= NEAR);
     let named = by_pool.into_iter().filter_map(|(pool, waits)| Some(compare(Some(pool?), &waits)));
     Some(BackTest {
@@ -114,7 +115,7 @@ pub fn back_test(workload: &Workload, outcome: &ClusterOutcome) -> Option<BackTe
 fn compare(pool: Option<Arc<str>>, waits: &[(f64, f64)]) -> ComparedWaits {
     let figures = |value: fn(&(f64, f64)) -> f64| {
         let mut sorted: Vec<f64> = waits.iter().map(value).collect();
-        sorted.sort_by(f64::total_cmp);
+        sorted.compact_sort_by(f64::total_cmp);
         let at = |percent| percentile(&sorted, percent).unwrap_or_default();
         let mean = sorted.iter().sum::<f64>() / sorted.len().max(1) as f64;
         WaitFigures { mean, p50: at(50), p90: at(90) }

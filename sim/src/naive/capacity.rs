@@ -11,6 +11,7 @@ use tidegate_scheduler::command::Place;
 use tidegate_scheduler::ids::{NodeId, PoolId};
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::pools::Pool;
 
 /// Returns how many elements with `need` fit on an empty node of `size`, but at least 1.
@@ -148,8 +149,9 @@ impl<'a> NaivePoolCapacity<'a> {
     /// first.
     pub(crate) fn surplus(&self, surplus: usize) -> BTreeSet<NodeId> {
         let mut nodes: Vec<(&NodeId, &NaiveNode<'_>)> = self.nodes.iter().collect();
-        nodes
-            .sort_by_key(|(id, node)| (node.last_end, Reverse((node.free.vcpu, node.free.memory_mib)), **id));
+        nodes.compact_sort_by_key(|(id, node)| {
+            (node.last_end, Reverse((node.free.vcpu, node.free.memory_mib)), **id)
+        });
         nodes.into_iter().map(|(id, _)| *id).take(surplus).collect()
     }
 }

@@ -9,6 +9,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::{PoolSettings, QuotaKey};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::quota::{Allowance, Ratio};
 
 /// The quota, in vCPUs, of a region without an allowance. It is effectively unlimited.
@@ -174,7 +175,9 @@ pub(crate) fn over_quota(state: &State) -> BTreeSet<NodeId> {
     let is_machine = |id| state.machines().node(id).is_some();
     let stays = |id| is_machine(id) || state.node(id).is_some_and(|node| node.serves() || node.is_cordoned());
     let mut ready: Vec<_> = state.nodes().filter(|(id, node)| node.is_ready() && !is_machine(*id)).collect();
-    ready.sort_by_key(|(id, node)| (node.clears, Reverse((node.free.vcpu, node.free.memory_mib)), *id));
+    ready.compact_sort_by_key(|(id, node)| {
+        (node.clears, Reverse((node.free.vcpu, node.free.memory_mib)), *id)
+    });
     let mut quota = NaiveQuota::of(state, stays);
     for (rank, (id, node)) in (0..=2).flat_map(|rank| ready.iter().map(move |node| (rank, *node))) {
         let Some(pool) = state.pool(node.pool).map(|pool| &pool.settings) else { continue };

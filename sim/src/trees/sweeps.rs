@@ -12,6 +12,7 @@ use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE, Fence, RunId, Slot};
 use tidegate_scheduler::job::{Ending, Job};
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::tree::stopping::{Curve, Goal, Poor, StoppingPolicy, StoppingRule};
 use tidegate_scheduler::tree::sweep::{
@@ -269,7 +270,7 @@ impl SweepWorld {
                 let valued = peers.iter().map(|peer| losses(peer)).filter(|peer| !peer.is_empty());
                 let mut means: Vec<f64> =
                     valued.map(|values| values.iter().sum::<f64>() / values.len() as f64).collect();
-                means.sort_by(f64::total_cmp);
+                means.compact_sort_by(f64::total_cmp);
                 min(own) > (means.get(means.len() / 2)? + means[(means.len() - 1) / 2]) / 2.0
             }
             StoppingRule::Truncation(percent) => {

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::ops::Range;
+use tidegate_types::sorting::CompactSort;
 
 use serde_json::Value;
 
@@ -60,7 +61,7 @@ fn is_reference(password: &str) -> bool {
 /// Returns the ranges of the passwords and signatures of the URLs in `text`, in order.
 fn passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     let mut found: Vec<Range<usize>> = user_passwords(text).chain(signatures(text)).collect();
-    found.sort_unstable_by_key(|range| range.start);
+    found.compact_sort_by_key(|range| range.start);
     // Drop overlapping ranges, because a password may contain text that looks like a signature.
     found.dedup_by(|later, earlier| later.start < earlier.end);
     found.into_iter()

@@ -9,6 +9,7 @@ use super::ignore_file::{IgnoreFile, IgnoreVerdict, IgnoredPath};
 use super::{ScanError, UnsupportedFiles};
 use crate::beneath::{FoundEntry, OpenFolder, inspect, list_names, open_folder, read_link};
 use crate::tree::{MAX_ENTRIES, TreeEntry, TreeError, TreeKind, check_path};
+use tidegate_types::sorting::CompactSort;
 
 /// A regular file whose content has not been read yet.
 pub(super) struct FoundFile {
@@ -227,7 +228,7 @@ pub(super) fn check_size(
         return Ok(());
     }
     let mut largest: Vec<&FoundFile> = files.iter().collect();
-    largest.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.path.cmp(&b.path)));
+    largest.compact_sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.path.cmp(&b.path)));
     largest.truncate(5);
     Err(ScanError::TooLarge {
         folder: folder.to_owned(),

@@ -9,6 +9,7 @@ use tidegate_planner::scenario::{PlannedGpu, PlannedMachine, PricedSize, Scenari
 use tidegate_scheduler::gpu_model::canonical;
 use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::sorting::CompactSort;
 
 /// The difference in memory, in percent, up to which servers count as equal. Servers of one kind report slightly
 /// different amounts.
@@ -88,7 +89,7 @@ fn fetch_gpus(client: &Client, pool: &PoolView) -> Result<BTreeMap<String, Vec<P
 /// Lists `nodes` as the machines of the pool at index `number` if they differ or are booked. Other nodes remain a node count, which a
 /// question may change.
 fn describe_pool(scenario: &mut Scenario, number: usize, mut nodes: Vec<NodeHardware>) {
-    nodes.sort_by_key(|node| Reverse((node.capacity.gpu_milli, node.capacity)));
+    nodes.compact_sort_by_key(|node| Reverse((node.capacity.gpu_milli, node.capacity)));
     let (Some(first), Some(of_pool)) = (nodes.first(), scenario.size(&scenario.pools[number].size).cloned())
     else {
         return;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use tidegate_api::RunDetails;
 use tidegate_planner::Micros;
 use tidegate_planner::workload::WorkloadJob;
+use tidegate_scheduler::sorting::CompactSort;
 
 /// The longest pause, in microseconds, that counts as turnaround. A longer one has another cause than the change of
 /// runs.
@@ -40,7 +41,7 @@ impl Turnaround {
         }
         let mut pauses = Vec::new();
         for stays in nodes.values_mut() {
-            stays.sort_by_key(|stay| stay.started);
+            stays.compact_sort_by_key(|stay| stay.started);
             let waited =
                 |pair: &&[Stay]| pair[1].submitted < pair[0].ended && pair[1].started >= pair[0].ended;
             let pause = |pair: &[Stay]| pair[1].started - pair[0].ended;

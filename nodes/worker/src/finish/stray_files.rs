@@ -37,7 +37,7 @@ pub(crate) fn select(
 ) -> Vec<String> {
     let mut files = find(work, code, notes);
     // Keep the newest files first: a run writes its model last, and downloads its data first.
-    files.sort_unstable_by(|one, other| {
+    files.compact_sort_by(|one, other| {
         other.written.cmp(&one.written).then_with(|| one.path.cmp(&other.path))
     });
     let mut kept = Vec::new();

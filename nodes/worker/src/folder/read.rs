@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tidegate_launch::layer::OMITTED_FILES;
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_store::CodeFiles;
+use tidegate_types::sorting::CompactSort;
 use tidegate_types::{ids::Fence, message::Assignment};
 
 use super::{AttemptFolder, LAYER, WorkerFolder};
@@ -103,7 +104,7 @@ impl WorkerFolder {
                 }
             }
         }
-        found.sort_unstable_by_key(|(fence, _)| *fence);
+        found.compact_sort_by_key(|(fence, _)| *fence);
         Ok(found)
     }
 }

@@ -22,6 +22,7 @@ use tidegate_os::{
     search_path::{find_py_spy, is_installer},
 };
 use tidegate_transport::{bulk::BulkStream, error::BulkError};
+use tidegate_types::sorting::CompactSort;
 use tidegate_types::stored;
 use tidegate_wire::{
     bulk::{BlobData, BulkRefusal, BulkReply, MAX_DATA},
@@ -197,7 +198,7 @@ fn python_processes(command: &RunningCommand) -> Vec<ProcfsProcess> {
     let pids = counters.read(&MachineProcesses::default()).into_iter().flat_map(|reading| reading.pids);
     let mut processes: Vec<_> =
         pids.filter(|pid| has_interpreter(*pid)).filter_map(procfs::process).collect();
-    processes.sort_unstable_by_key(|process| (process.started_boot_us, process.pid));
+    processes.compact_sort_by_key(|process| (process.started_boot_us, process.pid));
     processes
 }
 

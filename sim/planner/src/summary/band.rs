@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::outcome::Measured;
 use crate::percentile::percentile;
+use tidegate_scheduler::sorting::CompactSort;
 
 /// The range of a figure over seeds: one seed in twenty is below `p5`, half are below `p50`, and one in twenty is above
 /// `p95`.
@@ -21,7 +22,7 @@ impl SeedBand {
     pub fn of(values: impl IntoIterator<Item = Measured<f64>>) -> Option<SeedBand> {
         let values: Vec<Measured<f64>> = values.into_iter().collect();
         let mut sorted: Vec<f64> = values.iter().map(|measured| measured.value).collect();
-        sorted.sort_by(f64::total_cmp);
+        sorted.compact_sort_by(f64::total_cmp);
         let value = |percent| percentile(&sorted, percent);
         let at_least = values.iter().any(|measured| measured.at_least);
         Some(SeedBand { p5: value(5)?, p50: value(50)?, p95: value(95)?, at_least })

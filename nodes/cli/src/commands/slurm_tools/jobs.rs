@@ -15,6 +15,7 @@ use tidegate_api::{RunDetails, RunState, RunSummary, Timestamp, format_wall};
 use tidegate_client::{Client, ClientError, RunSelection};
 use tidegate_os::env_vars::{SLURM_ARRAY_JOB_ID, SLURM_ARRAY_TASK_ID, SLURM_JOB_ID, USER};
 use tidegate_types::limits::agreed;
+use tidegate_types::sorting::CompactSort;
 
 /// The lower bound of the job IDs that `sbatch` assigns.
 const LOWEST_ID: u64 = 100_000_000;
@@ -267,7 +268,7 @@ impl<'a> JobFinder<'a> {
                 jobs.extend(JobRun::from_list(self.cluster, run).into_jobs()?);
             }
         }
-        jobs.sort_by_key(|job| job.task.as_ref().map(|task| task.index));
+        jobs.compact_sort_by_key(|job| job.task.as_ref().map(|task| task.index));
         Ok(Some(jobs).filter(|jobs| !jobs.is_empty()))
     }
 }

@@ -12,6 +12,7 @@ use clap::Args;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use tidegate_api::{FairShareView, PoolShareView};
+use tidegate_types::sorting::CompactSort;
 
 const SHARE_FIELDS: &str = "Account%-20 User RawShares NormShares%11 RawUsage%11 NormUsage%11 EffectvUsage%13 \
     FairShare LevelFS GrpTRESMins%30 GrpTRESRaw%30 TRESRunMins%30 Cluster Partition ID";
@@ -62,7 +63,7 @@ fn add_undeclared(rows: &mut Vec<SlurmRow>, pool: &PoolShareView) {
             }
         }
     }
-    rows.sort_by_cached_key(|row| (row["Account"].clone(), row.get("User").cloned()));
+    rows.compact_sort_by_key(|row| (row["Account"].clone(), row.get("User").cloned()));
 }
 
 impl SshareArgs {

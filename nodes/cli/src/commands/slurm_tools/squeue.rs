@@ -14,6 +14,7 @@ use std::rc::Rc;
 use tidegate_client::ClientError;
 use tidegate_os::env_vars::SQUEUE_FORMAT;
 use tidegate_spec::compress_host_list;
+use tidegate_types::sorting::CompactSort;
 
 const DEFAULT_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
 const LONG_FORMAT: &str = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R";
@@ -205,7 +206,7 @@ fn sort_jobs(jobs: Vec<SlurmJob>, key: &str) -> Result<Vec<SlurmJob>, CliError> 
     let rank =
         |text: &str| if text.starts_with(|c: char| c.is_ascii_digit()) { text.len() } else { usize::MAX };
     let compare = |a: &str, b: &str| -> Ordering { (rank(a), a).cmp(&(rank(b), b)) };
-    keyed.sort_by(|(a, _), (b, _)| if key.starts_with('-') { compare(b, a) } else { compare(a, b) });
+    keyed.compact_sort_by(|(a, _), (b, _)| if key.starts_with('-') { compare(b, a) } else { compare(a, b) });
     Ok(keyed.into_iter().map(|(_, job)| job).collect())
 }
 

@@ -10,6 +10,7 @@ use crate::output::note;
 use std::rc::Rc;
 use tidegate_api::{DependsOnName, RunChange, RunDependency, Timestamp};
 use tidegate_spec::{SlurmDependency, SlurmOption, resolve_slurm_begin};
+use tidegate_types::sorting::CompactSort;
 
 const KNOWN: &str = "`JobId` with `TimeLimit`, `StartTime`, `Dependency`, `Partition`, `QOS`, `Account`, `Nice` and \
     `ArrayTaskThrottle`";
@@ -36,7 +37,7 @@ pub(super) fn run(cluster: &Rc<SlurmCluster>, words: &[String]) -> Result<(), Cl
         .ok_or_else(|| refuse_unknown(&line))?
         .1;
     // The class depends on the partition, and the priority on both.
-    pairs.sort_by_key(|(key, _)| (key != "partition", key != "qos"));
+    pairs.compact_sort_by_key(|(key, _)| (key != "partition", key != "qos"));
     for job in find_whole_runs(cluster, id)? {
         let mut change = RunChange::default();
         pairs.iter().try_for_each(|(key, value)| add_change(&job, &mut change, key, value))?;

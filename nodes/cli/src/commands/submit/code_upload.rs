@@ -17,6 +17,7 @@ use tidegate_client::{Client, CodeOptions};
 use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::{CommandJob, LocalPathRole};
 use tidegate_store::{IgnoredPath, find_credentials, is_home_or_root, is_recreated, open_root};
+use tidegate_types::sorting::CompactSort;
 
 /// The maximum total length of the recorded paths, in bytes. The record is part of the job, whose size is limited.
 const MAX_RECORDED_BYTES: usize = 2 << 10;
@@ -150,7 +151,7 @@ fn list_left_out(code: &Path, ignored: &[IgnoredPath]) -> Vec<String> {
     let by_user = ignored.iter().filter(|out| !out.is_default).map(|out| out.path.as_str());
     let merged = merge_siblings(by_user.filter(is_needed).map(str::to_owned).collect());
     let mut paths: Vec<&str> = merged.iter().map(String::as_str).collect();
-    paths.sort_by_key(|path| Path::new(path).components().count());
+    paths.compact_sort_by_key(|path| Path::new(path).components().count());
     paths.truncate(MAX_RECORDED_PATHS);
     // If the files cannot be checked for credentials, list none of them.
     let Ok(credentials) = find_credentials(code, &paths) else { return Vec::new() };

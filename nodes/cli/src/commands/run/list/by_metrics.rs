@@ -16,6 +16,7 @@ use tidegate_store::tracking::{
     ATTEMPT_TAG, FilterError, KeyKind, RUN_SCHEMA, RUN_STATES, SearchFilter, SearchKey, SearchOrder,
 };
 use tidegate_types::access::principal;
+use tidegate_types::sorting::CompactSort;
 
 /// The number of parameters, and of metrics, that a table shows in addition to the requested ones.
 const DEFAULT_COLUMNS: usize = 3;
@@ -237,7 +238,7 @@ fn default_keys(runs: &[LabelledRun], requested: &[SearchKey], is_csv: bool) -> 
             values.len() > 1 && values.iter().all(|value| value.len() <= MIN_CELL)
         });
         metrics.retain(|_| requested.iter().all(|key| matches!(key.kind, KeyKind::Param | KeyKind::Tag)));
-        metrics.sort_by_cached_key(|key| {
+        metrics.compact_sort_by_key(|key| {
             runs.iter().filter(|listed| !listed.run.metrics.contains_key(*key)).count()
         });
     }

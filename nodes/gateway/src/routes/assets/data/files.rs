@@ -16,6 +16,7 @@ use tidegate_api::{DataCopied, DataCopy, DataEntry, DataListing};
 use tidegate_reconcile::assets::data::conflict;
 use tidegate_reconcile::assets::data::source::{self, FoundFiles};
 use tidegate_remote::{ListDepth, Remote};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{DataAddress, OWN_DATASTORE, RemotePath};
 use tidegate_store::{FileMode, FolderTree, TreeEntry, TreeKind, materialize};
 use tokio::sync::mpsc;
@@ -104,7 +105,7 @@ pub(crate) async fn list(
             }));
         }
     }
-    listing.items.sort_by(|one, other| one.path.cmp(&other.path));
+    listing.items.compact_sort_by(|one, other| one.path.cmp(&other.path));
     listing.total = listing.items.len() as u64;
     listing.items.truncate(query.limit.unwrap_or(DEFAULT_LIMIT));
     Ok(HttpResponse::Ok().json(listing))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{StackFrame, StackGroup, StackProcess, StackThread};
 use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_wire::stacks::{DumpedFrame, DumpedProcess, DumpedThread, StackDump};
 
 /// The files that mark a helper process. A process whose main thread is in one of them only starts or serves the ranks.
@@ -99,7 +100,7 @@ pub(super) fn groups(dumps: &[InstanceDump]) -> Vec<StackGroup> {
         }
         group.title = title(group);
     }
-    groups.sort_by_key(|group| {
+    groups.compact_sort_by_key(|group| {
         (group.helper, group.processes.len(), waits_for_others(group), group.processes[0].rank)
     });
     groups
