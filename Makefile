@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: check test-quick build-all client-tools lint-format
 .PHONY: docs client-wheel program test-core reference lint-workflows advisories
-.PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench mutants fmt lint build portable \
+.PHONY: help demo test test-build test-doc test-run test-simulations test-seeds test-clients test-clients-run bench mutants fmt lint build portable \
 	install uninstall deb deny fuzz wheel test-wheel python-package lint-code lint-python lint-embedded test-python test-azure-sdk python-types clients portal test-portal
 
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
@@ -58,6 +58,12 @@ FUZZ_SANITIZER ?= none
 SEEDS ?= 40
 FIRST_SEED ?= 1
 
+# The daily build optimises none of our crates. The tests that simulate or search get a second build of the core, which is
+# optimised and shares the dependencies of the first.
+DAILY := --locked --workspace --exclude tidegate-explorer --exclude tidegate-sim-tests
+OPTIMISED := --locked --workspace --config .config/optimised.toml
+SIMULATIONS := --test explorer --test sim --test sim_unit --test planner --test planner_unit
+
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
@@ -79,7 +85,7 @@ check: $(TOOLS)/nextest ## Run the quick checks before a commit: format, clippy,
 
 test: $(TOOLS)/nextest ## Build and run the tests; prints how long each phase took, and what was skipped
 	.ci/needs test
-	.ci/phases test-build test-run+test-seeds+test-doc+test-releases
+	.ci/phases test-build test-run+test-simulations+test-seeds+test-doc+test-releases
 
 test-clients: client-tools ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
 	.ci/needs test clients java node browser
@@ -88,28 +94,31 @@ test-clients: client-tools ## Run the tests with large outside programs: podman,
 client-tools: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(BATCH_AI_CLIENTS) $(INFERENCE_SERVER) $(AZURE_SDK) $(SERVERS) $(TYPESCRIPT)
 
 test-build:
-	cargo build --locked --workspace --bins --tests
+	cargo build $(DAILY) --bins --tests
+	cargo build $(OPTIMISED) $(SIMULATIONS) --example seeds
 
 build-all:
-	cargo build --locked --workspace --bins --tests --examples
+	cargo build $(DAILY) --bins --tests --examples
+	cargo build $(OPTIMISED) $(SIMULATIONS) --example seeds
 
-# `--lib` would optimise the unit tests of these crates, so they have targets of their own.
-OPTIMISED := scheduler types sim planner
+# The unit tests of the crates that can be optimised have targets of their own, which never are.
 test-quick:
-	cargo nextest run --locked --workspace $(OPTIMISED:%=--exclude tidegate-%) --lib $(OPTIMISED:%=--test %_unit) \
-		--test tidy --test scheduler --test explorer --test http --test-threads $(TEST_THREADS)
+	cargo nextest run $(DAILY) $(addprefix --exclude tidegate-,scheduler types sim planner) --lib --test scheduler_unit \
+		--test types_unit --test tidy --test scheduler --test http --test-threads $(TEST_THREADS)
+	cargo nextest run $(OPTIMISED) --test explorer --test sim_unit --test planner_unit --profile simulations
 
-# Only the core differs from the daily build, and cargo keeps both.
-test-core: $(TOOLS)/nextest ## Run the tests of scheduler/ without optimising it (ONLY="name..." selects some)
-	cargo nextest run --locked --workspace --test scheduler --test scheduler_unit --test types_unit \
-		--config profile.dev.package.tidegate-scheduler.opt-level=0 $(ONLY)
+test-core: $(TOOLS)/nextest ## Run the tests of scheduler/, except the explorer (ONLY="name..." selects some)
+	cargo nextest run $(DAILY) --test scheduler --test scheduler_unit --test types_unit $(ONLY)
+
+test-simulations: $(TOOLS)/nextest ## Run the tests of the explorer, the simulator and the planner, on an optimised core (ONLY="name..." selects some)
+	cargo nextest run $(OPTIMISED) $(SIMULATIONS) --profile simulations $(ONLY)
 
 test-doc:
 	cargo test --locked --workspace --doc --quiet
 
 # Most tests spend their time waiting for processes, so run two per processor.
 TEST_THREADS := $$((2 * $$(nproc)))
-NEXTEST_RUN := cargo nextest run --locked --workspace --tests --test-threads $(TEST_THREADS)
+NEXTEST_RUN := cargo nextest run $(DAILY) --tests --test-threads $(TEST_THREADS)
 test-run:
 	$(NEXTEST_RUN)
 
@@ -179,8 +188,9 @@ clients: python-package ## Generate clients for TypeScript, Java and C#, in targ
 	$(PYTHON_BIN)/python packaging/clients.py $(TARGET)/clients $(ONLY)
 
 # The seeds get the processor time that the other tests leave.
-test-seeds:
-	nice -n 19 $(TARGET)/debug/tidegate sim fuzz --seeds $(SEEDS) --first $(FIRST_SEED)
+test-seeds: ## Simulate SEEDS seeds (40) from FIRST_SEED, on an optimised core
+	cargo build $(OPTIMISED) --example seeds
+	nice -n 19 $(TARGET)/debug/examples/seeds $(SEEDS) $(FIRST_SEED)
 
 lint: lint-code ## Check format, lints and documentation; a warning is an error
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet

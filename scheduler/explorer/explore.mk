@@ -1,7 +1,7 @@
 # The explorer's longer searches; see docs/design/explorer.md. The Makefile includes this file.
 .PHONY: explore explore-pairs explore-mutants
 
-EXPLORER := cargo test --locked --workspace --test explorer
+EXPLORER := cargo test $(OPTIMISED) --test explorer
 
 explore: ## Check the planner against the scheduling rules in fresh cases, for MINUTES and from SEED; CASE=FILE plays one case
 	EXPLORE_MINUTES=$(or $(MINUTES),5) EXPLORE_SEED=$(SEED) EXPLORE_CASE=$(abspath $(CASE)) $(EXPLORER) -- --nocapture fresh_cases

@@ -64,7 +64,7 @@ pub use simulation::{SimulationResult, simulate};
 pub use single_checker::find_failure;
 pub use slow_disks::simulate_slow_disks;
 pub use starvation::simulate_starvation;
-pub use sweep::{Sweep, SweepTally};
+pub use sweep::{FULL_SWEEP, Sweep, SweepTally};
 pub use trees::simulate_trees;
 pub use verdict::SimulationVerdict;
 

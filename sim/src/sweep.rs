@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
+/// The number of seeds from which a sweep with default options must have covered every required case.
+pub const FULL_SWEEP: u64 = 250;
+
 /// Hands out seeds to any number of threads.
 #[derive(Debug)]
 pub struct Sweep {

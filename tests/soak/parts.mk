@@ -91,13 +91,17 @@ soak-flaml-digits: export PYTEST_ADDOPTS := -k digits
 soak-flaml-diabetes: export PYTEST_ADDOPTS := -k diabetes
 soak-flaml-cancer: export PYTEST_ADDOPTS := -k 'not digits and not diabetes'
 
-# Only the servers are optimised: the tests mostly wait for PROGRAM. Each part keeps the times of its tests in NAME.xml.
+# Most tests wait for PROGRAM, which is optimised. Those of these two parts simulate and search in their own process.
+SOAK_BUILD := $(DAILY)
+soak-planner soak-others: SOAK_BUILD := $(OPTIMISED)
+
+# Each part keeps the times of its tests in NAME.xml.
 SOAK_REPORTS := target/nextest/soak
 $(SOAK_NEXTEST_PARTS): soak-%: $(PROGRAM) test-build $(TOOLS)/nextest
 	.ci/needs test $(SOAK_NEEDS)
 	rm -f $(SOAK_REPORTS)/junit.xml
 	trap '[ ! -e $(SOAK_REPORTS)/junit.xml ] || mv $(SOAK_REPORTS)/junit.xml $(SOAK_REPORTS)/$*.xml' EXIT; \
-	TIDEGATE_BIN=$(abspath $(PROGRAM)) cargo nextest run --locked --workspace --tests --profile soak \
+	TIDEGATE_BIN=$(abspath $(PROGRAM)) cargo nextest run $(SOAK_BUILD) --tests --profile soak \
 		-E '$(SOAK_FILTER.$*)'
 
 test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## Install the manifests on a control plane of Kubernetes, and make Pods nodes; needs root

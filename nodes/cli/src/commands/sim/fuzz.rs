@@ -13,12 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
-use tidegate_sim::{Mark, SimulationOptions, SimulationResult, Sweep, SweepTally};
+use tidegate_sim::{FULL_SWEEP, Mark, SimulationOptions, SimulationResult, Sweep, SweepTally};
 
 /// The interval between progress reports.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-/// The number of seeds from which a sweep with default options must have covered every required case.
-const FULL_SWEEP: u64 = 250;
 
 #[derive(Debug, Args)]
 pub(crate) struct SimFuzzArgs {
