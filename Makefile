@@ -1,4 +1,4 @@
-# `make` without a target lists the targets with the text after `##`.
+# `make` without a target lists the targets that have `## GROUP: TEXT`. The groups are in .ci/help.awk.
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
@@ -64,30 +64,30 @@ DAILY := --locked --workspace --exclude tidegate-explorer --exclude tidegate-sim
 OPTIMISED := --locked --workspace --config .config/optimised.toml
 SIMULATIONS := --test explorer --test sim --test sim_unit --test planner --test planner_unit
 
-help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+help:
+	@awk -f .ci/help.awk $(MAKEFILE_LIST)
 
-# Naming a test gives the dependencies the features that they have in all tests, so this build is part of `test-build`.
-program: ## Build the debug program, which the demo and the stories start: target/debug/tidegate
-	.ci/needs
-	cargo build --locked --workspace --bin tidegate --test tidy
-
-demo: ## Take a model from data to endpoint through faults, and share simulated GPUs (KEEP=1 leaves the server up; PROGRAM=... saves the build)
+demo: ## first: Take a model from data to endpoint through faults, and share simulated GPUs (KEEP=1 leaves the server up; PROGRAM=... saves the build)
 	@program=$$(demo/find-program.sh '$(NAMED_PROGRAM)') || exit; \
 	if [ -z "$$program" ]; then \
 		$(MAKE) --no-print-directory program && .ci/needs python || exit; program=$(TARGET)/debug/tidegate; \
 	fi; \
 	demo/run.sh "$$program"
 
-check: $(TOOLS)/nextest ## Run the quick checks before a commit: format, clippy, tidy, and the unit, core and HTTP tests
+# Naming a test gives the dependencies the features that they have in all tests, so this build is part of `test-build`.
+program: ## first: Build the debug program, which the demo and the stories start: target/debug/tidegate
+	.ci/needs
+	cargo build --locked --workspace --bin tidegate --test tidy
+
+check: $(TOOLS)/nextest ## first: Run the checks before a commit: format, clippy, tidy, and the unit, core and HTTP tests
 	.ci/needs test
 	.ci/phases lint-code test-quick
 
-test: $(TOOLS)/nextest ## Build and run the tests; prints how long each phase took, and what was skipped
+test: $(TOOLS)/nextest ## first: Build and run the tests; prints how long each phase took, and what was skipped
 	.ci/needs test
 	.ci/phases test-build test-run+test-simulations+test-seeds+test-doc+test-releases
 
-test-clients: client-tools ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
+test-clients: client-tools ## test: Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
 	.ci/needs test clients java node browser
 	.ci/phases test-build test-clients-run test-python+test-azure-sdk+test-portal
 
@@ -107,10 +107,10 @@ test-quick:
 		--test types_unit --test tidy --test scheduler --test http --test-threads $(TEST_THREADS)
 	cargo nextest run $(OPTIMISED) --test explorer --test sim_unit --test planner_unit --profile simulations
 
-test-core: $(TOOLS)/nextest ## Run the tests of scheduler/, except the explorer (ONLY="name..." selects some)
+test-core: $(TOOLS)/nextest ## test: Run the tests of scheduler/, except the explorer (ONLY="name..." selects some)
 	cargo nextest run $(DAILY) --test scheduler --test scheduler_unit --test types_unit $(ONLY)
 
-test-simulations: $(TOOLS)/nextest ## Run the tests of the explorer, the simulator and the planner, on an optimised core (ONLY="name..." selects some)
+test-simulations: $(TOOLS)/nextest ## test: Run the tests of the explorer, the simulator and the planner, on an optimised core (ONLY="name..." selects some)
 	cargo nextest run $(OPTIMISED) $(SIMULATIONS) --profile simulations $(ONLY)
 
 test-doc:
@@ -169,10 +169,10 @@ $(PORTAL_TOOLS): nodes/portal/package-lock.json
 	.ci/needs node
 	cd nodes/portal && npm ci --silent --ignore-scripts
 
-portal: $(PORTAL_TOOLS) ## Build the files of the portal again, after a change in nodes/portal/web
+portal: $(PORTAL_TOOLS) ## generate: Build the files of the portal again, after a change in nodes/portal/web
 	$(PORTAL) npm run --silent build
 
-test-portal: program ## Lint the portal, check its types and test it in Chromium (PICTURES=folder keeps a picture of each page)
+test-portal: program ## test: Lint the portal, check its types and test it in Chromium (PICTURES=folder keeps a picture of each page)
 	.ci/needs node browser
 	if command -v chromium-headless-shell >/dev/null && node -e 'process.exit(+(parseInt(process.versions.node) < 20))' || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
 		$(MAKE) --no-print-directory $(PORTAL_TOOLS); $(PORTAL) npm test --silent; \
@@ -180,19 +180,19 @@ test-portal: program ## Lint the portal, check its types and test it in Chromium
 		echo "nodes/portal/tests: Chromium or Node 20 is missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
 
-python-types: python-package ## Write the types of the Python client again, after a change of the REST API
+python-types: python-package ## generate: Write the types of the Python client again, after a change of the REST API
 	cd python && TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate $(PYTHON_BIN)/python write_types.py && $(PYTHON_BIN)/ruff format --no-cache tidegate/types.py
 
-clients: python-package ## Generate clients for TypeScript, Java and C#, in target/clients (ONLY="language..." selects some)
+clients: python-package ## generate: Generate clients for TypeScript, Java and C#, in target/clients (ONLY="language..." selects some)
 	.ci/needs java
 	$(PYTHON_BIN)/python packaging/clients.py $(TARGET)/clients $(ONLY)
 
 # The seeds get the processor time that the other tests leave.
-test-seeds: ## Simulate SEEDS seeds (40) from FIRST_SEED, on an optimised core
+test-seeds: ## test: Simulate SEEDS seeds (40) from FIRST_SEED, on an optimised core
 	cargo build $(OPTIMISED) --example seeds
 	nice -n 19 $(TARGET)/debug/examples/seeds $(SEEDS) $(FIRST_SEED)
 
-lint: lint-code ## Check format, lints and documentation; a warning is an error
+lint: lint-code ## lint: Check format, lints and documentation; a warning is an error
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
 
 lint-code: lint-format
@@ -208,10 +208,10 @@ lint-embedded:
 	cargo clippy --locked -p tidegate-embedded -- -D warnings
 	cargo clippy --locked -p tidegate-embedded --features disk -- -D warnings
 
-reference: $(TOOLS)/nextest ## Generate docs/reference again, after a change of a command, key, setting or variable
+reference: $(TOOLS)/nextest ## generate: Generate docs/reference again, after a change of a command, key, setting or variable
 	WRITE_REFERENCE=1 $(NEXTEST_RUN) the_reference_documents_
 
-docs: $(TOOLS)/bin/mdbook ## Build the manual as a static site with search: target/site/index.html
+docs: $(TOOLS)/bin/mdbook ## generate: Build the manual as a static site with search: target/site/index.html
 	.ci/needs python
 	python3 packaging/docs.py $(TARGET)/site
 
@@ -226,7 +226,7 @@ $(TOOLS)/bin/mdbook:
 
 ACTIONLINT := $(TOOLS)/actionlint/bin/actionlint
 
-lint-workflows: ## Check the workflows of GitHub Actions
+lint-workflows: ## lint: Check the workflows of GitHub Actions
 	if [ -e $(ACTIONLINT) ] || command -v micromamba >/dev/null || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
 		$(MAKE) --no-print-directory $(ACTIONLINT); $(ACTIONLINT) .github/workflows/*.yml; \
 	else \
@@ -236,11 +236,11 @@ lint-workflows: ## Check the workflows of GitHub Actions
 $(ACTIONLINT):
 	micromamba create --quiet --yes --prefix $(TOOLS)/actionlint --override-channels --channel conda-forge actionlint=1.7
 
-fmt: ## Format all sources
+fmt: ## lint: Format all sources
 	cargo fmt --all
 	rustfmt --edition 2024 fuzz/fuzz_targets/*.rs
 
-build: ## Build the optimised program: target/release/tidegate
+build: ## first: Build the optimised program: target/release/tidegate
 	.ci/needs
 	cargo build --release --locked -p tidegate
 	touch $(TARGET)/release/tidegate
@@ -250,7 +250,7 @@ GLIBC := 2.28
 ZIG := $(TOOLS)/zig
 PORTABLE := $(shell uname -m)-unknown-linux-gnu
 
-portable: $(ZIG)/installed ## Build the program for Linux with glibc 2.28 or later; `make install PROGRAM=...` installs it
+portable: $(ZIG)/installed ## package: Build the program for Linux with glibc 2.28 or later; `make install PROGRAM=...` installs it
 	.ci/needs
 	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --profile dist --locked -p tidegate --target $(PORTABLE).$(GLIBC)
 	@echo $(TARGET)/$(PORTABLE)/dist/tidegate
@@ -259,7 +259,7 @@ WHEELS := $(TARGET)/wheels
 WHEEL_MAX_BYTES := 40000000
 
 # zig's linker keeps either 5 MB of debug information or no function names at all, so `strip` removes the first afterwards.
-wheel: $(ZIG)/bin/maturin ## Build the Python wheel with the program inside, for glibc 2.28 or later, in target/wheels
+wheel: $(ZIG)/bin/maturin ## package: Build the Python wheel with the program inside, for glibc 2.28 or later, in target/wheels
 	.ci/needs
 	rm -rf $(WHEELS)/tidegate-*
 	cd python && PATH=$(ZIG)/bin:$$PATH maturin build --profile dist --zig --target $(PORTABLE) \
@@ -268,10 +268,10 @@ wheel: $(ZIG)/bin/maturin ## Build the Python wheel with the program inside, for
 		$(ZIG)/bin/wheel pack tidegate-*/ && rm -r tidegate-*/
 	[ $$(stat -c %s $(WHEELS)/tidegate-*.whl) -le $(WHEEL_MAX_BYTES) ] || { echo "the wheel has more than $(WHEEL_MAX_BYTES) bytes" >&2; exit 1; }
 
-client-wheel: ## Build the wheel of the Python client alone, for any system, in target/wheels/client
+client-wheel: ## package: Build the wheel of the Python client alone, for any system, in target/wheels/client
 	python3 packaging/client_wheel.py $(WHEELS)/client
 
-test-wheel: wheel $(PYTHON_TOOLS) ## Install the wheel in each way that pip has, without Rust, and run the manual's first example
+test-wheel: wheel $(PYTHON_TOOLS) ## test: Install the wheel in each way that pip has, without Rust, and run the manual's first example
 	WHEEL=$$(echo $(WHEELS)/tidegate-*.whl) PYTHONPATH=python TIDEGATE_BIN=$(TARGET)/$(PORTABLE)/dist/tidegate \
 		$(PYTHON_BIN)/pytest -p no:cacheprovider python/tests/installed_wheel.py
 
@@ -293,10 +293,10 @@ SOURCES := $(shell find Cargo.* scheduler transport nodes sim -name node_modules
 $(TARGET)/release/tidegate: $(SOURCES)
 	$(MAKE) build
 
-install: $(PROGRAM) ## Install the program, man pages, completions and systemd unit below PREFIX (/usr/local)
+install: $(PROGRAM) ## package: Install the program, man pages, completions and systemd unit below PREFIX (/usr/local)
 	DESTDIR='$(DESTDIR)' packaging/install.sh '$(PREFIX)' '$(PROGRAM)'
 
-uninstall: ## Remove what `make install` has installed below PREFIX
+uninstall: ## package: Remove what `make install` has installed below PREFIX
 	DESTDIR='$(DESTDIR)' packaging/install.sh '$(PREFIX)' --remove
 
 $(TARGET)/dist/tidegate: $(SOURCES)
@@ -304,7 +304,7 @@ $(TARGET)/dist/tidegate: $(SOURCES)
 	cargo build --profile dist --locked -p tidegate
 	touch $@
 
-deb: $(DEB_PROGRAM) ## Make a Debian package, in target/
+deb: $(DEB_PROGRAM) ## package: Make a Debian package, in target/
 	.ci/needs deb
 	packaging/deb.sh '$(DEB_PROGRAM)' '$(TARGET)'
 
@@ -315,23 +315,23 @@ $(NOMAD):
 	micromamba create --quiet --yes --prefix $(TOOLS)/nomad --override-channels --channel conda-forge nomad=1.11.3 || \
 		echo "Nomad cannot be installed by micromamba; the comparison with it is skipped" >&2
 
-bench: $(STORES) $(SERVERS) $(TOOLS)/bin/nginx $(NOMAD) $(TOOLS)/slurm/installed ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
+bench: $(STORES) $(SERVERS) $(TOOLS)/bin/nginx $(NOMAD) $(TOOLS)/slurm/installed ## search: Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
 	.ci/needs test clients venv node browser
 	$(MAKE) --no-print-directory $(PORTAL_TOOLS) && $(PORTAL) npm run --silent compile-tests
 	cargo build --release --locked -p tidegate -p tidegate-bench
 	$(TARGET)/release/tidegate-bench $(ONLY)
 
-mutants: explore-mutants ## Switch on known bugs one by one; the explorer or the simulator must find each
+mutants: explore-mutants ## search: Switch on known bugs one by one; the explorer or the simulator must find each
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 	cargo test --release --locked -p tidegate-sim-tests --features mutants --test sim mutants::
 
-deny: $(TOOLS)/deny ## Check licences, bans and sources of all dependencies
+deny: $(TOOLS)/deny ## lint: Check licences, bans and sources of all dependencies
 	cargo deny --locked check licenses bans sources
 
-advisories: $(TOOLS)/deny ## Check all dependencies for security advisories; needs the internet
+advisories: $(TOOLS)/deny ## lint: Check all dependencies for security advisories; needs the internet
 	cargo deny --locked check advisories
 
-fuzz: $(TOOLS)/bin/cargo-fuzz ## Fuzz the code that reads untrusted input (FUZZ_SECONDS for each target; ONLY="target..." selects some)
+fuzz: $(TOOLS)/bin/cargo-fuzz ## search: Fuzz the code that reads untrusted input (FUZZ_SECONDS for each target; ONLY="target..." selects some)
 	failed=; for target in $(or $(ONLY),$(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))); do \
 		mkdir -p fuzz/corpus/$$target; \
 		cargo fuzz run --sanitizer $(FUZZ_SANITIZER) $$target fuzz/corpus/$$target fuzz/seeds/$$target -- \

@@ -10,29 +10,29 @@ MACOS := aarch64-apple-darwin
 LINUX_CLIENT := $(abspath $(TARGET))/$(PORTABLE)/release/tidegate
 WINDOWS_CLIENT := $(abspath $(TARGET))/$(WINDOWS)/debug/tidegate.exe
 
-client: ## Build the optimised client for Linux, which has no server, and print its path
+client: ## package: Build the optimised client for Linux, which has no server, and print its path
 	.ci/needs
 	cargo build --release $(STRIPPED) $(CLIENT) --target $(PORTABLE)
 	@echo $(LINUX_CLIENT)
 
-client-portable: $(ZIG)/installed ## Build that client for glibc 2.28 or later
+client-portable: $(ZIG)/installed ## package: Build that client for glibc 2.28 or later
 	.ci/needs
 	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --release $(STRIPPED) $(CLIENT) --target $(PORTABLE).$(GLIBC)
 	@echo $(LINUX_CLIENT)
 
-client-windows: ## Build a debug client for Windows, which packaging/wine.sh runs
+client-windows: ## package: Build a debug client for Windows, which packaging/wine.sh runs
 	packaging/cross.sh $(WINDOWS) build $(CLIENT)
 	@echo $(WINDOWS_CLIENT)
 
-client-macos: ## Check that the client compiles and links for macOS
+client-macos: ## package: Check that the client compiles and links for macOS
 	packaging/cross.sh $(MACOS) build $(CLIENT)
 
-lint-client: ## Lint the client, and check that it links no part of the server
+lint-client: ## lint: Lint the client, and check that it links no part of the server
 	packaging/lint-client.sh
 
 SOAK_PARTS += test-laptop
 
-test-laptop: ## Test the clients for Linux and Windows against a full server, and link the one for macOS
+test-laptop: ## test: Test the clients for Linux and Windows against a full server, and link the one for macOS
 	.ci/phases --keep-going test-laptop-stories test-laptop-linux test-laptop-windows client-macos
 
 # The stories in which the commands that a user types need no server code. The one that is left out compares the

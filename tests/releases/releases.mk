@@ -31,16 +31,16 @@ released-python: released-source $(PYTHON_TOOLS)
 	cp -r $(RELEASED_SOURCE)/python/tidegate $$packages; \
 	echo $(abspath $(TOOLS))/python/lib/python*/site-packages > $$packages/tools.pth
 
-record-release: $(if $(NAMED_PROGRAM),,released-program) $(if $(SOURCE),,released-source) ## Record what the last commit in RELEASES promises (PROGRAM=... saves its build, SOURCE=... its checkout)
+record-release: $(if $(NAMED_PROGRAM),,released-program) $(if $(SOURCE),,released-source) ## generate: Record what the last commit in RELEASES promises (PROGRAM=... saves its build, SOURCE=... its checkout)
 	.ci/needs test
 	python3 tests/releases/record.py $(or $(NAMED_PROGRAM),$(RELEASED_PROGRAM)) $(or $(SOURCE),$(RELEASED_SOURCE))
 
-test-releases: $(if $(NAMED_PROGRAM),,program) ## Compare this build with the records of releases (ONLY="part..." selects some; PROGRAM=... saves the build)
+test-releases: $(if $(NAMED_PROGRAM),,program) ## test: Compare this build with the records of releases (ONLY="part..." selects some; PROGRAM=... saves the build)
 	.ci/needs test
 	python3 tests/releases/check.py $(or $(NAMED_PROGRAM),$(TARGET)/debug/tidegate) $(if $(ONLY),--only $(ONLY))
 	python3 -m unittest discover --quiet --start-directory tests/releases
 
-test-last-release: $(if $(NAMED_PROGRAM),,program) released-program released-python client-tools ## Run the last release's own tests against this build (ONLY="part..." and TESTS="name..." select some; PROGRAM=... saves the build)
+test-last-release: $(if $(NAMED_PROGRAM),,program) released-program released-python client-tools ## test: Run the last release's own tests against this build (ONLY="part..." and TESTS="name..." select some; PROGRAM=... saves the build)
 	.ci/needs test clients java node
 	.ci/phases released-tests
 
@@ -52,7 +52,7 @@ released-tests:
 		--nextest 'cargo nextest run $(RELEASED_OPTIONS) --test-threads '$(TEST_THREADS) \
 		$(if $(ONLY),--only $(ONLY)) $(if $(TESTS),--tests $(TESTS))
 
-upgrade-test: $(TOOLS)/nextest released-program ## Upgrade three controllers from the last release to this build, one by one, under load
+upgrade-test: $(TOOLS)/nextest released-program ## test: Upgrade three controllers from the last release to this build, one by one, under load
 	.ci/needs python
 	$(MAKE) --no-print-directory program
 	TIDEGATE_RELEASED=$(RELEASED_PROGRAM) cargo nextest run --locked --workspace --test upgrade --profile upgrade --no-capture

@@ -43,42 +43,42 @@ AUTOML_TOOLS := $(PYTHON_TOOLS) $(TOOLS)/automl/installed
 RAY := $(TOOLS)/python/added/ray-2.61.0
 OPTUNA := $(TOOLS)/python/added/optuna-5.1.0
 
-soak: $(PROGRAM) test-build ## Run all parts below in turn, also after one has failed; prints how long each took
+soak: $(PROGRAM) test-build ## soak: Run all parts below in turn, also after one has failed; prints how long each took
 	.ci/phases --keep-going $(SOAK_PARTS)
 
-soak-simulator: $(PROGRAM) ## Search for bugs in the simulator, for SOAK_MINUTES
+soak-simulator: $(PROGRAM) ## soak: Search for bugs in the simulator, for SOAK_MINUTES
 	$(abspath $(PROGRAM)) sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
 
-soak-portal: $(PROGRAM) $(PORTAL_TOOLS) $(TOOLS)/mlflow3/installed ## Test the portal with 100,000 runs, with JupyterLab, and with its slow checks
+soak-portal: $(PROGRAM) $(PORTAL_TOOLS) $(TOOLS)/mlflow3/installed ## soak: Test the portal with 100,000 runs, with JupyterLab, and with its slow checks
 	.ci/needs test node browser
 	$(PORTAL) TIDEGATE_BIN=$(abspath $(PROGRAM)) JUPYTER_LAB=$(abspath $(TOOLS))/mlflow3/bin/jupyter-lab npm run --silent soak
 
-soak-cloud-init: $(PROGRAM) $(PYTHON_TOOLS) $(TOOLS)/cloud-image/installed ## Run the user data under the real cloud-init, in a guest; needs root
+soak-cloud-init: $(PROGRAM) $(PYTHON_TOOLS) $(TOOLS)/cloud-image/installed ## soak: Run the user data under the real cloud-init, in a guest; needs root
 	.ci/needs test cloud-image
 	CLOUD_IMAGE=$(TOOLS)/cloud-image TIDEGATE_BIN=$(abspath $(PROGRAM)) unshare --net --pid --fork --kill-child --mount-proc \
 		$(PYTHON_BIN)/pytest -p no:cacheprovider tests/clouds/cloud_init
 
-soak-kubernetes: test-kubernetes ## Run `make test-kubernetes`
-soak-trainers: test-trainers ## Run `make test-trainers`
-soak-serving: test-serving ## Run `make test-serving`
-soak-crashes: ## Give real processes random faults, for SOAK_MINUTES
-soak-faults: ## Test partitions, slow networks, full disks and paused controllers
-soak-replicas: ## Test fail-overs, restarts, backups and large data on several controllers
-soak-requests: $(PYTHON_TOOLS) ## Send random, large and many requests
-soak-planner: ## Compare the planner with theory, published traces and a real cluster
-soak-machines: $(STORES) $(SOAK_STORES) ## Test installed machines, systemd, power cuts, NFS and Azurite
-soak-clouds: $(PYTHON_TOOLS) ## Rent VMs from stand-ins for clouds, and from the example provider
-soak-environments: $(PYTHON_TOOLS) $(TOOLS)/bin/docker-registry ## Compare environments with pip and podman, and run Azure ML's public jobs
-soak-training: $(RAY) ## Run PyTorch, MPI and Ray, and fine-tune a language model
-soak-slurm: $(TOOLS)/slurm/installed ## Run the same cases and scripts under Debian's Slurm and under Tidegate
-soak-slurm-tools: $(TOOLS)/trainers/installed $(TOOLS)/slurm-tools/installed ## Run Lightning, torchrun, submitit, Hydra and Snakemake as under Slurm
-soak-spark: $(TOOLS)/spark/installed ## Run Spark and Dask on several machines
-soak-sweeps: $(OPTUNA) ## Compare the Bayesian sampler with Optuna's, and measure early stopping
-soak-automl: $(AUTOML_TOOLS) ## Test AutoML's trials, its manual and its public files
-soak-flaml-digits: $(AUTOML_TOOLS) ## Compare AutoML with FLAML alone on the digits data (AUTOML_BUDGET, AUTOML_SEEDS)
-soak-flaml-diabetes: $(AUTOML_TOOLS) ## Compare them on the diabetes data
-soak-flaml-cancer: $(AUTOML_TOOLS) ## Compare them on the breast cancer data
-soak-others: ## Run the long tests that no other part has
+soak-kubernetes: test-kubernetes ## soak: Run `make test-kubernetes`
+soak-trainers: test-trainers ## soak: Run `make test-trainers`
+soak-serving: test-serving ## soak: Run `make test-serving`
+soak-crashes: ## soak: Give real processes random faults, for SOAK_MINUTES
+soak-faults: ## soak: Test partitions, slow networks, full disks and paused controllers
+soak-replicas: ## soak: Test fail-overs, restarts, backups and large data on several controllers
+soak-requests: $(PYTHON_TOOLS) ## soak: Send random, large and many requests
+soak-planner: ## soak: Compare the planner with theory, published traces and a real cluster
+soak-machines: $(STORES) $(SOAK_STORES) ## soak: Test installed machines, systemd, power cuts, NFS and Azurite
+soak-clouds: $(PYTHON_TOOLS) ## soak: Rent VMs from stand-ins for clouds, and from the example provider
+soak-environments: $(PYTHON_TOOLS) $(TOOLS)/bin/docker-registry ## soak: Compare environments with pip and podman, and run Azure ML's public jobs
+soak-training: $(RAY) ## soak: Run PyTorch, MPI and Ray, and fine-tune a language model
+soak-slurm: $(TOOLS)/slurm/installed ## soak: Run the same cases and scripts under Debian's Slurm and under Tidegate
+soak-slurm-tools: $(TOOLS)/trainers/installed $(TOOLS)/slurm-tools/installed ## soak: Run Lightning, torchrun, submitit, Hydra and Snakemake as under Slurm
+soak-spark: $(TOOLS)/spark/installed ## soak: Run Spark and Dask on several machines
+soak-sweeps: $(OPTUNA) ## soak: Compare the Bayesian sampler with Optuna's, and measure early stopping
+soak-automl: $(AUTOML_TOOLS) ## soak: Test AutoML's trials, its manual and its public files
+soak-flaml-digits: $(AUTOML_TOOLS) ## soak: Compare AutoML with FLAML alone on the digits data (AUTOML_BUDGET, AUTOML_SEEDS)
+soak-flaml-diabetes: $(AUTOML_TOOLS) ## soak: Compare them on the diabetes data
+soak-flaml-cancer: $(AUTOML_TOOLS) ## soak: Compare them on the breast cancer data
+soak-others: ## soak: Run the long tests that no other part has
 
 # The groups of .ci/needs that a part needs besides `test`.
 soak-machines soak-training soak-slurm: SOAK_NEEDS := clients soak
@@ -104,7 +104,7 @@ $(SOAK_NEXTEST_PARTS): soak-%: $(PROGRAM) test-build $(TOOLS)/nextest
 	TIDEGATE_BIN=$(abspath $(PROGRAM)) cargo nextest run $(SOAK_BUILD) --tests --profile soak \
 		-E '$(SOAK_FILTER.$*)'
 
-test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## Install the manifests on a control plane of Kubernetes, and make Pods nodes; needs root
+test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## test: Install the manifests on a control plane of Kubernetes, and make Pods nodes; needs root
 	.ci/needs test kubernetes
 	if [ $$(id -u) = 0 ] && [ -e $(KUBERNETES) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
 		KUBE_BIN=$(TOOLS)/kubernetes/bin TIDEGATE_BIN=$(TARGET)/debug/tidegate $(PYTHON_BIN)/pytest -x -p no:cacheprovider tests/clouds/test_kubernetes.py; \
@@ -112,7 +112,7 @@ test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## Install the manifes
 		echo "tests/clouds/test_kubernetes.py: it needs root, and Kubernetes from micromamba" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
 
-test-trainers: program $(TOOLS)/trainers/installed ## Evict trainings with the real Trainer, Lightning, torchrun, Keras, Optuna and Orbax (ONLY=lightning selects some)
+test-trainers: program $(TOOLS)/trainers/installed ## test: Evict trainings with the real Trainer, Lightning, torchrun, Keras, Optuna and Orbax (ONLY=lightning selects some)
 	TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate $(TOOLS)/trainers/bin/pytest -p no:cacheprovider tests/trainers -k '$(ONLY)'
 
 $(TOOLS)/trainers/installed: tests/requirements-trainers.txt | $(PYTHON_TOOLS)
@@ -121,7 +121,7 @@ $(TOOLS)/trainers/installed: tests/requirements-trainers.txt | $(PYTHON_TOOLS)
 	$(INSTALL_REQUIREMENTS)
 	touch $@
 
-test-serving: program $(TOOLS)/serving/installed ## Deploy llama.cpp and FastAPI, and call them with OpenAI's client (ONLY=llama selects some)
+test-serving: program $(TOOLS)/serving/installed ## test: Deploy llama.cpp and FastAPI, and call them with OpenAI's client (ONLY=llama selects some)
 	TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate $(TOOLS)/serving/bin/pytest -p no:cacheprovider tests/serving -k '$(ONLY)'
 
 $(TOOLS)/serving/installed: tests/requirements-serving.txt | $(PYTHON_TOOLS)
