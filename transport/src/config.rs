@@ -6,7 +6,7 @@ use crate::{error::ConfigError, tls::PeerRole};
 
 /// The protocol version of this release. Increase it whenever the encoding of messages changes, or agents learn
 /// something that a job can ask for.
-pub const PROTOCOL: u32 = 9;
+pub const PROTOCOL: u32 = 10;
 /// The oldest protocol version that nodes and controllers may still speak.
 const OLDEST_PROTOCOL: u32 = 5;
 const KIB: usize = 1024;

@@ -326,7 +326,7 @@ pub const SHORT_FIRST: u32 = 6;
 pub const AGENT_PROTOCOLS: u32 = 6;
 
 /// The highest machine version that this build supports. The build also supports all earlier versions.
-pub const NEWEST: u32 = 6;
+pub const NEWEST: u32 = 7;
 
 /// The error returned when the cluster's machine version requires a later release than this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
