@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use rusqlite::{Connection, OptionalExtension};
 use tidegate_types::event::Ending;
 use tidegate_types::ids::{RunId, Slot};
-use tidegate_types::sorting::CompactSort;
 use tidegate_types::time::WallMicros;
 
 use super::query::PAGE;
@@ -62,7 +61,7 @@ impl RunHistory {
                 .collect::<Result<_, _>>()?;
             if together && let Ok(from) = u32::try_from(from) {
                 items.extend(list_bulk_canceled(&transaction, run, from, limit as usize + 1)?);
-                items.compact_sort_by_key(|row| row.element);
+                items.sort_unstable_by_key(|row| row.element);
                 items.truncate(limit as usize + 1);
             }
             Ok(items)

@@ -11,7 +11,6 @@ use crate::reader::fields::{Field, Fields};
 use crate::reader::load::read_source;
 use crate::reader::source::SourceText;
 use crate::reader::tree::{Value, parse_yaml};
-use tidegate_types::sorting::CompactSort;
 
 /// Reads the definition of an environment from the file at `path`. Its relative paths stay relative to the file's
 /// folder.
@@ -159,7 +158,7 @@ mod tests {
         let expected = json!({"project": {"pyproject": project, "lock": lock}});
         for first in ["pyproject.toml", "uv.lock"] {
             let mut files = [("pyproject.toml", project), ("uv.lock", lock)];
-            files.compact_sort_by_key(|(name, _)| *name != first);
+            files.sort_by_key(|(name, _)| *name != first);
             assert_eq!(load_environment(&files), Ok(expected.clone()));
         }
         let member = lock.replace("virtual = \".\"", "editable = \"../lib\"");
