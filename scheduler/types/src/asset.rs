@@ -88,6 +88,8 @@ pub struct KindProperties {
     pub needs_stored_files: bool,
     /// Whether the state keeps a queue of the workspace's events for each asset of this kind.
     pub has_event_queue: bool,
+    /// Whether the files of an asset are withheld from the readers of its workspace.
+    pub is_private: bool,
     pub owner_in_version_3: OwnerRecord,
 }
 
@@ -128,7 +130,7 @@ impl AssetKind {
 
     /// Returns the additional properties of the kind, which are not stored in `AssetKind` itself.
     pub fn properties(self) -> &'static KindProperties {
-        &PROPERTIES[self.position()]
+        PROPERTIES.get(self.position()).unwrap_or(&HOME_PROPERTIES)
     }
 
     /// Returns `true` if the kind exists in machine version 2, where it has its own commands and refusals and no lists
@@ -157,7 +159,7 @@ impl Serialize for AssetKind {
 impl<'de> Deserialize<'de> for AssetKind {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<AssetKind, D::Error> {
         let AssetKindName(name) = AssetKindName::deserialize(deserializer)?;
-        let known = AssetKind::ALL.iter().find(|kind| kind.name == name);
+        let known = AssetKind::ALL.iter().chain([&HOME_KIND]).find(|kind| kind.name == name);
         known.copied().ok_or_else(|| de::Error::unknown_variant(&name, &[]))
     }
 }

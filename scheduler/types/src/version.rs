@@ -318,6 +318,9 @@ pub const HELD_LIMITS: u32 = 6;
 /// it skips.
 pub const CLOCK_STEPS: u32 = 6;
 
+/// The first machine version in which people have [homes](crate::asset::AssetKind::HOME) for their sessions.
+pub const SESSION_HOMES: u32 = 7;
+
 /// The first machine version in which a pool can order its queue by predicted run times.
 pub const SHORT_FIRST: u32 = 6;
 

@@ -26,7 +26,7 @@ macro_rules! asset_kinds {
                     AssetKind { $($field: $value,)* position: KindPosition::$unit as u8 };
             )*
 
-            /// All kinds. An asset may refer only to kinds before its own.
+            /// All kinds that users apply. An asset may refer only to kinds before its own.
             pub const ALL: &[AssetKind] = &[$(AssetKind::$constant),*];
         }
 
@@ -63,8 +63,30 @@ const DEFAULT: KindProperties = KindProperties {
     is_run_output: false,
     needs_stored_files: false,
     has_event_queue: false,
+    is_private: false,
     owner_in_version_3: OwnerRecord::Absent,
 };
+
+/// The row of [`AssetKind::HOME`]. It stands outside the table, because only the server writes homes, and so they get
+/// none of the routes and commands of other kinds.
+pub(super) const HOME_KIND: AssetKind = AssetKind {
+    name: "home",
+    plural: "homes",
+    since: version::SESSION_HOMES,
+    role: AccessRole::Contributor,
+    ownership: Ownership::FirstAuthor,
+    max_versions: 20_000,
+    max_definition_bytes: 512 << 10,
+    is_registry: false,
+    position: PROPERTIES.len() as u8,
+};
+pub(super) const HOME_PROPERTIES: KindProperties =
+    KindProperties { keeps_one_version: true, is_private: true, ..DEFAULT };
+
+impl AssetKind {
+    /// The files that a person's sessions work in. This kind is not in [`AssetKind::ALL`].
+    pub const HOME: AssetKind = HOME_KIND;
+}
 
 asset_kinds! {
     /// The software that a run executes in.
