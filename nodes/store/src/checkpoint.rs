@@ -13,9 +13,11 @@ mod mark;
 mod record;
 mod retention;
 mod save;
+mod session;
 
 pub use choice::{Resumable, find_save, resumable};
 pub use layout::{OUTPUTS, SavedRole, WORKING_COPY, is_reserved_name, step_directory};
 pub use mark::{SaveMark, is_status_name};
 pub use record::{CheckpointRecord, DamagedCheckpoint};
 pub use save::{CheckpointSave, EntryOrigin, OTHER_RUN, SaveStatus, SavedEntry};
+pub use session::format_age;

@@ -9,6 +9,7 @@
 //!                      writes     guesses from `open_files`, `formats` and `streams` whether a save is in progress
 //!                      new_save   hashes what has changed
 //!                      upload     sends it to the controllers, or to a `datastore`
+//! in a session         mirror     takes the place of all rules for saves, and copies each file of a `session_listing` alone
 //! after a failure      recovery   sends the run back by one checkpoint
 //! ```
 //!
@@ -22,12 +23,14 @@ mod idle_directories;
 mod instant;
 mod ledger;
 mod listing;
+mod mirror;
 mod new_save;
 mod open_files;
 mod paths;
 mod recovery;
 mod restore;
 mod saver;
+mod session_listing;
 mod snapshot;
 mod streams;
 mod timing;

@@ -100,6 +100,7 @@ impl Preparer {
             || assignment.gang.is_some()
             || job.spec.tidegate.data.is_some()
             || job.spec.tidegate.checkpoint_hidden.is_some()
+            || job.spec.runs_session_command()
             || job.spec.tidegate.keep_saves.is_some()
             || job.spec.find_fork_source(0).is_some()
             || job.spec.tidegate.checkpoint_shared.is_some()

@@ -11,9 +11,7 @@ use tidegate_wire::node::SAVES_PROTOCOL;
 use super::CommandJob;
 use crate::keys::JOB_KEYS;
 
-/// The subcommand of the agent's program that runs a notebook or a terminal session.
-const SESSION_COMMAND: &str = "tidegate inside session";
-/// The first protocol version whose agents have [`SESSION_COMMAND`].
+/// The first protocol version whose agents have the command of sessions.
 const SESSIONS_PROTOCOL: u32 = 9;
 /// The first protocol version whose agents know level 2 of Slurm's defaults. Earlier ones read it as level 0.
 const STRICT_SLURM_PROTOCOL: u32 = 9;
@@ -24,7 +22,7 @@ impl CommandJob {
     pub fn find_min_agent_protocol(&self) -> u32 {
         let features = [
             (self.find_fork_source(0).is_some(), SAVES_PROTOCOL),
-            (self.command.contains(SESSION_COMMAND), SESSIONS_PROTOCOL),
+            (self.runs_session_command(), SESSIONS_PROTOCOL),
             (self.follows_slurm_strictly(), STRICT_SLURM_PROTOCOL),
         ];
         let used = features.into_iter().filter_map(|(is_used, protocol)| is_used.then_some(protocol));

@@ -216,6 +216,10 @@ job_keys! {
         #[key(between(1, 20), changes = Run, protocol = 9, default = "2, and 1 after a success")]
         pub keep_saves: Option<u32>,
 
+        /// Makes a session work in its owner's lasting [home](homes.md), as `--home` does.
+        #[key(BOOLEAN, changes = Result, protocol = 10, default = "`false`")]
+        pub home: Option<bool>,
+
         /// How long to wait for an [unresponsive datastore](data.md#transfer-and-mount-failures).
         #[key(DURATION, changes = Run, default = "2 minutes")]
         pub data_timeout: Option<u64>,

@@ -51,6 +51,19 @@ impl CommandJob {
     /// The end of the script with which `salloc` and `srun --pty` hold their allocation.
     pub const SHELL_ALLOCATION: &str = "ranks slurm hold # for a shell";
 
+    /// The subcommand of the agent's program that runs a notebook or a terminal session.
+    pub const SESSION_COMMAND: &str = "tidegate inside session";
+
+    /// Returns whether the run is a notebook or a terminal session, whose checkpoint directory holds a person's files.
+    pub fn runs_session_command(&self) -> bool {
+        self.command.contains(Self::SESSION_COMMAND)
+    }
+
+    /// Returns whether the run is a session that works in its owner's home.
+    pub fn uses_home(&self) -> bool {
+        self.tidegate.home == Some(true) && self.runs_session_command()
+    }
+
     /// Returns whether the run counts towards a quota of sessions. An executor's worker waits like a session, but for a
     /// program.
     pub fn is_session(&self) -> bool {

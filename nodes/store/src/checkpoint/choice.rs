@@ -50,6 +50,9 @@ struct JoinedSaves<'a> {
 /// Chooses the checkpoints from which the instance `rank` can resume, given the `records` of all instances by rank. All
 /// ranks choose the same saves. A run that is not distributed has rank 0.
 pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resumable {
+    if let Some(own) = records.get(&rank).filter(|own| own.is_session) {
+        return own.resume_session();
+    }
     // Use only the records of the last attempt, which include everything that it inherited from earlier attempts.
     let attempt = records.values().map(|record| record.attempt).max();
     let current: CurrentRecords<'_> = records

@@ -42,6 +42,15 @@ pub struct CheckpointRecord {
     pub is_final: bool,
     /// The address of the job's `checkpoint_store`.
     pub store: Option<String>,
+    /// Whether the record holds the files of a session, to which no rule for saves applies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_session: bool,
+    /// When the files of a session were copied, in nanoseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_at: Option<i64>,
+    /// The fence of the attempt, if its files belong to a home.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home_fence: Option<u64>,
     /// The saves of this attempt, the newest first.
     pub saves: Vec<CheckpointSave>,
     /// The checkpoint that the attempt resumed from, and the one before that, until its own saves take their place.

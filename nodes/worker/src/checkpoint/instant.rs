@@ -35,10 +35,10 @@ const FREEZE_PAUSE: u32 = 20;
 const PAUSE_AFTER_FAILED_FREEZE: Duration = Duration::from_secs(600);
 /// A bound on one tick of the kernel's clock. Two writes within one tick get the same timestamp, so a file is captured
 /// only once its timestamp is older than this.
-const TICK: Duration = Duration::from_millis(12);
+pub(super) const TICK: Duration = Duration::from_millis(12);
 /// The maximum size of a file that is captured by copying. Larger files are linked if possible, because a copy would
 /// double their disk usage.
-const MAX_COPIED_BYTES: u64 = 4 << 20;
+pub(super) const MAX_COPIED_BYTES: u64 = 4 << 20;
 /// The size up to which mapped files are copied while the command is frozen.
 const MAX_FROZEN_BYTES: u64 = 256 << 20;
 
@@ -243,7 +243,7 @@ impl CheckpointSaver {
     }
 
     /// Returns the stamps of the entries in the newest save.
-    fn list_stored(&self) -> FileStamps {
+    pub(super) fn list_stored(&self) -> FileStamps {
         let entries = self.ledger.record.all().take(1).flat_map(|save| &save.entries);
         let paths: BTreeSet<&String> = entries.map(|entry| &entry.path).collect();
         let stored = self.ledger.stamps.iter().filter(|(path, _)| paths.contains(path));
@@ -280,7 +280,7 @@ impl CheckpointSaver {
 
     /// Adds the named outputs as far as they are written. They come last, so that they contain at least the work that the
     /// checkpoint counts as done.
-    fn add_outputs(&self, snapshot: &mut Snapshot, method: CaptureMethod) -> io::Result<()> {
+    pub(super) fn add_outputs(&self, snapshot: &mut Snapshot, method: CaptureMethod) -> io::Result<()> {
         let mut outputs = list_outputs(&self.folder, &self.attempt.outputs)?;
         let stored = self.list_stored();
         let changed: Vec<_> = self

@@ -30,6 +30,9 @@ impl ResumeRecovery {
     pub(super) fn choose(saver: &CheckpointSaver, finish: &Finish) -> Option<Self> {
         let Finish { ending, assignment, .. } = finish;
         let record = &saver.ledger.record;
+        if record.is_session {
+            return None;
+        }
         let has_failed = match ending.end {
             End::Exited { code } => code != UNSENT,
             End::Signaled { out_of_memory, .. } => !out_of_memory,

@@ -31,6 +31,7 @@ use super::{
     fork,
     ledger::CheckpointLedger,
     listing::{DirectoryListing, FileStamp, list_outputs},
+    mirror::restore_outside_links,
     rank,
     snapshot::ScratchDirectory,
     timing,
@@ -80,6 +81,11 @@ impl FetchedCheckpoint {
         }
         fetched.ledger.record.keep = job.spec.tidegate.keep_saves;
         fetched.ledger.keeps_hidden = job.spec.tidegate.checkpoint_hidden == Some(true);
+        // Nothing is restored into a shared directory, so a session there has its files anyway.
+        if job.spec.runs_session_command() && job.spec.tidegate.checkpoint_shared != Some(true) {
+            fetched.ledger.record.is_session = true;
+            fetched.ledger.keeps_hidden = true;
+        }
         if job.spec.tidegate.checkpoint_shared == Some(true) {
             fetched.open_shared_directory(preparer, assignment).await?;
         } else if job.spec.elasticity().is_some() {
@@ -178,8 +184,12 @@ impl FetchedCheckpoint {
             stored.iter().map(|(rank, content)| read_record(preparer, (*content).into(), *rank)),
         )
         .await?;
-        let records: BTreeMap<u32, CheckpointRecord> =
+        let mut records: BTreeMap<u32, CheckpointRecord> =
             stored.iter().map(|(rank, _)| *rank).zip(records).collect();
+        // Agents of earlier releases did not mark the records of sessions.
+        for record in records.values_mut() {
+            record.is_session |= self.ledger.record.is_session;
+        }
         self.ledger.record.startup_millis = records.get(&rank(assignment)).and_then(|own| own.startup_millis);
         if let Some(datastore) = self.ledger.datastore.as_mut().filter(|_| rank(assignment) == 0) {
             datastore.take_over_departed(&records, assignment.count);
@@ -231,8 +241,12 @@ impl FetchedCheckpoint {
             return Err(CheckpointError::OtherStore(store));
         }
         given.is_final = true;
+        given.is_session = self.ledger.record.is_session;
         let mut found = resumable(&BTreeMap::from([(0, given)]), 0);
         found.checkpoints.iter_mut().for_each(|save| save.mark = None);
+        if self.ledger.record.is_session {
+            return Ok(found);
+        }
         self.notes.push(Note::detail(
             "the checkpoint is from another run, so its directory has moved: absolute paths recorded in it, such as \
              that of the last or best checkpoint, are no longer valid",
@@ -360,6 +374,9 @@ impl FetchedCheckpoint {
                 .iter()
                 .try_for_each(|entry| self.move_in(entry, &place, &mut placed))
                 .map_err(in_folder)?;
+            if self.ledger.record.is_session && place == folder.checkpoint() {
+                restore_outside_links(save, &tree, &place).map_err(in_folder)?;
+            }
             // Change the owner first, because doing so later would disturb the order of the files' ctimes.
             if let Some(account) = account.filter(|_| place == folder.checkpoint()) {
                 give(&place, &account.as_file_user()).map_err(in_folder)?;

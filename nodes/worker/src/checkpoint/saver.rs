@@ -20,6 +20,7 @@ use super::{
     CheckpointError,
     ledger::CheckpointLedger,
     listing::{DirectoryListing, FileStamp, FileStamps, StampKind, list_outputs, measure_age, read_clock},
+    mirror::SessionMirror,
     new_save::NewSave,
     rank,
     snapshot::Snapshot,
@@ -84,6 +85,7 @@ pub(super) struct CheckpointSaver {
     /// The warnings already given to the user, keyed by topic.
     pub(super) notes: BTreeMap<String, Note>,
     pub(super) timer: SaveTimer,
+    pub(super) mirror: SessionMirror,
     pub(super) folder: AttemptFolder,
     pub(super) attempt: AttemptRecord,
     pub(super) remote: LeaderClient,
@@ -145,6 +147,7 @@ impl CheckpointSaver {
             named_hidden: BTreeSet::new(),
             notes: BTreeMap::new(),
             timer: SaveTimer::default(),
+            mirror: SessionMirror::default(),
             folder,
             attempt,
             ledger,
@@ -198,6 +201,9 @@ impl CheckpointSaver {
         &mut self,
         command: Option<u32>,
     ) -> Result<Option<PendingSnapshot>, CheckpointError> {
+        if self.ledger.record.is_session {
+            return Ok(None);
+        }
         let started = Instant::now();
         let marker = self.read_marker()?;
         if started < self.scan_due && marker.is_none() {
@@ -282,6 +288,9 @@ impl CheckpointSaver {
 
     /// Makes the final save of a command that has ended, which consists of all the files that the command has left.
     pub(super) fn save_final(&mut self, ending: &AttemptEnding) -> Result<Option<NewSave>, CheckpointError> {
+        if self.ledger.record.is_session {
+            return self.mirror_final();
+        }
         let has_succeeded = ending.end == End::Succeeded;
         // After a success the working directory is stored with the results. Only a gang may still restart and need its
         // copy.

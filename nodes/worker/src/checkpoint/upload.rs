@@ -77,6 +77,9 @@ pub(crate) fn store_while_running(
                     return;
                 }
                 Ok(Some(pending)) => turn.store_pending(pending).await,
+                Ok(None) if turn.saver.as_ref().is_some_and(|saver| saver.ledger.record.is_session) => {
+                    turn.store(Box::new(move |saver| saver.mirror_running(command))).await
+                }
                 Ok(None) => Ok(()),
                 Err(error) => Err(error),
             };

@@ -1,0 +1,219 @@
+//! Copies the files of a session, each as it was last written. The functions in this module block.
+//!
+//! A person's files do not belong together as those of a save do. So a file that is being written holds up no other,
+//! nothing is frozen, and no snapshot is judged.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    os::unix::fs::symlink,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use tidegate_store::{
+    FolderTree, TreeKind,
+    checkpoint::{CheckpointSave, SaveStatus, SavedRole},
+};
+use tidegate_wire::note::Note;
+
+use super::{
+    CheckpointError,
+    instant::{MAX_COPIED_BYTES, TICK},
+    listing::{FileStamp, FileStamps, measure_age, read_clock},
+    new_save::NewSave,
+    open_files::list_mapped_files,
+    saver::CheckpointSaver,
+    session_listing::SessionListing,
+    snapshot::{CaptureMethod, CapturedFile, Snapshot},
+};
+use crate::{folder::ignore_absent, link::open_log};
+
+/// How long a file must be unchanged before it is copied.
+const QUIET: Duration = Duration::from_secs(1);
+/// How long a log, or a file that never rests, waits for its copy. Each MiB of it adds a second.
+const BUSY_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after a pass is this many times as long as the pass, up to `MAX_PAUSE`.
+const PAUSE_FACTOR: u32 = 10;
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+/// The occasion of a pass over a session's directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MirrorPass {
+    Periodic,
+    /// `tidegate checkpoint` waits for this pass, so no file is put off.
+    Requested,
+    Final,
+}
+
+/// What the passes over a session's directory remember.
+#[derive(Debug, Default)]
+pub(super) struct SessionMirror {
+    due: Option<Instant>,
+    /// The moment since which each changed file has been put off.
+    waiting: BTreeMap<String, Instant>,
+    /// The files that were mapped for writing at some pass. Their stamps don't show all changes.
+    mapped: BTreeSet<String>,
+}
+
+impl SessionMirror {
+    /// Returns `true` if a changed file is left to a later pass.
+    fn put_off(&mut self, path: &str, stamp: &FileStamp) -> bool {
+        let quiet = if SavedRole::of(path) == SavedRole::Log { BUSY_INTERVAL } else { QUIET };
+        let is_busy = measure_age(stamp.modified).is_some_and(|age| age < quiet);
+        let since = self.waiting.remove(path).unwrap_or_else(Instant::now);
+        let waits = is_busy && since.elapsed() < BUSY_INTERVAL + Duration::from_secs(stamp.size >> 20);
+        if waits {
+            self.waiting.insert(path.to_owned(), since);
+        }
+        waits
+    }
+}
+
+impl CheckpointSaver {
+    /// Copies what a running session has changed. Returns `None` if there is nothing to store now.
+    pub(super) fn mirror_running(&mut self, command: Option<u32>) -> Result<Option<NewSave>, CheckpointError> {
+        let started = Instant::now();
+        let marker = self.folder.checkpoint_marker();
+        let pass = if marker.exists() { MirrorPass::Requested } else { MirrorPass::Periodic };
+        // A directory that has moved to its stable path gets a link in the attempt's folder only after a moment.
+        let is_reachable = self.ledger.directory(&self.folder).exists();
+        if !is_reachable || pass == MirrorPass::Periodic && self.mirror.due.is_some_and(|due| started < due) {
+            return Ok(None);
+        }
+
+        let new = self.mirror_directory(pass, command)?;
+        self.mirror.due = Some(Instant::now() + MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR));
+        if pass == MirrorPass::Requested {
+            ignore_absent(fs::remove_file(marker))?;
+        }
+        Ok(new)
+    }
+
+    /// Copies all that an ended session has left, however it ended.
+    pub(super) fn mirror_final(&mut self) -> Result<Option<NewSave>, CheckpointError> {
+        self.ledger.record.has_ended = true;
+        self.mirror_directory(MirrorPass::Final, None)
+    }
+
+    fn mirror_directory(
+        &mut self,
+        pass: MirrorPass,
+        command: Option<u32>,
+    ) -> Result<Option<NewSave>, CheckpointError> {
+        let listed_at = read_clock();
+        if pass == MirrorPass::Final {
+            self.ledger.stamps.retain(|path, _| !self.mirror.mapped.contains(path));
+        }
+        let (snapshot, skipped) = self.capture_files(pass, command)?;
+        for (path, reason) in skipped {
+            self.warn_once(&path, Note::incomplete(format!("`{path:.300}` is not stored: {reason}")));
+        }
+        // The first pass stores even an unchanged directory, so that the session has files of its own from its start.
+        let is_needed = pass == MirrorPass::Final || self.ledger.content.is_none();
+        if !is_needed && snapshot.files.is_empty() && snapshot.stamps == self.ledger.stamps {
+            return Ok(None);
+        }
+
+        let (mut new, save) = self.read_snapshot(snapshot, SaveStatus::Settled, pass == MirrorPass::Final)?;
+        new.ledger.stamps = new.snapshot.stamps.clone();
+        new.ledger.has_new_save = false;
+        new.ledger.record.replace_snapshot(save, listed_at);
+        new.ledger.seal(&self.attempt.assignment, &mut new.contents)?;
+        Ok(Some(new))
+    }
+
+    /// Captures the changed files. One that is put off, or cannot be captured, keeps its stored version. Also returns the
+    /// paths that the user must be told about, with the reasons.
+    fn capture_files(
+        &mut self,
+        pass: MirrorPass,
+        command: Option<u32>,
+    ) -> io::Result<(Snapshot, BTreeMap<String, String>)> {
+        let _acting = self.folder.act_as_owner()?;
+        let stored = self.list_stored();
+        let mut listing = SessionListing::read(&self.ledger.directory(&self.folder))?;
+        listing.keep_skipped(&stored);
+        if let Some(copy) = &self.ledger.working_copy {
+            listing.stamps.append(&mut copy.scan(&self.folder.work(), &mut Vec::new())?);
+        }
+
+        let mut changed: FileStamps = listing.stamps.clone();
+        changed.retain(|path, stamp| stamp.is_file() && stored.get(path) != Some(stamp));
+        self.mirror.waiting.retain(|path, _| changed.contains_key(path));
+        if let Some(command) = command.filter(|_| !changed.is_empty()) {
+            let inodes = list_mapped_files(command)?;
+            let mapped = changed.iter().filter(|(_, stamp)| inodes.contains(&stamp.inode));
+            self.mirror.mapped.extend(mapped.map(|(path, _)| path.clone()));
+            // A write after the capture must get a later time than the listed one, or it would never be noticed.
+            thread::sleep(TICK);
+        }
+
+        let mut snapshot = Snapshot::new(self.folder.linked())?;
+        for (path, stamp) in changed {
+            let is_put_off = pass == MirrorPass::Periodic && self.mirror.put_off(&path, &stamp);
+            let captured =
+                if is_put_off { Ok(false) } else { self.capture_file(&mut snapshot, &path, &stamp, pass) };
+            match captured {
+                Ok(true) => continue,
+                Ok(false) => {}
+                Err(error) => listing.skip(path.clone(), &error),
+            }
+            match stored.get(&path) {
+                Some(before) => listing.stamps.insert(path, before.clone()),
+                None => listing.stamps.remove(&path),
+            };
+        }
+        snapshot.stamps = listing.stamps;
+        let method = if pass == MirrorPass::Final { CaptureMethod::Link } else { CaptureMethod::Prefix };
+        self.add_outputs(&mut snapshot, method)?;
+        Ok((snapshot, listing.skipped))
+    }
+
+    /// Returns `false` if the file has changed meanwhile.
+    fn capture_file(
+        &self,
+        snapshot: &mut Snapshot,
+        path: &str,
+        stamp: &FileStamp,
+        pass: MirrorPass,
+    ) -> io::Result<bool> {
+        let place = self.ledger.resolve(&self.folder, path);
+        // A link to an unreadable file would fail the whole snapshot later.
+        open_log(&place)?;
+        let must_copy = stamp.size <= MAX_COPIED_BYTES
+            || self.overwritten.contains(path)
+            || self.mirror.mapped.contains(path);
+        let method = match SavedRole::of(path) {
+            _ if pass == MirrorPass::Final => CaptureMethod::Link,
+            _ if must_copy => CaptureMethod::Copy,
+            SavedRole::Log => CaptureMethod::Prefix,
+            _ => CaptureMethod::Link,
+        };
+        let mut capture = |method| {
+            snapshot.capture(path, CapturedFile { method, place: place.clone(), stamp: stamp.clone() }, None)
+        };
+        match capture(method) {
+            // The kernel refuses links to another user's files, such as those that `sudo` has written.
+            Err(_) if method != CaptureMethod::Copy => capture(CaptureMethod::Copy),
+            captured => captured,
+        }
+    }
+}
+
+/// Creates the symbolic links of a session's `snapshot` that lead out of its directory, as those of a virtual environment
+/// do. `tree` has the other entries, which are in `root` already.
+pub(super) fn restore_outside_links(
+    snapshot: &CheckpointSave,
+    tree: &FolderTree,
+    root: &Path,
+) -> io::Result<()> {
+    for entry in snapshot.entries.iter().filter(|entry| entry.is_in_directory()) {
+        // The tree has all parents as real directories, so no link is created through another.
+        if let (TreeKind::Symlink { target }, None) = (&entry.kind, tree.get(&entry.path)) {
+            symlink(target, root.join(&entry.path))?;
+        }
+    }
+    Ok(())
+}
