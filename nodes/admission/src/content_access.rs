@@ -1,19 +1,20 @@
 //! Decides which content a user may read, and name in a job: what the user has uploaded, and what belongs to a
 //! workspace in which the user has a role. All other content looks as if it were not stored. The token of a run reaches
-//! only the content of the run's workspace.
+//! only the content of the run's workspace. The files of sessions and homes are private to their owner and the operators.
 
 use crate::admission::{Admission, run_blocking};
 use crate::assets::environment::check_environment;
 use crate::error::AdmissionError;
-use crate::reference::{ContentReference, content_of_job};
+use crate::reference::{ContentReference, content_of_job, list_shared_content, parse_session};
 use crate::request_scope::RequestScope;
 use std::collections::HashSet;
 use tidegate_controller::{Stopping, Uploader};
-use tidegate_scheduler::access::{AccessRole, SERVER_USER};
+use tidegate_scheduler::access::{AccessRole, SERVER_USER, principal};
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_scheduler::state::assets::AssetVersion;
+use tidegate_scheduler::state::users::Users;
 use tidegate_scheduler::version;
-use tidegate_store::{Digest, HeldContent};
+use tidegate_store::{ContentRules, Digest, HeldContent};
 
 impl Admission {
     /// Records that `user` has uploaded the blobs `digests`: for a workspace, or else for the user alone.
@@ -30,6 +31,16 @@ impl Admission {
             None => self.user_uploader(user),
         };
         Ok(self.controller.note_uploads(uploader, digests).await?)
+    }
+
+    /// Lets `user`, and no other reader of `workspace`, fetch the blobs `digests` for as long as an upload would.
+    pub async fn note_private_access(
+        &self,
+        user: &str,
+        workspace: &str,
+        digests: Vec<Digest>,
+    ) -> Result<(), AdmissionError> {
+        Ok(self.controller.note_uploads(self.private_uploader(user, workspace), digests).await?)
     }
 
     /// Returns those of `digests` that `user` may not read. The result does not depend on whether they are stored.
@@ -54,6 +65,7 @@ impl Admission {
             None => uploaders.push(self.user_uploader(user)),
         }
         uploaders.extend(workspaces.iter().map(|workspace| self.workspace_uploader(workspace)));
+        uploaders.extend(workspaces.iter().map(|workspace| self.private_uploader(user, workspace)));
         // Check the cheapest sources first.
         let history = self.controller.history().clone();
         let readable = workspaces.clone();
@@ -67,7 +79,7 @@ impl Admission {
             wanted = self.controller.not_uploaded_here(uploaders.clone(), wanted).await?;
         }
         if !wanted.is_empty() {
-            wanted = self.not_held(workspaces, wanted).await?;
+            wanted = self.not_held(user, workspaces, wanted).await?;
         }
         Ok(self.controller.not_uploaded_elsewhere(&uploaders, wanted).await?)
     }
@@ -88,13 +100,15 @@ impl Admission {
             .await
     }
 
-    /// Returns those of `wanted` that no run or asset of `workspaces` names or has produced.
+    /// Returns those of `wanted` that no run or asset of `workspaces` names or has produced, as far as `user` may know.
     async fn not_held(
         &self,
+        user: &str,
         workspaces: Vec<String>,
         mut wanted: HashSet<Digest>,
     ) -> Result<HashSet<Digest>, AdmissionError> {
-        let assets = self.controller.read(|core| core.state().assets().clone()).await?;
+        let state = self.controller.read(|core| core.state().fork()).await?;
+        let user = user.to_owned();
         let readable = workspaces.clone();
         let code_times = self.controller.read(move |core| {
             let state = core.state();
@@ -110,12 +124,25 @@ impl Admission {
         let mut named: Vec<(String, HeldContent)> = code_times.await?;
         let history = self.controller.complete_history().await?;
         run_blocking(move || {
-            for (key, asset) in assets.iter().filter(|(key, _)| workspaces.contains(&key.workspace)) {
+            let shared = state.assets().iter().filter(|(key, _)| !key.kind.properties().is_private);
+            for (key, asset) in shared.filter(|(key, _)| workspaces.contains(&key.workspace)) {
                 let contents =
                     asset.versions().iter().flat_map(|version| content_of_version(key.kind, version));
                 named.extend(contents.map(|content| (key.workspace.clone(), content)));
             }
-            history.take_held_content(&workspaces, named, content_of_job, &mut wanted)?;
+            let may_read = |id| {
+                let Some(run) = state.run(id) else { return false };
+                let workspace = state.workspace_name(run.workspace);
+                workspaces.iter().any(|name| name == workspace)
+                    && may_read_private(state.users(), &user, workspace, state.owner(id))
+            };
+            let rules = ContentRules {
+                of_job: content_of_job,
+                shared_of_job: list_shared_content,
+                is_session: |job| parse_session(job).is_some(),
+                may_read: &may_read,
+            };
+            history.take_held_content(&workspaces, named, rules, &mut wanted)?;
             Ok(wanted)
         })
         .await
@@ -131,6 +158,18 @@ impl Admission {
         let created = self.controller.users().account(user).map_or(0, |user| user.created.0);
         self.controller.uploader(&format!("user {user} {created}"))
     }
+
+    /// Returns the identity under which `user` has private files of `workspace`. Unlike that of the user alone, it also
+    /// serves the user's runs there, and ends with the user's role.
+    fn private_uploader(&self, user: &str, workspace: &str) -> Uploader {
+        let created = self.controller.users().account(user).map_or(0, |user| user.created.0);
+        self.controller.uploader(&format!("private {user} {created} {workspace}"))
+    }
+}
+
+/// Returns `true` if `user` may have the files of the sessions and the home of `owner` in `workspace`.
+pub fn may_read_private(users: &Users, user: &str, workspace: &str, owner: &str) -> bool {
+    principal::covers(user, owner) || users.role(user, Some(workspace)) >= Some(AccessRole::Operator)
 }
 
 /// Returns the workspace of the run whose token the current request carries, or `None` if it carries no run's token.

@@ -57,7 +57,7 @@ pub use assets::data::{check_data, read_data, read_datastore};
 pub use assets::environment::check_environment;
 pub use assets::model::check_model;
 pub use assets::{CheckedDefinition, model};
-pub use content_access::content_of_version;
+pub use content_access::{content_of_version, may_read_private};
 pub use data::own_store::OwnDatastore;
 pub use data::places::{DataPlace, DataPlaces};
 pub use data::rules::DataRules;
@@ -65,7 +65,7 @@ pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };
 pub use programs::PROGRAMS_INPUT;
-pub use reference::{ContentReference, collect_references, content_of_job, parse_reference};
+pub use reference::{ContentReference, collect_references, content_of_job, parse_reference, parse_session};
 pub use request::{CommandRequest, JobRequest};
 pub use request_scope::RequestScope;
 pub use submissions::{AdmittedCommand, AdmittedJob, SharedLookups, Submissions, SubmitPurpose};

@@ -37,6 +37,23 @@ pub fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
     jobs.iter().flat_map(list_references).flatten().map(|reference| reference.content()).collect()
 }
 
+/// Returns the job in the stored `body` if it is that of a session.
+pub fn parse_session(body: &[u8]) -> Option<CommandJob> {
+    let may_be_session =
+        std::str::from_utf8(body).is_ok_and(|text| text.contains(CommandJob::SESSION_COMMAND));
+    if !may_be_session {
+        return None;
+    }
+    CommandJob::from_json_bytes(body).ok().filter(CommandJob::runs_session_command)
+}
+
+/// Returns the content of a job that all readers of its workspace may have, which excludes the files that a session starts from.
+pub(crate) fn list_shared_content(body: &[u8]) -> Vec<HeldContent> {
+    let Some(mut session) = parse_session(body) else { return content_of_job(body) };
+    session.tidegate.checkpoints.clear();
+    list_references(&session).into_iter().flatten().map(|reference| reference.content()).collect()
+}
+
 /// Returns the content that a command job, a pipeline or a component refers to. The keys of the references begin with
 /// `prefix`. Addresses outside of the store are left to the admission of each run.
 pub fn collect_references(json: &Value, prefix: &str) -> Result<Vec<ContentReference>, AdmissionError> {

@@ -19,6 +19,7 @@ mod damage;
 mod exec;
 mod folder;
 mod gpu;
+mod home;
 mod job;
 mod join;
 mod join_token;
@@ -77,6 +78,7 @@ pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STD
 pub use folder::UploadedFolder;
 pub use gpu::timeline::{GpuSpan, GpuSpanKind, GpuTimeline};
 pub use gpu::{GpuHolderView, GpuIssueView, GpuState, GpuView};
+pub use home::{HomeCheckout, HomeEntry, HomeView, SessionCode, SessionCodeCreate};
 pub use join::{
     ControllerMember, CreatedToken, JoinAnswer, JoinRequest, Joins, MachineMember, MachineRequest,
     MemberNode, NodeOffer, ProgramView, RenewAnswer, RenewRequest, TokenCreate, TokenView,

@@ -13,7 +13,7 @@ pub(crate) use reading::expand_args;
 pub(crate) use reading::{TypedLine, command_position, program, read, short_forms};
 
 use crate::commands::access::{
-    audit, azureml, context, login, notify, secret, team, token, ui, usage, user, workspace,
+    audit, azureml, context, home, login, notify, secret, team, token, ui, usage, user, workspace,
 };
 use crate::commands::capacity::{booking, cost, gpu, node, policy, pool, provider, quota, share, size};
 use crate::commands::cluster::backup::BackupCommand;
@@ -117,6 +117,9 @@ pub(crate) enum CliCommand {
     /// Store secrets for the environment variables of runs
     #[command(subcommand)]
     Secret(secret::SecretCommand),
+    /// Show and fetch the lasting files of your sessions
+    #[command(subcommand)]
+    Home(home::HomeCommand),
     /// Get email or chat messages about your runs
     #[command(subcommand)]
     Notify(notify::NotifyCommand),
@@ -301,6 +304,7 @@ impl Cli {
             CliCommand::Workspace(workspace) => workspace.run(format, &client()?),
             CliCommand::Asset(asset) => asset.run(format, global),
             CliCommand::Notify(notify) => notify.run(format, &client()?),
+            CliCommand::Home(home) => home.run(format, &client()?),
             CliCommand::Secret(secret) => secret.run(format, &client()?),
             CliCommand::User(user) => user.run(format, &client()?),
             CliCommand::Team(team) => team.run(format, &client()?),

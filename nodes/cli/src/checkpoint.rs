@@ -80,8 +80,30 @@ pub(crate) fn begin_from(
         )),
         _ => {}
     }
+    // The files of the named run take the place of the home, which `--like` has copied from a session.
+    job.tidegate.home = None;
+    if is_session(&run) {
+        note_session_files(client, name, job)?;
+    }
     if job.tidegate.checkpoint_store.is_none() {
         job.tidegate.checkpoint_store = store_of(&run).map(str::to_owned);
+    }
+    Ok(())
+}
+
+fn is_session(run: &RunDetails) -> bool {
+    run.job["command"].as_str().is_some_and(|command| command.contains(CommandJob::SESSION_COMMAND))
+}
+
+/// Says what a user should know who starts `job` from the files of the session `name`.
+fn note_session_files(client: &Client, name: &str, job: &CommandJob) -> Result<(), CliError> {
+    if !job.runs_session_command() {
+        note(format_args!(
+            "warning: all files of session {name} become this run's checkpoint, which every reader of the workspace can download"
+        ));
+    }
+    for text in client.list_saves(name, None)?.notes {
+        note(format_args!("warning: of session {name}, {text}"));
     }
     Ok(())
 }
@@ -156,6 +178,8 @@ fn match_elements(
 pub(crate) fn none(run: &RunDetails) -> CliError {
     let why = if run.summary.steps.is_some() {
         "each of its steps or trials has its own, so name one of those runs"
+    } else if is_session(run) {
+        "the files of a session are only for its owner and the workspace's operators; or it has left none, or they have expired"
     } else {
         "its command saved none in $TIDEGATE_CHECKPOINT_DIR, or it has expired"
     };

@@ -77,6 +77,18 @@ impl GlobalOptions {
         GlobalOptions { server, token, ..self.clone() }.client()
     }
 
+    /// Returns a client with the token of the run that this process belongs to, whatever login is saved.
+    pub(crate) fn client_for_own_run(&self) -> Result<Client, CliError> {
+        let [server, token] =
+            [env_vars::TIDEGATE_RUN_API, env_vars::TIDEGATE_RUN_TOKEN].map(|name| std::env::var(name).ok());
+        if token.is_none() {
+            return Err(CliError::Usage(
+                "--independent is for the terminal of a session; elsewhere, every run is independent, so leave it out".to_owned(),
+            ));
+        }
+        GlobalOptions { server, token, context: None, ..self.clone() }.client()
+    }
+
     /// The options for one of Slurm's commands. In a batch script, they use the run's token and no saved login, unless they
     /// name a cluster, a token or another workspace.
     pub(crate) fn for_slurm_command(&self) -> GlobalOptions {

@@ -23,7 +23,7 @@ const GROUPS: [(&str, &str); 8] = [
         "Runs",
         "run list show logs download cancel explain top tensorboard ssh-config metric progress checkpoint",
     ),
-    (ASSETS, "environment data datastore component model secret"),
+    (ASSETS, "environment data datastore component model secret home"),
     ("Serving", "deploy endpoint deployment batch-endpoint batch-deployment"),
     ("Capacity", "pool node gpu size quota booking policy share provider cost usage plan"),
     ("Access", "user team workspace audit sign-in"),

@@ -8,6 +8,7 @@ mod capacity;
 mod cluster;
 mod data;
 mod endpoints;
+mod homes;
 mod notifications;
 mod policy;
 mod providers;

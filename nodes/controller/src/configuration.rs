@@ -97,6 +97,17 @@ impl ClusterSettings {
         self.values.get(keys::LOG_LIMIT)?.as_u64()
     }
 
+    /// Returns the size of a home, in bytes, above which it takes no new sessions, or `None` if there is no limit.
+    pub fn home_limit(&self) -> Option<u64> {
+        let mib = self.number(keys::HOME_LIMIT);
+        (mib > 0).then(|| mib.saturating_mul(1 << 20))
+    }
+
+    /// Returns `true` if the sessions of people who have a Unix user work in that user's home directory.
+    pub fn uses_unix_homes(&self) -> bool {
+        self.value(keys::UNIX_HOMES) == true
+    }
+
     /// Returns how long a run's command must have run before the run gets a note that it reserved more than it used.
     pub fn usage_notes_after(&self) -> Millis {
         Millis::seconds(self.number(keys::USAGE_NOTES))

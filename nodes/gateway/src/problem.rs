@@ -512,6 +512,12 @@ impl From<ReconcileError> for ApiError {
                 "The workspace has reached its storage limit",
                 full.to_string(),
             ),
+            private @ ReconcileFault::PrivateFiles { .. } => {
+                ApiError::new(403, "private-files", "The files are private", private.to_string())
+            }
+            full @ ReconcileFault::HomeFull { .. } => {
+                ApiError::new(409, "home-full", "The home is full", full.to_string())
+            }
             ReconcileFault::Datastore(detail) => {
                 ApiError::new(424, "datastore", "The datastore cannot be used", detail)
             }

@@ -10,6 +10,7 @@ mod batch_ai;
 pub(crate) mod cluster;
 mod content;
 pub(crate) mod history;
+mod homes;
 pub(crate) mod mlflow;
 pub(crate) mod parameters;
 pub(crate) mod pools;
@@ -79,6 +80,10 @@ fn by_role() -> Vec<Route> {
         InWorkspaces(Reader) => [pools::gpus::list, pools::gpu_timeline::show],
         User => [portal::links::show_features],
         InWorkspace(Contributor) => [portal::links::create],
+        InWorkspace(Reader) => [homes::list, homes::show, homes::get_files],
+        InWorkspace(Contributor) => [
+            homes::delete, homes::remove_files, homes::check_out, homes::create_code, runs::independent::submit_independent,
+        ],
         Anywhere(Owner) => [users::create, users::set_role, users::delete],
         InWorkspace(Reader) => [
             show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,

@@ -46,6 +46,15 @@ pub enum ReconcileFault {
         format_size(.limit.max_bytes)
     )]
     StorageFull { workspace: String, limit: StorageLimit },
+    #[error(
+        "the files of {what} are private; only {owner}, and the operators of the workspace, can get them"
+    )]
+    PrivateFiles { what: String, owner: String },
+    #[error(
+        "your home has {used}, which is over its limit of {limit}, so no session starts in it; nothing is lost. Delete some files \
+         on the page Start work, or with `tidegate home remove PATH`; `tidegate home show` lists the largest"
+    )]
+    HomeFull { used: String, limit: String },
     /// A datastore cannot be opened, or has refused a request.
     #[error("{0}")]
     Datastore(String),

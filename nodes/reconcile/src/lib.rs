@@ -17,6 +17,7 @@ pub mod assets;
 pub mod bookings;
 mod certificates;
 mod error;
+pub mod homes;
 mod notifications;
 mod resumptions;
 pub mod rights;

@@ -4,6 +4,7 @@
 //! one with the same id. Messages are worded here, because the core can read neither logs nor metrics.
 
 mod results;
+mod session_wording;
 pub(crate) mod watch;
 mod wording;
 

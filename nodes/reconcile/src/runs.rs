@@ -7,5 +7,6 @@ pub mod costs;
 pub mod history;
 pub mod live;
 pub mod outputs;
+pub mod sessions;
 pub mod states;
 pub mod tracking;

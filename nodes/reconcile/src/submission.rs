@@ -3,7 +3,7 @@
 use crate::assets::models::inputs::{pin_logged, pin_logged_in_pipeline};
 use crate::error::ReconcileResult;
 use crate::services::Services;
-use crate::{rights, storage};
+use crate::{homes, rights, storage};
 use tidegate_admission::{AdmittedJob, JobRequest, Submissions};
 use tidegate_api::SubmitRequest;
 use tidegate_scheduler::access::Requester;
@@ -24,6 +24,12 @@ pub async fn admit_request(
     if !is_child && submissions.is_storage_full(&head.workspace).await? {
         storage::check_capacity(app, &head.workspace, Some(&head.name)).await?;
     }
+    let mut warnings = Vec::new();
+    if let JobRequest::Command(command) = &mut request
+        && command.job.tidegate.home == Some(true)
+    {
+        warnings = Box::pin(homes::check_submission(app, &caller.user, command)).await?;
+    }
     match &mut request {
         JobRequest::Command(command) => pin_logged(app, caller, command).await?,
         JobRequest::Pipeline { head, document } => {
@@ -31,5 +37,7 @@ pub async fn admit_request(
             Box::pin(pin_logged_in_pipeline(app, caller, &head.workspace, document)).await?;
         }
     }
-    Ok(submissions.admit(request).await?)
+    let mut admitted = submissions.admit(request).await?;
+    admitted.warnings.extend(warnings);
+    Ok(admitted)
 }

@@ -9,7 +9,8 @@ mod tests;
 use crate::certificates::{self, CertificateRenewal};
 use crate::services::Services;
 use crate::{
-    access_log, bookings, notifications, resumptions, sampler, schedules, serving, sign_ins, storage, trees,
+    access_log, bookings, homes, notifications, resumptions, sampler, schedules, serving, sign_ins, storage,
+    trees,
 };
 use actix::Addr;
 use actor::ReconcilerActor;
@@ -33,7 +34,7 @@ const BACK_OFF: RestartPolicy = RestartPolicy {
 /// any time.
 type LoopBody = for<'a> fn(&'a Services, &'a LoopMonitor) -> LocalBoxFuture<'a, ()>;
 
-const ON_THE_LEADER: [(&str, LoopBody); 10] = [
+const ON_THE_LEADER: [(&str, LoopBody); 11] = [
     ("pipelines", |app, monitor| Box::pin(trees::lead(app, monitor))),
     ("output-checks", |app, monitor| Box::pin(trees::publishable::lead(app, monitor))),
     ("publishing", |app, monitor| Box::pin(trees::publish_outputs::lead(app, monitor))),
@@ -43,6 +44,7 @@ const ON_THE_LEADER: [(&str, LoopBody); 10] = [
     ("notifications", |app, monitor| Box::pin(notifications::lead(app, monitor))),
     ("reminders", |app, monitor| Box::pin(notifications::watch::lead(app, monitor))),
     ("storage", |app, monitor| Box::pin(storage::lead(app, monitor))),
+    ("homes", |app, monitor| Box::pin(homes::lead(app, monitor))),
     ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),
 ];
 

@@ -33,6 +33,7 @@ pub struct ServerConfig {
     pub sizes: Vec<ExtraSize>,
     pub retention: RetentionSettings,
     pub logs: LogSettings,
+    pub homes: HomeSettings,
     pub http: HttpSettings,
     pub workers: WorkerSettings,
     /// Whether runs may use external addresses that have no entry in `mirrors`. Default: `true`.
@@ -116,6 +117,23 @@ pub struct LogSettings {
     /// The maximum MiB to keep of each of a run's standard output and standard error. A longer log keeps its start and
     /// its end; 0 means no limit. Default: 256.
     pub limit_mib: Option<u64>,
+}
+
+/// The homes of sessions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct HomeSettings {
+    /// The size of a [home](./homes.md), in MiB, above which no new session starts in it; 0 means no limit. Default: 10240.
+    pub limit_mib: Option<u64>,
+    /// Whether the sessions of people who have a Unix user work in [its home directory](./homes.md#unix-homes), which all
+    /// machines must share. Default: `false`.
+    pub unix: Option<bool>,
+}
+
+impl HomeSettings {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Settings for the agents of local nodes.

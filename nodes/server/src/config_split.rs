@@ -38,6 +38,8 @@ impl ServerConfig {
     /// `expects_local_nodes` is the default of `workers.local`.
     pub(crate) fn own_file(&self, expects_local_nodes: bool) -> OwnFile {
         let mut shared = collect_given([
+            ("homes.limit_mib", json!(self.homes.limit_mib)),
+            ("homes.unix", json!(self.homes.unix)),
             ("logs.limit_mib", json!(self.logs.limit_mib)),
             ("preparation.conda", json!(self.preparation.conda)),
             ("preparation.containers", json!(self.preparation.containers)),

@@ -1,7 +1,8 @@
 //! The configuration file of one controller, in TOML.
 
 use crate::config::{
-    ExtraSize, LogSettings, PreparationTable, RetentionSettings, ServerConfig, WorkerSettings, read,
+    ExtraSize, HomeSettings, LogSettings, PreparationTable, RetentionSettings, ServerConfig, WorkerSettings,
+    read,
 };
 use crate::config_split::WebhookSettings;
 use crate::error::ServerError;
@@ -66,6 +67,8 @@ pub struct ControllerFile {
     retention: RetentionSettings,
     #[serde(default)]
     logs: LogSettings,
+    #[serde(default, skip_serializing_if = "HomeSettings::is_empty")]
+    homes: HomeSettings,
     #[serde(default)]
     workers: WorkerSettings,
     #[serde(default)]
@@ -101,6 +104,7 @@ impl ControllerFile {
             sizes,
             retention,
             logs,
+            homes,
             http: clients,
             workers,
             outside,
@@ -130,6 +134,7 @@ impl ControllerFile {
             preparation,
             retention,
             logs,
+            homes,
             workers,
             environments,
             sizes,
@@ -175,6 +180,7 @@ impl ControllerFile {
             sizes: self.sizes.clone(),
             retention: self.retention.clone(),
             logs: self.logs.clone(),
+            homes: self.homes.clone(),
             http: HttpSettings {
                 listen: None,
                 names: self.http_names.clone(),

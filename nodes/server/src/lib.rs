@@ -31,7 +31,9 @@ mod signals;
 pub mod token;
 mod worker_program;
 
-pub use config::{ExtraSize, LogSettings, PreparationTable, RetentionSettings, ServerConfig, WorkerSettings};
+pub use config::{
+    ExtraSize, HomeSettings, LogSettings, PreparationTable, RetentionSettings, ServerConfig, WorkerSettings,
+};
 pub use controller_file::{ControllerFile, DEFAULT_HTTP};
 pub use error::{InvalidSetting, ServerError};
 pub use http_settings::HttpSettings;

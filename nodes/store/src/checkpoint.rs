@@ -8,6 +8,7 @@
 
 mod alignment;
 mod choice;
+mod home;
 mod layout;
 mod mark;
 mod record;
@@ -16,6 +17,7 @@ mod save;
 mod session;
 
 pub use choice::{Resumable, find_save, resumable};
+pub use home::{HomeConflict, HomeFiles, is_home_nearly_full};
 pub use layout::{OUTPUTS, SavedRole, WORKING_COPY, is_reserved_name, step_directory};
 pub use mark::{SaveMark, is_status_name};
 pub use record::{CheckpointRecord, DamagedCheckpoint};

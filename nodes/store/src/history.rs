@@ -48,7 +48,7 @@ pub use checkpoints::CheckpointRow;
 pub use consistent_copy::PinnedHistory;
 pub use copy::{CopyChunk, CopyError};
 pub use data_runs::tag_of_use;
-pub use holdings::{ContentOfJob, HeldContent};
+pub use holdings::{ContentOfJob, ContentRules, HeldContent};
 pub use query::{EventFilter, HistoryCursor, HistoryPage, NotACursor};
 pub use rows::{AttemptRow, ElementRow, RunRow};
 pub use run_list::RunFilter;

@@ -82,8 +82,8 @@ pub use hashing::{DigestWriter, LARGE_FILE_BYTES, ReadChunks, hash_reader};
 pub use history::tag_of_use;
 #[cfg(feature = "database")]
 pub use history::{
-    AttemptRow, BlobRoot, BlobUser, CheckpointRow, ContentOfJob, CopyChunk, CopyError, ElementRow,
-    EventFilter, HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem, NotACursor,
+    AttemptRow, BlobRoot, BlobUser, CheckpointRow, ContentOfJob, ContentRules, CopyChunk, CopyError,
+    ElementRow, EventFilter, HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem, NotACursor,
     PinnedHistory, ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired, StorageMeter,
 };
 pub use local_names::LocalPaths;
@@ -99,7 +99,7 @@ pub use scan::{
     CACHE, CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, IgnoreRules,
     IgnoredPath, LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, VIRTUAL_ENVIRONMENT,
     find_credentials, find_ignored, is_home_or_root, is_recreated, preview_code, scan_folder, scan_folder_by,
-    scan_folder_with,
+    scan_folder_with, select_code,
 };
 #[cfg(feature = "database")]
 pub use scrub::{SCRUB_STEP_BYTES, Scrub};

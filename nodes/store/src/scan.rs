@@ -8,6 +8,7 @@ mod follow;
 mod git_excludes;
 mod git_ignores;
 mod ignore_file;
+mod stored_code;
 mod walk;
 
 #[cfg(test)]
@@ -22,6 +23,7 @@ pub use credentials::{CREDENTIALS, find_credentials, is_home_or_root};
 pub use default_ignores::{CACHE, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, VIRTUAL_ENVIRONMENT, is_recreated};
 pub use error::{LargestFiles, ScanError};
 pub use ignore_file::{IgnoredPath, find_ignored};
+pub use stored_code::select_code;
 
 #[cfg(feature = "database")]
 use crate::BlobStore;

@@ -119,7 +119,13 @@ impl RunApi {
 
     /// Reads a route of the REST API with the rights of an attempt.
     pub(crate) async fn get_json(&self, fence: Fence, path: String) -> serde_json::Value {
-        self.relay.get_json(fence, path).await
+        self.relay.repeat(fence, "GET", path).await.body
+    }
+
+    /// Calls a route of the REST API that may be repeated. Returns the response, or the reason of a refusal.
+    pub(crate) async fn post_json(&self, fence: Fence, path: &str) -> Result<serde_json::Value, String> {
+        let response = self.relay.repeat(fence, "POST", path.to_owned()).await;
+        if response.status == 200 { Ok(response.body) } else { Err(response.message()) }
     }
 
     pub(crate) fn last_calls(&self, fence: Fence) -> LastCalls {

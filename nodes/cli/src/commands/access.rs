@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod azureml;
 pub(crate) mod context;
+pub(crate) mod home;
 pub(crate) mod login;
 pub(crate) mod notify;
 pub(crate) mod secret;

@@ -26,6 +26,7 @@ mod placed_input;
 mod portability;
 mod run_warnings;
 mod sbatch;
+mod session;
 mod source;
 mod sweep;
 mod taken_name;
@@ -96,6 +97,8 @@ pub(crate) struct SubmitArgs {
     /// Resume from the last checkpoint of this run, or with `RUN@N` from its save N
     #[arg(long, value_name = "RUN")]
     from_checkpoint: Option<String>,
+    #[command(flatten)]
+    session: session::SessionOptions,
     /// Name of the run [default: a random name]
     #[arg(short, long, short_alias = 'J', alias = "job-name")]
     name: Option<String>,
@@ -253,7 +256,7 @@ impl SubmitArgs {
             SourceJob::Pipeline(document) => return self.submit_pipeline(*document, folder, format, global),
             SourceJob::Command(job) => self.with_options(*job)?,
         };
-        let client = connected.map_or_else(|| build_client(&job, global), Ok)?;
+        let client = connected.map_or_else(|| self.session.build_client(&job, global), Ok)?;
         let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         for after in job.tidegate.after.iter_mut().rev().take(self.after.len()) {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
@@ -333,6 +336,8 @@ impl SubmitArgs {
     fn send_once(&self, client: &Client, request: &SubmitRequest) -> Result<SubmitAnswer, ClientError> {
         if self.repeats_exit_code {
             sbatch::submit_or_cancel(client, request)
+        } else if self.session.independent {
+            client.submit_independent(request)
         } else {
             client.submit(request)
         }
@@ -369,6 +374,7 @@ impl SubmitArgs {
         if self.count.is_some() {
             job.tidegate.array = None;
         }
+        self.session.apply(&mut job)?;
         job.tidegate.team = self.team.clone().or(job.tidegate.team);
         job.tidegate.max_concurrent = self.max_concurrent.or(job.tidegate.max_concurrent);
         let wrong = find_unsupported(&job);
@@ -459,7 +465,8 @@ impl SubmitArgs {
         if response.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
-        if self.shows_hints() {
+        // The address at which a session reaches the API has no portal.
+        if self.shows_hints() && !self.session.independent {
             note_page(format, client, name, job);
         }
         if !self.wait && !self.stream {
@@ -564,11 +571,6 @@ fn note_page(format: OutputFormat, client: &Client, name: &str, job: &CommandJob
     if format == OutputFormat::Table && job.parent_job_name.is_none() {
         note(format_args!("in the portal: {}", crate::commands::access::ui::page(client, Some(name))));
     }
-}
-
-fn build_client(job: &CommandJob, global: &GlobalOptions) -> Result<Client, CliError> {
-    let parent = job.parent_job_name.as_deref();
-    global.client_for_child_of(parent).map_err(|error| outside_inputs::or_without_server(error, job))
 }
 
 fn send(

@@ -92,6 +92,11 @@ impl Client {
         self.post_job("/runs", body)
     }
 
+    /// Submits a run that outlives the session whose token this client has.
+    pub fn submit_independent(&self, body: &SubmitRequest) -> Result<SubmitAnswer, ClientError> {
+        self.post_job("/runs:independent", body)
+    }
+
     /// Reserves the IDs of a Slurm job with `count` array tasks.
     pub fn reserve_job_numbers(&self, count: u32) -> Result<JobNumbers, ClientError> {
         self.post_without_body("/job-numbers", &[("count", count.to_string())])

@@ -18,13 +18,17 @@ pub(super) const USAGE_NOTES: &str = "workers.usage_notes_after";
 pub(super) const STALL_AFTER: &str = "workers.stall_after";
 pub(super) const LOCAL_NODES: &str = "workers.local";
 pub(super) const LOG_LIMIT: &str = "logs.limit_mib";
+pub(super) const HOME_LIMIT: &str = "homes.limit_mib";
+pub(super) const UNIX_HOMES: &str = "homes.unix";
 pub(super) const CONDA: &str = "preparation.conda";
 pub(super) const CONTAINERS: &str = "preparation.containers";
 pub(super) const ENVIRONMENTS: &str = "environments.";
 pub(super) const SIZES: &str = "sizes.";
 
 /// All keys except those under the prefixes `environments.` and `sizes.`.
-pub(super) const SINGLE: [&str; 11] = [
+pub(super) const SINGLE: [&str; 13] = [
+    HOME_LIMIT,
+    UNIX_HOMES,
     LOG_LIMIT,
     CONDA,
     CONTAINERS,
@@ -78,7 +82,8 @@ pub(super) fn default(key: &str) -> Value {
         USAGE_NOTES => json!(60),
         LOG_LIMIT => json!(256),
         AUDIT_DAYS => json!(0),
-        CONDA | CONTAINERS | LOCAL_NODES => json!(false),
+        HOME_LIMIT => json!(10_240),
+        CONDA | CONTAINERS | LOCAL_NODES | UNIX_HOMES => json!(false),
         _ => Value::Null,
     }
 }

@@ -2,11 +2,14 @@
 //!
 //! The token of a batch script also serves Slurm's commands. It lists the runs, machines and policy of its workspace, submits
 //! independent batch scripts, and cancels, holds and limits the batch scripts of its owner.
+//!
+//! The token of a session also checks out its home, and submits independent runs. The handlers refuse other runs.
 
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
 use crate::problem::{ApiError, ApiResult, internal, unauthorized};
+use crate::routes::runs::independent::find_session;
 use crate::routes::table::Route;
 use serde_json::Value;
 use tidegate_scheduler::Core;
@@ -53,6 +56,7 @@ fn is_for_every_run(route: &Route) -> bool {
         "GET" if path.starts_with("/runs/{name}") => !path.ends_with("/exec"),
         "GET" => path.starts_with("/components/") || ["/blobs/{digest}", "/readyz"].contains(&path),
         "POST" if ["/runs/{name}/cancel", "/runs/{name}/retry", "/runs/{name}/lend"].contains(&path) => true,
+        "POST" if ["/home:checkout", "/runs:independent"].contains(&path) => true,
         "POST" => ["/runs", "/blobs:missing", "/blobs/{digest}/upload", "/folders"].contains(&path),
         "PUT" => path == "/blobs/{digest}",
         _ => false,
@@ -103,6 +107,12 @@ pub(crate) async fn check_submission(
     let parent = job["parent_job_name"].as_str();
     if parent.is_none() && is_script(job) && is_called_by_script(app, caller).await? {
         return Ok(());
+    }
+    if parent.is_none() && find_session(app, caller).await?.is_some() {
+        return Err(unauthorized(
+            "in a session, add `--independent` for a run that outlives the session, or `--set parent_job_name=$TIDEGATE_RUN` \
+             for one that ends with it",
+        ));
     }
     check_below(app, caller, workspace, parent, true).await
 }

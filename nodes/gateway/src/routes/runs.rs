@@ -11,6 +11,7 @@ pub(crate) mod elements;
 pub(crate) mod exec;
 pub(crate) mod explain;
 mod growth;
+pub(crate) mod independent;
 pub(crate) mod job_numbers;
 pub(crate) mod keep;
 pub(crate) mod lend;

@@ -119,6 +119,10 @@ impl UnixAccount {
             .map(|(variable, value)| (variable.to_owned(), value.clone()))
     }
 
+    pub fn home(&self) -> std::path::PathBuf {
+        self.home.clone().into()
+    }
+
     pub fn as_file_user(&self) -> FileUser {
         let RunUser { user, group, groups, .. } = &self.rights;
         FileUser { user: *user, group: *group, groups: groups.clone() }

@@ -2,7 +2,9 @@
 
 use super::DueMessage;
 use super::results::{self, FailedAttempt};
+use super::session_wording::{self, SessionEvent, SessionMessage};
 use crate::error::ReconcileResult;
+use crate::runs::{checkpoints::RunCheckpoints, live, sessions};
 use crate::services::Services;
 use crate::waste::{self, WasteFilter};
 use tidegate_api::{WasteRow, format_wall};
@@ -40,6 +42,11 @@ pub(super) async fn write_message(
     let reason = event.data.get("reason").cloned().unwrap_or_default();
     let mut draft =
         MessageDraft { app, state, due, shows_logs: is_own && may_read, reason, sections: String::new() };
+    match draft.word_for_session().await {
+        Ok(Some(message)) => return Ok(draft.finish_for_session(message)),
+        Ok(None) => {}
+        Err(error) => tracing::debug!(%error, "cannot tell whether a message is about a session"),
+    }
     let mut failure = None;
     if let Ok(id) = draft.get("run_id").parse().map(RunId) {
         // A failure must be reported even while history or the log cannot be read.
@@ -73,6 +80,48 @@ impl MessageDraft<'_> {
             self.sections
                 .extend(lines.iter().map(|line| format!("    {}\n", line.replace(char::is_control, " "))));
         }
+    }
+
+    /// Returns the words of a message about a session, or `None` if it needs those of other runs.
+    async fn word_for_session(&self) -> ReconcileResult<Option<SessionMessage>> {
+        let Ok(id) = self.get("run_id").parse().map(RunId) else { return Ok(None) };
+        let Some(job) = sessions::load_job(self.app, id).await? else { return Ok(None) };
+        let kind = self.due.queued.event.kind.as_str();
+        let mut is_timed_out = kind == "run.timed_out";
+        if kind == "run.failed" {
+            let failure = results::find_failure(self.app, &self.state, id, self.due.queued.happened).await?;
+            is_timed_out = failure.is_some_and(|failure| failure.is_timed_out);
+        }
+        let run = live::run(self.app, self.get("workspace").to_owned(), self.get("run").to_owned()).await?;
+        let has_unix_home = crate::homes::find_unix_user(self.app, &run.owner).is_some();
+        let event = SessionEvent {
+            kind,
+            name: &run.name,
+            owner: self.get("owner"),
+            job: &job,
+            is_timed_out,
+            has_unix_home,
+        };
+        let Some(mut message) = session_wording::write(&event) else { return Ok(None) };
+
+        if !message.files.is_empty() && !job.uses_home() {
+            let found = RunCheckpoints::read_as(self.app, Some(&run.owner), &run, 0).await?;
+            if found.saves.first().is_some_and(|files| !files.entries.is_empty()) {
+                message.offer_own_files(&run.name);
+            } else {
+                message.files = vec!["The session has left no files.".to_owned()];
+            }
+        }
+        Ok(Some(message))
+    }
+
+    fn finish_for_session(mut self, message: SessionMessage) -> (String, String) {
+        let SessionMessage { subject, reason, files, commands } = message;
+        self.add_section("Your files", &files);
+        self.add_section("What you can do", &self.complete_commands(&commands));
+        let colon = if reason.is_empty() { "" } else { ": " };
+        let text = format!("Tidegate: {subject}{colon}{reason}\n{}\n{}\n", self.sections, self.find_link());
+        (subject, text)
     }
 
     async fn add_results(&mut self, id: RunId) -> ReconcileResult<Option<FailedAttempt>> {
@@ -162,6 +211,11 @@ impl MessageDraft<'_> {
             _ if run.is_empty() => vec!["notify show".to_owned()],
             _ => vec![format!("show {run}")],
         };
+        self.complete_commands(&commands)
+    }
+
+    /// Adds the program's name and the workspace to each of `commands`.
+    fn complete_commands(&self, commands: &[String]) -> Vec<String> {
         let scope = match self.get("workspace") {
             "" | DEFAULT_WORKSPACE => String::new(),
             workspace => format!(" --workspace {workspace}"),

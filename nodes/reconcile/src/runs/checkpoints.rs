@@ -1,12 +1,14 @@
 //! Loads the checkpoint of a run as its next attempt would find it, for downloads, models and retries.
 
+use super::sessions;
 use crate::assets::data::source;
-use crate::error::{ReconcileResult, internal, invalid, not_found};
+use crate::error::{ReconcileFault, ReconcileResult, internal, invalid, not_found};
 use crate::rights::require_role;
 use crate::runs::history;
 use crate::runs::live::LiveRun;
 use crate::services::{Services, run_blocking};
 use std::collections::BTreeMap;
+use tidegate_admission::{RequestScope, may_read_private};
 use tidegate_api::{OutputView, RunState, SaveList, SaveView, Timestamp, format_wall};
 use tidegate_remote::Remote;
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
@@ -35,13 +37,64 @@ pub struct RunCheckpoints {
     /// Whether the next save can renumber the others. Records of earlier releases have no numbers, so their saves are
     /// counted from the oldest one that is still kept.
     has_shifting_numbers: bool,
+    /// The only user who gets access to the files, if they are those of a session or a home.
+    private_to: Option<String>,
 }
 
 impl RunCheckpoints {
+    /// Reads the saves for the user of the current request. Outside a request, nobody gets the files of a session.
     pub async fn of(app: &Services, run: &LiveRun, element: u32) -> ReconcileResult<RunCheckpoints> {
-        let (elements, rank) =
-            if run.gang.is_some() { (0..run.max_count(), element) } else { (element..element + 1, 0) };
-        let (run, is_on_node) = (run.id, run.elements.running > 0);
+        let user = RequestScope::current().and_then(|scope| scope.user);
+        Self::read_as(app, user.as_deref(), run, element).await
+    }
+
+    /// Wraps the files of a home, which `user` may read.
+    pub(crate) fn from_private(files: CheckpointSave, user: &str) -> RunCheckpoints {
+        RunCheckpoints { saves: vec![files], private_to: Some(user.to_owned()), ..RunCheckpoints::default() }
+    }
+
+    /// Reads the saves for `user`. Fails if they are the files of another person's session.
+    pub(crate) async fn read_as(
+        app: &Services,
+        user: Option<&str>,
+        run: &LiveRun,
+        element: u32,
+    ) -> ReconcileResult<RunCheckpoints> {
+        let mut records = Self::read_records(app, run, element).await?;
+        let mut private_to = None;
+        if !records.is_empty() && sessions::load_job(app, run.id).await?.is_some() {
+            let users = app.controller.users();
+            let reader = user.filter(|user| may_read_private(&users, user, &run.workspace, &run.owner));
+            let what = format!("session {}", run.name);
+            private_to = Some(
+                reader.ok_or(ReconcileFault::PrivateFiles { what, owner: run.owner.clone() })?.to_owned(),
+            );
+            // Agents of earlier releases did not mark the records of sessions.
+            for record in records.values_mut() {
+                record.is_session = true;
+            }
+        }
+        let rank = if run.gang.is_some() { element } else { 0 };
+        let is_on_node = run.elements.running > 0;
+        let store = records.values().find_map(|record| record.store.clone());
+        let last_attempt = records.values().map(|record| record.attempt).max();
+        let mut current = records.values().filter(|record| Some(record.attempt) == last_attempt);
+        let has_shifting_numbers = is_on_node && current.any(|record| record.last_number.is_none());
+        run_blocking(move || {
+            let Resumable { checkpoints: saves, notes, .. } = resumable(&records, rank);
+            ReconcileResult::Ok(RunCheckpoints { saves, store, notes, has_shifting_numbers, private_to })
+        })
+        .await
+    }
+
+    /// Reads the records that make up the checkpoint of `element`, by rank. There are none if one has expired.
+    async fn read_records(
+        app: &Services,
+        run: &LiveRun,
+        element: u32,
+    ) -> ReconcileResult<BTreeMap<u32, CheckpointRecord>> {
+        let elements = if run.gang.is_some() { 0..run.max_count() } else { element..element + 1 };
+        let run = run.id;
         let rows = history::query(app, move |history| {
             Ok(elements
                 .map(|element| history.checkpoint(Slot { run, element }))
@@ -51,19 +104,11 @@ impl RunCheckpoints {
         for (rank, row) in (0..).zip(rows.await?) {
             let Some(row) = row else { continue };
             let Some(record) = read_record(app, row.tree, rank).await? else {
-                return Ok(RunCheckpoints::default());
+                return Ok(BTreeMap::new());
             };
             records.insert(rank, record);
         }
-        let store = records.values().find_map(|record| record.store.clone());
-        let last_attempt = records.values().map(|record| record.attempt).max();
-        let mut current = records.values().filter(|record| Some(record.attempt) == last_attempt);
-        let has_shifting_numbers = is_on_node && current.any(|record| record.last_number.is_none());
-        run_blocking(move || {
-            let Resumable { checkpoints: saves, notes, .. } = resumable(&records, rank);
-            ReconcileResult::Ok(RunCheckpoints { saves, store, notes, has_shifting_numbers })
-        })
-        .await
+        Ok(records)
     }
 
     /// Makes the save `number` of `run` the latest one. Fails if it is not kept, or if the number may have meant another save.
@@ -118,7 +163,9 @@ impl RunCheckpoints {
             Ok(items)
         });
         // While the command runs, what is missing is normally still being written or uploaded.
-        let mut notes = if run.state == RunState::Running { Vec::new() } else { self.notes };
+        let is_storing =
+            run.state == RunState::Running || self.private_to.is_some() && run.elements.running > 0;
+        let mut notes = if is_storing { Vec::new() } else { self.notes };
         notes.extend(self.has_shifting_numbers.then(|| SHIFTING_NUMBERS.to_owned()));
         Ok(SaveList { items: items.await?, notes })
     }
@@ -136,11 +183,12 @@ impl RunCheckpoints {
         blobs.push(tree.encode());
         let store = async {
             let digests = app.controller.blobs().put_many(blobs).await?;
-            ReconcileResult::Ok(
-                app.admission
-                    .note_upload(SERVER_USER, Some(workspace), [digests, tree.contents()].concat())
-                    .await?,
-            )
+            let digests = [digests, tree.contents()].concat();
+            match &self.private_to {
+                Some(user) => app.admission.note_private_access(user, workspace, digests).await?,
+                None => app.admission.note_upload(SERVER_USER, Some(workspace), digests).await?,
+            }
+            ReconcileResult::Ok(())
         };
         // Only warn, so that the other outputs can still be listed and fetched when the disk is full.
         if let Err(error) = store.await {
@@ -198,7 +246,11 @@ pub async fn count_saves(app: &Services, run: &LiveRun, element: u32) -> Reconci
 }
 
 /// Reads the checkpoint record that is stored as `tree`. Returns `None` if it has expired with the run's outputs.
-async fn read_record(app: &Services, tree: Digest, rank: u32) -> ReconcileResult<Option<CheckpointRecord>> {
+pub(crate) async fn read_record(
+    app: &Services,
+    tree: Digest,
+    rank: u32,
+) -> ReconcileResult<Option<CheckpointRecord>> {
     let Some((tree, _memory)) = app.admission.read_tree(tree).await? else { return Ok(None) };
     let mut description = None;
     if let Some(digest) = CheckpointRecord::find_description(&tree).map_err(internal)? {

@@ -310,7 +310,7 @@ fn with_times(
     Ok((tree, blobs))
 }
 
-fn plain_entry(entry: &TreeEntry, modified: i64, writer: u32) -> SavedEntry {
+pub(super) fn plain_entry(entry: &TreeEntry, modified: i64, writer: u32) -> SavedEntry {
     let TreeEntry { path, kind } = entry.clone();
     SavedEntry {
         path,

@@ -24,11 +24,26 @@ pub enum HeldContent {
 /// A function that finds the content that the text of a job names.
 pub type ContentOfJob = fn(&[u8]) -> Vec<HeldContent>;
 
+/// Tells the content of a workspace from the files of its sessions, which are private.
+#[derive(Clone, Copy)]
+pub struct ContentRules<'a> {
+    /// Finds all content that a job names.
+    pub of_job: ContentOfJob,
+    /// Finds the content that a job names, without the files that a session starts from.
+    pub shared_of_job: ContentOfJob,
+    /// Tells whether a job is that of a session.
+    pub is_session: fn(&[u8]) -> bool,
+    /// Tells whether the user who asks may read the files of a session.
+    pub may_read: &'a dyn Fn(RunId) -> bool,
+}
+
 #[derive(Default)]
 pub(super) struct Holdings {
     /// The log entry before which all changed rows are included in the index.
     read_to: u64,
     workspaces: HashMap<String, WorkspaceContent>,
+    /// The files of each session, which are not those of its workspace.
+    sessions: HashMap<RunId, WorkspaceContent>,
 }
 
 #[derive(Default)]
@@ -97,8 +112,8 @@ impl RunHistory {
         }
     }
 
-    /// Removes the digests from `wanted` that belong to one of `workspaces`. `others` is the content of workspaces
-    /// other than that of runs.
+    /// Removes the digests from `wanted` that belong to one of `workspaces`, or to a session that `rules` lets the user
+    /// read. `others` is the content of workspaces other than that of runs.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -106,17 +121,22 @@ impl RunHistory {
         &self,
         workspaces: &[String],
         others: Vec<(String, HeldContent)>,
-        of_job: ContentOfJob,
+        rules: ContentRules<'_>,
         wanted: &mut HashSet<Digest>,
     ) -> Result<(), HistoryError> {
         let mut holdings = self.holdings();
-        self.read_changes(&mut holdings)?;
+        self.read_changes(&mut holdings, rules.is_session)?;
         for (workspace, content) in others {
             holdings.workspaces.entry(workspace).or_default().add(content);
         }
         for name in workspaces {
             if let Some(held) = holdings.workspaces.get_mut(name) {
-                held.search(wanted, &self.inner.blobs, of_job);
+                held.search(wanted, &self.inner.blobs, rules.shared_of_job);
+            }
+        }
+        for (run, held) in &mut holdings.sessions {
+            if !wanted.is_empty() && (rules.may_read)(*run) {
+                held.search(wanted, &self.inner.blobs, rules.of_job);
             }
         }
         Ok(())
@@ -126,7 +146,11 @@ impl RunHistory {
         self.inner.holdings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn read_changes(&self, holdings: &mut Holdings) -> Result<(), HistoryError> {
+    fn read_changes(
+        &self,
+        holdings: &mut Holdings,
+        is_session: fn(&[u8]) -> bool,
+    ) -> Result<(), HistoryError> {
         let since = holdings.read_to;
         let readers = &self.inner.readers;
         let applied =
@@ -149,8 +173,6 @@ impl RunHistory {
              WHERE changed >= ?1 AND report IS NOT NULL",
             rows::ATTEMPT_COLUMNS
         );
-        let checkpoints = "SELECT workspace, content FROM checkpoints JOIN runs USING (run)
-                           WHERE checkpoints.log_index >= ?1";
         readers.read(|db| {
             let mut query = db.prepare_cached(&attempts)?;
             let mut found = query.query([since])?;
@@ -159,17 +181,44 @@ impl RunHistory {
                 let artifacts = rows::attempt(row)?.report.map(|report| report.artifacts).unwrap_or_default();
                 results(&artifacts).into_iter().for_each(|content| add(&workspace, content));
             }
-            let mut query = db.prepare_cached(checkpoints)?;
-            let mut found = query.query([since])?;
-            while let Some(row) = found.next()? {
-                add(&row.get::<_, String>(0)?, HeldContent::Folder(Digest::from_bytes(row.get(1)?)));
-            }
             Ok(())
         })?;
+        self.read_checkpoints(holdings, is_session)?;
         // Do not advance while history is being copied from another controller, because the copy adds rows out of
         // order.
         if !self.is_behind() {
             holdings.read_to = applied;
+        }
+        Ok(())
+    }
+
+    fn read_checkpoints(
+        &self,
+        holdings: &mut Holdings,
+        is_session: fn(&[u8]) -> bool,
+    ) -> Result<(), HistoryError> {
+        let changed: Vec<(RunId, Digest)> = self.inner.readers.read(|db| {
+            db.prepare_cached("SELECT run, content FROM checkpoints WHERE log_index >= ?1 ORDER BY run")?
+                .query_map([holdings.read_to], |row| {
+                    Ok((RunId(row.get(0)?), Digest::from_bytes(row.get(1)?)))
+                })?
+                .collect()
+        })?;
+        for of_run in changed.chunk_by(|one, next| one.0 == next.0) {
+            let run = of_run[0].0;
+            let Some(row) = self.run(run)? else { continue };
+            // A job that cannot be read may be that of a session. The routes of its files still grant access to them.
+            let job = self.inner.blobs.get(&row.submit.digest.into()).ok().flatten();
+            let held = if job.is_none_or(|job| is_session(&job)) {
+                let held = holdings.sessions.entry(run).or_default();
+                held.add(HeldContent::Job(row.submit.digest.into()));
+                held
+            } else {
+                holdings.workspaces.entry(row.submit.workspace.clone()).or_default()
+            };
+            for (_, tree) in of_run {
+                held.add(HeldContent::Folder(*tree));
+            }
         }
         Ok(())
     }

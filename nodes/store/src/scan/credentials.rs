@@ -69,7 +69,7 @@ const TOKEN_PREFIXES: [&str; 6] = ["tgu_", "tgk_", "tdg1.", "hf_", "ghp_", "gith
 const MIN_TOKEN_BYTES: usize = 32;
 const PRIVATE_KEY: &str = "PRIVATE KEY-----";
 /// The number of bytes that are read from a file whose name does not show whether it has credentials.
-const INSPECTED_BYTES: u64 = 16 << 10;
+pub(super) const INSPECTED_BYTES: u64 = 16 << 10;
 
 /// Returns `true` if `folder` is a root, `/home`, `/Users` or the user's home directory. These hold all of the user's files, so no
 /// list of names could make them safe to upload.
@@ -120,21 +120,26 @@ pub(super) fn leave_out(folder: &Path, contents: &mut FolderContents) -> Result<
 /// is absolute, so the result does not depend on which directory is uploaded.
 fn has_credentials(path: &Path) -> bool {
     let text = path.to_string_lossy().replace(std::path::MAIN_SEPARATOR, "/");
+    looks_like_credentials(&text, &mut || read_head(path))
+}
+
+/// Judges a file like [`has_credentials`]. `text` is its absolute path, and `read_head` returns its first bytes.
+pub(super) fn looks_like_credentials(text: &str, read_head: &mut dyn FnMut() -> String) -> bool {
     if DIRECTORIES.iter().any(|known| text.contains(known)) || FILES.iter().any(|known| text.ends_with(known))
     {
         return true;
     }
-    let name = split(&text).1.to_ascii_lowercase();
+    let name = split(text).1.to_ascii_lowercase();
     match name.rsplit_once('.') {
         Some((stem, "example" | "sample" | "template")) if stem.starts_with(".env") => false,
-        Some((_, "env" | "envrc" | "npmrc") | (".env", _)) => read_head(path).lines().any(sets_secret),
+        Some((_, "env" | "envrc" | "npmrc") | (".env", _)) => read_head().lines().any(sets_secret),
         Some((_, "json")) => {
-            let text = read_head(path);
+            let text = read_head();
             text.contains("\"private_key\"") && text.contains(PRIVATE_KEY)
         }
-        Some((_, "pem")) => read_head(path).contains(PRIVATE_KEY),
-        None | Some(("", _) | (_, "key" | "token" | "txt")) => is_key_or_token(read_head(path).trim()),
-        Some(_) => name.starts_with(".env.") && read_head(path).lines().any(sets_secret),
+        Some((_, "pem")) => read_head().contains(PRIVATE_KEY),
+        None | Some(("", _) | (_, "key" | "token" | "txt")) => is_key_or_token(read_head().trim()),
+        Some(_) => name.starts_with(".env.") && read_head().lines().any(sets_secret),
     }
 }
 

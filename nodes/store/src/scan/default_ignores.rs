@@ -22,6 +22,15 @@ pub const VIRTUAL_ENVIRONMENT: &str = "a virtual environment";
 
 /// Returns the reason why the entry at `path` in the folder `root` is left out by default, or `None` if it is not.
 pub(super) fn default_ignore(root: &OpenFolder, path: &str, is_folder: bool) -> Option<&'static str> {
+    find_default_rule(path, is_folder, &|inner| inspect(root, inner.as_ref()).is_ok())
+}
+
+/// Judges an entry like [`default_ignore`], in a directory of which `exists` tells whether it has a path.
+pub(super) fn find_default_rule(
+    path: &str,
+    is_folder: bool,
+    exists: &dyn Fn(&str) -> bool,
+) -> Option<&'static str> {
     let name = split(path).1;
     // `.git` is a directory, or a file in a submodule.
     if name == ".git" {
@@ -33,7 +42,7 @@ pub(super) fn default_ignore(root: &OpenFolder, path: &str, is_folder: bool) -> 
     if CACHES.contains(&name) {
         return Some(CACHE);
     }
-    let has = |inner: &str| inspect(root, format!("{path}/{inner}").as_ref()).is_ok();
+    let has = |inner: &str| exists(&format!("{path}/{inner}"));
     if has("lock") && (has("token") || has("tls") || has(CONTENT)) {
         return Some(DATA_FOLDER);
     }

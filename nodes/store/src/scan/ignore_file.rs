@@ -13,13 +13,13 @@ use super::{CodeRules, ScanError};
 use crate::beneath::split;
 
 /// The names of the ignore files, in order of precedence. Only the first one that exists is used.
-const FILES: [&str; 2] = [AZURE, ".gitignore"];
+pub(super) const FILES: [&str; 2] = [AZURE, ".gitignore"];
 /// Azure ML's ignore file. For each file, its client applies the last line that matches the file or one of its parent folders.
 /// So a line with `!` can include a file in an ignored folder again, which is impossible in git.
 const AZURE: &str = ".amlignore";
 
 /// The maximum size of an ignore file in bytes. Larger files are refused.
-const MAX_FILE_BYTES: u64 = 1 << 20;
+pub(super) const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A sentinel line number for a path that git ignores for a reason outside the folder's own ignore file.
 const BY_GIT: usize = usize::MAX;
@@ -155,8 +155,14 @@ impl IgnoreFile {
             ));
         }
         let text = fs::read(folder.join(file)).map_err(|error| ScanError::io("read", folder, file, error))?;
+        Self::from_text(folder, file, &text)
+    }
+
+    /// Parses the `text` of the ignore file `file` in `folder`.
+    pub(super) fn from_text(folder: &Path, file: &'static str, text: &[u8]) -> Result<Self, ScanError> {
+        let pattern = |line, reason| ScanError::Pattern { path: folder.join(file), line, reason };
         // Some editors write a byte order mark.
-        let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
+        let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
         // Paths are already relative to the directory, so the patterns need no root.
         let mut patterns = build_patterns(Path::new(""));
         let mut lines = HashMap::new();

@@ -35,6 +35,9 @@ pub(super) struct CheckpointLedger {
     /// Whether top-level names that start with a dot are stored too.
     #[serde(default)]
     pub(super) keeps_hidden: bool,
+    /// The size limit, in bytes, of the home that a session works in.
+    #[serde(default)]
+    pub(super) home_limit: Option<u64>,
     /// Whether all instances use one shared directory in the datastore, in which case nothing is restored into it.
     #[serde(default)]
     pub(super) is_shared: bool,

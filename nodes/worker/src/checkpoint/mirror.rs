@@ -14,7 +14,7 @@ use std::{
 
 use tidegate_store::{
     FolderTree, TreeKind,
-    checkpoint::{CheckpointSave, SaveStatus, SavedRole},
+    checkpoint::{CheckpointSave, SaveStatus, SavedRole, is_home_nearly_full},
 };
 use tidegate_wire::note::Note;
 
@@ -73,7 +73,10 @@ impl SessionMirror {
 
 impl CheckpointSaver {
     /// Copies what a running session has changed. Returns `None` if there is nothing to store now.
-    pub(super) fn mirror_running(&mut self, command: Option<u32>) -> Result<Option<NewSave>, CheckpointError> {
+    pub(super) fn mirror_running(
+        &mut self,
+        command: Option<u32>,
+    ) -> Result<Option<NewSave>, CheckpointError> {
         let started = Instant::now();
         let marker = self.folder.checkpoint_marker();
         let pass = if marker.exists() { MirrorPass::Requested } else { MirrorPass::Periodic };
@@ -117,11 +120,28 @@ impl CheckpointSaver {
         }
 
         let (mut new, save) = self.read_snapshot(snapshot, SaveStatus::Settled, pass == MirrorPass::Final)?;
+        self.warn_of_size(&save);
         new.ledger.stamps = new.snapshot.stamps.clone();
         new.ledger.has_new_save = false;
         new.ledger.record.replace_snapshot(save, listed_at);
         new.ledger.seal(&self.attempt.assignment, &mut new.contents)?;
         Ok(Some(new))
+    }
+
+    fn warn_of_size(&mut self, snapshot: &CheckpointSave) {
+        let Some(limit) = self.ledger.home_limit else { return };
+        let files = snapshot.entries.iter().filter(|entry| entry.is_in_directory());
+        let bytes: u64 = files.filter_map(|entry| Some(entry.content()?.1)).sum();
+        if !is_home_nearly_full(bytes, limit) {
+            return;
+        }
+        let state = if bytes > limit { "is over its limit" } else { "is nearly full" };
+        let text = format!(
+            "your home {state}, with {} of {} MiB; all files are stored, but above the limit no new session starts",
+            bytes.div_ceil(1 << 20),
+            limit >> 20
+        );
+        self.warn_once(state, Note::detail(text));
     }
 
     /// Captures the changed files. One that is put off, or cannot be captured, keeps its stored version. Also returns the

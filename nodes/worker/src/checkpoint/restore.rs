@@ -1,5 +1,7 @@
 //! Fills the checkpoint directory and the named outputs of an attempt that resumes.
 
+mod home;
+
 use std::{
     collections::BTreeMap,
     fs::{self, Permissions},
@@ -58,6 +60,8 @@ pub(crate) struct FetchedCheckpoint {
     shared: Option<PathBuf>,
     /// Whether the contents are kept only by another run, so that this one must store them as its own.
     is_borrowed: bool,
+    /// Whether the attempt is a session that works in the home directory of its Unix user, so that nothing is stored.
+    uses_unix_home: bool,
     notes: Vec<Note>,
 }
 
@@ -69,6 +73,15 @@ impl FetchedCheckpoint {
     ) -> Result<Self, End> {
         let log = PreparationLog::new(preparer.node.new_attempt(assignment.fence, false).stderr());
         let mut fetched = Self::default();
+        if job.spec.uses_home() {
+            fetched.ledger.record.is_session = true;
+            fetched.ledger.keeps_hidden = true;
+            Box::pin(fetched.check_out_home(preparer, assignment)).await?;
+            for note in &fetched.notes {
+                log.line(&note.text);
+            }
+            return Ok(fetched);
+        }
         if let Some(datastore) = CheckpointDatastore::of(preparer, &job.spec, assignment, &log).await? {
             let checked = datastore.check(preparer, assignment.fence).await;
             fetched.notes.extend(
@@ -338,7 +351,7 @@ impl FetchedCheckpoint {
         {
             ledger.write(folder).map_err(in_folder)?;
         }
-        Ok(match self.shared.clone() {
+        Ok(match self.find_unix_home(account).map_err(in_folder)?.or_else(|| self.shared.clone()) {
             Some(shared) if has_image => CheckpointPlace::by_launcher(shared.clone(), shared),
             Some(shared) => CheckpointPlace::at(shared),
             None => {

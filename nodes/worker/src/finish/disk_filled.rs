@@ -59,7 +59,8 @@ pub(crate) fn release_space(preparer: &Preparer, finish: &mut Finish, has_checkp
 fn keep_checkpoint_as_output(preparer: &Preparer, folder: &AttemptFolder, finish: &mut Finish) -> bool {
     let parsed = preparer.bodies().get(&finish.assignment.body);
     let job = parsed.as_ref().and_then(|job| job.as_ref().as_ref().ok()).map(|job| &job.spec);
-    let uses_datastore = job.and_then(|job| job.tidegate.data.as_ref()).is_some_and(|data| data.checkpoints.is_some());
+    let uses_datastore =
+        job.and_then(|job| job.tidegate.data.as_ref()).is_some_and(|data| data.checkpoints.is_some());
     // Every reader can download outputs, whereas the files of a session are private.
     let is_private = job.is_some_and(|job| job.runs_session_command());
     if uses_datastore || is_private || measure_disk_use(&folder.checkpoint(), COPIED_BYTES) < COPIED_BYTES {

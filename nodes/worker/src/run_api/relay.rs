@@ -98,15 +98,15 @@ impl ApiRelay {
         self.send(fence, turn, head, stream::iter([Ok::<_, Infallible>(body)])).await
     }
 
-    /// Returns the body of the response to a GET, which may describe a problem. Tries again until a controller answers.
-    pub(super) async fn get_json(&self, fence: Fence, path_and_query: String) -> Value {
-        let head = HttpRequest { method: "GET".to_owned(), path_and_query, headers: Vec::new() };
+    /// Sends a request without a body until a controller answers. The response may describe a problem.
+    pub(super) async fn repeat(&self, fence: Fence, method: &str, path_and_query: String) -> JsonResponse {
+        let head = HttpRequest { method: method.to_owned(), path_and_query, headers: Vec::new() };
         let mut turn = 0;
         loop {
             let request =
                 async { self.send_bytes(fence, turn, &head, Bytes::new()).await?.read_json().await };
             match request.await {
-                Ok(response) if response.status != 429 => return response.body,
+                Ok(response) if response.status != 429 => return response,
                 Ok(_) => {}
                 Err(error) => tracing::debug!(%error, "repeating a request to the API"),
             }

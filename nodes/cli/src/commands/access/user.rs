@@ -145,7 +145,7 @@ pub(crate) struct UserDeleteArgs {
     /// Names of the users; the cluster's first token belongs to `admin`
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Also cancel their unfinished runs, and delete their bookings, schedules and quotas
+    /// Also cancel their unfinished runs, and delete their bookings, schedules, quotas and homes
     #[arg(long)]
     purge: bool,
 }

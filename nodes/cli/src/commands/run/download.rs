@@ -18,7 +18,7 @@ use anyhow::Context as _;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use tidegate_api::{OutputList, RunDetails, RunState, Timestamp, TrackedRun};
+use tidegate_api::{OutputList, OutputView, RunDetails, RunState, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, SharedServerBlobs};
 use tidegate_spec::{ArrayIndices, PipelineDocument, SHARDS};
 use tidegate_store::{DOWNLOAD_MARKER, MaterializeError, MissingEntries};
@@ -429,6 +429,38 @@ impl RunDownloadArgs {
             note(format_args!("not all of its {count} instances have completed, so files may be missing"));
         }
     }
+}
+
+/// Downloads `files`, which are stored like a checkpoint, into `folder`, or `only` one path of them. Replaces no local file.
+pub(crate) fn download_stored_directory(
+    client: &Client,
+    files: OutputView,
+    only: Option<String>,
+    folder: &Path,
+) -> Result<OutputView, CliError> {
+    let mut found = DownloadOutput {
+        output: files,
+        element: None,
+        place: folder.to_owned(),
+        is_checkpoint: true,
+        replaced: Vec::new(),
+    };
+    let files = fetch_files(client, &mut found, only.as_deref())?;
+    let missing = MissingEntries::compare(&files.tree, folder, false).map_err(anyhow::Error::from)?;
+    write_folder_marker(folder)?;
+    crate::upload::warn_about_changes(&missing);
+    let bar = progress("downloading", missing.bytes());
+    let blobs = SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) };
+    missing
+        .write_in_parallel(&OutputContents { files: &files, blobs: &blobs })
+        .map_err(anyhow::Error::from)?;
+    bar.finish_and_clear();
+    if let Some(times) = &files.times {
+        times
+            .apply(&files.tree, folder)
+            .with_context(|| format!("cannot set the file times in {}", folder.display()))?;
+    }
+    Ok(found.output)
 }
 
 /// Fetches the job's own MLflow runs, keyed by element. Prints a note if the job's command has started further runs.

@@ -183,6 +183,8 @@ impl SubmitArgs {
             ("--require", "tidegate.require.LABEL=VALUE", !self.require.is_empty()),
             ("--max-concurrent", "", self.max_concurrent.is_some()),
             ("--from-checkpoint", "", self.from_checkpoint.is_some()),
+            ("--home", "", self.session.home),
+            ("--independent", "", self.session.independent),
             ("--rank", "", self.rank.is_some()),
         ];
         if let Some((option, change, _)) = others.iter().find(|(.., is_given)| *is_given) {
@@ -249,6 +251,8 @@ impl SubmitArgs {
         let others = [
             ("--count", self.count.is_some()),
             ("--from-checkpoint", self.from_checkpoint.is_some()),
+            ("--home", self.session.home),
+            ("--independent", self.session.independent),
             ("--rank", self.rank.is_some()),
         ];
         if let Some((option, _)) = of_array.chain(others).find(|(_, is_given)| *is_given) {

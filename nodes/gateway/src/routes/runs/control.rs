@@ -159,6 +159,7 @@ pub(crate) async fn delete(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
+    tidegate_reconcile::homes::settle_run(&app, &scope.name(), &name).await?;
     app.execute(&caller, key, ClientCommand::DeleteRun { workspace: scope.name(), run: name.into_inner() })
         .await?;
     Ok(HttpResponse::NoContent().finish())

@@ -9,6 +9,7 @@ use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{OutputList, OutputView};
+use tidegate_reconcile::ReconcileFault;
 use tidegate_reconcile::runs::checkpoints::RunCheckpoints;
 use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, not_stored};
 use tidegate_scheduler::ids::Slot;
@@ -62,8 +63,10 @@ pub(crate) async fn list(
             bytes: whole.tree.total_bytes(),
         });
     }
-    let checkpoint =
-        RunCheckpoints::of(&app, &run, slot.element).await?.store_latest(&app, &run.workspace).await?;
+    let checkpoint = match RunCheckpoints::of(&app, &run, slot.element).await {
+        Err(error) if matches!(*error.cause, ReconcileFault::PrivateFiles { .. }) => None,
+        found => found?.store_latest(&app, &run.workspace).await?,
+    };
     let attempt = chosen.map(|chosen| chosen.attempt);
     Ok(HttpResponse::Ok().json(OutputList {
         combined: query.combines(&run),

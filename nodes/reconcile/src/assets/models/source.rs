@@ -111,7 +111,7 @@ async fn checkpoint_part(
     output: &str,
     path: &str,
 ) -> ReconcileResult<Option<(FolderTree, bool)>> {
-    let mut checkpoints = RunCheckpoints::of(app, run, element).await?;
+    let mut checkpoints = RunCheckpoints::read_as(app, Some(&caller.user), run, element).await?;
     if let Some((_, number)) = output.split_once('@') {
         let number =
             number.parse().map_err(|_| invalid("write the number of a save, as in `checkpoint@3`"))?;

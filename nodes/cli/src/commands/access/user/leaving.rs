@@ -3,8 +3,8 @@
 use super::{find_user, name_endpoints, warn_of_remains};
 use crate::error::CliError;
 use crate::output::note;
-use crate::table::count;
-use tidegate_api::{BookingState, BookingView, RunQuotaPut, RunQuotaView, RunState};
+use crate::table::{count, size};
+use tidegate_api::{BookingState, BookingView, HomeView, RunQuotaPut, RunQuotaView, RunState};
 use tidegate_client::{Client, ClientError, RunSelection};
 use tidegate_types::access::{SERVER_USER, principal};
 
@@ -73,6 +73,7 @@ fn name_bookings_and_quotas(client: &Client, user: &str) -> Result<(), CliError>
         for thing in bookings
             .map(|booking| format!("booking {}", booking.name))
             .chain(list_quotas(&client, user)?.iter().map(describe_quota))
+            .chain(list_homes(&client, user)?.iter().map(|home| format!("a home with {}", size(home.bytes))))
         {
             note(format_args!(
                 "warning: {user} leaves {thing} in workspace {}; `tidegate user delete {user} --purge` removes it",
@@ -108,6 +109,10 @@ fn purge_workspace(client: &Client, user: &str, workspace: &str) -> Result<usize
         client.set_run_quota(&quota)?;
         report(format!("deleted {}", describe_quota(&quota)));
     }
+    for home in list_homes(client, user)? {
+        client.delete_home(Some(home.owner.clone()))?;
+        report(format!("deleted the home of {}", home.owner));
+    }
     name_endpoints(client, user, workspace)?;
     Ok(removed)
 }
@@ -142,6 +147,17 @@ fn list_bookings(client: &Client, user: &str) -> Result<Vec<BookingView>, CliErr
             && booking.definition.users.iter().any(|name| name == user)
     });
     Ok(bookings)
+}
+
+/// Lists the homes of `user` and of that user's restricted tokens.
+fn list_homes(client: &Client, user: &str) -> Result<Vec<HomeView>, CliError> {
+    let mut homes = match client.list_homes() {
+        // A server of an earlier release has no homes, and no such route.
+        Err(ClientError::Refused(problem)) if problem.status == 404 => return Ok(Vec::new()),
+        page => page?.items,
+    };
+    homes.retain(|home| principal::covers(user, &home.owner));
+    Ok(homes)
 }
 
 /// Lists the quotas of `user`, each as the request that removes it.

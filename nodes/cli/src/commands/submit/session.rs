@@ -1,0 +1,43 @@
+//! The options of `tidegate submit` that concern sessions, and the choice of the token that submits.
+
+use super::outside_inputs;
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use clap::Args;
+use tidegate_client::Client;
+use tidegate_spec::CommandJob;
+
+#[derive(Debug, Default, Args)]
+pub(super) struct SessionOptions {
+    /// Let a session work in your lasting home
+    #[arg(long, conflicts_with = "from_checkpoint")]
+    pub(super) home: bool,
+    /// Inside a session, submit a run that outlives the session
+    #[arg(long, conflicts_with_all = ["home", "dry_run"])]
+    pub(super) independent: bool,
+}
+
+impl SessionOptions {
+    pub(super) fn apply(&self, job: &mut CommandJob) -> Result<(), CliError> {
+        if !self.home {
+            return Ok(());
+        }
+        if !job.runs_session_command() {
+            return Err(CliError::Usage(format!(
+                "--home is for sessions, as in `tidegate submit --home -- {}`; to give a training your files, submit it \
+                 in a session with `--independent`",
+                CommandJob::SESSION_COMMAND
+            )));
+        }
+        job.tidegate.home = Some(true);
+        Ok(())
+    }
+
+    pub(super) fn build_client(&self, job: &CommandJob, global: &GlobalOptions) -> Result<Client, CliError> {
+        if self.independent {
+            return global.client_for_own_run();
+        }
+        let parent = job.parent_job_name.as_deref();
+        global.client_for_child_of(parent).map_err(|error| outside_inputs::or_without_server(error, job))
+    }
+}

@@ -1,0 +1,92 @@
+//! What the owner of a home is told about it.
+
+use super::stored::{OpenCheckout, StoredHome};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use tidegate_api::{format_size, format_wall};
+use tidegate_scheduler::time::WallMicros;
+use tidegate_store::checkpoint::{format_age, is_home_nearly_full};
+
+/// An event in a home that its owner would otherwise miss. It is shown until the next session has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum HomeNotice {
+    Begun {
+        session: String,
+    },
+    NotBegun {
+        session: String,
+        reason: String,
+    },
+    Conflict {
+        path: String,
+        copy: String,
+    },
+    MoreConflicts,
+    /// `copied_at` is in nanoseconds since 1970.
+    LostNode {
+        session: String,
+        copied_at: i64,
+    },
+    Unreadable {
+        session: String,
+    },
+}
+
+impl fmt::Display for HomeNotice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Begun { session } => write!(f, "your home begins with the files of session {session}"),
+            Self::NotBegun { session, reason } => write!(
+                f,
+                "your home begins empty, because the files of session {session} could not be copied: {reason}; \
+                 `tidegate download {session} --checkpoint` fetches them"
+            ),
+            Self::Conflict { path, copy } => {
+                write!(f, "two sessions have changed `{path}`, so one version is kept as `{copy}`")
+            }
+            Self::MoreConflicts => {
+                f.write_str("more files are kept twice; their copies have `(from SESSION)` in their names")
+            }
+            Self::LostNode { session, copied_at } => write!(
+                f,
+                "session {session} could not store its files at its end, as when its node is lost; your home has the last \
+                 copy, from {} ago ({}), and later changes are missing",
+                format_age(*copied_at),
+                format_wall(WallMicros((*copied_at).max(0).cast_unsigned() / 1000))
+            ),
+            Self::Unreadable { session } => {
+                write!(
+                    f,
+                    "the stored files of session {session} cannot be read, so your home may lack its last changes"
+                )
+            }
+        }
+    }
+}
+
+/// Returns a warning if a home with this many bytes is near its limit, or above it.
+pub(super) fn warn_of_size(bytes: u64, limit: Option<u64>) -> Option<String> {
+    let limit = limit.filter(|limit| is_home_nearly_full(bytes, *limit))?;
+    let state = if bytes > limit { "is over its limit" } else { "is nearly full" };
+    Some(format!(
+        "your home {state}, with {} of {}; above the limit, no new session starts",
+        format_size(bytes),
+        format_size(limit)
+    ))
+}
+
+/// Returns the lines with which the log of the attempt `own` begins.
+pub(super) fn list_for_log(home: &StoredHome, own: &OpenCheckout, limit: Option<u64>) -> Vec<String> {
+    let of_limit = limit.map(|limit| format!(" of {}", format_size(limit))).unwrap_or_default();
+    let mut lines =
+        vec![format!("the session works in your home, which has {}{of_limit}", format_size(home.bytes))];
+    lines.extend(own.notices.iter().map(ToString::to_string));
+    for other in home.checkouts.iter().filter(|other| other.fence != own.fence) {
+        lines.push(format!(
+            "session {} works in your home too; the two do not see each other's changes, but the next session has all of them",
+            other.session
+        ));
+    }
+    lines
+}
