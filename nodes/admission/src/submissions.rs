@@ -167,6 +167,7 @@ impl<'a> Submissions<'a> {
             "admitting a job"
         );
         request.job.check_input_paths().map_err(AdmissionError::in_job)?;
+        request.job.check_checkpoint_dir().map_err(AdmissionError::in_job)?;
         let mut admitted = self.pin_and_check(request, false).await?;
         let submit = &admitted.job.submit;
         tracing::debug!(run = submit.name, purpose = ?self.purpose, pool = submit.pool.as_deref(), "admitted a job");

@@ -49,7 +49,7 @@ pub struct LayerPlan<'a> {
     pub is_private: bool,
     /// The directory of which the working directory is a copy, if the environment has editable packages there.
     pub checkout: Option<&'a str>,
-    /// The paths in the working directory that hold inputs, and so get nothing from the checkout.
+    /// The paths in the working directory that get nothing from the checkout, such as those of inputs.
     pub input_paths: Vec<&'a str>,
 }
 

@@ -12,9 +12,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::beneath;
+use crate::scan::is_placeholder;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
-
-const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
 /// The files and links of a run's code as they were before its command started.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -36,6 +35,35 @@ impl CodeFiles {
     /// Records one more file that does not count as a result unless it changes.
     pub fn add(&mut self, path: &str, found: &Metadata) {
         self.0.insert(path.to_owned(), stamp(found));
+    }
+
+    /// Forgets the files at or below `path`, which the command will not see.
+    pub fn remove(&mut self, path: &str) {
+        if self.0.remove(path).is_none() {
+            self.0.retain(|known, _| !Path::new(known).starts_with(path));
+        }
+    }
+
+    /// Returns the paths of the files that `work` no longer has, and, with a trailing `/`, of their directories that are
+    /// gone too. Git's own files are left out, because git repacks them at will.
+    pub fn find_deleted(&self, work: &Path) -> BTreeSet<String> {
+        let inspect = |path: &str| fs::symlink_metadata(work.join(path));
+        let is_absent =
+            |error: io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+        let mut deleted = BTreeSet::new();
+        for path in self.0.keys().filter(|path| !path.split('/').any(|name| name == ".git")) {
+            if !inspect(path).map_or_else(is_absent, |found| found.is_dir()) {
+                continue;
+            }
+            deleted.insert(path.clone());
+            for (end, _) in path.rmatch_indices('/') {
+                let is_gone = inspect(&path[..end]).map_or_else(is_absent, |found| found.is_file());
+                if !is_gone || !deleted.insert(path[..=end].to_owned()) {
+                    break;
+                }
+            }
+        }
+        deleted
     }
 
     /// Returns the files of both records.
@@ -87,7 +115,7 @@ pub fn leave_out_code_files(code: &CodeFiles, work: &Path, entries: &mut Vec<Tre
         let has_only_code = code_only.contains(&entry.path) && !with_results.contains(&entry.path);
         !unchanged.contains(&entry.path) && !has_only_code
     });
-    unchanged.iter().filter(|path| !PLACEHOLDERS.contains(&beneath::split(path).1)).count()
+    unchanged.iter().filter(|path| !is_placeholder(beneath::split(path).1)).count()
 }
 
 /// Adds all parent folders of a path.

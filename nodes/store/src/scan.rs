@@ -20,7 +20,9 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 pub use credentials::{CREDENTIALS, find_credentials, is_home_or_root};
-pub use default_ignores::{CACHE, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, VIRTUAL_ENVIRONMENT, is_recreated};
+pub use default_ignores::{
+    CACHE, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, VIRTUAL_ENVIRONMENT, is_placeholder, is_recreated,
+};
 pub use error::{LargestFiles, ScanError};
 pub use ignore_file::{IgnoredPath, find_ignored};
 pub use stored_code::select_code;

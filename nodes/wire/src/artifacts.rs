@@ -5,6 +5,7 @@ use crate::note::NoteKinds;
 use crate::usage::AttemptUsage;
 use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use tidegate_types::gpus::Devices;
 use tidegate_types::stored;
 
@@ -45,6 +46,46 @@ pub struct Artifacts {
     /// The GPUs that the attempt had on its node. Encoded as a seventh value.
     #[serde(skip)]
     pub devices: Devices,
+    /// The files that came with the code or an input, and that the command has deleted. This field and `earlier` are
+    /// encoded as an eighth value.
+    #[serde(skip)]
+    pub deleted: DeletedPaths,
+    /// Only in a reused result: the tree of the files that the original's earlier attempts wrote in their working
+    /// folders.
+    #[serde(skip)]
+    pub earlier: Option<Digest>,
+}
+
+/// Paths that a command has deleted from its working folder. Reports are replicated, so the list has a size limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedPaths {
+    /// The relative paths, sorted. Those of directories end with `/`.
+    pub paths: Vec<String>,
+    /// The number of paths that did not fit into the list.
+    pub unlisted: u64,
+}
+
+impl DeletedPaths {
+    /// The maximum total length of the listed paths.
+    const MAX_BYTES: usize = 16 << 10;
+
+    /// Lists as many of `paths` as fit, those nearest the top first, since a deleted data set must not displace a model.
+    pub fn new(paths: BTreeSet<String>) -> DeletedPaths {
+        let by_depth: BTreeSet<(usize, String)> =
+            paths.into_iter().map(|path| (path.matches('/').count(), path)).collect();
+        let mut deleted = DeletedPaths::default();
+        let mut bytes = 0;
+        for (_, path) in by_depth {
+            bytes += path.len();
+            if bytes <= Self::MAX_BYTES {
+                deleted.paths.push(path);
+            } else {
+                deleted.unlisted += 1;
+            }
+        }
+        deleted.paths.sort_unstable();
+        deleted
+    }
 }
 
 /// The state in which a node found the files of an input. A result is reused only while those files are unchanged.
@@ -78,7 +119,9 @@ impl Artifacts {
     /// Encodes the value for `Report::artifacts`.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded");
-        let has_sixth = !self.note_kinds.is_empty() || !self.devices.is_empty();
+        let has_eighth = self.deleted != DeletedPaths::default() || self.earlier.is_some();
+        let has_seventh = !self.devices.is_empty() || has_eighth;
+        let has_sixth = !self.note_kinds.is_empty() || has_seventh;
         let has_fifth = self.stacks.is_some() || has_sixth;
         let has_fourth = !self.inputs.is_empty() || has_fifth;
         let has_third = self.disk_was_full || has_fourth;
@@ -97,8 +140,11 @@ impl Artifacts {
         if has_sixth {
             stored::append(&self.note_kinds, &mut bytes);
         }
-        if !self.devices.is_empty() {
+        if has_seventh {
             stored::append(&self.devices, &mut bytes);
+        }
+        if has_eighth {
+            stored::append(&(&self.deleted, &self.earlier), &mut bytes);
         }
         bytes
     }
@@ -114,7 +160,8 @@ impl Artifacts {
             (artifacts.inputs, bytes) = stored::read_first(bytes).unwrap_or_default();
             (artifacts.stacks, bytes) = stored::read_first(bytes).unwrap_or_default();
             (artifacts.note_kinds, bytes) = stored::read_first(bytes).unwrap_or_default();
-            (artifacts.devices, _) = stored::read_first(bytes).unwrap_or_default();
+            (artifacts.devices, bytes) = stored::read_first(bytes).unwrap_or_default();
+            ((artifacts.deleted, artifacts.earlier), _) = stored::read_first(bytes).unwrap_or_default();
         }
         Ok(artifacts)
     }
@@ -124,9 +171,14 @@ impl Artifacts {
         [&self.stdout, &self.stderr, &self.order, &self.stacks].into_iter().flatten().map(|log| log.digest)
     }
 
+    /// Returns the digests of the trees of all output folders.
+    pub fn trees(&self) -> impl Iterator<Item = Digest> + '_ {
+        self.default.into_iter().chain(self.named.iter().map(|(_, digest)| *digest)).chain(self.earlier)
+    }
+
     /// Returns the digests of all logs and output folders.
     pub fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
-        self.log_digests().chain(self.default).chain(self.named.iter().map(|(_, digest)| *digest))
+        self.log_digests().chain(self.trees())
     }
 }
 
@@ -142,6 +194,18 @@ mod tests {
             Artifacts { order: log, disk_was_full: true, devices: Devices::first(2), ..earlier.clone() };
         assert_eq!(Artifacts::decode(&now.encode()).unwrap(), now);
         assert_eq!(rmp_serde::from_slice::<Artifacts>(&now.encode()).unwrap(), earlier);
+    }
+
+    #[test]
+    fn a_long_list_of_deleted_paths_keeps_those_nearest_the_top() {
+        let images = (0..5000).map(|number| format!("data/images/{number}.jpg"));
+        let deleted = DeletedPaths::new(images.chain(["model/old.pt".to_owned()]).collect());
+        assert_eq!(deleted.paths.last().unwrap(), "model/old.pt");
+        assert_eq!(deleted.paths.len() as u64 + deleted.unlisted, 5001);
+
+        let artifacts = Artifacts { deleted, earlier: Some(Digest::of(b"tree")), ..Artifacts::default() };
+        assert!(artifacts.encode().len() < 20 << 10);
+        assert_eq!(Artifacts::decode(&artifacts.encode()).unwrap(), artifacts);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! before the command   restore    chooses among the saves of all instances, and writes the files
 //!                      fork       finds the final save of the run that a job has waited for
 //!                      paths      gives the directory the path that all attempts have
+//!                      project_directory   puts it into the project, if the job has `checkpoint_dir`
 //! while it runs        saver      decides when a snapshot is due, and notes in the `ledger` what is stored
 //! and after its end    instant    takes a `snapshot` of the whole directory at one instant, if need be during a `freeze`
 //!                      writes     guesses from `open_files`, `formats` and `streams` whether a save is in progress
@@ -27,6 +28,7 @@ mod mirror;
 mod new_save;
 mod open_files;
 mod paths;
+mod project_directory;
 mod recovery;
 mod restore;
 mod saver;

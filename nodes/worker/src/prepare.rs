@@ -298,5 +298,7 @@ fn record(
         purpose: None,
         has_lent_directory: false,
         stall_ignores_output: false,
+        checkpoint_dir: None,
+        has_code_files: false,
     }
 }

@@ -78,5 +78,8 @@ mod tests {
         ] {
             assert_eq!(find_protocol(keys.clone()), 9, "{keys}");
         }
+        for keys in [json!({"checkpoint_dir": "saved"}), json!({"omit_paths": ["old.pt"]})] {
+            assert_eq!(find_protocol(json!({"tidegate": keys})), 10, "{keys}");
+        }
     }
 }

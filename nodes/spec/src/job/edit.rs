@@ -45,6 +45,25 @@ impl CommandJob {
         })
     }
 
+    /// Checks that the job has a working directory of its own, if it names a `tidegate.checkpoint_dir` there.
+    ///
+    /// # Errors
+    /// For a batch script that works in place, and for a session.
+    pub fn check_checkpoint_dir(&self) -> Result<(), SpecError> {
+        if self.tidegate.checkpoint_dir.is_none() {
+            return Ok(());
+        }
+        let why = if self.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.works_in_place()) {
+            "the script works in its own directory, where each attempt finds the files of the last"
+        } else if self.runs_session_command() {
+            "a session keeps its whole directory"
+        } else {
+            return Ok(());
+        };
+        let what = format!("{why}; leave this out");
+        Err(self.source_map.error("tidegate.checkpoint_dir", SpecProblem::Contradiction { what }))
+    }
+
     pub fn property(&self, key: &str) -> Option<&str> {
         self.properties.get(key)?.as_deref()
     }

@@ -198,6 +198,11 @@ job_keys! {
         #[key(MOUNTS, changes = Result)]
         pub mounts: IndexMap<String, MountRequest>,
 
+        /// A relative path of the project, such as `checkpoints`, that is the run's
+        /// [checkpoint directory](run-files.md#a-checkpoint-directory-in-the-project).
+        #[key(text(parse_checkpoint_dir), changes = Result, protocol = 10, default = "outside the project")]
+        pub checkpoint_dir: Option<String>,
+
         /// The URI of a [datastore directory for the run's checkpoints](checkpoints.md#checkpoints-in-a-datastore).
         #[key(TEXT, changes = Result, default = "the pool's")]
         pub checkpoint_store: Option<String>,
@@ -209,7 +214,7 @@ job_keys! {
 
         /// Also stores the top-level entries of the [checkpoint directory](checkpoints.md#the-checkpoint-directory)
         /// whose names start with a dot.
-        #[key(BOOLEAN, changes = Result, default = "`false`")]
+        #[key(BOOLEAN, changes = Result, default = "`false`, except with `checkpoint_dir`")]
         pub checkpoint_hidden: Option<bool>,
 
         /// How many [saves](saves.md#listing-and-choosing-saves) are kept, also after the run has completed.
@@ -241,6 +246,11 @@ job_keys! {
         /// of an input to a relative path, such as `{images: data/raw}`.
         #[key(INPUT_PATHS, changes = Result, protocol = 9)]
         pub input_paths: IndexMap<String, String>,
+
+        /// Set by [`--include workdir:RUN`](run-files.md#one-view-of-a-runs-files): files of the code or of `input_paths`
+        /// that are removed before the command starts. A directory is removed only if it is empty then.
+        #[key(OMITTED_PATHS, changes = Result, protocol = 10)]
+        pub omit_paths: Vec<String>,
 
         /// Keeps everything that the run installs with pip or uv out of an
         /// [existing environment](environments.md#environments-by-path).
@@ -319,6 +329,11 @@ const REQUIRED_LABELS: KeyType<Labels> =
 const INPUT_PATHS: KeyType<IndexMap<String, String>> =
     KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: parse_input_paths };
 
+const OMITTED_PATHS: KeyType<Vec<String>> = KeyType {
+    shape: KeyShape::ListOf(&KeyShape::Text),
+    read: |field| field.list()?.iter().map(parse_relative_path).collect(),
+};
+
 const CHECKPOINTS: KeyType<Vec<String>> =
     KeyType { shape: KeyShape::ListOf(&KeyShape::Text), read: parse_checkpoints };
 
@@ -380,18 +395,30 @@ fn parse_code_times(field: &Field<'_>) -> Result<String, SpecError> {
     Ok(ContentAddress::Blob(digest).to_string())
 }
 
-/// Reads the paths in a normal form, in which `.` is the working directory itself.
 fn parse_input_paths(field: &Field<'_>) -> Result<IndexMap<String, String>, SpecError> {
-    let parse = |(name, value): (&str, Field<'_>)| {
-        let expected = "a relative path inside the working directory, such as data/raw";
-        let path = value.name(expected)?;
-        let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
-        if path.starts_with('/') || path.contains('\0') || parts.contains(&"..") {
-            return Err(value.invalid(expected));
-        }
-        Ok((name.to_owned(), if parts.is_empty() { ".".to_owned() } else { parts.join("/") }))
-    };
+    let parse = |(name, value): (&str, Field<'_>)| Ok((name.to_owned(), parse_relative_path(&value)?));
     field.entries()?.into_iter().map(parse).collect()
+}
+
+/// Reads a path in a normal form, in which `.` is the working directory itself.
+fn parse_relative_path(field: &Field<'_>) -> Result<String, SpecError> {
+    let expected = "a relative path inside the working directory, such as data/raw";
+    let path = field.name(expected)?;
+    let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
+    if path.starts_with('/') || path.contains('\0') || parts.contains(&"..") {
+        return Err(field.invalid(expected));
+    }
+    Ok(if parts.is_empty() { ".".to_owned() } else { parts.join("/") })
+}
+
+fn parse_checkpoint_dir(field: &Field<'_>) -> Result<String, SpecError> {
+    match parse_relative_path(field) {
+        Ok(path) if path != "." && !path.starts_with('~') => Ok(path),
+        _ => Err(field.invalid(
+            "the relative path of a directory below the working directory, such as checkpoints; only a batch \
+             script resumes with its whole working directory",
+        )),
+    }
 }
 
 fn parse_required_labels(field: &Field<'_>) -> Result<Labels, SpecError> {

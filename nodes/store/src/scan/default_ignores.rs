@@ -54,6 +54,11 @@ pub(super) fn find_default_rule(
         .then_some(VIRTUAL_ENVIRONMENT)
 }
 
+/// Returns `true` if a file of this name usually exists only to make git keep its directory.
+pub fn is_placeholder(name: &str) -> bool {
+    [".gitkeep", ".keep", ".gitignore"].contains(&name)
+}
+
 /// Returns `true` if the folder at `path` in `root` is left out of code by default: a cache, a virtual environment,
 /// `.git`, the download of a run, or a server's data directory or backup.
 pub fn is_recreated(root: &OpenFolder, path: &str) -> bool {

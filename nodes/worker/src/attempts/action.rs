@@ -184,6 +184,12 @@ pub(crate) struct AttemptRecord {
     /// The value of the job's `stall_ignores_output` key.
     #[serde(default)]
     pub(crate) stall_ignores_output: bool,
+    /// The value of the job's `checkpoint_dir` key.
+    #[serde(default)]
+    pub(crate) checkpoint_dir: Option<String>,
+    /// Whether the working directory had files when the command started, which it may have deleted.
+    #[serde(default)]
+    pub(crate) has_code_files: bool,
 }
 
 impl AttemptRecord {

@@ -185,6 +185,8 @@ fn record(fence: u64) -> AttemptRecord {
         purpose: None,
         has_lent_directory: false,
         stall_ignores_output: false,
+        checkpoint_dir: None,
+        has_code_files: false,
         assignment: assignment(fence, OnDisconnect::Continue),
         outputs: vec![],
         environment: "host".into(),

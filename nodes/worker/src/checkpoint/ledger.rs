@@ -44,6 +44,9 @@ pub(super) struct CheckpointLedger {
     /// The path of the shared directory. Set only for the one instance that records that directory.
     #[serde(default)]
     pub(super) shared_directory: Option<PathBuf>,
+    /// The job's `checkpoint_dir`, unless that only links to a shared directory.
+    #[serde(default)]
+    pub(super) project_directory: Option<String>,
     /// What the entries of an elastic run note about this instance.
     #[serde(default)]
     pub(super) origin: Option<EntryOrigin>,

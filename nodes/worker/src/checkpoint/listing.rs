@@ -10,7 +10,10 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use tidegate_store::checkpoint::{OUTPUTS, WORKING_COPY, is_reserved_name};
+use tidegate_store::{
+    checkpoint::{OUTPUTS, WORKING_COPY, is_reserved_name},
+    is_placeholder,
+};
 
 use super::ledger::CheckpointLedger;
 use crate::folder::AttemptFolder;
@@ -102,6 +105,11 @@ impl DirectoryListing {
             listing.stamps = copy.scan(&folder.work(), &mut listing.notes)?;
         }
         ignore_vanished(listing.add_directory(&ledger.directory(folder), ledger.keeps_hidden))?;
+        // A placeholder comes with the code of every attempt, and would count as the program's first save.
+        if ledger.project_directory.is_some() {
+            listing.stamps.retain(|path, _| !is_placeholder(path));
+            listing.hidden.retain(|(name, _)| !is_placeholder(name));
+        }
         Ok(listing)
     }
 
@@ -171,7 +179,11 @@ fn ignore_vanished(result: io::Result<()>) -> io::Result<()> {
 impl CheckpointLedger {
     /// Returns the path at which the agent finds the checkpoint directory.
     pub(super) fn directory(&self, folder: &AttemptFolder) -> PathBuf {
-        self.shared_directory.clone().unwrap_or_else(|| folder.checkpoint())
+        match (&self.shared_directory, &self.project_directory) {
+            (Some(shared), _) => shared.clone(),
+            (None, Some(path)) => folder.work().join(path),
+            (None, None) => folder.checkpoint(),
+        }
     }
 
     /// Returns the location on this node of the entry that has `path` in a save.

@@ -202,7 +202,7 @@ impl CheckpointSaver {
         let (mut roots, link) = match path.splitn(3, '/').collect::<Vec<_>>()[..] {
             [OUTPUTS, name, link] => (vec![self.folder.output(name)], link),
             _ if let Some(link) = path.strip_prefix(WORKING_COPY) => (vec![self.folder.work()], link),
-            _ => ([vec![self.folder.checkpoint()], self.aliases.clone()].concat(), path),
+            _ => ([vec![self.ledger.directory(&self.folder)], self.aliases.clone()].concat(), path),
         };
         roots.extend(roots[0].canonicalize());
         let inside = roots.iter().find_map(|root| Path::new(target).strip_prefix(root).ok())?;

@@ -27,7 +27,7 @@ use tidegate_os::{
 };
 use tidegate_types::message::{Assignment, End};
 
-use super::{idle_directories::IdleDirectories, rank, stable_name};
+use super::{idle_directories::IdleDirectories, project_directory, rank, stable_name};
 use crate::{
     attempts::Finish,
     folder::{AttemptFolder, WorkerFolder, give, ignore_absent, make, make_traversable},
@@ -53,11 +53,13 @@ pub(crate) struct CheckpointPlace {
     pub(crate) caveat: Option<String>,
     /// Whether the directory at `path` is lent: it is not the one from the attempt's folder, and has no holder yet.
     pub(crate) is_lent: bool,
+    /// The stable path of the working directory, if the checkpoint directory is a part of that.
+    pub(crate) work: Option<PathBuf>,
 }
 
 impl CheckpointPlace {
     pub(super) fn at(path: PathBuf) -> Self {
-        Self { path, mount: None, caveat: None, is_lent: false }
+        Self { path, mount: None, caveat: None, is_lent: false, work: None }
     }
 
     /// Creates a place for which the launcher makes `directory` appear at `path`.
@@ -163,6 +165,26 @@ impl CheckpointPaths {
             "the checkpoint directory is not at its usual path ({why}, and the node cannot mount), {CONSEQUENCE}"
         );
         CheckpointPlace { caveat: Some(caveat), ..CheckpointPlace::at(folder.checkpoint()) }
+    }
+
+    /// Makes the working directory appear below the run's stable path, with the checkpoint directory at `path` in it.
+    /// Blocks.
+    pub(super) fn claim_with_work(
+        &self,
+        assignment: &Assignment,
+        folder: &AttemptFolder,
+        path: &str,
+        has_image: bool,
+        account: Option<&UnixAccount>,
+    ) -> io::Result<CheckpointPlace> {
+        project_directory::move_work_in(folder)?;
+        let place = self.claim(assignment, folder, has_image, false, account);
+        // The command starts in `wd`, which leads through this link.
+        if !folder.checkpoint().exists() {
+            self.link_back(assignment, folder);
+        }
+        let work = place.path.join(project_directory::WORK);
+        Ok(CheckpointPlace { path: work.join(path), work: Some(work), ..place })
     }
 
     fn caveat(&self) -> Option<String> {
@@ -370,11 +392,11 @@ fn remove_if_unheld(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns `true` if a live process was given `path` as its checkpoint directory, or if the processes cannot be listed.
+/// Returns `true` if a live process has its checkpoint directory at or below `path`, or if the processes cannot be listed.
 fn is_in_use(path: &Path) -> bool {
     let uses_path = |process: &procfs::ProcfsProcess| {
         procfs::environment_variable(process.pid, env_vars::TIDEGATE_CHECKPOINT_DIR)
-            .is_some_and(|given| Path::new(&given) == path)
+            .is_some_and(|given| Path::new(&given).starts_with(path))
     };
     procfs::list_processes().ok().is_none_or(|all| all.iter().any(uses_path))
 }

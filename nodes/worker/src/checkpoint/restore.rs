@@ -34,7 +34,7 @@ use super::{
     ledger::CheckpointLedger,
     listing::{DirectoryListing, FileStamp, list_outputs},
     mirror::restore_outside_links,
-    rank,
+    project_directory, rank,
     snapshot::ScratchDirectory,
     timing,
     working_copy::{WorkingCopy, remove_replaced_files},
@@ -93,7 +93,10 @@ impl FetchedCheckpoint {
             fetched.ledger.datastore = Some(datastore);
         }
         fetched.ledger.record.keep = job.spec.tidegate.keep_saves;
-        fetched.ledger.keeps_hidden = job.spec.tidegate.checkpoint_hidden == Some(true);
+        let in_project = &job.spec.tidegate.checkpoint_dir;
+        // A program that was not written for Tidegate does not know that hidden names are for drafts.
+        fetched.ledger.keeps_hidden = job.spec.tidegate.checkpoint_hidden.unwrap_or(in_project.is_some());
+        fetched.ledger.project_directory.clone_from(in_project);
         // Nothing is restored into a shared directory, so a session there has its files anyway.
         if job.spec.runs_session_command() && job.spec.tidegate.checkpoint_shared != Some(true) {
             fetched.ledger.record.is_session = true;
@@ -141,6 +144,7 @@ impl FetchedCheckpoint {
             return Err(End::CannotStart { reason });
         }
         self.ledger.is_shared = true;
+        self.ledger.project_directory = None;
         self.ledger.keeps_hidden = true;
         self.ledger.shared_directory = (rank(assignment) == 0).then(|| directory.clone());
         self.shared = Some(directory);
@@ -326,6 +330,13 @@ impl FetchedCheckpoint {
         account: Option<&UnixAccount>,
     ) -> Result<CheckpointPlace, FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
+        let in_project = job.spec.tidegate.checkpoint_dir.as_deref();
+        if let Some(path) = in_project {
+            project_directory::create(folder, path)?;
+            if let Some(shared) = &self.shared {
+                project_directory::link_to_shared(folder, path, shared).map_err(in_folder)?;
+            }
+        }
         let working_copy = WorkingCopy::of(job, assignment, folder).map_err(in_folder)?;
         let mut ledger = CheckpointLedger { working_copy, ..(*self.ledger).clone() };
         let restored = self.select_restored().zip(self.cache.as_ref());
@@ -346,17 +357,21 @@ impl FetchedCheckpoint {
             || ledger.datastore.is_some()
             || ledger.working_copy.is_some()
             || ledger.keeps_hidden
+            || in_project.is_some()
             || ledger.record.keep.is_some()
             || ledger.origin.is_some()
         {
             ledger.write(folder).map_err(in_folder)?;
         }
-        Ok(match self.find_unix_home(account).map_err(in_folder)?.or_else(|| self.shared.clone()) {
-            Some(shared) if has_image => CheckpointPlace::by_launcher(shared.clone(), shared),
-            Some(shared) => CheckpointPlace::at(shared),
-            None => {
-                preparer.checkpoint_paths().claim(assignment, folder, has_image, restored.is_none(), account)
+        let paths = preparer.checkpoint_paths();
+        let elsewhere = self.find_unix_home(account).map_err(in_folder)?.or_else(|| self.shared.clone());
+        Ok(match (elsewhere, in_project) {
+            (Some(shared), _) if has_image => CheckpointPlace::by_launcher(shared.clone(), shared),
+            (Some(shared), _) => CheckpointPlace::at(shared),
+            (None, Some(path)) => {
+                paths.claim_with_work(assignment, folder, path, has_image, account).map_err(in_folder)?
             }
+            (None, None) => paths.claim(assignment, folder, has_image, restored.is_none(), account),
         })
     }
 
@@ -370,10 +385,15 @@ impl FetchedCheckpoint {
     ) -> Result<(), FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         let parts = outputs.iter().map(|name| (save.output(name), folder.output(name)));
+        let mut directory = folder.checkpoint();
+        if let Some(path) = &self.ledger.project_directory {
+            directory = folder.work().join(path);
+            project_directory::clear(&directory).map_err(in_folder)?;
+        }
         let objects = save.objects();
         let mut placed = BTreeMap::new();
         for (part, place) in parts
-            .chain([(save.directory_tree(), folder.checkpoint()), (save.working_copy_tree(), folder.work())])
+            .chain([(save.directory_tree(), directory.clone()), (save.working_copy_tree(), folder.work())])
         {
             let damaged =
                 |error: tidegate_store::TreeError| classify_error("the checkpoint is damaged", &error.into());
@@ -391,7 +411,7 @@ impl FetchedCheckpoint {
                 restore_outside_links(save, &tree, &place).map_err(in_folder)?;
             }
             // Change the owner first, because doing so later would disturb the order of the files' ctimes.
-            if let Some(account) = account.filter(|_| place == folder.checkpoint()) {
+            if let Some(account) = account.filter(|_| place == directory) {
                 give(&place, &account.as_file_user()).map_err(in_folder)?;
             }
             times.apply_in_order(&tree, &place).map_err(in_folder)?;

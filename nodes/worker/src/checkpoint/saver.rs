@@ -22,7 +22,7 @@ use super::{
     listing::{DirectoryListing, FileStamp, FileStamps, StampKind, list_outputs, measure_age, read_clock},
     mirror::SessionMirror,
     new_save::NewSave,
-    rank,
+    project_directory, rank,
     snapshot::Snapshot,
     timing::SaveTimer,
     writes::WriteWatch,
@@ -124,6 +124,9 @@ impl CheckpointSaver {
             ledger.record.started = FileStamp::of(&folder.assignment())?.modified;
         }
         let mut aliases = preparer.checkpoint_paths().aliases(&attempt.assignment);
+        if let Some(path) = &ledger.project_directory {
+            aliases = aliases.iter().map(|stable| stable.join(project_directory::WORK).join(path)).collect();
+        }
         aliases.extend(ledger.shared_directory.clone());
         let shared = preparer.checkpoints.find(attempt.assignment.fence).unwrap_or_default();
         let now = Instant::now();

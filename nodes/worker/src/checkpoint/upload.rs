@@ -20,7 +20,7 @@ use tokio::{
 use super::{
     CheckpointError, CheckpointNews, SaveActivity,
     new_save::NewSave,
-    rank,
+    project_directory, rank,
     recovery::ResumeRecovery,
     saver::{CheckpointSaver, PendingSnapshot, needs_closing_record},
 };
@@ -105,6 +105,14 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
         Err(error) => {
             let text = format!("the node cannot take the checkpoint directory back: {error}");
             finish.notes.push(Note::detail(text));
+        }
+    }
+    if let Some(path) = finish.record.as_ref().and_then(|record| record.checkpoint_dir.as_ref()) {
+        let stable_paths = preparer.checkpoint_paths().aliases(&finish.assignment);
+        if let Err(error) = project_directory::move_work_back(&folder, path, &stable_paths) {
+            let text =
+                format!("the results may be incomplete: the node cannot move the working directory: {error}");
+            finish.notes.push(Note::incomplete(text));
         }
     }
     if !finish.ending.has_started() {

@@ -23,6 +23,9 @@ use crate::{
 pub(super) struct WorkingCopy {
     code: CodeFiles,
     keep_bytes: Option<u64>,
+    /// The job's `checkpoint_dir`, whose files are in each save anyway.
+    #[serde(default)]
+    checkpoint_dir: Option<String>,
 }
 
 impl WorkingCopy {
@@ -36,12 +39,19 @@ impl WorkingCopy {
         if job.spec.tidegate.slurm.as_ref().is_none_or(|slurm| slurm.works_in_place()) {
             return Ok(None);
         }
-        Ok(Some(Self { code: folder.read_code_files()?, keep_bytes: assignment.settings.keep_bytes }))
+        Ok(Some(Self {
+            code: folder.read_code_files()?,
+            keep_bytes: assignment.settings.keep_bytes,
+            checkpoint_dir: job.spec.tidegate.checkpoint_dir.clone(),
+        }))
     }
 
     /// Lists the files of the working directory `work` that are saved, keyed by their paths in a save. Adds to `notes`
     /// which files are left out.
     pub(super) fn scan(&self, work: &Path, notes: &mut Vec<String>) -> io::Result<FileStamps> {
+        let saved = self.checkpoint_dir.as_deref();
+        // With a `checkpoint_dir`, `work` is a link while the command runs.
+        let work = &if saved.is_some() { work.join(".") } else { work.to_owned() };
         let mut stamps = FileStamps::new();
         for kept in KEPT_FOLDERS {
             if fs::symlink_metadata(work.join(kept)).is_ok_and(|found| found.is_dir()) {
@@ -50,10 +60,11 @@ impl WorkingCopy {
         }
         stamps.retain(|path, stamp| {
             stamp.kind != StampKind::Directory
+                && !saved.is_some_and(|saved| Path::new(path).starts_with(saved))
                 && fs::symlink_metadata(work.join(path))
                     .is_ok_and(|found| !self.code.has_unchanged(path, &found))
         });
-        for path in files_beside_outputs(work, &self.code, self.keep_bytes, notes) {
+        for path in files_beside_outputs(work, &self.code, saved, self.keep_bytes, notes) {
             ignore_absent(FileStamp::of(&work.join(&path)).map(|stamp| drop(stamps.insert(path, stamp))))?;
         }
         Ok(stamps.into_iter().map(|(path, stamp)| (format!("{WORKING_COPY}{path}"), stamp)).collect())

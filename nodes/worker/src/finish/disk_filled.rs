@@ -4,7 +4,7 @@
 //! copy. If they cannot be stored, another attempt would do the same again. So the run has failed, and only the ends of
 //! its logs are kept.
 
-use std::{fs, io};
+use std::{fs, io, path::Path};
 
 use tidegate_types::message::End;
 use tidegate_wire::artifacts::Artifacts;
@@ -63,10 +63,12 @@ fn keep_checkpoint_as_output(preparer: &Preparer, folder: &AttemptFolder, finish
         job.and_then(|job| job.tidegate.data.as_ref()).is_some_and(|data| data.checkpoints.is_some());
     // Every reader can download outputs, whereas the files of a session are private.
     let is_private = job.is_some_and(|job| job.runs_session_command());
-    if uses_datastore || is_private || measure_disk_use(&folder.checkpoint(), COPIED_BYTES) < COPIED_BYTES {
+    let in_project = finish.record.as_ref().and_then(|record| record.checkpoint_dir.as_ref());
+    let directory = in_project.map_or_else(|| folder.checkpoint(), |path| folder.work().join(path));
+    if uses_datastore || is_private || measure_disk_use(&directory, COPIED_BYTES) < COPIED_BYTES {
         return false;
     }
-    if let Err(error) = move_checkpoint(folder) {
+    if let Err(error) = move_checkpoint(folder, &directory) {
         tracing::warn!(%error, "cannot keep the checkpoint directory among the outputs");
         return false;
     }
@@ -80,19 +82,19 @@ fn keep_checkpoint_as_output(preparer: &Preparer, folder: &AttemptFolder, finish
     true
 }
 
-fn move_checkpoint(folder: &AttemptFolder) -> io::Result<()> {
+fn move_checkpoint(folder: &AttemptFolder, directory: &Path) -> io::Result<()> {
     let _acting = folder.act_as_owner()?;
     // Remove the snapshot's hard links, because a file with a second link cannot be linked into the store. This also
     // aborts a save that is waiting for space.
     tidegate_os::closed_folders::remove_folder(&folder.linked())?;
     fs::create_dir_all(folder.work().join("outputs"))?;
-    fs::rename(folder.checkpoint(), folder.work().join(MOVED_CHECKPOINT))
+    fs::rename(directory, folder.work().join(MOVED_CHECKPOINT))
 }
 
 /// Drops all results of a run but the start and the end of its logs, and turns a success into a failure.
 pub(super) fn keep_ends_of_logs(found: &mut CollectedResults, folder: &AttemptFolder, refused: &str) {
     let mut contents = UploadContents::default();
-    let mut log = |path: &std::path::Path| {
+    let mut log = |path: &Path| {
         logs::collect_ends(path, LOG_BYTES, &mut contents).unwrap_or_else(|error| {
             tracing::warn!(%error, path = %path.display(), "cannot keep a log");
             None

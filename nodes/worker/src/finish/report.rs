@@ -6,7 +6,7 @@ use tidegate_store::CodeFiles;
 use tidegate_types::message::{Assignment, End, Report};
 use tidegate_wire::note::{Note, NoteKind};
 use tidegate_wire::{
-    artifacts::{Artifacts, InputCheck, ObservedInput},
+    artifacts::{Artifacts, DeletedPaths, InputCheck, ObservedInput},
     node::INLINE_BYTES,
 };
 
@@ -121,7 +121,9 @@ pub(crate) fn collect(
     }
     found.collect_logs(&folder, log_limit_bytes, effort);
     found.check_shared_inputs(&folder);
-    let has_beside = record.knows_code_files && found.finish.ending.has_started() && !folder.has_only_kept();
+    let has_beside = record.knows_code_files
+        && found.finish.ending.has_started()
+        && (record.has_code_files || !folder.has_only_kept());
     let code = if effort == Effort::Full { found.read_code_files(&folder) } else { CodeFiles::default() };
     // Read the mount caches as the agent, which owns them. The run cannot have created symlinks there.
     found.collect_unsent(|output| output.cached.is_some());
@@ -140,11 +142,9 @@ pub(crate) fn collect(
             found.send_early(preparer, &folder);
         }
     }
-    let limit = found.finish.assignment.settings.keep_bytes;
-    let mut left_out = Vec::new();
-    let beside = has_beside.then(|| stray_files::select(&folder.work(), &code, limit, &mut left_out));
-    let beside = beside.unwrap_or_default();
-    found.notes.extend(left_out.into_iter().map(Note::incomplete));
+    let checkpoint_dir = record.checkpoint_dir.as_deref();
+    let beside =
+        if has_beside { found.compare_with_code(&folder, &code, checkpoint_dir) } else { Vec::new() };
     match outputs::collect_default(&folder, &rest, &beside, &code, &mut found.contents, &mut found.notes) {
         Ok(default) => found.artifacts.default = default,
         Err(error) => found.notes.push(Note::incomplete(error.to_string())),
@@ -177,6 +177,26 @@ impl CollectedResults {
     fn measure_disk_space(&self, folder: &AttemptFolder, effort: Effort) -> Option<DiskSpace> {
         let has_failed = matches!(self.finish.ending.end, End::Exited { .. } | End::Signaled { .. });
         if effort == Effort::Full || has_failed { DiskSpace::of(folder.root()).ok() } else { None }
+    }
+
+    /// Records which files of the code the command has deleted. Returns the paths of the files to keep beside `outputs`
+    /// and `logs`.
+    fn compare_with_code(
+        &mut self,
+        folder: &AttemptFolder,
+        code: &CodeFiles,
+        checkpoint_dir: Option<&str>,
+    ) -> Vec<String> {
+        // A command that removes its whole working directory only tidies up its copy.
+        if std::fs::symlink_metadata(folder.work()).is_ok_and(|found| found.is_dir()) {
+            self.artifacts.deleted = DeletedPaths::new(code.find_deleted(&folder.work()));
+        }
+
+        let limit = self.finish.assignment.settings.keep_bytes;
+        let mut left_out = Vec::new();
+        let beside = stray_files::select(&folder.work(), code, checkpoint_dir, limit, &mut left_out);
+        self.notes.extend(left_out.into_iter().map(Note::incomplete));
+        beside
     }
 
     fn collect_named_outputs(&mut self, folder: &AttemptFolder, names: &[String]) {

@@ -28,14 +28,15 @@ struct WrittenFile {
 }
 
 /// Returns the paths of the files to keep, newest first and within `keep_bytes` in total. Adds a note that names the
-/// others. This function blocks.
+/// others. `checkpoint_dir` is skipped, because it is stored as the checkpoint. This function blocks.
 pub(crate) fn select(
     work: &Path,
     code: &CodeFiles,
+    checkpoint_dir: Option<&str>,
     keep_bytes: Option<u64>,
     notes: &mut Vec<String>,
 ) -> Vec<String> {
-    let mut files = find(work, code, notes);
+    let mut files = find(work, code, checkpoint_dir, notes);
     // Keep the newest files first: a run writes its model last, and downloads its data first.
     files.compact_sort_by(|one, other| {
         other.written.cmp(&one.written).then_with(|| one.path.cmp(&other.path))
@@ -72,7 +73,12 @@ pub(crate) fn select(
 
 /// Returns all files and links in `work` that are new or differ from the run's code, except for caches and virtual
 /// environments.
-fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFile> {
+fn find(
+    work: &Path,
+    code: &CodeFiles,
+    checkpoint_dir: Option<&str>,
+    notes: &mut Vec<String>,
+) -> Vec<WrittenFile> {
     let mut files = Vec::new();
     let mut folders = vec![String::new()];
     let mut unreadable = None;
@@ -100,7 +106,7 @@ fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFi
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     found => found?,
                 };
-                if KEPT_FOLDERS.contains(&path.as_str()) {
+                if KEPT_FOLDERS.contains(&path.as_str()) || checkpoint_dir == Some(path.as_str()) {
                     continue;
                 }
                 if found.is_dir() && !root.as_ref().is_ok_and(|root| is_recreated(root, &path)) {

@@ -41,6 +41,8 @@ pub(super) struct TreeCollector {
     entries: Vec<TreeEntry>,
     bytes: usize,
     left_out: Vec<String>,
+    /// The first left-out file that is no result, and so deserves no warning.
+    unneeded: Option<String>,
     /// How many files were left out beyond those that `left_out` names.
     more: usize,
     /// The paths that were left out of their own folder, each with the reason. A link among these may still be kept if
@@ -119,6 +121,7 @@ impl TreeCollector {
         for (path, reason) in std::mem::take(&mut self.undecided) {
             self.leave_out(&path, &reason);
         }
+        notes.extend(self.unneeded.iter().map(|reason| Note::detail(format!("`{shown}{reason}"))));
         notes.extend(self.left_out.iter().map(|reason| Note::incomplete(format!("`{shown}{reason}"))));
         if self.more > 0 {
             notes.push(Note::incomplete(format!("{} more files were not kept", self.more)));
@@ -193,8 +196,11 @@ impl TreeCollector {
     }
 
     fn leave_out(&mut self, path: &str, reason: &str) {
-        if self.left_out.len() < NAMED_MAX {
-            let shown: String = path.chars().take(200).collect();
+        let shown: String = path.chars().take(200).collect();
+        // Every run of Weights & Biases links to the log of its service, which is in the user's cache.
+        if path.ends_with("/logs/debug-core.log") {
+            self.unneeded.get_or_insert(format!("{shown}` is left out: {reason}"));
+        } else if self.left_out.len() < NAMED_MAX {
             self.left_out.push(format!("{shown}` was not kept: {reason}"));
         } else {
             self.more += 1;
@@ -310,6 +316,19 @@ mod tests {
         assert!(tree.get("outputs/model").is_some() && tree.get("outputs/0/1/part").is_some());
         assert!(notes.contains("nested more than 256 deep"), "{notes}");
         assert!(tree.entries().iter().all(|entry| entry.path.split('/').count() <= DEPTH));
+    }
+
+    #[test]
+    fn the_link_to_the_service_log_of_wandb_causes_no_warning() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = "wandb/offline-run-1/logs/debug-core.log";
+        fs::create_dir_all(temp.path().join("wandb/offline-run-1/logs")).unwrap();
+        std::os::unix::fs::symlink("/nowhere/core-debug.log", temp.path().join(path)).unwrap();
+        let mut collector = TreeCollector::default();
+        collector.add_files(temp.path(), &[path.to_owned()], &mut UploadContents::default());
+        let mut notes = Vec::new();
+        collector.finish("", &mut notes);
+        assert!(matches!(&notes[..], [note] if !note.kind.concerns_run()), "{notes:?}");
     }
 
     #[test]

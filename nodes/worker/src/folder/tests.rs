@@ -42,6 +42,8 @@ pub(crate) fn record(fence: u64) -> AttemptRecord {
         purpose: None,
         has_lent_directory: false,
         stall_ignores_output: false,
+        checkpoint_dir: None,
+        has_code_files: false,
         assignment: assignment(fence),
         outputs: vec!["model".into()],
         environment: "host".into(),

@@ -58,7 +58,7 @@ impl Preparer {
                 .collect(),
             writable: data.writable.clone(),
             environment: self.environments.overlaid(chosen, account).map(Path::to_owned),
-            work: folder.work(),
+            work: checkpoint.work.clone().unwrap_or_else(|| folder.work()),
             user: account.map(|account| account.rights.clone()),
             command: start.argv,
             shared_memory_bytes: parse_container_options(job)?.shared_memory_bytes,

@@ -81,6 +81,9 @@ impl Preparer {
         let sources = CommandSources { assignment: usable, job, chosen, folder: &folder, paths: &paths };
         let mut start = self.start_request(sources, gathered, account.as_deref())?;
         self.api.add_variables(&mut start.env, assignment, &job.spec.command, &start.cwd);
+        if let Some(work) = &place.work {
+            start.env.set(env_vars::PWD, work.to_string_lossy());
+        }
         check(&start)?;
         let key = gang_key.as_ref().map(|SecretText(key)| key.clone());
         if let Some(plan) = ranks_plan(usable, job, &start.argv, key, self.config.joined) {
@@ -111,6 +114,8 @@ impl Preparer {
         record.checkpoint_caveat = place.caveat;
         record.has_lent_directory = place.is_lent;
         record.stall_ignores_output = job.spec.tidegate.stall_ignores_output == Some(true);
+        record.checkpoint_dir.clone_from(&job.spec.tidegate.checkpoint_dir);
+        record.has_code_files = job.code.is_some() || !job.spec.tidegate.input_paths.is_empty();
         record.purpose = Some(crate::stalls::resolve_watched_purpose(&job.spec, assignment));
         folder.write_record(&record).map_err(in_folder)?;
         tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
@@ -127,7 +132,9 @@ impl Preparer {
     ) -> Result<(), FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         // A spare folder must stay as it was made until its command starts.
-        if job.code.is_none() && !job.spec.tidegate.input_paths.is_empty() {
+        let adds_files =
+            !job.spec.tidegate.input_paths.is_empty() || job.spec.tidegate.checkpoint_dir.is_some();
+        if job.code.is_none() && adds_files {
             return folder.make().and_then(|()| folder.make_kept()).map_err(in_folder);
         }
         let Some(code) = job.code else { return self.node.make(folder).map_err(in_folder) };

@@ -1,9 +1,11 @@
-//! Makes inputs appear in the working directory, at the paths of `tidegate.input_paths`.
+//! Makes inputs appear in the working directory, at the paths of `tidegate.input_paths`, and then removes the files of
+//! `tidegate.omit_paths`.
 //!
 //! A stored input gets real directories and hard links, so a command can add files beside its data. No symbolic link is
 //! followed on the way, since the agent may be root.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File, Metadata, Permissions},
     io,
     os::unix::fs::{MetadataExt, PermissionsExt, symlink},
@@ -17,7 +19,7 @@ use tidegate_types::message::End;
 
 use super::contents::{FolderFailure, folder_failure};
 use crate::{
-    folder::{AttemptFolder, ignore_absent},
+    folder::{AttemptFolder, KEPT_FOLDERS, ignore_absent},
     job::JobPlan,
 };
 
@@ -28,7 +30,7 @@ pub(super) fn place_inputs(
     folder: &AttemptFolder,
     paths: &[(String, String)],
 ) -> Result<(), FolderFailure> {
-    if job.spec.tidegate.input_paths.is_empty() {
+    if job.spec.tidegate.input_paths.is_empty() && job.spec.tidegate.omit_paths.is_empty() {
         return Ok(());
     }
     let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
@@ -54,6 +56,11 @@ pub(super) fn place_inputs(
         let placed = placer.place(Path::new(source), path, stored.is_some());
         placed.map_err(|error| folder_failure(&folder.work().join(path), &error))?;
     }
+    // In this order, a directory comes after its entries.
+    let omitted: BTreeSet<&String> = job.spec.tidegate.omit_paths.iter().collect();
+    for path in omitted.into_iter().rev() {
+        placer.omit(path).map_err(|error| folder_failure(&folder.work().join(path), &error))?;
+    }
     folder.write_code_files(&placer.code).map_err(in_folder)
 }
 
@@ -70,6 +77,24 @@ impl InputPlacer {
             self.merge(source, path)
         } else {
             self.replace(path, &|target| symlink(source, target))
+        }
+    }
+
+    /// Removes the file, link or empty directory at `path`, if there is one.
+    fn omit(&mut self, path: &str) -> io::Result<()> {
+        let is_reachable =
+            path.match_indices('/').all(|(end, _)| is_directory(&self.work.join(&path[..end])));
+        if !is_reachable || path == "." || KEPT_FOLDERS.contains(&path) {
+            return Ok(());
+        }
+        let target = self.work.join(path);
+        match target.symlink_metadata() {
+            Ok(found) if !found.is_dir() => {
+                self.code.remove(path);
+                fs::remove_file(target)
+            }
+            Ok(_) if fs::read_dir(&target)?.next().is_none() => fs::remove_dir(target),
+            found => ignore_absent(found.map(drop)),
         }
     }
 
@@ -130,6 +155,17 @@ fn link_file(source: &Path, found: &Metadata, target: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn omitting_a_path_follows_no_link() {
+        let temp = tempfile::tempdir().unwrap();
+        let at = |path: &str| temp.path().join(path);
+        fs::create_dir(at("wd")).unwrap();
+        fs::write(at("outside"), "x").unwrap();
+        symlink(temp.path(), at("wd/data")).unwrap();
+        InputPlacer { work: at("wd"), code: CodeFiles::default() }.omit("data/outside").unwrap();
+        assert!(at("outside").exists());
+    }
 
     #[test]
     fn placing_an_input_follows_no_link_and_leaves_shared_files_read_only() {

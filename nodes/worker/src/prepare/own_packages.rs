@@ -31,7 +31,9 @@ impl Preparer {
         let CommandSources { job, chosen, .. } = sources;
         let is_private = job.spec.tidegate.private_packages == Some(true);
         if let (Some(environment), Some(layer)) = (&chosen.users_path, &chosen.layer) {
-            let input_paths = job.spec.tidegate.input_paths.values().map(String::as_str).collect();
+            let keys = &job.spec.tidegate;
+            let placed = keys.input_paths.values().chain(&keys.checkpoint_dir).chain(&keys.omit_paths);
+            let input_paths = placed.map(String::as_str).collect();
             let plan = LayerPlan {
                 environment,
                 is_private,

@@ -162,9 +162,12 @@ impl EventReader {
         let _acting = folder.act_as_owner()?;
         if self.is_search_due() {
             let started_at = Instant::now();
-            for path in
-                find_event_files(vec![folder.work(), folder.files().join("named"), folder.checkpoint()])
-            {
+            let mut directories = vec![folder.work(), folder.files().join("named")];
+            // With a `checkpoint_dir`, both paths lead to the same files.
+            if !folder.work().is_symlink() {
+                directories.push(folder.checkpoint());
+            }
+            for path in find_event_files(directories) {
                 // Skip older files, which came with the code or with the checkpoint of an earlier attempt.
                 let is_new =
                     || path.metadata().and_then(|file| file.modified()).is_ok_and(|time| time >= started);

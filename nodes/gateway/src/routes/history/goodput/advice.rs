@@ -78,7 +78,9 @@ impl SavingRecord {
             Some((save, every)) => {
                 format!("save about every {}, since a save takes about {}", span(every), span(save))
             }
-            None => "save checkpoints to `$TIDEGATE_CHECKPOINT_DIR`, since no save was measured".to_owned(),
+            None => "name the directory in which the program saves with `--checkpoint-dir DIR`, or save checkpoints to \
+                     `$TIDEGATE_CHECKPOINT_DIR`, since no save was measured"
+                .to_owned(),
         };
         let text = format!(
             "interruptions cost {:.0}% of its work; {remedy} and pool {pool} interrupts such a run every {}",
