@@ -27,6 +27,37 @@ pub struct OutputList {
     /// `.tidegate-times`. Files that are in a datastore are not in the tree, but are listed in `.tidegate-record`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<OutputView>,
+    /// What all attempts have done to the working directory. Absent if the request names an attempt, for a whole array,
+    /// and for a session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workdir: Option<WorkdirView>,
+}
+
+/// The changes that the attempts of a run have made to their working directories, as one disk would hold them. The
+/// output `workdir` has these files together with the checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WorkdirView {
+    /// The files that the attempts have written, each in its last version.
+    pub written: OutputView,
+    /// The job's `checkpoint_dir`. Without it, the output `workdir` has the checkpoint at `checkpoint`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_dir: Option<String>,
+    /// The files that came with the code or an input, and that an attempt has deleted. The path of a directory ends
+    /// with `/`.
+    pub deleted: PathList,
+    /// The files that only an earlier attempt has written, and that the output `default` therefore lacks.
+    pub only_earlier: PathList,
+    /// The files that the last attempt has written without having seen what an earlier one did to them.
+    pub rewritten: PathList,
+}
+
+/// Relative paths, of which only some are listed if there are many.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PathList {
+    /// The listed paths, sorted.
+    pub paths: Vec<String>,
+    /// The number of further paths.
+    pub unlisted: u64,
 }
 
 /// One output: a directory in the blob store.

@@ -81,6 +81,11 @@ impl<'a> MissingEntries<'a> {
         self.replaced.iter().map(|path| self.dest.join(self.local.get(path))).collect()
     }
 
+    /// Returns the paths in the tree of the files and links that writing will add or replace.
+    pub fn list_written(&self) -> impl Iterator<Item = &'a str> + '_ {
+        self.entries.iter().filter(|entry| entry.kind != TreeKind::Dir).map(|entry| entry.path.as_str())
+    }
+
     /// Describes each missing entry that this system cannot store as it is, and what is written instead.
     pub fn describe_changes(&self) -> Vec<String> {
         let describe = |entry: &&TreeEntry| {

@@ -291,6 +291,16 @@ impl Client {
         self.get(&format!("/runs/{}/outputs", segment(name)), &query)
     }
 
+    /// Lists the files and directories of one output, such as `workdir@3`.
+    pub fn list_output_files(
+        &self,
+        name: &str,
+        element: Option<u32>,
+        output: &str,
+    ) -> Result<tidegate_store::FolderTree, ClientError> {
+        self.get(&format!("/runs/{}/outputs/{}/", segment(name), segment(output)), &of_element(element))
+    }
+
     /// Lists the kept saves of a run, the newest first.
     pub fn list_saves(&self, name: &str, element: Option<u32>) -> Result<SaveList, ClientError> {
         self.get(&format!("/runs/{}/saves", segment(name)), &of_element(element))

@@ -8,16 +8,18 @@ use crate::runs::history;
 use crate::runs::live::LiveRun;
 use crate::services::{Services, run_blocking};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use tidegate_admission::{RequestScope, may_read_private};
 use tidegate_api::{OutputView, RunState, SaveList, SaveView, Timestamp, format_wall};
 use tidegate_remote::Remote;
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
-use tidegate_scheduler::ids::Slot;
+use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::time::WallMicros;
+use tidegate_spec::CommandJob;
 use tidegate_store::checkpoint::{
     CheckpointRecord, CheckpointSave, Resumable, SaveStatus, SavedEntry, find_save, resumable,
 };
-use tidegate_store::{Digest, FolderTree};
+use tidegate_store::{Digest, FolderTree, RunHistory};
 
 /// The name of the checkpoint among the outputs of a run, unless its job has an output of that name.
 pub(crate) const NAME: &str = "checkpoint";
@@ -94,8 +96,10 @@ impl RunCheckpoints {
         element: u32,
     ) -> ReconcileResult<BTreeMap<u32, CheckpointRecord>> {
         let elements = if run.gang.is_some() { 0..run.max_count() } else { element..element + 1 };
+        let has_no_pool = run.pool.is_empty();
         let run = run.id;
         let rows = history::query(app, move |history| {
+            let elements = if has_no_pool { find_reused_ranks(history, run)? } else { elements };
             Ok(elements
                 .map(|element| history.checkpoint(Slot { run, element }))
                 .collect::<Result<Vec<_>, _>>()?)
@@ -243,6 +247,14 @@ pub async fn count_saves(app: &Services, run: &LiveRun, element: u32) -> Reconci
     };
     let record = read_record(app, row.tree, if run.gang.is_some() { element } else { 0 }).await?;
     Ok(record.filter(|record| record.last_number.is_some()).map(|record| record.find_last_number()))
+}
+
+/// Returns the ranks whose checkpoints a reused run has from its original. It is a single run even if the original was
+/// distributed. A reused array has no elements, and so no checkpoint of one.
+fn find_reused_ranks(history: &RunHistory, run: RunId) -> ReconcileResult<Range<u32>> {
+    let Some((last_rank, _)) = history.list_checkpoints_by_element(run)?.pop() else { return Ok(0..0) };
+    let job = history.load_body(run)?.and_then(|body| CommandJob::from_json_bytes(&body).ok());
+    Ok(if job.is_some_and(|job| job.tidegate.array.is_none()) { 0..last_rank + 1 } else { 0..0 })
 }
 
 /// Reads the checkpoint record that is stored as `tree`. Returns `None` if it has expired with the run's outputs.

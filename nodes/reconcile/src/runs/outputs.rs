@@ -2,8 +2,10 @@
 //! [`RunOutputs::load_files`].
 
 mod clashes;
+mod workdir;
 
 pub use clashes::clash_notes;
+pub use workdir::{RunWorkdir, WORKDIR_OUTPUT, WorkdirAttempts, WorkdirFiles, split_save};
 
 use crate::error::{ReconcileError, ReconcileResult, internal, invalid, not_found};
 use crate::runs::history::{self, HistoryAttempt};
@@ -112,6 +114,11 @@ impl RunOutputs {
         let named = self.parts.iter().flat_map(|part| &part.artifacts.named).map(|(name, _)| name.as_str());
         names.extend(named.filter(|name| seen.insert(*name)).map(Some));
         names
+    }
+
+    /// Returns `true` if the job's checkpoint directory is a part of its working directory.
+    pub(crate) fn has_checkpoint_dir(&self) -> bool {
+        self.job["tidegate"]["checkpoint_dir"].is_string()
     }
 
     /// Formats the names of the outputs as a list for a message.

@@ -2,7 +2,7 @@
 
 use super::freshness::{FreshnessCheck, explain_uncheckable};
 use super::installed_packages::InstalledPackages;
-use super::results::{find_output, load_results};
+use super::results::{find_output, load_reusable_result};
 use crate::error::{ReconcileResult, internal};
 use crate::runs::history;
 use crate::services::Services;
@@ -207,7 +207,7 @@ pub(super) fn flatten_content(
     Ok(parts)
 }
 
-/// Returns the first of `runs` whose logs and outputs are all stored, with those artifacts. They are protected from
+/// Returns the first of `runs` whose logs, outputs and checkpoints are all stored, with those artifacts. They are protected from
 /// deletion until the step refers to them.
 pub(super) async fn find_with_outputs<'a>(
     app: &Services,
@@ -215,12 +215,17 @@ pub(super) async fn find_with_outputs<'a>(
     runs: &'a [EarlierStep],
 ) -> ReconcileResult<Option<(&'a EarlierStep, Artifacts)>> {
     for run in runs {
-        let artifacts = match load_results(app, vec![run.id]).await {
+        let artifacts = match Box::pin(load_reusable_result(app, run.id)).await {
             // Skip a run if the results of one of its instances or elements are missing.
             Err(problem) if !problem.is_transient() => continue,
-            results => results?.pop().unwrap_or_default(),
+            result => result?,
         };
-        let mut digests: Vec<Digest> = artifacts.digests().collect();
+        let id = run.id;
+        let checkpoints =
+            history::query(app, move |history| Ok(history.list_checkpoints_by_element(id)?)).await?;
+        let trees: Vec<Digest> =
+            artifacts.trees().chain(checkpoints.into_iter().map(|(_, tree)| tree)).collect();
+        let mut digests: Vec<Digest> = artifacts.log_digests().chain(trees.iter().copied()).collect();
         // A trial that was stopped early has only the outputs that it had written by then.
         let mut is_whole = run.ending != Some(Ending::Completed)
             || job.outputs.iter().all(|(name, output)| {
@@ -229,7 +234,7 @@ pub(super) async fn find_with_outputs<'a>(
                 };
                 find_output(&artifacts, Some(name)).is_some_and(is_written)
             });
-        for tree in artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree)) {
+        for tree in trees {
             let found = app.admission.read_tree(tree).await?;
             is_whole &= found.is_some();
             digests.extend(found.iter().flat_map(|(tree, _)| tree.contents()));

@@ -259,9 +259,7 @@ impl<'a> ReferencedBlobs<'a> {
         match Artifacts::decode(&report.artifacts) {
             Ok(artifacts) => {
                 self.digests.extend(artifacts.log_digests());
-                let trees =
-                    artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree));
-                trees.filter(|_| with_outputs).for_each(|tree| self.add_tree(tree, true));
+                artifacts.trees().filter(|_| with_outputs).for_each(|tree| self.add_tree(tree, true));
             }
             Err(error) => self.cannot_read(format!("the stored results of attempt {}", report.fence), &error),
         }

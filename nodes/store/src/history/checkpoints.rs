@@ -39,6 +39,18 @@ impl RunHistory {
         })?)
     }
 
+    /// Returns the tree of the newest checkpoint of each element or rank of `run` that has one, in their order.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn list_checkpoints_by_element(&self, run: RunId) -> Result<Vec<(u32, Digest)>, HistoryError> {
+        let query = "SELECT element, content FROM checkpoints WHERE run = ?1 ORDER BY element";
+        Ok(self.inner.readers.read(|db| {
+            let row = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, Digest::from_bytes(row.get(1)?)));
+            db.prepare_cached(query)?.query_map([run.0], row)?.collect()
+        })?)
+    }
+
     /// Lists the checkpoints of the ranks that an elastic run no longer has. The run's next checkpoint replaces them.
     ///
     /// # Errors

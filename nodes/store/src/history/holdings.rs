@@ -229,6 +229,5 @@ impl RunHistory {
 fn results(artifacts: &[u8]) -> Vec<HeldContent> {
     let Ok(artifacts) = Artifacts::decode(artifacts) else { return Vec::new() };
     let logs = [&artifacts.stdout, &artifacts.stderr].into_iter().flatten();
-    let trees = artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree));
-    logs.map(|log| HeldContent::File(log.digest)).chain(trees.map(HeldContent::Folder)).collect()
+    logs.map(|log| HeldContent::File(log.digest)).chain(artifacts.trees().map(HeldContent::Folder)).collect()
 }

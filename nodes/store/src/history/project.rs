@@ -48,9 +48,10 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
         }
         What::Concluded { run, ending, why, reused, report } => {
             at.record_conclusion(Slot { run: *run, element: 0 }, *ending, why, report)?;
-            reused
-                .iter()
-                .try_for_each(|(original, owner)| tracking::copy_job(db, event, *original, *run, owner))
+            reused.iter().try_for_each(|(original, owner)| {
+                at.copy_checkpoints(*original, *run)?;
+                tracking::copy_job(db, event, *original, *run, owner)
+            })
         }
         What::Abandoned { slot, reason } => at.record_abandon(*slot, reason),
         What::RunEnded { run, ending } => at.run_ended(*run, *ending),
@@ -150,6 +151,13 @@ impl EventWriter<'_> {
             (fence.0, self.index, slot.run.0, slot.element, attempt, node.0, self.wall)
         );
         Ok(())
+    }
+
+    /// Gives a reused run the checkpoints of its `original`. As copies, they outlast the original.
+    fn copy_checkpoints(&self, original: RunId, run: RunId) -> SqlResult {
+        let copy = "INSERT OR REPLACE INTO checkpoints (run, element, log_index, wall, content)
+                    SELECT ?2, element, ?3, wall, content FROM checkpoints WHERE run = ?1";
+        self.db.prepare_cached(copy)?.execute((original.0, run.0, self.index)).map(drop)
     }
 
     /// Replaces the element's previous checkpoint, and those of the ranks that an elastic run no longer has.

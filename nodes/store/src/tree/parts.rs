@@ -49,6 +49,28 @@ impl FolderTree {
         FolderTree::new(all.into_iter().map(|(path, kind)| TreeEntry { path, kind }).collect())
     }
 
+    /// Returns this tree as it is after `upper` was written into its directory `path`, which is empty for the top. An
+    /// entry replaces whatever has its path, except that two directories are merged.
+    ///
+    /// # Errors
+    /// When the result is no valid tree.
+    pub fn overlay(&self, path: &str, upper: &FolderTree) -> Result<FolderTree, TreeError> {
+        let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
+        let above = prefix.match_indices('/').map(|(end, _)| (prefix[..end].to_owned(), TreeKind::Dir));
+        let moved = upper.entries.iter().map(|entry| (format!("{prefix}{}", entry.path), entry.kind.clone()));
+        let mut all: BTreeMap<String, TreeKind> = above.chain(moved).collect();
+
+        for TreeEntry { path, kind } in &self.entries {
+            // A directory comes before its content, so it is known by now whether it was replaced.
+            let has_parent =
+                path.rsplit_once('/').is_none_or(|(parent, _)| all.get(parent) == Some(&TreeKind::Dir));
+            if has_parent {
+                all.entry(path.clone()).or_insert_with(|| kind.clone());
+            }
+        }
+        FolderTree::new(all.into_iter().map(|(path, kind)| TreeEntry { path, kind }).collect())
+    }
+
     /// Returns a copy of this tree without `path` and everything below it.
     ///
     /// # Errors

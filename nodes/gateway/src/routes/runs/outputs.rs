@@ -8,10 +8,13 @@ use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
-use tidegate_api::{OutputList, OutputView};
+use tidegate_api::{OutputList, OutputView, WorkdirView};
 use tidegate_reconcile::ReconcileFault;
 use tidegate_reconcile::runs::checkpoints::RunCheckpoints;
-use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, not_stored};
+use tidegate_reconcile::runs::outputs::{
+    DEFAULT_OUTPUT, OutputScope, RunOutputs, RunWorkdir, WORKDIR_OUTPUT, WorkdirAttempts, WorkdirFiles,
+    not_stored, split_save,
+};
 use tidegate_scheduler::ids::Slot;
 use tidegate_store::{FolderTree, TreeKind};
 use utoipa::IntoParams;
@@ -33,9 +36,36 @@ impl OutputQuery {
         self.element.is_none() && (run.gang.is_some() || self.all_elements == Some(true))
     }
 
+    fn select_element(&self, run: &LiveRun) -> Option<u32> {
+        (!self.combines(run)).then_some(self.element.unwrap_or(0))
+    }
+
     async fn load_outputs(&self, app: &App, run: &LiveRun) -> ApiResult<RunOutputs> {
-        let element = (!self.combines(run)).then_some(self.element.unwrap_or(0));
-        Ok(RunOutputs::of(app, run.id, OutputScope { element, attempt: self.attempt }).await?)
+        let scope = OutputScope { element: self.select_element(run), attempt: self.attempt };
+        Ok(RunOutputs::of(app, run.id, scope).await?)
+    }
+
+    /// Loads the view of all attempts, unless the query names one. `outputs` are those of the query.
+    async fn load_workdir(
+        &self,
+        app: &App,
+        run: &LiveRun,
+        outputs: &RunOutputs,
+    ) -> ApiResult<Option<RunWorkdir>> {
+        if self.attempt.is_some() {
+            return Ok(None);
+        }
+        Ok(Box::pin(RunWorkdir::of(app, run.id, self.select_element(run), outputs)).await?)
+    }
+
+    async fn describe_workdir(
+        &self,
+        app: &App,
+        run: &LiveRun,
+        outputs: &RunOutputs,
+    ) -> ApiResult<Option<WorkdirView>> {
+        let Some(workdir) = self.load_workdir(app, run, outputs).await? else { return Ok(None) };
+        Ok(Some(workdir.describe(app, outputs).await?))
     }
 }
 
@@ -67,6 +97,11 @@ pub(crate) async fn list(
         Err(error) if matches!(*error.cause, ReconcileFault::PrivateFiles { .. }) => None,
         found => found?.store_latest(&app, &run.workspace).await?,
     };
+    // Only warn, so that the last attempt's outputs can be fetched even if those of an earlier one are damaged.
+    let workdir = query.describe_workdir(&app, &run, &outputs).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, run = run.name, "the files of a run's attempts cannot be combined");
+        None
+    });
     let attempt = chosen.map(|chosen| chosen.attempt);
     Ok(HttpResponse::Ok().json(OutputList {
         combined: query.combines(&run),
@@ -76,13 +111,15 @@ pub(crate) async fn list(
         other_attempts,
         items,
         checkpoint,
+        workdir,
     }))
 }
 
 /// Returns a file of an output. Without a file's path, lists the content of the output.
 ///
 /// The path starts with the output's name, as in `default/outputs/model.pkl`. The list has the path, kind, size and
-/// digest of each entry.
+/// digest of each entry. The output `workdir` has the files of all attempts and the latest checkpoint at their paths in
+/// the project, and `workdir@3` has save 3 instead.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."),
     ("path" = String, Path, description = "The name of the output, followed by the path of a file in it."), OutputQuery, WorkspaceQuery), responses(
     (status = 200, description = "The file's content, or the list of files and directories.", content(
@@ -99,9 +136,18 @@ pub(crate) async fn file(
     let (output, file) = path.split_once('/').unwrap_or((&path, ""));
     let SelectedAttempt { run, .. } = select_attempt(&app, name, &query, &scope).await?;
     let outputs = query.load_outputs(&app, &run).await?;
+    let known = outputs.names().into_iter().find(|name| name.unwrap_or(DEFAULT_OUTPUT) == output);
+    if known.is_none()
+        && output.split('@').next() == Some(WORKDIR_OUTPUT)
+        && let Some(workdir) = query.load_workdir(&app, &run, &outputs).await?
+    {
+        let element = query.select_element(&run);
+        let files =
+            workdir.load_files(&app, &run, element, WorkdirAttempts::All, split_save(output)?.1).await?;
+        return serve_from_workdir(&app, &run.name, &files, file).await;
+    }
     let run = run.name;
-    let Some(known) = outputs.names().into_iter().find(|name| name.unwrap_or(DEFAULT_OUTPUT) == output)
-    else {
+    let Some(known) = known else {
         return Err(problem::not_found(format!(
             "run {run} has no output `{output}`; it has {}",
             outputs.format_output_names()
@@ -109,6 +155,17 @@ pub(crate) async fn file(
     };
     let whole = outputs.load_files(&app, known).await?;
     serve_file_or_entries(&app, &whole.tree, file, &format!("output {output} of run {run}")).await
+}
+
+async fn serve_from_workdir(app: &App, run: &str, files: &WorkdirFiles, path: &str) -> ApiResult {
+    if let Some(TreeKind::File { digest, .. }) = files.tree.get(path)
+        && files.checkpoints.saves.first().is_some_and(|save| save.objects().contains_key(digest))
+    {
+        return Err(problem::not_found(format!(
+            "`{path}` is in the run's `checkpoint_store`; `tidegate download {run} --checkpoint` fetches it"
+        )));
+    }
+    serve_file_or_entries(app, &files.tree, path, &format!("the working directory of run {run}")).await
 }
 
 /// Responds with the file at `path` in `tree`, or with all entries of `tree` if `path` is empty. `what` names the

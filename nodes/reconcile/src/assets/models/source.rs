@@ -5,7 +5,9 @@ use crate::error::{ReconcileResult, internal, invalid, not_found};
 use crate::runs::address::AddressedRun;
 use crate::runs::artifacts::{joined, store_folder};
 use crate::runs::checkpoints::{self, RunCheckpoints};
-use crate::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs};
+use crate::runs::outputs::{
+    DEFAULT_OUTPUT, OutputScope, RunOutputs, RunWorkdir, WORKDIR_OUTPUT, WorkdirAttempts, split_save,
+};
 use crate::runs::tracking::track;
 use crate::runs::{history, live, outputs};
 use crate::services::{Services, run_blocking};
@@ -44,7 +46,17 @@ pub(crate) async fn fill(
     // with MLflow.
     let is_default = ["artifacts", DEFAULT_OUTPUT].contains(&output);
     let known = stored.names().into_iter().rfind(|name| name.map_or(is_default, |name| name == output));
+    let attempts = match known {
+        None if output.split('@').next() == Some(WORKDIR_OUTPUT) => Some(WorkdirAttempts::All),
+        // Without `checkpoint_dir`, the files of that directory would be in the default output.
+        None | Some(None) if is_default && stored.has_checkpoint_dir() => Some(WorkdirAttempts::Last),
+        _ => None,
+    };
+    let attempts = attempts.filter(|_| !addressed.is_whole_array() && directory.is_empty());
     let part = match known {
+        _ if let Some(attempts) = attempts => {
+            Box::pin(workdir_part(app, caller, &addressed, &stored, attempts, output, path)).await?
+        }
         Some(known) => {
             addressed.check_whole()?;
             extract_part(&stored.load_files(app, known).await?.tree, &joined(directory, path))?
@@ -97,10 +109,37 @@ async fn build_hint(app: &Services, addressed: &AddressedRun, is_default: bool) 
             run.name
         )
     } else if is_default && !RunCheckpoints::of(app, run, element.unwrap_or(0)).await?.saves.is_empty() {
-        "; for its checkpoint, add `--output-name checkpoint`".to_owned()
+        format!(
+            "; for its checkpoint, add `--output-name checkpoint` to `model register`, or submit with `--include PATH=checkpoint:{}`",
+            run.name
+        )
     } else {
         String::new()
     })
+}
+
+async fn workdir_part(
+    app: &Services,
+    caller: &Requester,
+    addressed: &AddressedRun,
+    stored: &RunOutputs,
+    attempts: WorkdirAttempts,
+    output: &str,
+    path: &str,
+) -> ReconcileResult<Option<(FolderTree, bool)>> {
+    let AddressedRun { run, element, .. } = addressed;
+    let save = split_save(output)?.1;
+    // A save is whole, even while the instances are still running.
+    if save.is_none() {
+        addressed.check_whole()?;
+    }
+    let Some(workdir) = RunWorkdir::of(app, run.id, *element, stored).await? else { return Ok(None) };
+    let files = workdir.load_files(app, run, *element, attempts, save).await?;
+    let part = extract_part(&files.tree, path)?;
+    if let Some((tree, _)) = &part {
+        files.checkpoints.import(app, caller, &run.workspace, tree).await?;
+    }
+    Ok(part)
 }
 
 async fn checkpoint_part(
@@ -112,9 +151,7 @@ async fn checkpoint_part(
     path: &str,
 ) -> ReconcileResult<Option<(FolderTree, bool)>> {
     let mut checkpoints = RunCheckpoints::read_as(app, Some(&caller.user), run, element).await?;
-    if let Some((_, number)) = output.split_once('@') {
-        let number =
-            number.parse().map_err(|_| invalid("write the number of a save, as in `checkpoint@3`"))?;
+    if let Some(number) = split_save(output)?.1 {
         checkpoints = checkpoints.select(&run.name, number)?;
     }
     let Some(latest) = checkpoints.saves.first() else { return Ok(None) };
