@@ -60,9 +60,10 @@ FIRST_SEED ?= 1
 
 # The daily build optimises none of our crates. The tests that simulate or search get a second build of the core, which is
 # optimised and shares the dependencies of the first.
-DAILY := --locked --workspace --exclude tidegate-explorer --exclude tidegate-sim-tests
+DAILY := --locked --workspace $(addprefix --exclude tidegate-,explorer scheduler-tests sim-tests)
 OPTIMISED := --locked --workspace --config .config/optimised.toml
-SIMULATIONS := --test explorer --test sim --test sim_unit --test planner --test planner_unit
+CORE_TESTS := --test scheduler --test scheduler_unit --test types_unit
+SIMULATIONS := $(CORE_TESTS) --test explorer --test sim --test sim_unit --test planner --test planner_unit
 
 help:
 	@awk -f .ci/help.awk $(MAKEFILE_LIST)
@@ -103,14 +104,14 @@ build-all:
 
 # The unit tests of the crates that can be optimised have targets of their own, which never are.
 test-quick:
-	cargo nextest run $(DAILY) $(addprefix --exclude tidegate-,scheduler types sim planner) --lib --test scheduler_unit \
-		--test types_unit --test tidy --test scheduler --test http --test-threads $(TEST_THREADS)
-	cargo nextest run $(OPTIMISED) --test explorer --test sim_unit --test planner_unit --profile simulations
+	cargo nextest run $(DAILY) $(addprefix --exclude tidegate-,scheduler types sim planner) --lib --test tidy --test http \
+		--test-threads $(TEST_THREADS)
+	cargo nextest run $(OPTIMISED) $(CORE_TESTS) --test explorer --test sim_unit --test planner_unit --profile simulations
 
-test-core: $(TOOLS)/nextest ## test: Run the tests of scheduler/, except the explorer (ONLY="name..." selects some)
-	cargo nextest run $(DAILY) --test scheduler --test scheduler_unit --test types_unit $(ONLY)
+test-core: $(TOOLS)/nextest ## test: Run the tests of the core without optimising it (ONLY="name..." selects some)
+	cargo nextest run --locked --workspace $(CORE_TESTS) $(ONLY)
 
-test-simulations: $(TOOLS)/nextest ## test: Run the tests of the explorer, the simulator and the planner, on an optimised core (ONLY="name..." selects some)
+test-simulations: $(TOOLS)/nextest ## test: Run those tests, the explorer, and the tests of the simulator and the planner, on an optimised core (ONLY="name..." selects some)
 	cargo nextest run $(OPTIMISED) $(SIMULATIONS) --profile simulations $(ONLY)
 
 test-doc:
