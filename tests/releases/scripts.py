@@ -60,6 +60,9 @@ def describe_effects(sandbox: Sandbox) -> Iterator[Fact]:
             if path.suffix in (".txt", ".out", ".csv") and path.stat().st_size <= 200 and subject not in SAMPLED_FILES:
                 yield Fact(subject, f"contains {json.dumps(path.read_text())}")
     for run in json.loads(sandbox.run("tidegate", "run", "list", "--children", "-o", "json"))["items"]:
+        # The number of a batch job follows from the clock, so tries that run within the same second can agree on it.
+        if run["name"].isdigit():
+            continue
         yield from (Fact(f"run {run['name']}", f"{field} is {json.dumps(run[field])}") for field in RUN_FIELDS if field in run)
 
 
