@@ -193,6 +193,7 @@ fn job_since(settings: &JobSettings) -> u32 {
 
 fn user_change_since(change: &UserChange) -> u32 {
     match change {
+        UserChange::SignOut { .. } | UserChange::UseLink { .. } => version::SIGN_OUTS,
         UserChange::AddToken { .. } | UserChange::RevokeToken { .. } => version::NAMED_TOKENS,
         UserChange::SignIn(_) | UserChange::RenewSignIn { .. } | UserChange::SetGroupRights { .. } => {
             version::SIGN_INS

@@ -1,6 +1,7 @@
 //! Users and their tokens. The state stores only the digests of tokens.
 
 mod people;
+mod spent_keys;
 mod tokens;
 
 use crate::access::{AccessRole, NamedToken, Roles, SERVER_USER, User, UserChange, principal};
@@ -26,6 +27,9 @@ pub struct Users {
     /// For each user whose Unix user was removed, the newest attempt that may still execute as that Unix user.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) unmapped: Arc<BTreeMap<String, Fence>>,
+    /// For each user, the digests of revoked session keys and of used links, with the times at which they expire.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    spent_keys: Arc<BTreeMap<String, Arc<BTreeMap<ContentId, WallMicros>>>>,
 }
 
 impl Users {
@@ -34,6 +38,7 @@ impl Users {
             && self.revoked.is_empty()
             && self.unix_users.is_empty()
             && self.unmapped.is_empty()
+            && self.spent_keys.is_empty()
     }
 
     /// Returns all users in name order, except the user that the server's token stands for.
@@ -71,12 +76,13 @@ impl Users {
         self.revoked.contains(server_token)
     }
 
-    /// Returns `true` if `self` and `other` share their users, revoked tokens and Unix users. Compares pointers only,
+    /// Returns `true` if `self` and `other` share their users, revocations and Unix users. Compares pointers only,
     /// which is a cheap way to detect that nothing has changed.
     pub fn is_same(&self, other: &Users) -> bool {
         Arc::ptr_eq(&self.by_name, &other.by_name)
             && Arc::ptr_eq(&self.revoked, &other.revoked)
             && Arc::ptr_eq(&self.unix_users, &other.unix_users)
+            && Arc::ptr_eq(&self.spent_keys, &other.spent_keys)
     }
 
     /// Returns the role of a [`principal`] in `workspace`, or for the whole cluster if `workspace` is `None`. Returns
@@ -188,6 +194,9 @@ impl Users {
             UserChange::SetGroupRights { name, person, rights } => {
                 self.set_group_rights(name, person, rights)
             }
+            UserChange::SignOut { name, keys, lifetime } => self.spend_keys(name, keys, *lifetime, wall),
+            UserChange::UseLink { name, link, .. } if self.is_spent(name, link) => Err(Refusal::TokenInUse),
+            UserChange::UseLink { name, link, lifetime } => self.spend_keys(name, &[*link], *lifetime, wall),
             UserChange::SetRate { name, requests_per_second } => {
                 self.user_mut(name)?.requests_per_second = *requests_per_second;
                 Ok(())

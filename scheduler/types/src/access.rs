@@ -263,6 +263,22 @@ pub enum UserChange {
         person: Box<PersonId>,
         rights: GroupRights,
     },
+    /// Revokes session keys of the portal.
+    SignOut {
+        name: String,
+        /// The digests of the keys.
+        keys: Vec<ContentId>,
+        /// The time after which all the keys have expired.
+        lifetime: Millis,
+    },
+    /// Records the use of a link that works once. Refused with `TokenInUse` if the link was used before.
+    UseLink {
+        name: String,
+        /// The digest of the link's secret.
+        link: ContentId,
+        /// The time after which the link has expired.
+        lifetime: Millis,
+    },
 }
 
 impl UserChange {
@@ -278,6 +294,8 @@ impl UserChange {
             | UserChange::RevokeToken { name, .. }
             | UserChange::RenewSignIn { name, .. }
             | UserChange::SetGroupRights { name, .. }
+            | UserChange::SignOut { name, .. }
+            | UserChange::UseLink { name, .. }
             | UserChange::Remove { name } => name,
             UserChange::SignIn(new) => &new.name,
             UserChange::RevokeServerToken { .. } => SERVER_USER,

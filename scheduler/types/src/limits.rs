@@ -62,6 +62,8 @@ pub mod agreed {
     pub const USAGE_KEPT: Millis = Millis::seconds(762 * 24 * 3600);
     /// The maximum number of users of a cluster.
     pub const USERS: usize = 10_000;
+    /// The maximum number of revoked session keys and used links that are remembered for one user.
+    pub const SPENT_KEYS_OF_USER: usize = 500;
     /// The maximum number of named tokens of a user.
     pub const TOKENS_OF_USER: usize = 50;
     /// The maximum number of sign-ins of a person.

@@ -324,6 +324,9 @@ pub const SESSION_HOMES: u32 = 7;
 /// The first machine version in which a pool can order its queue by predicted run times.
 pub const SHORT_FIRST: u32 = 6;
 
+/// The first machine version that records sign-outs of the portal, and used links to notebooks.
+pub const SIGN_OUTS: u32 = 7;
+
 /// The first machine version in which the state knows the protocol version of each node's agent, and a run can require
 /// a [minimum](crate::job::JobSettings::min_agent_protocol).
 pub const AGENT_PROTOCOLS: u32 = 6;

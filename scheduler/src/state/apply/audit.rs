@@ -175,6 +175,8 @@ impl State {
             | UserChange::SetUnixUser { .. }
             | UserChange::AddToken { .. }
             | UserChange::RevokeToken { .. }
+            | UserChange::SignOut { .. }
+            | UserChange::UseLink { .. }
             | UserChange::Remove { .. }
             | UserChange::RevokeServerToken { .. } => {
                 let scopes = self.users.get(name).into_iter().flat_map(|user| user.roles.scopes());
@@ -478,6 +480,8 @@ fn describe_user_change(change: &UserChange) -> Description {
         UserChange::RenewSignIn { .. }
         | UserChange::SetGroupRights { .. }
         | UserChange::SetToken { .. }
+        | UserChange::SignOut { .. }
+        | UserChange::UseLink { .. }
         | UserChange::Remove { .. }
         | UserChange::RevokeServerToken { .. } => (None, String::new()),
     };
@@ -495,6 +499,8 @@ fn user_action(change: &UserChange) -> &'static str {
         UserChange::AddToken { .. } => "user.create-token",
         UserChange::RevokeToken { .. } => "user.revoke-token",
         UserChange::SignIn(_) => "user.sign-in",
+        UserChange::SignOut { .. } => "user.sign-out",
+        UserChange::UseLink { .. } => "user.use-link",
         UserChange::RenewSignIn { .. } => "user.renew-sign-in",
         UserChange::SetGroupRights { .. } => "user.groups",
         UserChange::SetRate { .. } => "user.limit",

@@ -213,8 +213,15 @@ impl State {
             UserChange::AddToken { name, .. } | UserChange::RevokeToken { name, .. } if name == user => {
                 Ok(())
             }
+            UserChange::SignOut { name, .. } | UserChange::UseLink { name, .. }
+                if name == principal::user_of(user) =>
+            {
+                Ok(())
+            }
             UserChange::SetToken { name, .. }
             | UserChange::RevokeToken { name, .. }
+            | UserChange::SignOut { name, .. }
+            | UserChange::UseLink { name, .. }
             | UserChange::Remove { name } => self.users.check_manages(user, name),
             UserChange::Add { .. }
             | UserChange::AddToken { .. }
