@@ -5,6 +5,7 @@
 //! browsers, compare the address with the names in the certificate.
 
 mod acceptor;
+mod browser_authority;
 mod client;
 mod http_connector;
 
@@ -22,7 +23,9 @@ use std::{
 
 use rcgen::{ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose, SanType};
 use rustls::{
-    pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject},
+    client::verify_server_name,
+    pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, pem::PemObject},
+    server::ParsedCertificate,
     sign::CertifiedKey,
 };
 
@@ -37,6 +40,8 @@ use crate::error::TlsError;
 /// The validity period of an HTTPS certificate. Certificates are renewed while the server runs, so a short period costs
 /// nothing.
 const VALID: Duration = Duration::from_secs(90 * 86_400);
+/// The names under which every server can be reached, on its own machine or through a tunnel.
+const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const HTTP: &[u8] = b"http/1.1";
 /// The ALPN protocol name that clients offer besides HTTP if they trust the cluster's CA. These clients get the
 /// cluster's certificate even if the operator has configured another one for browsers.
@@ -124,6 +129,11 @@ impl WebIdentity {
         super::identity::not_after(self.key.cert.first()?).ok()
     }
 
+    /// Returns `true` if the certificate is valid for the host name `host`.
+    pub fn covers(&self, host: &str) -> bool {
+        ServerName::try_from(host).is_ok_and(|host| is_valid_for(&self.key, &host))
+    }
+
     /// Returns `true` if the certificate must be replaced: at most a third of its validity is left, it is not valid yet
     /// because the clock was wrong when it was issued, or its chain is not the current chain of `authority`. Always
     /// returns `false` for a certificate that was loaded from files.
@@ -135,6 +145,11 @@ impl WebIdentity {
             || authority.build_chain().is_ok_and(|chain| self.key.cert.get(1..) == Some(&chain[..]));
         now < not_before || left <= whole / 3 || !is_from()
     }
+}
+
+fn is_valid_for(key: &CertifiedKey, host: &ServerName<'_>) -> bool {
+    let parsed = key.end_entity_cert().and_then(ParsedCertificate::try_from);
+    parsed.and_then(|parsed| verify_server_name(&parsed, host)).is_ok()
 }
 
 fn build_certified_key(

@@ -2,19 +2,21 @@
 
 use std::{
     io,
+    net::IpAddr,
     sync::{Arc, PoisonError, RwLock},
     time::Duration,
 };
 
 use rustls::{
     ServerConfig,
+    pki_types::ServerName,
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::{CLUSTER, HTTP, WebIdentity};
+use super::{CLUSTER, HTTP, WebIdentity, is_valid_for};
 use crate::error::TlsError;
 
 /// The timeout from accepting a connection to the end of its handshake. It is long because a client on a busy machine
@@ -36,7 +38,7 @@ pub enum Accepted {
 /// Accepts TLS connections of clients. Clones share their certificates.
 #[derive(Clone)]
 pub struct WebAcceptor {
-    acceptor: TlsAcceptor,
+    config: Arc<ServerConfig>,
     certificates: Arc<Certificates>,
 }
 
@@ -46,6 +48,16 @@ struct Certificates {
     cluster: RwLock<Option<Arc<CertifiedKey>>>,
     /// The operator's own certificate, if any, for clients that do not know the cluster's CA.
     own: RwLock<Option<Arc<CertifiedKey>>>,
+    /// Certificates of the cluster's CA that have few names each.
+    narrow: RwLock<Vec<Arc<CertifiedKey>>>,
+}
+
+/// Chooses the certificate for one connection.
+#[derive(Debug)]
+struct CertificateChoice {
+    certificates: Arc<Certificates>,
+    /// The address at which the connection has arrived, if it is known.
+    local_address: Option<IpAddr>,
 }
 
 impl WebAcceptor {
@@ -60,14 +72,27 @@ impl WebAcceptor {
             ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
                 .with_safe_default_protocol_versions()?
                 .with_no_client_auth()
-                .with_cert_resolver(certificates.clone());
+                .with_cert_resolver(Arc::new(CertificateChoice {
+                    certificates: certificates.clone(),
+                    local_address: None,
+                }));
         config.alpn_protocols = vec![HTTP.to_vec()];
-        Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), certificates })
+        Ok(Self { config: Arc::new(config), certificates })
     }
 
     /// Sets the certificate that the cluster's CA has issued. Open connections keep the previous one.
     pub fn set_cluster(&self, identity: &WebIdentity) {
         set(&self.certificates.cluster, identity);
+    }
+
+    /// Sets certificates of the cluster's CA that have few names each. A browser gets the first one that has the name
+    /// or address that it has asked for.
+    ///
+    /// A browser that has imported the [limited CA](crate::tls::ClusterCa::issue_for_browsers) rejects a certificate if
+    /// any of its names is outside the limits, such as an address that the machine has gained since.
+    pub fn set_narrow(&self, identities: &[WebIdentity]) {
+        let keys = identities.iter().map(|identity| identity.key.clone()).collect();
+        *self.certificates.narrow.write().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 
     /// Sets the operator's own certificate.
@@ -88,18 +113,41 @@ impl WebAcceptor {
             match length {
                 0 => Err(io::ErrorKind::UnexpectedEof.into()),
                 _ if first[0] != TLS_HANDSHAKE => Ok(Accepted::Plain(stream)),
-                _ => Ok(Accepted::Tls(Box::new(self.acceptor.accept(stream).await?))),
+                _ => Ok(Accepted::Tls(Box::new(self.build_acceptor(&stream)?.accept(stream).await?))),
             }
         };
         timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
+
+    fn build_acceptor(&self, stream: &TcpStream) -> io::Result<TlsAcceptor> {
+        let local_address = Some(stream.local_addr()?.ip().to_canonical());
+        let mut config = ServerConfig::clone(&self.config);
+        config.cert_resolver =
+            Arc::new(CertificateChoice { certificates: self.certificates.clone(), local_address });
+        Ok(TlsAcceptor::from(Arc::new(config)))
+    }
 }
 
-impl ResolvesServerCert for Certificates {
+impl CertificateChoice {
+    fn find_narrow(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        // Browsers always offer protocols. Other clients, such as proxies, may check a name that they have not sent.
+        let _protocols = hello.alpn()?;
+        let host = match hello.server_name() {
+            Some(name) => ServerName::try_from(name).ok()?,
+            None => ServerName::from(self.local_address?),
+        };
+        let narrow = self.certificates.narrow.read().unwrap_or_else(PoisonError::into_inner);
+        narrow.iter().find(|key| is_valid_for(key, &host)).cloned()
+    }
+}
+
+impl ResolvesServerCert for CertificateChoice {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let knows_cluster = hello.alpn().is_some_and(|mut protocols| protocols.any(|name| name == CLUSTER));
-        let own = if knows_cluster { None } else { get(&self.own) };
-        own.or_else(|| get(&self.cluster))
+        let Certificates { cluster, own, .. } = &*self.certificates;
+        if hello.alpn().is_some_and(|mut protocols| protocols.any(|name| name == CLUSTER)) {
+            return get(cluster);
+        }
+        get(own).or_else(|| self.find_narrow(&hello)).or_else(|| get(cluster))
     }
 }
 

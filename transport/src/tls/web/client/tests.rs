@@ -171,6 +171,48 @@ async fn cluster_clients_get_the_cluster_certificate_and_browsers_the_custom_one
     assert_eq!(read_with(server, browser).await.unwrap(), "hi");
 }
 
+/// Returns whether a client that has imported `authority` accepts `server` under the name `host`.
+async fn is_accepted(server: SocketAddr, authority: &str, host: &'static str) -> bool {
+    let client = WebClient::with_pem(Some(authority), None).unwrap();
+    let connect = move || client.connect(host, BlockingStream::connect(server).unwrap()).is_ok();
+    spawn_blocking(connect).await.unwrap()
+}
+
+#[tokio::test]
+async fn the_ca_for_browsers_confirms_only_the_clusters_own_names() {
+    let ca = ClusterCa::create("c1").unwrap();
+    let limited = ca.issue_for_browsers(&["dev", "*.nb.example", "10.0.0.1"].map(str::to_owned)).unwrap();
+    for (host, is_own) in [
+        ("dev", true),
+        ("a.nb.example", true),
+        ("10.0.0.1", true),
+        ("127.0.0.1", true),
+        ("bank.example", false),
+        ("bank.dev", false),
+        ("10.0.0.2", false),
+        ("2001:db8::1", false),
+    ] {
+        let server = serve_with(&ca.issue_web(&[host.to_owned()]).unwrap()).await;
+        assert!(is_accepted(server, ca.cert().pem(), host).await, "{host}");
+        assert_eq!(is_accepted(server, &limited, host).await, is_own, "{host}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_address_of_the_server_does_not_lock_browsers_out() {
+    let ca = ClusterCa::create("c1").unwrap();
+    let limited = ca.issue_for_browsers(&["tide.example".to_owned()]).unwrap();
+    let names = ["10.9.9.9", "127.0.0.1", "tide.example"].map(str::to_owned);
+    let acceptor = WebAcceptor::new().unwrap();
+    acceptor.set_cluster(&ca.issue_web(&names).unwrap());
+    let server = serve(acceptor.clone()).await;
+    assert!(!is_accepted(server, &limited, "tide.example").await);
+
+    acceptor.set_narrow(&names.map(|name| ca.issue_web(&[name]).unwrap()));
+    assert!(is_accepted(server, &limited, "tide.example").await);
+    assert!(is_accepted(server, &limited, "127.0.0.1").await);
+}
+
 #[test]
 fn renewal_is_due_in_the_last_third_after_a_clock_change_or_for_another_ca() {
     let [ca, other] = [(); 2].map(|()| ClusterCa::create("c1").unwrap());
