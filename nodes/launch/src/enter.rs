@@ -21,3 +21,4 @@ pub mod stdio;
 mod surroundings;
 
 pub use parent::enter;
+pub(crate) use surroundings::begin_session;

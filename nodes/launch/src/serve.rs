@@ -26,7 +26,7 @@ use tokio::{
 
 pub use calls::{read_message, write_message};
 use model_server::{ModelServer, ProbeFailure};
-pub use session::{SessionFailure, run_session};
+pub use session::{SessionFailure, attach_shell, run_session};
 use slots::RequestSlots;
 
 /// The time for which a retiring instance waits for its open requests, beyond their time limit. Only streams and

@@ -42,8 +42,8 @@ names! {
 
     /// Set for the Jupyter server of `tidegate run open` or of a session: the token that the server requires.
     JUPYTER_TOKEN;
-    /// Set for the JupyterLab of a session: private directories for its sockets and its layout.
-    JUPYTER_RUNTIME_DIR, JUPYTERLAB_WORKSPACES_DIR;
+    /// Set for the JupyterLab of a session: private directories for its sockets, its layout and the session's settings.
+    JUPYTER_RUNTIME_DIR, JUPYTERLAB_WORKSPACES_DIR, JUPYTER_CONFIG_PATH;
     /// Set for a run: its name, its ID, and the ID of its node.
     TIDEGATE_RUN, TIDEGATE_RUN_ID, TIDEGATE_NODE;
     /// Set for a run: the attempt number, counted from 1, and the attempt's fencing token.

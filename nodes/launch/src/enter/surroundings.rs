@@ -126,7 +126,7 @@ fn with_arguments(args: &[String]) -> io::Result<Command> {
 
 /// Starts a new session, and makes standard input its controlling terminal if `has_terminal` is set. Runs in a newly
 /// forked process.
-pub(super) fn begin_session(has_terminal: bool) -> io::Result<()> {
+pub(crate) fn begin_session(has_terminal: bool) -> io::Result<()> {
     rustix::process::setsid()?;
     if has_terminal {
         rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?;

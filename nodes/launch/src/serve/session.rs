@@ -1,10 +1,13 @@
-//! The command of an interactive session: keeps the run alive, serves its JupyterLab, and ends it when nobody uses it.
+//! The command of an interactive session: keeps the run alive, serves its JupyterLab and its shells, and ends it when
+//! nobody uses it.
 //!
 //! The session works in the run's checkpoint directory. Its files are therefore stored as they change, come back after
 //! a preemption, and can be passed to the next session.
 
 mod activity;
+mod attach;
 mod jupyter;
+mod shells;
 
 use std::{future::pending, io, process::ExitStatus, sync::Arc, time::Duration};
 
@@ -15,6 +18,7 @@ use tokio::{
 };
 
 use activity::ProcessActivity;
+pub use attach::attach_shell;
 use jupyter::JupyterServer;
 
 /// Why a session has failed.
@@ -23,11 +27,15 @@ pub enum SessionFailure {
     #[error("this must be the command of a run, as in `tidegate submit -- tidegate inside session`")]
     OutsideRun,
     #[error(
-        "the run has no program `jupyter-lab`; choose an environment that has the package `jupyterlab`, or start a terminal"
+        "the run has no program `jupyter-lab`; choose an environment that has the package `jupyterlab`, or start a terminal. If you did, this machine does not build environments, and `tidegate doctor` names the missing setting"
     )]
     NotInstalled,
     #[error("JupyterLab has ended ({0})")]
     Ended(ExitStatus),
+    #[error(
+        "JupyterLab has started, but cannot be used ({0}); look for the cause in ~/.jupyter and in its log above"
+    )]
+    Unusable(io::Error),
     #[error("cannot {0}: {1}")]
     System(&'static str, io::Error),
 }
@@ -46,6 +54,7 @@ pub fn run_session(has_jupyter: bool, idle_timeout: Option<Duration>) -> Result<
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(name_step("start the runtime"))?.block_on(async {
         let mut terminated = signal(SignalKind::terminate()).map_err(name_step("wait for signals"))?;
+        shells::serve().map_err(name_step("create the socket for shells"))?;
         if !has_jupyter {
             return tokio::select! {
                 _ = terminated.recv() => Ok(()),
@@ -55,7 +64,7 @@ pub fn run_session(has_jupyter: bool, idle_timeout: Option<Duration>) -> Result<
         let (server, mut child) = JupyterServer::start()?;
         let server = Arc::new(server);
         let serving = async {
-            server.wait_until_ready().await;
+            server.wait_until_ready().await.map_err(SessionFailure::Unusable)?;
             let listener = super::listen().map_err(name_step("create the session's socket"))?;
             tokio::spawn(server.clone().accept(listener));
             eprintln!("tidegate: JupyterLab is ready; open it on the run's page in the portal");

@@ -41,6 +41,12 @@ pub(crate) enum InsideCommand {
         #[arg(long, value_name = "SPAN", value_parser = crate::duration::parse_duration_arg)]
         idle_timeout: Option<std::time::Duration>,
     },
+    /// Attach this terminal to a shell of the session, which keeps running when the terminal closes
+    Shell {
+        /// The name under which to find the shell again. A new name gets a shell that nobody is attached to, or a new one
+        #[arg(default_value = "default")]
+        name: String,
+    },
     /// Start a service, given as JSON, and write its address to standard output
     Service { service: String },
     /// Connect standard input and output to a port
@@ -57,6 +63,11 @@ impl InsideCommand {
             InsideCommand::Session { jupyter, idle_timeout } => {
                 tidegate_launch::serve::run_session(*jupyter, *idle_timeout).map_err(Into::into)
             }
+            InsideCommand::Shell { name } => match tidegate_launch::serve::attach_shell(name) {
+                Ok(0) => Ok(()),
+                Ok(code) => return Err(CliError::Command(code)),
+                Err(error) => Err(error).context("cannot attach to a shell of the session"),
+            },
             InsideCommand::Ssh => enter::ssh::serve().context("the SSH connection broke"),
             InsideCommand::Sftp => enter::sftp::serve().context("the SFTP connection broke"),
             InsideCommand::Events => send_events(io::stdout().lock()).context("cannot send the event files"),

@@ -4,6 +4,7 @@
 //! the server is ready.
 
 use std::{
+    ffi::OsString,
     fs::{self, DirBuilder, File},
     io,
     os::{fd::AsRawFd, unix::fs::DirBuilderExt},
@@ -34,7 +35,12 @@ use crate::serve::{read_message, write_message};
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const KERNELS_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_KERNELS_BYTES: usize = 1 << 20;
-const OPTIONS: [&str; 5] = [
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_mins(10);
+/// The settings that cannot be options: the token, which other users must not see, and the tracking of cells.
+const CONFIGURATION: &str =
+    concat!(include_str!("../../../programs/tidegate_jupyter.py"), "\nconfigure(c)\n");
+/// Every setting that a session relies on. Options take precedence over a user's or a machine's configuration files.
+const OPTIONS: &[&str] = &[
     "--no-browser",
     "--allow-root",
     // Other users of the machine could read a kernel's output from its TCP ports.
@@ -42,6 +48,24 @@ const OPTIONS: [&str; 5] = [
     // By default, JupyterLab contacts outside hosts for news and updates.
     "--LabApp.news_url=None",
     "--LabApp.check_for_updates_class=jupyterlab.NeverCheckForUpdate",
+    // Jupyter refuses to listen on a socket unless the port has its default value.
+    "--ServerApp.port=8888",
+    "--ServerApp.sock_mode=0600",
+    "--ServerApp.certfile=",
+    "--ServerApp.keyfile=",
+    "--ServerApp.client_ca=",
+    "--ServerApp.base_url=/",
+    "--ServerApp.websocket_url=",
+    "--ServerApp.file_to_run=",
+    "--FileContentsManager.preferred_dir=",
+    "--ServerApp.quit_button=True",
+    "--PasswordIdentityProvider.password_required=False",
+    // The trash is in the home directory or at the top of a file system, where an ordinary user cannot create it.
+    "--FileContentsManager.delete_to_trash=False",
+    "--FileContentsManager.always_delete_dir=True",
+    // The session's own idle timeout decides, because Jupyter takes some running cells for idle.
+    "--ServerApp.shutdown_no_activity_timeout=0",
+    "--MappingKernelManager.cull_idle_timeout=0",
 ];
 
 pub(super) struct JupyterServer {
@@ -68,6 +92,28 @@ fn create_runtime_directory() -> io::Result<(File, String)> {
     Ok((directory, short))
 }
 
+/// Writes the session's configuration files below `runtime`, and returns a search path in which they come first.
+fn write_configuration(runtime: &str) -> io::Result<OsString> {
+    let directory = format!("{runtime}/config");
+    fs::create_dir(&directory)?;
+    for application in ["server", "lab"] {
+        fs::write(format!("{directory}/jupyter_{application}_config.py"), CONFIGURATION)?;
+    }
+    let mut path = OsString::from(directory);
+    if let Some(others) = std::env::var_os(env_vars::JUPYTER_CONFIG_PATH).filter(|others| !others.is_empty())
+    {
+        path.extend([":".into(), others]);
+    }
+    Ok(path)
+}
+
+/// Returns the options that make Jupyter show the session's files. Anything saved elsewhere would not be stored.
+fn build_directory_options() -> io::Result<[String; 3]> {
+    let root = std::env::current_dir()?;
+    let settings = ["ServerApp.root_dir", "FileContentsManager.root_dir", "ServerApp.preferred_dir"];
+    Ok(settings.map(|setting| format!("--{setting}={}", root.display())))
+}
+
 impl JupyterServer {
     pub(super) fn start() -> Result<(JupyterServer, Child), SessionFailure> {
         let program = find_program(&["jupyter-lab"]).ok_or(SessionFailure::NotInstalled)?;
@@ -75,10 +121,13 @@ impl JupyterServer {
             create_runtime_directory().map_err(name_step("create JupyterLab's directory"))?;
         let socket = format!("{path}/http.sock");
         let token = format!("{:032x}", rand::random::<u128>());
+        let configuration = write_configuration(&path).map_err(name_step("write JupyterLab's settings"))?;
         let child = Command::new(program)
             .args(OPTIONS)
+            .args(build_directory_options().map_err(name_step("find the session's directory"))?)
             .arg(format!("--ServerApp.sock={socket}"))
             .env(env_vars::JUPYTER_TOKEN, &token)
+            .env(env_vars::JUPYTER_CONFIG_PATH, configuration)
             .env(env_vars::JUPYTER_RUNTIME_DIR, &path)
             // Runs may share a home directory, where each would find the open tabs of the others.
             .env(env_vars::JUPYTERLAB_WORKSPACES_DIR, format!("{path}/workspaces"))
@@ -88,10 +137,12 @@ impl JupyterServer {
         Ok((JupyterServer { _directory: directory, socket, token, has_saved: AtomicBool::new(false) }, child))
     }
 
-    pub(super) async fn wait_until_ready(&self) {
+    /// Waits until JupyterLab listens. Fails unless it then accepts a request with the session's token.
+    pub(super) async fn wait_until_ready(&self) -> io::Result<()> {
         while UnixStream::connect(&self.socket).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
+        timeout(FIRST_RESPONSE_TIMEOUT, self.fetch_kernels()).await?.map(drop)
     }
 
     pub(super) async fn accept(self: Arc<Self>, listener: UnixListener) {
@@ -174,19 +225,26 @@ impl JupyterServer {
     }
 
     async fn list_kernels(&self) -> io::Result<Vec<KernelStatus>> {
+        Ok(serde_json::from_slice(&self.fetch_kernels().await?)?)
+    }
+
+    async fn fetch_kernels(&self) -> io::Result<Vec<u8>> {
         let head = HttpRequest {
             method: "GET".to_owned(),
             path_and_query: "/api/kernels".to_owned(),
             headers: Vec::new(),
         };
         let mut connection = BufReader::new(self.send_head(head).await?);
-        let (_, mut body) = read_head(&mut connection, "GET").await?;
+        let (response, mut body) = read_head(&mut connection, "GET").await?;
+        if response.status != 200 {
+            return Err(io::Error::other(format!("its list of kernels has the status {}", response.status)));
+        }
         let mut json = Vec::new();
         while json.len() < MAX_KERNELS_BYTES
             && let Some(chunk) = body.next_chunk(&mut connection).await?
         {
             json.extend(chunk);
         }
-        Ok(serde_json::from_slice(&json)?)
+        Ok(json)
     }
 }
