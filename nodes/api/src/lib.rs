@@ -149,8 +149,8 @@ pub use user::notifications::{
     ChannelStatus, KnownEvent, NotificationsPut, NotificationsView, PersonalWebhook, WeeklyReportScope,
 };
 pub use user::session::{
-    BrowserLink, BrowserLinkCreate, BrowserTool, PortalFeatures, SessionCreate, SessionView, SignInCode,
-    SignInRequest, TicketCreate, TicketView,
+    BrowserCertificate, BrowserLink, BrowserLinkCreate, BrowserTool, PortalFeatures, SessionCreate,
+    SessionEnd, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView,
 };
 pub use user::sign_in::{
     IssuerView, PersonView, SIGN_IN_PATH, SignInBegin, SignInFinish, SignInFlow, SignInMethods,

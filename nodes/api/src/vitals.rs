@@ -42,6 +42,12 @@ pub struct VitalsView {
     pub https_certificate_expires: Option<i64>,
     /// The reason why the files of `http.certificate` cannot currently be used. Null if there is no problem.
     pub https_problem: Option<String>,
+    /// The controller's `http.notebook_domain`. Null if notebooks are off.
+    #[serde(default)]
+    pub notebook_domain: Option<String>,
+    /// `true` if the certificate in `http.certificate` is not valid for the host names of notebooks.
+    #[serde(default)]
+    pub https_lacks_notebooks: bool,
     /// The numbers of the other controllers to which this controller is connected.
     pub peers: Vec<u64>,
     /// The number of the leader. Null unless a majority has just confirmed one.

@@ -17,11 +17,11 @@ mod token;
 pub(crate) use credential::{CallerCredential, find_attempt_owner};
 pub(crate) use permit::{Permit, RECHECK_INTERVAL};
 pub(crate) use rights::{RouteNeed, check as check_right, other_workspace, own_workspace};
-pub(crate) use session::{SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
+pub(crate) use session::{CLOCK_MARGIN, SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
 
 use crate::caller::Caller;
 use crate::config::GatewayConfig;
-use crate::problem::{ApiError, bad_request};
+use crate::problem::{ApiError, bad_request, unauthorized};
 use actix_web::http::header::{self, HeaderMap, HeaderName};
 use host::AllowedHosts;
 use request_rate::RequestRates;
@@ -91,8 +91,12 @@ impl Guard {
         Ok(holder)
     }
 
-    /// Returns the holder of the token from which `grant` was derived. Fails if that token is no longer valid.
+    /// Returns the holder of the token from which `grant` was derived. Fails if that token is no longer valid, or the
+    /// user has signed out.
     pub(crate) fn find_holder(&self, grant: &SessionGrant, users: &Users) -> Result<TokenHolder, ApiError> {
+        if grant.key.is_some_and(|key| users.is_spent(&grant.user, &key.into())) {
+            return Err(unauthorized("you have signed out; sign in to the portal again"));
+        }
         let holder = self.token.find_holder(grant.token, users).ok();
         holder.filter(|holder| holder.principal == grant.user).ok_or_else(session::ended)
     }
@@ -126,7 +130,13 @@ impl Guard {
         // different one.
         let token =
             if caller.user() == SERVER_USER { self.token.id().into() } else { self.extract_token(headers)? };
-        Ok(SessionGrant { user: caller.user().to_owned(), token, expires: WallMicros(0), read_only })
+        Ok(SessionGrant {
+            user: caller.user().to_owned(),
+            token,
+            expires: WallMicros(0),
+            read_only,
+            key: None,
+        })
     }
 
     /// Checks the host and the token of a request, and returns the user who sent it. Fails if the request must not be

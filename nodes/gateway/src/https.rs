@@ -8,7 +8,7 @@ mod plain_http;
 mod port_certificates;
 
 pub use machine::addresses as machine_addresses;
-pub(crate) use machine::{address_for_others, host_name};
+pub(crate) use machine::{address_for_others, host_name, names as list_machine_names};
 pub(crate) use port_certificates::PortCertificates;
 
 use actix_http::error::DispatchError;

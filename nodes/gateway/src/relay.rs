@@ -43,7 +43,7 @@ use tidegate_scheduler::sorting::CompactSort;
 use tokio::time::timeout;
 
 /// The paths that every controller serves itself, even if it knows no leader.
-const LOCAL_PATHS: [&str; 13] = [
+const LOCAL_PATHS: [&str; 14] = [
     "/healthz",
     "/readyz",
     "/openapi.json",
@@ -52,6 +52,7 @@ const LOCAL_PATHS: [&str; 13] = [
     "/metrics",
     "/api/v1/sessions",
     "/api/v1/sessions:code",
+    "/api/v1/sessions:end",
     "/api/v1/sessions:redeem",
     "/api/v1/sign-in",
     "/api/v1/sign-in:begin",

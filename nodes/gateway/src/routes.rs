@@ -78,7 +78,7 @@ fn by_role() -> Vec<Route> {
         Anywhere(Reader) => [users::list],
         Anywhere(Operator) => [pools::gpus::drain, pools::gpus::resume],
         InWorkspaces(Reader) => [pools::gpus::list, pools::gpu_timeline::show],
-        User => [portal::links::show_features],
+        User => [portal::links::show_features, portal::certificate::show, portal::sessions::end],
         InWorkspace(Contributor) => [portal::links::create],
         InWorkspace(Reader) => [homes::list, homes::show, homes::get_files],
         InWorkspace(Contributor) => [

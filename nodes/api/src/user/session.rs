@@ -13,7 +13,7 @@ pub struct SessionCreate {
     pub read_only: bool,
 }
 
-/// A session. It ends when it expires, or when its user's token is replaced.
+/// A session. It ends when it expires, when its user signs out, or when its user's token is replaced.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SessionView {
     /// The session's key, which is sent like a token: `Authorization: Bearer KEY`.
@@ -23,6 +23,16 @@ pub struct SessionView {
     pub expires_at: Timestamp,
     /// Whether the session is limited to what a reader may do.
     pub read_only: bool,
+}
+
+/// A request to sign out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SessionEnd {
+    /// Earlier session keys of the same user to revoke as well, each as `sha256-` and its digest in hex. A browser that
+    /// has signed in again may still have notebooks open with them.
+    #[serde(default)]
+    pub replaced: Vec<String>,
 }
 
 /// A single-use code that can be exchanged for a session at the controller that created it.
@@ -64,6 +74,18 @@ pub struct TicketView {
 pub struct PortalFeatures {
     /// Whether notebooks and terminals can be opened in a browser, which needs `http.notebook_domain`.
     pub notebooks: bool,
+    /// A step that an operator must still take before browsers can open notebooks. Absent if none is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_step: Option<String>,
+}
+
+/// A certificate of the cluster's CA that is limited to the cluster's own names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BrowserCertificate {
+    /// The certificate in PEM.
+    pub certificate: String,
+    /// The host names and IP addresses for which a browser accepts it.
+    pub names: Vec<String>,
 }
 
 /// A program of a run that its owner can use in a browser.
@@ -89,6 +111,6 @@ pub struct BrowserLinkCreate {
 pub struct BrowserLink {
     /// A new host name, which serves only this program of this run.
     pub host: String,
-    /// The path to open within a minute. It contains a secret.
+    /// The path to open, once and within a minute. It contains a secret.
     pub path: String,
 }

@@ -33,6 +33,11 @@ impl Client {
         self.post("/sessions:code", &[], &body)
     }
 
+    /// Returns a certificate of the cluster's CA that a browser accepts only for the cluster's own names.
+    pub fn browser_certificate(&self) -> Result<tidegate_api::BrowserCertificate, ClientError> {
+        self.get("/portal/certificate", &[])
+    }
+
     pub fn sign_in_methods(&self) -> Result<SignInMethods, ClientError> {
         self.get("/sign-in", &[])
     }

@@ -1,7 +1,7 @@
 //! Session keys, sign-in codes and download tickets of the portal.
 //!
-//! Keys and tickets are sealed with a key derived from the cluster's CA, so every controller can check them and nothing
-//! is stored. Each contains the digest of the token that created it, so it has that token's role and becomes invalid
+//! Keys and tickets are sealed with a key derived from the cluster's CA, so every controller can check them, and only
+//! sign-outs are stored. Each contains the digest of the token that created it, so it has that token's role and becomes invalid
 //! with that token.
 
 use crate::problem::{ApiError, internal, unauthorized};
@@ -19,6 +19,8 @@ use tokio::sync::watch;
 
 pub(crate) const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 pub(crate) const TICKET_LIFETIME: Duration = Duration::from_mins(1);
+/// The time for which a revocation is kept after its key or link has expired, for controllers whose clock is behind.
+pub(crate) const CLOCK_MARGIN: Duration = Duration::from_mins(5);
 /// The lifetime of a sign-in code, long enough to open an SSH tunnel.
 const CODE_LIFETIME: Duration = Duration::from_mins(5);
 /// The maximum number of unused sign-in codes per user. Beyond that, a new code replaces the oldest.
@@ -38,6 +40,9 @@ pub(crate) struct SessionGrant {
     pub(crate) token: Digest,
     pub(crate) expires: WallMicros,
     pub(crate) read_only: bool,
+    /// The digest of the session key that the grant comes from, if any. Signing out of that key ends the grant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<Digest>,
 }
 
 impl SessionGrant {
@@ -80,7 +85,9 @@ impl Sessions {
             return Ok(None);
         };
         let grant = self.open::<SessionGrant>(AS_KEY, key).filter(|grant| grant.expires > wall());
-        grant.map(Some).ok_or_else(ended)
+        let mut grant = grant.ok_or_else(ended)?;
+        grant.key.get_or_insert_with(|| Digest::of(format!("{KEY_PREFIX}{key}").as_bytes()));
+        Ok(Some(grant))
     }
 
     /// Creates a ticket for `target`, which is one path with its query.
@@ -149,8 +156,13 @@ mod tests {
         let of_cluster = || Sessions::new(watch::channel(Arc::new(ClusterCa::create("c").unwrap())).1);
         let sessions = of_cluster();
         let others = of_cluster();
-        let over =
-            SessionGrant { user: "ann".into(), token: Digest::of(b""), expires: wall(), read_only: false };
+        let over = SessionGrant {
+            user: "ann".into(),
+            token: Digest::of(b""),
+            expires: wall(),
+            read_only: false,
+            key: None,
+        };
         let valid = over.clone().lasting(SESSION_LIFETIME);
         let opens = |at: &Sessions, key: &str| matches!(at.of(Some(&format!("Bearer {key}"))), Ok(Some(_)));
         let key = sessions.key(&valid).unwrap();

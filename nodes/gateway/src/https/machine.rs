@@ -23,7 +23,7 @@ pub(crate) fn address_for_others(listen: SocketAddr, known: Option<IpAddr>) -> S
 }
 
 /// Returns all names and addresses for the certificate of a server that listens on `listen`.
-pub(super) fn names(listen: SocketAddr, configured: &[String]) -> Vec<String> {
+pub(crate) fn names(listen: SocketAddr, configured: &[String]) -> Vec<String> {
     let fixed = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST), listen.ip()];
     let addresses = fixed.into_iter().chain(addresses()).filter(|ip| !ip.is_unspecified());
     let names = ["localhost".to_owned()].into_iter().chain(host_name()).chain(configured.iter().cloned());

@@ -3,7 +3,7 @@
 use super::machine;
 use crate::config::HttpsConfig;
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::SystemTime;
 use tidegate_transport::error::TlsError;
@@ -55,6 +55,9 @@ impl PortCertificates {
         };
         if !self.issued.as_ref().is_some_and(is_current) {
             let identity = ca.issue_web(&names)?;
+            let groups = split_names(&names, &self.config.names);
+            let narrow: Result<Vec<_>, _> = groups.iter().map(|group| ca.issue_web(group)).collect();
+            self.acceptor.set_narrow(&narrow?);
             self.acceptor.set_cluster(&identity);
             self.issued = Some((identity, names));
         }
@@ -70,6 +73,24 @@ impl PortCertificates {
         }
         Ok(())
     }
+}
+
+/// Splits the server's `names` into groups, each of which gets a certificate for browsers.
+///
+/// A client names the host that it wants, but not the address. A connection may have been forwarded from loopback or
+/// from a `configured` address, so the group of each address includes those.
+fn split_names(names: &[String], configured: &[String]) -> Vec<Vec<String>> {
+    let (addresses, hosts): (Vec<&String>, Vec<&String>) =
+        names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
+    let (forwarded, others): (Vec<String>, Vec<String>) =
+        addresses.into_iter().cloned().partition(|address| {
+            configured.contains(address) || ["127.0.0.1", "::1"].contains(&address.as_str())
+        });
+
+    let mut groups: Vec<Vec<String>> = hosts.into_iter().map(|host| vec![host.clone()]).collect();
+    groups.push(forwarded.clone());
+    groups.extend(others.into_iter().map(|address| [forwarded.clone(), vec![address]].concat()));
+    groups
 }
 
 /// Returns the modification time of the file at `path`, or the Unix epoch if it is unknown. A missing file is reported

@@ -3,18 +3,20 @@
 //! Both are sealed for their own purpose and bound to one host, so neither the API nor another notebook accepts them.
 
 use crate::app::App;
-use crate::guard::{SessionGrant, TICKET_LIFETIME};
+use crate::guard::{CLOCK_MARGIN, SessionGrant, TICKET_LIFETIME};
 use crate::problem::{ApiError, ApiResult, unauthorized};
 use actix_web::HttpResponse;
 use actix_web::http::header::{self, HeaderMap};
 use serde::{Deserialize, Serialize};
 use tidegate_api::BrowserTool;
 use tidegate_controller::wall;
-use tidegate_scheduler::State;
-use tidegate_scheduler::access::principal;
+use tidegate_scheduler::access::{Requester, UserChange, principal};
+use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_scheduler::{Refusal, State, version};
+use tidegate_store::Digest;
 
 pub(super) const ENTRY_PATH: &str = "/.tidegate/enter/";
 /// The start of the cookie. Browsers let no other host set a cookie whose name has this prefix.
@@ -40,8 +42,8 @@ impl NotebookGrant {
         Ok(format!("{ENTRY_PATH}{}", app.guard.sessions.seal(AS_TICKET, &(self, expires))?))
     }
 
-    /// Exchanges a ticket for a cookie, and redirects to the first page.
-    pub(super) fn redeem(app: &App, host: &str, ticket: &str) -> ApiResult {
+    /// Exchanges a ticket for a cookie, once, and redirects to the first page. `from` is the browser's address.
+    pub(super) async fn redeem(app: &App, host: &str, ticket: &str, from: String) -> ApiResult {
         let opened = app.guard.sessions.open::<(NotebookGrant, WallMicros)>(AS_TICKET, ticket);
         let Some((grant, _)) = opened.filter(|(grant, expires)| grant.host == host && *expires > wall())
         else {
@@ -49,6 +51,7 @@ impl NotebookGrant {
                 "this link is wrong, or older than a minute; open the run again in the portal",
             ));
         };
+        grant.spend_ticket(app, from).await?;
         let sealed = app.guard.sessions.seal(AS_COOKIE, &grant)?;
         let seconds = grant.session.expires.0.saturating_sub(wall().0) / 1_000_000;
         let cookie =
@@ -58,6 +61,29 @@ impl NotebookGrant {
             .insert_header((header::CACHE_CONTROL, "no-store"))
             .insert_header((header::LOCATION, "/"))
             .finish())
+    }
+
+    /// Records in the cluster's state that the grant's ticket was used, so that no controller accepts it again.
+    async fn spend_ticket(&self, app: &App, from: String) -> ApiResult<()> {
+        // Notebooks must keep opening during an upgrade, while some controllers cannot store this record.
+        if app.read(|core| core.state().version() < version::SIGN_OUTS).await? {
+            return Ok(());
+        }
+        let user = self.session.user.clone();
+        let change = UserChange::UseLink {
+            name: principal::user_of(&user).to_owned(),
+            // Each ticket has a host name of its own.
+            link: Digest::of(self.host.as_bytes()).into(),
+            lifetime: Millis::seconds((TICKET_LIFETIME + CLOCK_MARGIN).as_secs()),
+        };
+        let command = ClientCommand::ChangeUser(change).requested_by(Some(Requester { user, from }));
+        match app.controller.execute_on_leader(None, command).await {
+            Ok(_) => Ok(()),
+            Err(Refusal::TokenInUse) => {
+                Err(unauthorized("this link was used before; open the run again in the portal"))
+            }
+            Err(refusal) => Err(refusal.into()),
+        }
     }
 
     pub(super) fn from_cookies(app: &App, host: &str, headers: &HeaderMap) -> ApiResult<NotebookGrant> {
@@ -73,20 +99,17 @@ impl NotebookGrant {
             })
     }
 
-    /// Returns where the run's first element executes. Fails unless the grant's user owns the run and may enter it.
-    pub(crate) async fn find_attempt(&self, app: &App) -> ApiResult<(NodeId, Fence)> {
+    /// Returns where the run's first element executes, or `None` if it does not. Fails unless the grant's user owns the
+    /// run and may enter it.
+    pub(crate) async fn find_attempt(&self, app: &App) -> ApiResult<Option<(NodeId, Fence)>> {
         let grant = self.clone();
         app.read(move |core| grant.find_in(core.state())).await?
     }
 
-    fn find_in(&self, state: &State) -> ApiResult<(NodeId, Fence)> {
+    fn find_in(&self, state: &State) -> ApiResult<Option<(NodeId, Fence)>> {
         let NotebookGrant { session, workspace, run, run_id, .. } = self;
-        let refuse_stopped = || {
-            let detail = format!("run {run} is not running; its page in the portal says why");
-            ApiError::new(409, "not-running", "The run is not running", detail)
-        };
         if state.find_run(workspace, run).is_none_or(|(id, _)| id != *run_id) {
-            return Err(refuse_stopped());
+            return Ok(None);
         }
         let owner = state.owner(*run_id);
         if !principal::covers(&session.user, owner) {
@@ -95,8 +118,8 @@ impl NotebookGrant {
         }
         state.may_enter(&session.user, workspace, run)?;
         let Some(ElementState::Placed(fence)) = state.element(Slot { run: *run_id, element: 0 }) else {
-            return Err(refuse_stopped());
+            return Ok(None);
         };
-        Ok((state.attempt(fence).ok_or_else(refuse_stopped)?.node, fence))
+        Ok(state.attempt(fence).map(|attempt| (attempt.node, fence)))
     }
 }

@@ -1,5 +1,6 @@
 //! Forwards a browser's requests to the JupyterLab of a session, over the link that its node already has.
 
+use super::waiting::{STATUS_PATH, report_unavailable};
 use crate::app::App;
 use crate::body_pace::enforce_pace;
 use crate::body_stream::body_of;
@@ -9,7 +10,7 @@ use crate::request_memory::declared_length;
 use crate::serving::headers::is_websocket;
 use actix_web::body::{BodyStream, SizedStream};
 use actix_web::dev::Payload;
-use actix_web::http::{StatusCode, header};
+use actix_web::http::{Method, StatusCode, header};
 use actix_web::web::{self, Bytes};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::{StreamExt, stream};
@@ -22,12 +23,19 @@ use tidegate_wire::bulk::{BlobData, MAX_DATA};
 use tidegate_wire::peer;
 use tidegate_wire::serve::{FromInstance, ToInstance};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 /// The largest body of a request, which is also Jupyter's default limit. It uploads larger files in parts.
 const MAX_BODY_BYTES: usize = 512 << 20;
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(10);
+/// The time for which a request waits for a run that cannot be reached, which is enough for an agent's restart.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The path of the script that shows in JupyterLab's page why the session cannot be reached.
+pub(super) const NOTICE_PATH: &str = "/.tidegate/notice.js";
+const NOTICE_ELEMENT: &str = r#"<script type="module" src="/.tidegate/notice.js"></script>"#;
 
 /// The only headers that a run receives. Cookies and `Authorization` are not among them.
 const REQUEST_HEADERS: [&str; 13] = [
@@ -67,6 +75,12 @@ const RESPONSE_HEADERS: [&str; 14] = [
 fn report_broken(cause: impl std::fmt::Display) -> ApiError {
     let detail = format!("JupyterLab did not respond ({cause:.300}); see the run's log");
     ApiError::new(502, "notebook-failed", "The notebook did not respond", detail)
+}
+
+fn report_unreachable() -> ApiError {
+    report_unavailable(
+        "the session is starting, or its machine cannot be reached. This tab reconnects by itself",
+    )
 }
 
 fn report_not_ready() -> ApiError {
@@ -131,26 +145,75 @@ async fn receive_chunk(recv: &mut BulkRecv) -> io::Result<Option<Bytes>> {
     }
 }
 
+/// Sends a request over `link`, and returns the head of its response. Returns `None` if the run cannot be reached.
+async fn exchange(
+    link: &mut BulkStream,
+    head: &ToInstance,
+    body: Option<&mut Payload>,
+) -> ApiResult<Option<peer::HttpResponse>> {
+    if link.send.send_message(head).await.is_err() {
+        return Ok(None);
+    }
+    if let Some(body) = body {
+        send_body(&mut enforce_pace(Payload::take(body)), &mut link.send).await?;
+    }
+    match link.recv.message::<FromInstance>().await {
+        Ok(FromInstance::Answer(head)) => Ok(Some(head)),
+        Ok(FromInstance::Broken(cause)) => Err(report_broken(cause)),
+        Ok(_) | Err(_) => Ok(None),
+    }
+}
+
+/// Sends `request` to the run, and waits for a while if the run cannot be reached.
+async fn send_request(
+    app: &App,
+    entry: &AttemptEntry,
+    request: &HttpRequest,
+    body: &mut Payload,
+) -> ApiResult<(peer::HttpResponse, BulkStream)> {
+    let head = ToInstance::Request(build_head(request)?);
+    let has_body = declared_length(request.headers()) > Some(0) && !is_websocket(request);
+    let may_repeat = request.method() == Method::GET && !has_body;
+    let fence = entry.fence;
+    let started = Instant::now();
+    loop {
+        if let Ok(mut link) = app.controller.reach_instance(entry.node, fence).await {
+            match exchange(&mut link, &head, has_body.then_some(&mut *body)).await? {
+                Some(response) => return Ok((response, link)),
+                None if may_repeat => {}
+                None => return Err(report_unreachable()),
+            }
+        }
+        let has_ended = app.read(move |core| core.state().attempt(fence).is_none()).await?;
+        if has_ended || started.elapsed() >= RECONNECT_TIMEOUT {
+            return Err(report_unreachable());
+        }
+        sleep(RECONNECT_INTERVAL).await;
+    }
+}
+
+/// Returns the bytes to append to a response: the notice's script for JupyterLab's own page, and otherwise nothing.
+fn choose_suffix(request: &HttpRequest, head: &peer::HttpResponse) -> &'static str {
+    let find = |wanted: &str| head.headers.iter().find(|(name, _)| name == wanted).map(|(_, value)| &value.0);
+    let is_application = matches!(request.path().split('/').nth(1), Some("lab" | "doc"));
+    let is_plain_page = find("content-type").is_some_and(|kind| kind.starts_with(b"text/html"))
+        && find("content-encoding").is_none();
+    if is_application && is_plain_page && head.status == 200 { NOTICE_ELEMENT } else { "" }
+}
+
 pub(super) async fn forward(
     app: &web::Data<App>,
     entry: AttemptEntry,
     request: &HttpRequest,
     mut body: Payload,
 ) -> ApiResult {
-    let head = ToInstance::Request(build_head(request)?);
-    let exchange = async {
-        let mut link = app.controller.reach_instance(entry.node, entry.fence).await.map_err(report_broken)?;
-        link.send.send_message(&head).await.map_err(report_broken)?;
-        if !is_websocket(request) {
-            send_body(&mut enforce_pace(Payload::take(&mut body)), &mut link.send).await?;
-        }
-        match link.recv.message::<FromInstance>().await.map_err(report_broken)? {
-            FromInstance::Answer(head) => Ok((head, link)),
-            FromInstance::Broken(cause) => Err(report_broken(cause)),
-            _ => Err(report_not_ready()),
-        }
-    };
-    let (head, link) = timeout(RESPONSE_TIMEOUT, exchange).await.map_err(report_broken)??;
+    if request.path() == STATUS_PATH {
+        check_ready(app, (entry.node, entry.fence)).await.map_err(|_| report_unreachable())?;
+        return Ok(HttpResponse::NoContent().finish());
+    }
+    let sent = timeout(RESPONSE_TIMEOUT, send_request(app, &entry, request, &mut body));
+    let (head, link) = sent.await.map_err(report_broken)??;
+    let suffix = choose_suffix(request, &head);
     let mut response = HttpResponse::build(StatusCode::from_u16(head.status).map_err(report_broken)?);
     let mut length = None;
     for (name, BlobData(value)) in head.headers {
@@ -177,8 +240,12 @@ pub(super) async fn forward(
                 let chunk = receive_chunk(&mut link.recv).await;
                 chunk.map(|chunk| chunk.map(|chunk| (chunk, link)))
             });
+            let last = (!suffix.is_empty()).then(|| Ok(Bytes::from_static(suffix.as_bytes())));
+            let chunks = chunks.chain(stream::iter(last));
             Ok(match length {
-                Some(length) => response.body(SizedStream::new(length, chunks)),
+                Some(length) => {
+                    response.body(SizedStream::new(length.saturating_add(suffix.len() as u64), chunks))
+                }
                 None => response.body(BodyStream::new(chunks)),
             })
         }

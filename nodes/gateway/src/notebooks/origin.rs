@@ -3,9 +3,11 @@
 //! All notebooks are on one *site*, so `SameSite` does not keep a browser from sending one notebook's cookie with a
 //! request that another notebook's script makes. The initiator of each request is therefore checked here.
 
+use crate::app::App;
 use crate::problem::{ApiError, ApiResult};
 use actix_web::http::Method;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
+use tidegate_transport::tls::web::WebIdentity;
 
 const LABEL_PREFIX: &str = "nb-";
 
@@ -13,6 +15,11 @@ const LABEL_PREFIX: &str = "nb-";
 /// the name with which to lure its cookie to another port.
 pub(crate) fn generate_host(domain: &str) -> String {
     format!("{LABEL_PREFIX}{:032x}.{domain}", rand::random::<u128>())
+}
+
+/// Returns `true` if notebooks are enabled, but the certificate of `identity` is not valid for their host names.
+pub(crate) fn lacks_notebooks(app: &App, identity: &WebIdentity) -> bool {
+    app.config.notebook_domain.as_ref().is_some_and(|domain| !identity.covers(&generate_host(domain)))
 }
 
 fn read_header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

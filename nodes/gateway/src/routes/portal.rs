@@ -1,6 +1,7 @@
 //! Support for browsers: the portal's files, sessions, downloads, and headers that keep users' content from running as
 //! a page.
 
+pub(crate) mod certificate;
 pub(crate) mod files;
 pub(crate) mod links;
 pub(crate) mod plan;

@@ -48,6 +48,28 @@ fn a_session_has_its_users_current_roles_everywhere_until_the_token_changes() {
 }
 
 #[test]
+fn signing_out_revokes_a_browsers_keys_on_every_controller_and_no_others() {
+    let cluster = GatewayCluster::start();
+    let leader = cluster.server(cluster.leader());
+    let follower = cluster.followers(cluster.leader())[0];
+    let token = create(leader, "ann", "reader", &["default"]);
+    let [earlier, present, elsewhere] =
+        [false, true, false].map(|read_only| session(leader, &token, read_only));
+    let of_admin = session(leader, TOKEN, false);
+
+    let replaced = [&earlier, &of_admin].map(|key| tidegate_store::Digest::of(key.as_bytes()).to_string());
+    assert_eq!(send(follower, &present, "POST", "/sessions:end", &json!({"replaced": ["x"]})).0, 400);
+    assert_eq!(status(follower, &token, "POST", "/sessions:end"), 400);
+    assert_eq!(send(follower, &present, "POST", "/sessions:end", &json!({"replaced": replaced})).0, 204);
+    for server in [leader, follower] {
+        let statuses = [&earlier, &present, &elsewhere, &of_admin, &token]
+            .map(|key| status(server, key, "GET", "/whoami"));
+        assert_eq!(statuses, [401, 401, 200, 200, 200]);
+    }
+    assert_eq!(leader.get("/audit?action=user.sign-out").json()["items"][0]["user"], "ann");
+}
+
+#[test]
 fn read_only_sessions_cannot_write_and_no_session_can_create_credentials() {
     let server = TestGateway::with_pool();
     let reading = session(&server, TOKEN, true);

@@ -25,6 +25,9 @@ pub(crate) struct UiArgs {
     /// Only print the link
     #[arg(long)]
     print: bool,
+    /// Print the certificate to import into a browser, which is valid only for the cluster's own names
+    #[arg(long, conflicts_with_all = ["run", "read_only", "print"])]
+    certificate: bool,
 }
 
 #[derive(Serialize)]
@@ -35,6 +38,14 @@ struct SignInLink {
 
 impl UiArgs {
     pub(crate) fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        if self.certificate {
+            let found = client.browser_certificate()?;
+            note(format!(
+                "a browser that imports this certificate trusts it only for {}",
+                found.names.join(", ")
+            ));
+            return format.print(&found, |found| found.certificate.clone());
+        }
         if let Some(name) = &mut self.run {
             resolve_name(client, name, NameUse::Read)?;
             client.run(name, None)?;
@@ -56,7 +67,7 @@ impl UiArgs {
             }
             if server.starts_with("https://") {
                 note(
-                    "(a browser that does not know the cluster's CA warns; docs/reference/portal.md says how to add it)",
+                    "(a browser that does not know the cluster's CA warns; `tidegate ui --certificate` prints what to import)",
                 );
             }
         }

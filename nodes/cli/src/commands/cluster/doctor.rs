@@ -5,6 +5,7 @@ mod damage;
 mod fitness;
 mod gpus;
 mod ignored_quota;
+mod notebooks;
 mod notifications;
 mod reconcilers;
 
@@ -24,7 +25,8 @@ const VITALS_TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let first = client.clone().without_retries().vitals()?;
     let ignored: Vec<_> = first.quotas.iter().filter_map(ignored_quota::report_ignored).collect();
-    let mut report = checks::check(&fetch_all_vitals(client, first));
+    let responses = fetch_all_vitals(client, first);
+    let mut report = checks::check(&responses);
     report.items.extend(ignored);
     let has_failed = report.items.iter().any(|finding| finding.result == Severity::Failed);
     // Listing workspaces needs a leader. Skip it after a failed check, which already reports a missing leader.
@@ -33,6 +35,7 @@ pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError>
             Ok(workspaces) => report.items.extend(workspaces.items.iter().filter_map(full_workspace)),
             Err(error) => report.items.push(unchecked_storage(&error)),
         }
+        notebooks::check(client, &responses, &mut report);
     }
     format.print(&report, text)?;
     if has_failed { Err(CliError::Command(1)) } else { Ok(()) }

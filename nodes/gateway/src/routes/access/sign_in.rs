@@ -156,6 +156,18 @@ pub(crate) async fn end(
     key: IdempotencyKey,
 ) -> ApiResult {
     let authorization = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    if let Some(revoke) = find_sign_in_to_revoke(&app, &caller, authorization)? {
+        app.execute(&caller, key, ClientCommand::ChangeUser(revoke)).await?;
+    }
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// Returns the change that ends the sign-in behind `authorization`, or `None` if it has none of its own.
+pub(crate) fn find_sign_in_to_revoke(
+    app: &App,
+    caller: &Caller,
+    authorization: Option<&str>,
+) -> ApiResult<Option<UserChange>> {
     let users = app.controller.users();
     let digest = app.guard.identify(authorization, &users)?.digest;
     let is_session = app.guard.sessions.of(authorization)?.is_some();
@@ -163,11 +175,10 @@ pub(crate) async fn end(
         && token.sign_in.is_some()
         && is_session == token_name.starts_with(SESSION_PREFIX)
     {
-        let revoke =
-            UserChange::RevokeToken { name: caller.user().to_owned(), token_name: token_name.to_owned() };
-        app.execute(&caller, key, ClientCommand::ChangeUser(revoke)).await?;
+        let name = caller.user().to_owned();
+        return Ok(Some(UserChange::RevokeToken { name, token_name: token_name.to_owned() }));
     }
-    Ok(HttpResponse::NoContent().finish())
+    Ok(None)
 }
 
 /// Gives a token to a person that the issuer has confirmed, if a group gives that person a role.
@@ -212,7 +223,8 @@ async fn admit(
         .execute_on_leader(None, command.requested_by(Some(Requester { user: user.clone(), from })))
         .await?;
     // A browser gets only a session key, because the token itself could create named tokens.
-    let session = SessionGrant { user: user.clone(), token: digest, expires: ends, read_only: false };
+    let session =
+        SessionGrant { user: user.clone(), token: digest, expires: ends, read_only: false, key: None };
     let token = if is_session { app.guard.sessions.key(&session)? } else { secret };
     Ok(SignInView { user, token, renewable, ends_at: Timestamp(format_wall(ends)) })
 }

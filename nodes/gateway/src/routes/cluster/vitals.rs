@@ -2,6 +2,7 @@
 
 use super::controllers;
 use crate::app::App;
+use crate::notebooks::origin::lacks_notebooks;
 use crate::problem::ApiResult;
 use crate::routes::assets::webhooks;
 use crate::routes::pools::{self, providers, quotas};
@@ -62,6 +63,8 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
             .as_ref()
             .and_then(|read| read.as_ref().ok()?.not_after())
             .map(unix_seconds),
+        notebook_domain: app.config.notebook_domain.clone(),
+        https_lacks_notebooks: matches!(&https, Some(Ok(identity)) if lacks_notebooks(app, identity)),
         https_problem: https.and_then(Result::err).map(|error| error.to_string()),
         peers: own.peers,
         leader: cluster.leader.filter(|_| is_confirmed),

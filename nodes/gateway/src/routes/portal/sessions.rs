@@ -1,10 +1,12 @@
-//! Signs browsers in, and gives them addresses for downloads.
+//! Signs browsers in and out, and gives them addresses for downloads.
 
 use crate::app::App;
 use crate::caller::Caller;
-use crate::guard::{RouteNeed, SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
+use crate::guard::{CLOCK_MARGIN, RouteNeed, SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
+use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
+use crate::routes::access::sign_in::find_sign_in_to_revoke;
 use crate::routes::arm::escape;
 use crate::routes::table::{self, Route};
 use actix_web::dev::ServiceRequest;
@@ -13,9 +15,13 @@ use actix_web::http::{Method, Uri};
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use serde::Serialize;
 use tidegate_api::{
-    SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView, Timestamp, format_wall,
+    SessionCreate, SessionEnd, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView, Timestamp,
+    format_wall,
 };
-use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::access::{AccessRole, UserChange, principal};
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::time::Millis;
+use tidegate_store::Digest;
 
 pub(crate) const DOWNLOADS: &str = "/downloads/";
 const MAX_TARGET_BYTES: usize = 8192;
@@ -71,6 +77,44 @@ pub(crate) async fn make_code(
 #[post("/api/v1/sessions:redeem")]
 pub(crate) async fn redeem(app: web::Data<App>, given: JsonBody<SignInRequest>) -> ApiResult {
     create_session(&app, app.guard.sessions.redeem(&given.code)?)
+}
+
+/// Signs out: revokes the session key of this request, and with it the access of the notebooks and terminals that it
+/// has opened. They keep running.
+///
+/// If the key comes from a sign-in at the issuer in a browser, that sign-in ends too.
+#[utoipa::path(operation_id = "end_session", tag = "sessions", request_body = SessionEnd, responses(
+    (status = 204, description = "The keys were revoked."),
+))]
+#[post("/api/v1/sessions:end")]
+pub(crate) async fn end(
+    app: web::Data<App>,
+    caller: Caller,
+    request: HttpRequest,
+    key: IdempotencyKey,
+    wanted: JsonBody<SessionEnd>,
+) -> ApiResult {
+    let authorization = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let own = app.guard.sessions.of(authorization)?.and_then(|session| session.key);
+    let own =
+        own.ok_or_else(|| bad_request("only a session key can sign out, and this request has a token"))?;
+    let mut keys = vec![own.into()];
+    for digest in &wanted.replaced {
+        let invalid = |error| bad_request(format!("{error}")).at("replaced");
+        keys.push(digest.parse::<Digest>().map_err(invalid)?.into());
+    }
+    let sign_in = find_sign_in_to_revoke(&app, &caller, authorization)?;
+
+    let name = principal::user_of(caller.user()).to_owned();
+    let lifetime = Millis::seconds((SESSION_LIFETIME + CLOCK_MARGIN).as_secs());
+    let sign_out = ClientCommand::ChangeUser(UserChange::SignOut { name, keys, lifetime });
+    let signed_out = app.execute(&caller, key, sign_out).await;
+    // End the sign-in even if the keys cannot be revoked, as while some controllers have an earlier release.
+    if let Some(revoke) = sign_in {
+        app.execute(&caller, key.part(1), ClientCommand::ChangeUser(revoke)).await?;
+    }
+    signed_out?;
+    Ok(HttpResponse::NoContent().finish())
 }
 
 /// Creates a URL, valid for a minute, from which a browser can download one route's response without an `Authorization`
