@@ -29,6 +29,7 @@ await build({
   banner: { js: "/*! Contains xterm.js (MIT). See nodes/portal/NOTICE. */" },
   logLevel: "warning",
 });
+await build({ entryPoints: ["web/terminal/notice.ts"], outdir: folder, bundle: true, minify: true, format: "esm", target });
 await copyFile("web/terminal/terminal.html", `${folder}/terminal.html`);
 await copyFile("web/index.html", `${folder}/index.html`);
 await copyFile("web/icon.svg", `${folder}/icon.svg`);

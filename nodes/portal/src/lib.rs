@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::path::Path;
 
-static FILES: [(&str, &[u8]); 10] = [
+static FILES: [(&str, &[u8]); 11] = [
     ("index.html", include_bytes!("../dist/index.html")),
     ("portal.js", include_bytes!("../dist/portal.js")),
     ("chunk.js", include_bytes!("../dist/chunk.js")),
@@ -14,6 +14,7 @@ static FILES: [(&str, &[u8]); 10] = [
     ("portal.css", include_bytes!("../dist/portal.css")),
     ("icon.svg", include_bytes!("../dist/icon.svg")),
     ("inter.woff2", include_bytes!("../dist/inter.woff2")),
+    ("notice.js", include_bytes!("../dist/notice.js")),
     ("terminal.html", include_bytes!("../dist/terminal.html")),
     ("terminal.js", include_bytes!("../dist/terminal.js")),
     ("terminal.css", include_bytes!("../dist/terminal.css")),

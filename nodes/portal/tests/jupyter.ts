@@ -12,6 +12,14 @@ await lab.addMachine("gpu1", 1, "A100", {
   "jupyter-lab": `#!/bin/sh\nexec ${process.env.JUPYTER_LAB} --LabApp.extension_manager=readonly "$@"`,
 });
 
+// These personal settings suit a server behind an SSH tunnel, and each would break a session.
+const PERSONAL = `c.ServerApp.port = 8899
+c.ServerApp.base_url = "/mine/"
+c.ServerApp.root_dir = "/usr"
+c.ServerApp.certfile = "/none.pem"
+c.IdentityProvider.token = "my-usual-token"`;
+await lab.sh(`mkdir ~/.jupyter; for app in server lab; do echo '${PERSONAL}' > ~/.jupyter/jupyter_"$app"_config.py; done`);
+
 test("JupyterLab runs a cell, and the next session has the notebook", async () => {
   const page = await lab.open("ann", "/start");
   // JupyterLab takes over a minute to load on a busy machine.

@@ -145,6 +145,52 @@ test("the files of a terminal outlast it, and an unused session stops", async ()
   assert.match(await lab.sh("tidegate run download later --checkpoint --out ~/later; grep -r kept ~/later"), /kept-42/);
 });
 
+test("a session comes first and can be extended, and its shell outlasts a reload and a sign-out", async () => {
+  await lab.runAs("ann", "tidegate submit --name desk -p lab --cpus 1 --time 2h -- tidegate inside session");
+  await lab.waitFor("desk", "Running");
+  const page = await lab.open("ann");
+  const sessions = page.getByRole("table", { name: "Your sessions" });
+  await sessions.getByRole("row", { name: /^desk Running (2 h|1 h 5\d min)/ }).waitFor();
+  await sessions.getByRole("button", { name: "Extend" }).click();
+  await page.getByRole("button", { name: "Extend desk" }).click();
+  await sessions.getByRole("row", { name: /^desk Running (3 h|2 h 5\d min)/ }).waitFor();
+  assert.deepEqual(await findViolations(page), []);
+
+  const entered = page.context().waitForEvent("request", (request) => request.url().includes("/.tidegate/enter/"));
+  const terminal = await openTool(page, "Open a terminal");
+  const enter = async (tab: typeof terminal, line: string, shown: string) => {
+    await tab.getByRole("textbox").pressSequentially(`${line}\n`);
+    await tab.getByText(shown).waitFor();
+  };
+  await enter(terminal, "kept=6; echo first-$kept", "first-6");
+  await terminal.reload();
+  await terminal.getByText("first-6").waitFor();
+  await enter(terminal, "echo second-$kept", "second-6");
+  const other = await lab.open("ann");
+  assert.match((await (await other.goto((await entered).url()))?.text()) ?? "", /was used before/);
+
+  // A new sign-in replaces the key that has opened the terminal.
+  await page.goto(`/${new URL(await lab.runAs("ann", "tidegate ui --print")).hash}`);
+  await page.waitForURL((url) => !url.hash);
+  await page.getByRole("button", { name: "Sign out" }).click();
+  await terminal.getByText("you have signed out").waitFor();
+  assert.equal((await terminal.reload())?.status(), 401);
+
+  const later = await openTool(await lab.open("ann", "/runs/desk"), "Open a terminal");
+  await enter(later, "echo third-$kept", "third-6");
+  await enter(later, "exit 3", "The shell has ended: exit code 3");
+  await lab.sh("tidegate run cancel desk");
+});
+
+test("the form and doctor name the setting without which machines install no packages", async () => {
+  const page = await lab.open("ann", "/start");
+  await page.getByText("tidegate config set preparation.conda true").waitFor();
+  assert.match(
+    await lab.sh("tidegate doctor || true"),
+    /notebooks +these pools install no Python packages.*: lab\n.*preparation.conda/,
+  );
+});
+
 test("a notebook is its owner's alone, and its scripts reach neither the API nor another notebook", async () => {
   await lab.runAs(
     "ann",

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { Command, Notice, Sentence } from "../parts";
 import { asError, type Schema } from "./api";
 import { useGet } from "./load";
-import { goToIssuer, signIn } from "./session";
+import { goToIssuer, signIn, signOutFailure } from "./session";
 
 export function SignIn({ refusal }: { refusal?: string }) {
   const [problem, setProblem] = useState(refusal);
@@ -19,6 +19,12 @@ export function SignIn({ refusal }: { refusal?: string }) {
       <form class="card stack" onSubmit={submit}>
         <img src="/assets/icon.svg" alt="" width="40" height="40" />
         <h1>Sign in to Tidegate</h1>
+        {signOutFailure.value && (
+          <Notice tone="warn">
+            The server has not confirmed your sign-out, so this browser may still open your notebooks and terminals. Clear its
+            cookies before you leave. <Sentence text={signOutFailure.value} />
+          </Notice>
+        )}
         {issuer && (
           <button type="button" class="primary" onClick={() => goToIssuer().catch(fail)}>
             Sign in with {issuer.label}

@@ -44,7 +44,7 @@ async function fetchAsUser(url: string, init: RequestInit): Promise<Response> {
   const headers = { ...(key && { Authorization: `Bearer ${key}` }), ...init.headers };
   const response = await fetch(url, { ...init, headers, cache: "no-store" }).catch(failTransfer);
   if (response.ok) return response;
-  if (response.status === 401 && key === sessionKey.peek()) sessionKey.value = "";
+  if (response.status === 401 && headers.Authorization === `Bearer ${sessionKey.peek()}`) sessionKey.value = "";
   // MLflow's API puts the error in `message`, and a proxy may not respond with JSON at all.
   const problem: (Schema<"Problem"> & { message?: string }) | undefined = await response.json().catch(() => undefined);
   throw new ApiError(

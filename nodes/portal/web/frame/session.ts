@@ -1,7 +1,7 @@
 // The signed-in user and their permissions. The server enforces permissions; this module only keeps pages from offering
 // actions that it would refuse.
 import { signal } from "@preact/signals";
-import { ApiError, failTransfer, request, type Schema, send, sessionKey } from "./api";
+import { ApiError, asError, failTransfer, request, type Schema, send, sessionKey, sleep } from "./api";
 import { go, workspace } from "./router";
 import { createStoredSignal } from "./stored";
 
@@ -51,8 +51,36 @@ export async function returnFromIssuer() {
   sessionKey.value = signed_in?.token ?? "";
 }
 
-/** The browser forgets its key even if the server cannot be told. */
-export function signOut() {
-  if (user.value?.person) request("/sign-in:end", {}, { method: "POST", keepalive: true }).catch(console.warn);
+/** The digests of the keys with which this browser has opened notebooks and terminals. A new sign-in leaves those open. */
+const notebookKeys = createStoredSignal("notebook-keys");
+const MAX_NOTEBOOK_KEYS = 20;
+const listNotebookKeys = () => notebookKeys.value.split(" ").filter(Boolean);
+
+export async function rememberNotebookKey() {
+  // Browsers compute no digests for a page without TLS, except on localhost.
+  if (!isSecureContext) return;
+  const hash = new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(sessionKey.value)));
+  const digest = `sha256-${Array.from(hash, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+  notebookKeys.value = [...new Set([...listNotebookKeys(), digest])].slice(-MAX_NOTEBOOK_KEYS).join(" ");
+}
+
+/** Why the server has not confirmed the last sign-out. */
+export const signOutFailure = signal<string | undefined>(undefined);
+
+/** The browser forgets its key at once, and keeps trying to revoke it while the server is unavailable. */
+export async function signOut() {
+  const headers = { Authorization: `Bearer ${sessionKey.value}`, "Content-Type": "application/json" };
+  const body = JSON.stringify({ replaced: listNotebookKeys() });
   sessionKey.value = "";
+  for (;;) {
+    const error = await request("/sessions:end", {}, { method: "POST", keepalive: true, headers, body }).then(
+      () => undefined,
+      asError,
+    );
+    const isRevoked = !error || error.status === 401;
+    signOutFailure.value = isRevoked ? undefined : error.message;
+    if (!error) notebookKeys.value = "";
+    if (isRevoked || !error.isTransient) return;
+    await sleep(2000);
+  }
 }

@@ -35,6 +35,7 @@ import {
   secondsBetween,
   WaitReason,
 } from "./run/cells";
+import { useNotebooks } from "./start/OpenLinks";
 
 /** A controller that is more log entries behind the leader gets a warning. */
 const MAX_NORMAL_LAG = 1000;
@@ -45,16 +46,19 @@ const FIRST_STEPS = [
 ];
 
 const LabOverview = lazyView("LabOverview");
+const OwnSessions = lazyView("OwnSessions");
 
 export function Now() {
   const gpus = useGet<Paged<Schema<"GpuView">>>("/gpus", { workspace: workspace.value, limit: 1 }, { live: 10 });
   const status = useGet<Schema<"StatusView">>("/status", {}, { every: 10 });
+  const hasNotebooks = useNotebooks().data?.notebooks;
   return (
     <Page title="Overview" about="What is running, what is queued and why, and what has failed">
       <Show of={status}>
         {(cluster) => (
           <>
             <Troubles status={cluster} />
+            {hasNotebooks && <OwnSessions />}
             <Show of={gpus}>{({ items }) => items.length > 0 && <LabOverview />}</Show>
             <Figures status={cluster} />
             {cluster.open_runs + cluster.ended_runs > 0 ? (

@@ -116,6 +116,7 @@ function chooseMainAction(run: Details) {
 }
 
 function Actions({ run }: { run: Details }) {
+  const isSession = !!flatten(run.job).command?.includes(SESSION_COMMAND);
   const action = (verb: string, label: string, title: string, look?: "primary" | "danger") => (
     <Action
       key={verb}
@@ -128,10 +129,13 @@ function Actions({ run }: { run: Details }) {
       run={() => send("POST", route`/runs/${run.name}/${verb}`, undefined, { workspace: run.workspace })}
     >
       {verb === "retry" && <p>What has failed or was canceled is queued again, as part of this same run.</p>}
+      {verb === "cancel" && isSession && (
+        <p>Its kernels and shells end. Its saved files are kept, so save your notebooks first.</p>
+      )}
     </Action>
   );
   const broken = run.elements.failed + run.elements.canceled;
-  const onNodes = (run.children ?? run.elements).running;
+  const onNodes = isSession ? 0 : (run.children ?? run.elements).running;
   const isInstance = "tidegate.deployment" in run.tags;
   const isOpen = !hasEnded(run.state);
   const main = chooseMainAction(run);

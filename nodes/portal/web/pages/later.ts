@@ -26,5 +26,6 @@ export { Sweep } from "./run/Sweep";
 export { Schedule, Schedules } from "./Schedules";
 export { Submit } from "./Submit";
 export { Open } from "./start/Open";
+export { OwnSessions, SessionCard } from "./start/Session";
 export { Start } from "./start/Start";
 export { Tracked } from "./Tracked";

@@ -2,11 +2,25 @@
 import "./terminal.css";
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
+import { findTrouble, showBanner, sleep } from "./status";
 
 const CHUNK_BYTES = 32 << 10;
-const SESSION_SHELL = ["sh", "-c", 'cd "$TIDEGATE_CHECKPOINT_DIR"; exec "$(command -v "$SHELL" || command -v bash || echo sh)"'];
+/** Attaches to the session's shell `$1`. A machine with an earlier release can start only an ordinary shell. */
+const ATTACH = `tidegate inside shell --help >/dev/null 2>&1 && exec tidegate inside shell "$1"
+echo "tidegate: this machine has an earlier release, so this shell ends with its tab"
+cd "$TIDEGATE_CHECKPOINT_DIR"; exec "$(command -v "$SHELL" || command -v bash || echo sh)"`;
+/** The exit codes after SIGKILL, SIGTERM and the loss of the session. They mean a stop of the run, not the user's `exit`. */
+const STOP_CODES = [137, 143, 255];
+/** The control sequence with which the session marks the output that it shows again. */
+const REPLAY_SEQUENCE = 8770;
+/** The time after which a connection that acknowledges no input counts as lost. A dead server closes nothing. */
+const INPUT_TIMEOUT_MS = 20_000;
+const MAX_RETRY_MS = 15_000;
+
+type Ending = { text: string; wasStarted: boolean; hasExited: boolean };
 
 const options = new URLSearchParams(location.hash.slice(1));
+const isSession = options.has("session");
 document.title = `${options.get("run") ?? "Terminal"} · Tidegate`;
 const terminal = new Terminal({ fontFamily: "ui-monospace, Menlo, Consolas, monospace", fontSize: 14, scrollback: 10_000 });
 const fit = new FitAddon();
@@ -16,36 +30,100 @@ fit.fit();
 terminal.focus();
 addEventListener("resize", () => fit.fit());
 
-const socket = new WebSocket(`${location.origin.replace("http", "ws")}/shell`);
-socket.binaryType = "arraybuffer";
-const measure = () => ({ rows: terminal.rows, columns: terminal.cols });
-const pending: Uint8Array[] = [];
-/** The number of bytes that the node still accepts. It ends a shell that is sent more. */
-let credit = 0;
-let ending = "The connection has closed";
+let isReplaying = false;
+terminal.parser.registerOscHandler(REPLAY_SEQUENCE, (phase) => {
+  isReplaying = phase === "replay";
+  return true;
+});
 
-function sendInput(bytes = new Uint8Array()) {
-  for (let at = 0; at < bytes.length; at += CHUNK_BYTES) pending.push(bytes.subarray(at, at + CHUNK_BYTES));
-  while (pending[0] && pending[0].length <= credit) {
-    credit -= pending[0].length;
-    socket.send(pending[0]);
-    pending.shift();
-  }
+const measure = () => ({ rows: terminal.rows, columns: terminal.cols });
+
+/** Runs a command on this terminal, until it ends or the connection is lost. */
+function connect(command: string[]): Promise<Ending> {
+  const socket = new WebSocket(`${location.origin.replace("http", "ws")}/shell`);
+  socket.binaryType = "arraybuffer";
+  const ending = { text: "The connection has closed", wasStarted: false, hasExited: false };
+  const pending: Uint8Array[] = [];
+  /** The number of bytes that the node still accepts. It ends a shell that is sent more. */
+  let credit = 0;
+  let watchdog: number | undefined;
+
+  const sendInput = (bytes = new Uint8Array()) => {
+    for (let at = 0; at < bytes.length; at += CHUNK_BYTES) pending.push(bytes.subarray(at, at + CHUNK_BYTES));
+    while (pending[0] && pending[0].length <= credit) {
+      credit -= pending[0].length;
+      socket.send(pending[0]);
+      pending.shift();
+      if (isSession) watchdog ??= window.setTimeout(() => socket.dispatchEvent(new Event("close")), INPUT_TIMEOUT_MS);
+    }
+  };
+  // The terminal answers the queries in replayed output, and the shell would take those answers for typing.
+  const isStaleAnswer = (text: string) => isReplaying && text.startsWith("\x1b");
+  const listeners = [
+    terminal.onData((text) => isStaleAnswer(text) || sendInput(new TextEncoder().encode(text))),
+    terminal.onBinary((text) => sendInput(Uint8Array.from(text, (char) => char.charCodeAt(0)))),
+  ];
+  socket.onopen = () => {
+    socket.send(JSON.stringify({ start: { command, terminal: { name: "xterm-256color", size: measure() } } }));
+    listeners.push(terminal.onResize(() => socket.send(JSON.stringify({ resize: measure() }))));
+  };
+  socket.onmessage = ({ data }) => {
+    clearTimeout(watchdog);
+    watchdog = undefined;
+    if (typeof data !== "string") return terminal.write(new Uint8Array(data, 1));
+    const { started, taken, ended, failed } = JSON.parse(data);
+    credit += started?.input_window ?? taken?.bytes ?? 0;
+    if (started) {
+      ending.wasStarted = true;
+      isReplaying = false;
+      showBanner();
+      // Reset the screen, because the session sends its content again.
+      terminal.write("\x1bc");
+    }
+    if (ended) {
+      ending.text = `The shell has ended: ${ended.note ?? `exit code ${ended.exit_code}`}`;
+      ending.hasExited = !STOP_CODES.includes(ended.exit_code);
+    }
+    if (failed) ending.text = `There is no shell: ${failed.detail}`;
+    sendInput();
+  };
+  return new Promise((resolve) => {
+    socket.onclose = () => {
+      clearTimeout(watchdog);
+      for (const listener of listeners) listener.dispose();
+      socket.onmessage = null;
+      socket.close();
+      resolve(ending);
+    };
+  });
 }
 
-terminal.onData((text) => sendInput(new TextEncoder().encode(text)));
-terminal.onBinary((text) => sendInput(Uint8Array.from(text, (char) => char.charCodeAt(0))));
-socket.onopen = () => {
-  const command = options.has("session") ? SESSION_SHELL : [];
-  socket.send(JSON.stringify({ start: { command, terminal: { name: "xterm-256color", size: measure() } } }));
-  terminal.onResize(() => socket.send(JSON.stringify({ resize: measure() })));
-};
-socket.onmessage = ({ data }) => {
-  if (typeof data !== "string") return terminal.write(new Uint8Array(data, 1));
-  const { started, taken, ended, failed } = JSON.parse(data);
-  credit += started?.input_window ?? taken?.bytes ?? 0;
-  if (ended) ending = `The shell has ended: ${ended.note ?? `exit code ${ended.exit_code}`}`;
-  if (failed) ending = `There is no shell: ${failed.detail}`;
-  sendInput();
-};
-socket.onclose = () => terminal.write(`\r\n\x1b[0;7m${ending}. Reload the page for a new shell.\x1b[0m\r\n`);
+const showEnding = ({ text }: Ending) => terminal.write(`\r\n\x1b[0;7m${text}. Reload the page for a new shell.\x1b[0m\r\n`);
+
+/** Returns whether the run can be reached again. It cannot once it has ended, or the user has signed out. */
+async function waitForRun(): Promise<boolean> {
+  for (let trouble = await findTrouble(); trouble; trouble = await findTrouble()) {
+    showBanner(trouble.text);
+    if (trouble.isFinal) return false;
+    await sleep(2000);
+  }
+  return true;
+}
+
+async function stayAttached() {
+  // The shell's name is in the address, so that a reload finds the same shell.
+  const name = options.get("shell") ?? crypto.getRandomValues(new Uint32Array(2)).join("-");
+  options.set("shell", name);
+  history.replaceState(null, "", `#${options}`);
+  let pause = 500;
+  do {
+    const ending = await connect(["sh", "-c", ATTACH, "sh", name]);
+    if (ending.hasExited) return showEnding(ending);
+    showBanner(ending.wasStarted ? "Reconnecting…" : `${ending.text}. Reconnecting…`);
+    pause = ending.wasStarted ? 1000 : Math.min(2 * pause, MAX_RETRY_MS);
+    await sleep(pause);
+  } while (await waitForRun());
+}
+
+if (isSession) await stayAttached();
+else showEnding(await connect([]));

@@ -31,7 +31,7 @@ import {
   stateColumn,
   WaitReason,
 } from "../run/cells";
-import { OpenLinks } from "../start/OpenLinks";
+import { SESSION_COMMAND, useNotebooks } from "../start/OpenLinks";
 import { nameScope, nameUnit, scopeKey } from "./Limits";
 import { type Gpu, isInService } from "./machines";
 import { FreeGpus, GPU_TONES, Tiles, useMachines } from "./Tiles";
@@ -68,11 +68,12 @@ export function LabOverview() {
 
 function OwnRuns() {
   const scope = { workspace: workspace.value, mine: true };
-  const open = useGet<Paged<RunRow>>(
-    "/runs",
-    { ...scope, state: `Queued,${ON_NODES}`, details: true, limit: 8 },
-    { live: 2, every: 30 },
-  );
+  // Ask separately, so that queued runs do not hide those that are running.
+  const useOpenRuns = (state: string) =>
+    useGet<Paged<RunRow>>("/runs", { ...scope, state, details: true, limit: 8 }, { live: 2, every: 30 });
+  const started = useOpenRuns(ON_NODES);
+  const queued = useOpenRuns("Queued").data?.items ?? [];
+  const hasSessionList = useNotebooks().data?.notebooks;
   const ended = useGet<Paged<RunRow>>(
     "/runs",
     { ...scope, state: "Completed,Failed", since: "7d", last_errors: true, limit: 3 },
@@ -86,15 +87,15 @@ function OwnRuns() {
       <span class="row">
         {formatRunDuration(run)}
         <Progress run={run} />
-        <OpenLinks run={run} command={run.command} isInline />
       </span>
     );
   };
   return (
     <Card title="Your runs" actions={<a href={link("/runs", { owner: user.value?.name })}>View yours</a>}>
-      <Show of={open}>
+      <Show of={started}>
         {({ items }) => {
-          const rows = [...new Map([...items, ...(ended.data?.items ?? [])].map((run) => [runKey(run), run])).values()];
+          const open = [...items, ...queued].filter((run) => !(hasSessionList && run.command?.includes(SESSION_COMMAND)));
+          const rows = [...new Map([...open, ...(ended.data?.items ?? [])].map((run) => [runKey(run), run])).values()];
           return rows.length === 0 ? (
             <p class="muted">You have no recent runs.</p>
           ) : (

@@ -30,6 +30,7 @@ import {
   UserText,
   useGet,
 } from "../../parts";
+import { SESSION_COMMAND } from "../start/OpenLinks";
 import { flatten, formatRunDuration, Progress, secondsBetween } from "./cells";
 import { Goodput } from "./Goodput";
 import { FailureLines, LastLines } from "./LastLines";
@@ -42,10 +43,14 @@ import { Why } from "./Why";
 
 type Props = { run: Schema<"RunDetails"> };
 
+const SessionCard = lazyView("SessionCard");
 const Sweep = lazyView("Sweep");
 
 export function Overview({ run }: Props) {
   const kind = flatten(run.job).type;
+  const isSession = !!flatten(run.job).command?.includes(SESSION_COMMAND);
+  // A session's log has only the set-up of its environment and Jupyter's messages, which matter until it runs.
+  const showsLog = run.attempts.length > 0 && run.state !== "Failed" && !(isSession && run.state === "Running");
   const waits = !hasEnded(run.state) && (run.elements.queued > 0 || run.state === "Queued" || !!run.children?.queued);
   return (
     <>
@@ -57,6 +62,7 @@ export function Overview({ run }: Props) {
         </Notice>
       )}
       {run.state === "Failed" && <FailureLines run={run} />}
+      {isSession && !hasEnded(run.state) && <SessionCard run={run} />}
       <Stall run={run} />
       {run.notes.map((note) => (
         <Notice key={note}>
@@ -68,9 +74,9 @@ export function Overview({ run }: Props) {
       <div class="with-aside">
         <div class="stack wide">
           {kind !== "sweep" && kind !== "pipeline" && <Timeline run={run} />}
-          <Goodput run={run} />
-          <Saves run={run} />
-          {run.attempts.length > 0 && run.state !== "Failed" && <LastLines run={run} />}
+          {!isSession && <Goodput run={run} />}
+          {!isSession && <Saves run={run} />}
+          {showsLog && <LastLines run={run} />}
           {run.attempts.length > 0 && <Attempts run={run} />}
           <Events run={run} />
         </div>

@@ -1,4 +1,5 @@
 // The page that waits until a notebook or terminal is ready, and then leaves for its origin.
+import { rememberNotebookKey } from "../../frame/session";
 import {
   Failure,
   hasEnded,
@@ -27,6 +28,7 @@ export function Open({ name }: { name: string }) {
   const isSession = loaded.data && flatten(loaded.data.job).command?.includes(SESSION_COMMAND);
   const enter = async () => {
     const { host, path } = await send<Schema<"BrowserLink">>("POST", route`/runs/${name}/browser-links`, { tool }, scope);
+    await rememberNotebookKey();
     const target = Object.assign(new URL(path, location.origin), { hostname: host });
     if (tool === "terminal") target.hash = withQuery("", { run: name, session: isSession }).slice(1);
     location.replace(target);

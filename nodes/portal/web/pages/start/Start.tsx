@@ -30,6 +30,7 @@ import {
 import { shortenModel } from "../lab/machines";
 import { normalizeTime, splitGpus, warnOfBareTime } from "../run/changes";
 import { Forecast, problemAt, useSubmission } from "../Submit";
+import { Cautions } from "./Cautions";
 import { SESSION_COMMAND, useNotebooks } from "./OpenLinks";
 
 const EXPERIMENT = "sessions";
@@ -277,6 +278,12 @@ function StartForm({ tool, choices }: { tool: string; choices: Choices }) {
       </form>
       <Card title="Forecast">
         <Warnings texts={warnOfBareTime(form.time)} />
+        <Cautions
+          pool={choices.pools.find((pool) => pool.name === preview.data?.pool)}
+          environment={form.environment}
+          gpus={Number(job.resources.gpus) || 0}
+          isSession={tool !== "command"}
+        />
         {!may("contributor") ? (
           <p class="muted">Starting work needs the role contributor.</p>
         ) : !job.command ? (
