@@ -231,6 +231,7 @@ pages! {
     guides_environments: "docs/guides/environments.md",
     guides_existing_project: "docs/guides/existing-project.md",
     guides_project_results: "docs/guides/project-results.md",
+    guides_home: "docs/guides/home.md",
     guides_interactive: "docs/guides/interactive.md",
     guides_laptop: "docs/guides/laptop.md",
     guides_metrics: "docs/guides/metrics.md",

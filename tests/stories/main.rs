@@ -17,6 +17,7 @@ mod examples;
 mod fault_injection;
 mod faults;
 mod heterogeneous_pools;
+mod homes;
 mod interactive_access;
 mod machines;
 mod management_commands;

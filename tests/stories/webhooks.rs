@@ -1,6 +1,7 @@
 //! Webhooks, with a receiver on loopback.
 
 mod personal;
+mod sessions;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};

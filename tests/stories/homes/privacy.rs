@@ -1,0 +1,75 @@
+//! Only the owner of a session and the operators get its files.
+
+use anyhow::{Result, ensure};
+use tidegate_store::Digest;
+
+use super::{Student, ensure_says, start_lab};
+
+fn fetch_status(student: &Student<'_>, digest: &str) -> Result<u16> {
+    let host = student.cluster.address().to_string();
+    let bearer = format!("Bearer {}", student.token);
+    let headers = [("Host", host.as_str()), ("Authorization", bearer.as_str())];
+    Ok(student.cluster.request(&format!("GET /api/v1/blobs/{digest}"), &headers, b"")?.status)
+}
+
+#[test]
+fn a_colleague_gets_no_file_of_a_session_or_a_home() -> Result<()> {
+    let cluster = start_lab()?;
+    let ann = Student::join(&cluster, "ann", "contributor")?;
+    let ben = Student::join(&cluster, "ben", "contributor")?;
+    let operator = Student::join(&cluster, "olga", "operator")?;
+    ann.start("first", "")?;
+    ann.type_in("first", "echo solution >homework")?;
+    ann.stop("first")?;
+    ann.start("second", "--from-checkpoint first")?;
+    ann.start("home", "--home")?;
+    for (student, folder) in [(&ann, "own"), (&operator, "operator")] {
+        student.run(&format!("download first --checkpoint --out {folder}"))?.succeeded()?;
+        student.run(&format!("home download --user ann --out {folder}-home"))?.succeeded()?;
+    }
+
+    for line in [
+        "download first --checkpoint",
+        "run saves first",
+        "submit --from-checkpoint first -- true",
+        "model register stolen --run first --output-name checkpoint",
+        "home show --user ann",
+        "home download --user ann",
+        "home remove homework --user ann",
+        "home delete --user ann --yes",
+    ] {
+        let refused = ben.run(line)?;
+        ensure!(refused.stderr.contains("operators"), "{refused}");
+        ensure!(refused.succeeded().is_err(), "{line}");
+    }
+    ensure!(ben.run("submit --like second")?.succeeded().is_err(), "a copy of the job names the files");
+    ensure!(!ben.run("home list")?.succeeded()?.stdout.contains("ann"));
+    let started_from = cluster.run("second")?["job"]["tidegate"]["checkpoints"][0].to_string();
+    for digest in [&Digest::of(b"solution\n").to_string(), &started_from.trim_matches('"')["tree:".len()..]] {
+        assert_eq!(fetch_status(&ben, digest)?, 404, "{digest}");
+        assert_eq!(fetch_status(&ann, digest)?, 200, "{digest}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_home_passes_to_no_new_user_of_its_name_and_is_purged_with_its_owner() -> Result<()> {
+    let cluster = start_lab()?;
+    let former = Student::join(&cluster, "sam", "contributor")?;
+    former.start("old", "--home")?;
+    former.type_in("old", "echo private >diary")?;
+    former.stop("old")?;
+    ensure_says(&cluster.tidegate(["user", "delete", "sam"])?.succeeded()?, "leaves a home")?;
+
+    let sam = Student::join(&cluster, "sam", "contributor")?;
+    sam.start("new", "--home")?;
+    assert_eq!(sam.type_in("new", "ls -A")?, "");
+    ensure_says(
+        &cluster.tidegate(["user", "delete", "sam", "--purge"])?.succeeded()?,
+        "deleted the home of sam",
+    )?;
+    let left = cluster.json(["home", "list"])?["items"].clone();
+    ensure!(left.as_array().is_some_and(|homes| homes.len() == 1), "{left}");
+    ensure!(left[0]["owner"].as_str().is_some_and(|owner| owner.starts_with("sam~")), "{left}");
+    Ok(())
+}

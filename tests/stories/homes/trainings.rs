@@ -1,0 +1,73 @@
+//! The files of a session become a training that outlives it.
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+
+use super::{Student, ensure_says, start_lab};
+
+#[test]
+fn a_training_from_a_session_outlives_it_and_gives_its_token_no_other_right() -> Result<()> {
+    let cluster = start_lab()?;
+    let operator = Student::join(&cluster, "ann", "operator")?;
+    let restricted = operator.run("user tokens create laptop --role contributor")?.succeeded()?.stdout;
+    let ann = Student { cluster: &cluster, token: restricted.trim().to_owned() };
+    ann.start("desk", "--home")?;
+    ann.type_in("desk", "echo 'ls -A' >train.sh; echo HF_TOKEN=imitated >.env")?;
+    // A saved login of the server's own user must not stand in for the session's token.
+    let in_session =
+        |line: &str| ann.try_in("desk", &format!("HOME=/nowhere XDG_CONFIG_HOME=/nowhere tidegate {line}"));
+
+    ensure_says(&in_session("submit -- sh train.sh")?, "--independent")?;
+    in_session("submit --independent --name training --cpus 1 --hold -- sh train.sh")?.succeeded()?;
+    for line in [
+        "cancel training",
+        "submit --independent -- tidegate inside session",
+        "submit --independent --set parent_job_name=training -- true",
+    ] {
+        ensure!(in_session(line)?.succeeded().is_err(), "{line}");
+    }
+    in_session("submit --name child --cpus 1 --set parent_job_name=desk -- tidegate inside session")?
+        .succeeded()?;
+    cluster.wait_for_state("child", "Running")?;
+    ensure_says(
+        &ann.try_in("child", "tidegate submit --independent -- true")?,
+        "only a session that a user has started",
+    )?;
+    let of_run = ann.run("submit --cpus 1 --stream -- tidegate submit --independent -- true")?;
+    ensure_says(&of_run, "only a session that a user has started")?;
+
+    ann.stop("desk")?;
+    ann.run("run release training")?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("training")?, "Completed");
+    let files = ann.run("logs training")?.stdout;
+    ensure!(files.contains("train.sh") && !files.contains(".env"), "{files}");
+    let audit = cluster.json(["audit"])?;
+    let is_submission = |entry: &&Value| entry["action"] == "run.submit" && entry["target"] == "training";
+    let entry = audit["items"].as_array().into_iter().flatten().find(is_submission);
+    let origin = entry.map(|entry| json!([entry["user"], entry["from"]]));
+    assert_eq!(origin, Some(json!(["ann:contributor", "session desk"])), "{audit}");
+    Ok(())
+}
+
+#[test]
+fn code_from_a_home_has_no_credentials() -> Result<()> {
+    let cluster = start_lab()?;
+    let ann = Student::join(&cluster, "ann", "contributor")?;
+    ann.start("desk", "--home")?;
+    ann.type_in(
+        "desk",
+        "mkdir lab; echo 'ls -A' >lab/train.sh; echo HF_TOKEN=imitated >lab/.env; touch other",
+    )?;
+    ann.stop("desk")?;
+
+    let host = cluster.address().to_string();
+    let bearer = format!("Bearer {}", ann.token);
+    let headers = [("Host", host.as_str()), ("Authorization", &bearer), ("Content-Type", "application/json")];
+    let response = cluster.request("POST /api/v1/session-code", &headers, br#"{"directory": "lab"}"#)?;
+    let code: Value = serde_json::from_str(&response.body)?;
+    assert_eq!(code["left_out"], json!([".env (it contains credentials)"]), "{code}");
+    let job = cluster.job(&json!({"command": "sh train.sh", "code": code["path"]}).to_string())?;
+    let files = ann.call(&["submit", &job, "--stream"])?.succeeded()?.stdout;
+    ensure!(files.contains("train.sh") && !files.contains(".env") && !files.contains("other"), "{files}");
+    Ok(())
+}
