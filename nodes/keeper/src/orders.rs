@@ -4,6 +4,7 @@ use std::{
     io,
     path::PathBuf,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use tidegate_os::unix_user::RunUser;
@@ -104,11 +105,12 @@ pub(super) fn stop(keeper: &KeeperState, run: &RunProcess, grace_ms: u64, cause:
     let fence = run.request.fence;
     let kill_at = after(grace_ms);
     let mut control = run.control();
+    control.helper_deadline.shorten(Duration::from_millis(grace_ms));
     let earlier = control.stop;
     let signalled = match earlier {
         Some(stop) if stop.kill_at <= kill_at => return,
         Some(_) => Ok(()),
-        None => control.terminate(),
+        None => control.terminate(&run.request),
     };
     let cause = match cause {
         Cause::Natural => Cause::Stopped,

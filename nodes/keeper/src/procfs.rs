@@ -32,6 +32,7 @@ pub(super) struct ProcessImage {
     /// Whether the process is a fork of its parent that has not called `exec`.
     pub(super) is_fork: bool,
     handled_signals: u64,
+    blocked_signals: u64,
 }
 
 impl ProcessImage {
@@ -45,11 +46,16 @@ impl ProcessImage {
             arguments: read("cmdline").split('\0').map(str::to_owned).collect(),
             is_fork: bits(6).is_some_and(|flags| flags & PF_FORKNOEXEC != 0),
             handled_signals: bits(31).unwrap_or(0),
+            blocked_signals: bits(29).unwrap_or(0),
         }
     }
 
     pub(super) fn handles(&self, signal: i32) -> bool {
         self.handled_signals & (1 << (signal - 1)) != 0
+    }
+
+    pub(super) fn blocks(&self, signal: i32) -> bool {
+        self.blocked_signals & (1 << (signal - 1)) != 0
     }
 
     /// Returns the argument at `position` without the directories of its path, or an empty string if there is none.

@@ -18,7 +18,8 @@ use super::{
     freezes::Freezes,
     log_limit::LogLimit,
     protocol::{Cause, StartRequest},
-    reaper, terminate,
+    reaper,
+    terminate::{self, HelperDeadline, SignalOrder},
 };
 use crate::strict_script::{ScriptOutcome, ScriptState};
 
@@ -54,6 +55,7 @@ pub(super) struct RunControl {
     /// The value of `TIDEGATE_RUN_MARK`, where there are no cgroups.
     pub(super) marker: Option<String>,
     pub(super) freezes: Freezes,
+    pub(super) helper_deadline: HelperDeadline,
 }
 
 /// A stop in progress.
@@ -168,12 +170,13 @@ impl RunProcess {
 
 impl RunControl {
     /// Sends SIGTERM to all processes of the run, if its command runs.
-    pub(super) fn terminate(&self) -> io::Result<()> {
+    pub(super) fn terminate(&self, request: &StartRequest) -> io::Result<()> {
         let Some(pid) = self.pid.and_then(Pid::from_raw) else {
             return Ok(());
         };
         // List the processes before signalling, so that processes spawned by a signal handler do not get SIGTERM too.
         let others = terminate::find_run_processes(pid, self.group.as_deref(), self.marker.as_deref());
-        terminate::all(&[pid], others)
+        let order = SignalOrder::parse(request.env.get(env_vars::TIDEGATE_SIGNAL_MAIN_FIRST));
+        terminate::all(&[pid], others, order, self.helper_deadline.clone())
     }
 }

@@ -4,7 +4,9 @@
 mod roles;
 
 use std::{
-    fs, io, thread,
+    fs, io,
+    sync::{Arc, Mutex},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -12,13 +14,45 @@ use rustix::{
     io::Errno,
     process::{Pid, Signal, getpgid, getpid, kill_process, kill_process_group},
 };
-use tidegate_os::env_vars;
+use tidegate_os::{env_vars, locked};
 
 use self::roles::{DeferredStop, StopOrder};
 use super::{cgroup::Cgroup, procfs, strict_script::SCRIPT_NAME};
 
 /// The interval for checking whether the programs for which other processes were spared have ended.
 const DEFERRED_POLL: Duration = Duration::from_millis(20);
+
+/// When the children of a program that handles SIGTERM get the signal, if they handle it too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SignalOrder {
+    /// At once, since one of them may be the training.
+    Together,
+    /// After the topmost program has ended.
+    MainFirst,
+}
+
+impl SignalOrder {
+    /// Returns the order that a value of `TIDEGATE_SIGNAL_MAIN_FIRST` asks for.
+    pub fn parse(value: Option<&str>) -> Self {
+        if value == Some("1") { Self::MainFirst } else { Self::Together }
+    }
+}
+
+/// The moment at which a program's helpers get SIGTERM even if the program has not ended. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct HelperDeadline(Arc<Mutex<Option<Instant>>>);
+
+impl HelperDeadline {
+    /// Moves the deadline to the middle of a grace period that begins now, unless it is earlier.
+    pub fn shorten(&self, grace: Duration) {
+        let mut deadline = locked(&self.0);
+        *deadline = deadline.iter().copied().chain(Instant::now().checked_add(grace / 2)).min();
+    }
+
+    fn has_passed(&self) -> bool {
+        locked(&self.0).is_some_and(|deadline| Instant::now() >= deadline)
+    }
+}
 
 /// Returns the processes of the run whose command is `command`, except those that the command will signal itself.
 pub(super) fn find_run_processes(
@@ -77,14 +111,19 @@ pub fn find_process_family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pi
 }
 
 /// Sends SIGTERM to the process groups of `leaders` and to all `listed` processes. Those that a program needs while it
-/// saves its work get the signal when it has ended, or end by themselves.
+/// saves its work get the signal when it has ended or at the `deadline`, or end by themselves.
 ///
 /// # Errors
 ///
 /// The error in `listed`, or a signal that the system refused. All other processes are signalled nevertheless.
-pub fn all(leaders: &[Pid], listed: io::Result<Vec<Pid>>) -> io::Result<()> {
+pub fn all(
+    leaders: &[Pid],
+    listed: io::Result<Vec<Pid>>,
+    order: SignalOrder,
+    deadline: HelperDeadline,
+) -> io::Result<()> {
     let known: Vec<Pid> = listed.iter().flatten().copied().filter(|pid| *pid != getpid()).collect();
-    let StopOrder { mut at_once, deferred } = StopOrder::of(&known);
+    let StopOrder { mut at_once, deferred } = StopOrder::of(&known, order);
     // If some processes must be spared, do not signal their process group, which would reach them too.
     let spares = at_once.len() < known.len();
     let groups: Vec<Pid> =
@@ -98,19 +137,22 @@ pub fn all(leaders: &[Pid], listed: io::Result<Vec<Pid>>) -> io::Result<()> {
     result = result.and(terminate_outside_groups(&at_once, &groups));
     if !deferred.is_empty() {
         let waiter = thread::Builder::new().name("deferred-stops".to_owned());
-        result = result.and(waiter.spawn(move || send_deferred(deferred)).map(drop));
+        result = result.and(waiter.spawn(move || send_deferred(deferred, &deadline)).map(drop));
     }
     result
 }
 
 /// Signals each spared process once the program that needed it has ended, so that it does not use up the grace period.
 /// Returns at the latest when the run is killed.
-fn send_deferred(deferred: Vec<DeferredStop>) {
+fn send_deferred(deferred: Vec<DeferredStop>, deadline: &HelperDeadline) {
     let mut waiting: Vec<_> = deferred.into_iter().map(|stop| (stop, Instant::now())).collect();
+    // Signal parents first, or a shell would start its next command when its child exits.
+    waiting.sort_by_key(|(stop, _)| (stop.process.started_boot_us, stop.process.pid));
     while !waiting.is_empty() {
         thread::sleep(DEFERRED_POLL);
         waiting.retain_mut(|(stop, last_needed)| {
-            if stop.after.iter().any(procfs::ProcfsProcess::is_alive) {
+            let is_overdue = stop.has_deadline && deadline.has_passed();
+            if !is_overdue && stop.after.iter().any(procfs::ProcfsProcess::is_alive) {
                 *last_needed = Instant::now();
                 return true;
             }

@@ -91,6 +91,8 @@ names! {
     TIDEGATE_NODE_MARK;
     /// Internal: marks the processes of a run where there are no cgroups: the directory's id, `:`, and the attempt.
     TIDEGATE_RUN_MARK;
+    /// Internal: `1` if the job has `signal_main_first`. Keepers of earlier releases ignore it.
+    TIDEGATE_SIGNAL_MAIN_FIRST;
     /// Internal: the prefix of numbered variables whose values the keeper masks in a run's logs.
     TIDEGATE_MASK;
     /// Internal: in a batch script's job, the address of the submitting shell's encrypted variables.

@@ -5,11 +5,14 @@ use std::{collections::HashMap, fs, iter, time::Duration};
 use libc::{SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTERM};
 use rustix::process::Pid;
 
+use super::SignalOrder;
 use crate::procfs::{self, ProcessImage, ProcfsProcess};
 
 /// The names of shells. Shells are a special case: their forks are commands of their own, and they handle SIGTERM for
 /// any `trap`.
 const SHELLS: [&str; 10] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh", "csh", "tcsh", "fish"];
+/// Services that handle SIGTERM only to exit, although their program fails without them.
+const SERVICES: [&str; 4] = ["wandb-core", "wandb-service", "wandb-xpu", "gpu_stats"];
 /// The time that a launcher is given after its programs have ended to exit by itself, with their exit code.
 const LAUNCHER_DELAY: Duration = Duration::from_secs(3);
 
@@ -22,14 +25,20 @@ enum StopRole {
     Worker,
     /// A worker of PyTorch's data loader. Its program raises an error if it dies, or anything that it reads from.
     Loader,
+    /// Any other process that would only die of the signal, and one of the known services.
+    Helper,
     /// A process that would forward the signal. `torchrun` sends it to whole process groups, and so to the workers of
     /// its ranks.
     Launcher,
     /// A process that ends by itself after its program. A `tee` must forward the last lines. A `timeout` would send a
-    /// second signal, and shorten the grace period to its `--kill-after`.
+    /// second signal, and shorten the grace period to its `--kill-after`. PyTorch's `torch_shm_manager` must remove the
+    /// program's shared memory.
     Follower,
     /// The supervisor of an instance. It stops the model's server itself, once the open requests have completed.
     Supervisor,
+    /// A shell with a `trap`, or a process of Tidegate. It waits for its children, so they must not be spared for it.
+    Wrapper,
+    /// A process that blocks the signal, perhaps to wait for it.
     Other,
 }
 
@@ -43,15 +52,35 @@ impl StopRole {
         match image.name.as_str() {
             "timeout" => Self::Follower,
             "tee" if reads_pipe() => Self::Follower,
-            _ if SHELLS.contains(&image.arg_basename(0)) => Self::Other,
+            _ if image.arg_basename(0) == "torch_shm_manager" => Self::Follower,
+            _ if SHELLS.contains(&image.arg_basename(0)) && image.handles(SIGTERM) => Self::Wrapper,
+            _ if SHELLS.contains(&image.arg_basename(0)) || is_service(&image) => Self::Helper,
             _ if image.arg_basename(1) == "inside" && image.arg_basename(2) == "serve" => Self::Supervisor,
             _ if is_loader(&image) => Self::Loader,
             _ if is_launcher(&image) => Self::Launcher,
+            _ if image.handles(SIGTERM) && is_own_program(pid) => Self::Wrapper,
             _ if image.handles(SIGTERM) => Self::Saver,
             _ if is_worker(&image) => Self::Worker,
-            _ => Self::Other,
+            _ if image.blocks(SIGTERM) => Self::Other,
+            _ => Self::Helper,
         }
     }
+}
+
+/// Returns `true` if the process is one of the known services. An interpreter has its script as the second argument.
+fn is_service(image: &ProcessImage) -> bool {
+    let script = if image.arg_basename(0).starts_with("python") { image.arg_basename(1) } else { "" };
+    SERVICES.contains(&image.arg_basename(0)) || SERVICES.contains(&script)
+}
+
+/// Returns `true` if the process executes Tidegate, as `srun` and the supervisor of a session do. Names are compared,
+/// because an upgrade replaces the file while the keeper runs.
+fn is_own_program(pid: i32) -> bool {
+    let read_name = |process: &str| {
+        let program = fs::read_link(format!("/proc/{process}/exe")).ok()?;
+        Some(program.file_name()?.to_string_lossy().trim_end_matches(" (deleted)").to_owned())
+    };
+    read_name(&pid.to_string()).is_some_and(|name| name == "tidegate" || Some(name) == read_name("self"))
 }
 
 /// Returns `true` if the process is a worker of PyTorch's data loader.
@@ -68,7 +97,6 @@ fn is_loader(image: &ProcessImage) -> bool {
 fn is_worker(image: &ProcessImage) -> bool {
     let starts = ["from multiprocessing.spawn import", "from multiprocessing.forkserver import"];
     image.is_fork
-        || image.arg_basename(0) == "torch_shm_manager"
         || image.arguments.iter().any(|argument| starts.iter().any(|start| argument.contains(start)))
 }
 
@@ -89,6 +117,8 @@ pub(super) struct DeferredStop {
     pub(super) process: ProcfsProcess,
     pub(super) after: Vec<ProcfsProcess>,
     pub(super) delay: Duration,
+    /// Whether it gets the signal after half the grace period at the latest, because the others may be waiting for it.
+    pub(super) has_deadline: bool,
 }
 
 /// The order in which the processes of a run get SIGTERM. Processes in neither list need no signal.
@@ -101,7 +131,7 @@ pub(super) struct StopOrder {
 type StopRoles = HashMap<i32, (ProcfsProcess, StopRole)>;
 
 impl StopOrder {
-    pub(super) fn of(pids: &[Pid]) -> Self {
+    pub(super) fn of(pids: &[Pid], signal_order: SignalOrder) -> Self {
         let found = pids.iter().filter_map(|pid| procfs::process(pid.as_raw_nonzero().get()));
         let roles: StopRoles =
             found.map(|process| (process.pid, (process, StopRole::of(process.pid)))).collect();
@@ -109,7 +139,9 @@ impl StopOrder {
         for pid in pids {
             match roles.get(&pid.as_raw_nonzero().get()) {
                 Some((_, StopRole::Follower)) => {}
-                known => match known.and_then(|&(process, role)| plan_deferred_stop(process, role, &roles)) {
+                known => match known
+                    .and_then(|&(process, role)| plan_deferred_stop(process, role, &roles, signal_order))
+                {
                     Some(stop) => order.deferred.push(stop),
                     None => order.at_once.push(*pid),
                 },
@@ -119,23 +151,52 @@ impl StopOrder {
     }
 }
 
-fn plan_deferred_stop(process: ProcfsProcess, role: StopRole, roles: &StopRoles) -> Option<DeferredStop> {
-    if let Some(program) = find_served_program(process, roles) {
-        return Some(DeferredStop { process, after: vec![program], delay: Duration::ZERO });
+fn plan_deferred_stop(
+    process: ProcfsProcess,
+    role: StopRole,
+    roles: &StopRoles,
+    signal_order: SignalOrder,
+) -> Option<DeferredStop> {
+    let upwards = iter::successors(roles.get(&process.pid), |(below, _)| roles.get(&below.parent));
+    let ancestry: Vec<_> = upwards.take(roles.len()).copied().collect();
+    let wait_for = |program, has_deadline| DeferredStop {
+        process,
+        after: vec![program],
+        delay: Duration::ZERO,
+        has_deadline,
+    };
+    if let Some(program) = find_served_program(&ancestry) {
+        return Some(wait_for(program, false));
+    }
+    if let Some(program) = find_helped_program(&ancestry, signal_order) {
+        return Some(wait_for(program, true));
     }
     if role != StopRole::Launcher {
         return None;
     }
     let after: Vec<_> =
         roles.values().map(|(other, _)| *other).filter(|other| other.parent == process.pid).collect();
-    (!after.is_empty()).then_some(DeferredStop { process, after, delay: LAUNCHER_DELAY })
+    (!after.is_empty()).then_some(DeferredStop { process, after, delay: LAUNCHER_DELAY, has_deadline: false })
 }
 
-/// Returns the program that needs `process` to stay alive: its ancestor that is a supervisor, or else the program that
-/// may save its work, if `process` is one of that program's workers or was started by one.
-fn find_served_program(process: ProcfsProcess, roles: &StopRoles) -> Option<ProcfsProcess> {
-    let upwards = iter::successors(roles.get(&process.pid), |(below, _)| roles.get(&below.parent));
-    let ancestry: Vec<_> = upwards.take(roles.len()).collect();
+/// Returns the program that may need the first process of `ancestry` while it saves, although that is none of its workers.
+fn find_helped_program(
+    ancestry: &[(ProcfsProcess, StopRole)],
+    signal_order: SignalOrder,
+) -> Option<ProcfsProcess> {
+    let found = match signal_order {
+        SignalOrder::MainFirst => ancestry.iter().skip(1).rfind(|(_, role)| *role == StopRole::Saver),
+        SignalOrder::Together if !matches!(ancestry[0].1, StopRole::Helper | StopRole::Worker) => None,
+        SignalOrder::Together => {
+            ancestry.iter().find(|(_, role)| !matches!(role, StopRole::Helper | StopRole::Worker))
+        }
+    };
+    found.filter(|(_, role)| *role == StopRole::Saver).map(|(program, _)| *program)
+}
+
+/// Returns the program that needs the first process of `ancestry` to stay alive: its ancestor that is a supervisor, or
+/// else the program that may save its work, if the process is one of that program's workers or was started by one.
+fn find_served_program(ancestry: &[(ProcfsProcess, StopRole)]) -> Option<ProcfsProcess> {
     if let Some((supervisor, _)) = ancestry.iter().skip(1).find(|(_, role)| *role == StopRole::Supervisor) {
         return Some(*supervisor);
     }

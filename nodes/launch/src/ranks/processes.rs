@@ -2,16 +2,18 @@
 
 use std::{
     collections::HashMap,
-    fmt, fs, io,
+    env, fmt, fs, io,
     os::fd::{AsFd, BorrowedFd},
     process::Stdio,
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tidegate_keeper::{
     procfs::{self, ProcfsProcess},
-    terminate,
+    terminate::{self, HelperDeadline, SignalOrder},
 };
+use tidegate_os::env_vars;
 use tokio::{
     fs::File,
     process::{Child, Command},
@@ -182,7 +184,7 @@ impl Processes {
 
     /// Sends SIGTERM to all processes, including those that are stopped or have left their group. Later calls do
     /// nothing, because a second signal could interrupt a process that is saving its work.
-    pub(super) fn terminate(&mut self) {
+    pub(super) fn terminate(&mut self, grace: Duration) {
         if std::mem::replace(&mut self.is_terminated, true) {
             return;
         }
@@ -195,7 +197,10 @@ impl Processes {
         let pids = others.iter().flatten().map(|pid| pid.as_raw_nonzero().get());
         self.terminated = pids.filter(|pid| *pid != own).filter_map(procfs::process).collect();
         let groups: Vec<Pid> = self.running.keys().copied().collect();
-        if let Err(error) = terminate::all(&groups, others) {
+        let order = SignalOrder::parse(env::var(env_vars::TIDEGATE_SIGNAL_MAIN_FIRST).ok().as_deref());
+        let deadline = HelperDeadline::default();
+        deadline.shorten(read_notice_time().map_or(grace, |left| left.min(grace)));
+        if let Err(error) = terminate::all(&groups, others, order, deadline) {
             tracing::warn!(%error, "cannot signal all processes that the ranks have started");
         }
     }
@@ -214,6 +219,13 @@ impl Processes {
         notify(self.on_kill.take());
         self.running.keys().for_each(|pid| signal_group(*pid, Signal::KILL));
     }
+}
+
+/// Returns the time that the run's notice allows, if it has one. An eviction may leave less than the job's grace period.
+fn read_notice_time() -> Option<Duration> {
+    let notice = fs::read(env::var_os(env_vars::TIDEGATE_NOTICE_FILE)?).ok()?;
+    let notice: serde_json::Value = serde_json::from_slice(&notice).ok()?;
+    notice["seconds"].as_u64().map(Duration::from_secs)
 }
 
 fn convert_pid(id: Option<u32>) -> io::Result<Pid> {

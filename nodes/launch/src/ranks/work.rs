@@ -417,7 +417,7 @@ impl InstanceWork {
 
     fn stop_all(&mut self) {
         self.ending = true;
-        self.processes.terminate();
+        self.processes.terminate(Duration::from_millis(self.plan.grace_ms));
         self.kill_later();
     }
 

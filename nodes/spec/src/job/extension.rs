@@ -225,6 +225,11 @@ job_keys! {
         #[key(BOOLEAN, changes = Result, protocol = 10, default = "`false`")]
         pub home: Option<bool>,
 
+        /// Sends [SIGTERM](checkpoints.md#the-eviction-notice) to the topmost program that handles it, and to that program's
+        /// children only once it has ended, or after half the grace period.
+        #[key(BOOLEAN, changes = Run, protocol = 10, default = "`false`")]
+        pub signal_main_first: Option<bool>,
+
         /// How long to wait for an [unresponsive datastore](data.md#transfer-and-mount-failures).
         #[key(DURATION, changes = Run, default = "2 minutes")]
         pub data_timeout: Option<u64>,

@@ -234,7 +234,10 @@ impl Preparer {
         environment.extend(parse_container_options(job)?.variables);
         let expand = |name: &str, part: &str| job.render_variable(name, part, &assignment.run, folder, paths);
         let job_variables = secrets.fill(&job.spec, expand)?;
-        let env = variables(&self.base, assignment, job, folder, paths, &environment, &job_variables);
+        let mut env = variables(&self.base, assignment, job, folder, paths, &environment, &job_variables);
+        if job.spec.tidegate.signal_main_first == Some(true) {
+            env.set(env_vars::TIDEGATE_SIGNAL_MAIN_FIRST, "1");
+        }
         let cwd = folder.work();
         let argv = match (&chosen.image, account) {
             (Some(image), _) => image.command_line(&command)?,

@@ -373,3 +373,58 @@ async fn workers_get_sigterm_only_after_their_main_program_exits() {
         assert_eq!(node.text("saved"), "batch None\n", "{line}");
     }
 }
+
+/// Starts the helper `./$1`, and asks it for an answer after SIGTERM. With a second argument, it then waits for its end.
+const HELPED: &str = "import os, signal, subprocess, sys
+helper = subprocess.Popen([sys.executable, sys.argv[1]], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+helper.stdout.readline()
+signal.signal(signal.SIGTERM, lambda *_: None)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+print(os.getpid(), file=open('ready', 'w'), flush=True)
+signal.sigwaitinfo([signal.SIGTERM])
+if sys.argv[2:]:
+    sys.exit(print(helper.wait()))
+signal.sigtimedwait([signal.SIGTERM], 0.2)
+print(helper.communicate(b'alive')[0].decode())";
+
+const HELPER: &str = "import signal, sys
+if sys.argv[0] != 'plain':
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))
+print(flush=True)
+print(sys.stdin.read(), end='')";
+
+/// Stops a program with the helper that `arguments` name, and returns what the program has printed.
+async fn stop_helped_program(arguments: &str, is_main_first: bool, grace_ms: u64) -> String {
+    let mut node = KeeperNode::new(Cgroups::With).await;
+    std::fs::write(node.path("train.py"), HELPED).unwrap();
+    for name in ["plain", "wandb-core", "handler"] {
+        std::fs::write(node.path(name), HELPER).unwrap();
+    }
+    let mut request = node.shell(1, &format!("python3 train.py {arguments} > saved; sleep 1000"));
+    if is_main_first {
+        request.env.set(tidegate_os::env_vars::TIDEGATE_SIGNAL_MAIN_FIRST, "1");
+    }
+    node.start(request).await;
+    number_in(&node.path("ready"));
+    stop(&node, 1, 3_600_000).await;
+    stop(&node, 1, grace_ms).await;
+    node.exit(1).await;
+    node.text("saved")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn helpers_live_while_their_program_saves() {
+    for (helper, is_main_first) in [("plain", false), ("wandb-core", false), ("handler", true)] {
+        assert_eq!(stop_helped_program(helper, is_main_first, 3_600_000).await, "alive\n", "{helper}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_child_with_a_handler_is_signaled_together_with_its_parent() {
+    assert_eq!(stop_helped_program("handler waits", false, 3_600_000).await, "7\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_helper_that_its_program_waits_for_is_signaled_within_the_grace_period() {
+    assert_eq!(stop_helped_program("plain waits", false, 3000).await, "-15\n");
+}
