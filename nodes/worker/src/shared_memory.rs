@@ -1,7 +1,8 @@
 //! Removes the segments that a run leaves in the machine's `/dev/shm`, as PyTorch and NCCL do when they are killed.
 //!
 //! All programs of the machine share that folder, and people keep data there. So a file counts as the run's own only if the run's user made it
-//! after the run began, and a process of the run had it mapped for writing. A container has a `/dev/shm` of its own.
+//! after the run began, and a process of the run had it mapped for writing, or has its id in the name that PyTorch
+//! gives a segment. A container has a `/dev/shm` of its own.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +15,8 @@ use rustix::fs::{major, minor};
 use tidegate_keeper::{procfs, terminate::find_process_family};
 use tidegate_os::clock::boot_us;
 
+use crate::folder::ignore_absent;
+
 const FOLDER: &str = "/dev/shm";
 /// How many times a new file is searched for among the run's memory mappings. Reading the mappings is slow, and most
 /// such files belong to other programs.
@@ -24,9 +27,12 @@ const LOOKS: u8 = 4;
 pub(crate) struct RunSegments {
     command: i32,
     started_at: SystemTime,
+    user: u32,
     /// The number of searches so far for each existing file, by inode.
     looks: BTreeMap<u64, u8>,
     own: BTreeSet<u64>,
+    /// The processes of the run that have made segments of PyTorch, which nobody maps while a batch waits in a queue.
+    makers: BTreeSet<i32>,
 }
 
 impl RunSegments {
@@ -36,35 +42,52 @@ impl RunSegments {
         let process = procfs::process(command.cast_signed())?;
         let age = Duration::from_micros(boot_us().saturating_sub(process.started_boot_us));
         let started = SystemTime::now().checked_sub(age)?;
-        Some(Self { command: process.pid, started_at: started, looks: BTreeMap::new(), own: BTreeSet::new() })
+        Some(Self {
+            command: process.pid,
+            started_at: started,
+            user: 0,
+            looks: BTreeMap::new(),
+            own: BTreeSet::new(),
+            makers: BTreeSet::new(),
+        })
+    }
+
+    /// Returns `true` if the run's user has made the file since the run began. Linux before 5.18 reports no creation time
+    /// for these files, so none are removed on such kernels.
+    fn is_new(&self, entry: &fs::DirEntry) -> bool {
+        entry.metadata().is_ok_and(|found| {
+            found.uid() == self.user && found.created().is_ok_and(|made| made >= self.started_at)
+        })
     }
 
     /// Scans for new segments of the run while it is running. This function blocks.
     pub(crate) fn look(&mut self) -> io::Result<()> {
+        // A launcher may change its user after its start.
+        self.user = fs::metadata(format!("/proc/{}", self.command))?.uid();
         let mut looks = BTreeMap::new();
         let mut wanted = BTreeSet::new();
+        let mut makers = BTreeSet::new();
         for entry in fs::read_dir(FOLDER)? {
             let entry = entry?;
-            // Linux before 5.18 reports no creation time for these files, so none are removed on such kernels.
-            let is_of_run = |found: fs::Metadata| {
-                found.created().is_ok_and(|made| made >= self.started_at)
-                    && fs::metadata(format!("/proc/{}", self.command))
-                        .is_ok_and(|run| run.uid() == found.uid())
-            };
-            let is_new = || entry.metadata().is_ok_and(is_of_run);
-            let before =
-                self.looks.get(&entry.ino()).copied().unwrap_or_else(|| if is_new() { 0 } else { LOOKS });
-            if before < LOOKS && !self.own.contains(&entry.ino()) {
+            let known = self.looks.get(&entry.ino()).copied();
+            let before = known.unwrap_or_else(|| if self.is_new(&entry) { 0 } else { LOOKS });
+            let maker = find_maker(&entry);
+            if maker.is_some_and(|maker| self.makers.contains(&maker)) {
+                makers.extend(maker);
+            } else if before < LOOKS && !self.own.contains(&entry.ino()) {
                 wanted.insert(entry.ino());
+                makers.extend(maker);
             }
             looks.insert(entry.ino(), before.saturating_add(1));
         }
+        // The id of a process that has ended may be given to another run's.
+        self.makers.retain(|maker| makers.contains(maker) || procfs::process(*maker).is_some());
         self.own.retain(|inode| looks.contains_key(inode));
         self.looks = looks;
         if !wanted.is_empty() {
-            let processes = find_process_family(self.command, Vec::new())?
-                .into_iter()
-                .map(|pid| pid.as_raw_nonzero().get());
+            let family = find_process_family(self.command, Vec::new())?;
+            let processes = family.iter().map(|pid| pid.as_raw_nonzero().get());
+            self.makers.extend(processes.clone().filter(|pid| makers.contains(pid)));
             self.own.extend(find_mapped_inodes(processes, "rw")?.intersection(&wanted));
         }
         Ok(())
@@ -72,18 +95,28 @@ impl RunSegments {
 
     /// Removes the segments of the run, which has ended, unless another program has them mapped. Blocks.
     pub(crate) fn remove(self) -> io::Result<()> {
-        if self.own.is_empty() {
+        if self.own.is_empty() && self.makers.is_empty() {
             return Ok(());
         }
         let used = find_mapped_inodes(procfs::list_processes()?.into_iter().map(|process| process.pid), "")?;
         for entry in fs::read_dir(FOLDER)? {
             let entry = entry?;
-            if self.own.contains(&entry.ino()) && !used.contains(&entry.ino()) {
-                fs::remove_file(entry.path())?;
+            let has_ended = |maker: i32| self.makers.contains(&maker) && procfs::process(maker).is_none();
+            let is_own = self.own.contains(&entry.ino())
+                || find_maker(&entry).is_some_and(has_ended) && self.is_new(&entry);
+            if is_own && !used.contains(&entry.ino()) {
+                ignore_absent(fs::remove_file(entry.path()))?;
             }
         }
         Ok(())
     }
+}
+
+/// Returns the process id in the name of a segment of PyTorch, which is `torch_PID_RANDOM_COUNT`.
+fn find_maker(entry: &fs::DirEntry) -> Option<i32> {
+    let name = entry.file_name();
+    let (pid, _) = name.to_str()?.strip_prefix("torch_")?.split_once('_')?;
+    pid.parse().ok()
 }
 
 /// Returns the inodes of the files in `/dev/shm` that `processes` have mapped as shared memory, with permissions that
