@@ -1,6 +1,6 @@
 //! Inspects the content of a file to detect whether it is truncated, or whether it is a database or a log.
 
-use std::{os::unix::fs::FileExt, path::Path};
+use std::{fs::File, os::unix::fs::FileExt, path::Path};
 
 use serde_json::Value;
 
@@ -8,8 +8,16 @@ use crate::link::open_log;
 
 /// The maximum number of bytes of JSON that are read from a file.
 const JSON_BYTES: u64 = 16 << 20;
-/// The size in bytes of the end record of a ZIP file, with the longest possible comment.
-const ZIP_END_BYTES: u64 = 22 + 0xffff;
+/// The signature of the end record of a ZIP file.
+const ZIP_END: &[u8] = b"PK\x05\x06";
+/// The size of that record, without its comment.
+const ZIP_END_BYTES: u64 = 22;
+const MAX_ZIP_COMMENT_BYTES: u64 = 0xffff;
+/// The size of the two records that precede it in a ZIP64 file.
+const ZIP64_END_BYTES: u64 = 56 + 20;
+/// The opcode with which a pickle of protocol 4 or 5 begins.
+const PICKLE_FRAME: u8 = 0x95;
+const TORCH_MAGIC: &[u8] = b"\x6c\xfc\x9c\x46\xf9\x20\x6a\xa8\x50\x19";
 const TENSOR_EXTENSIONS: [&str; 7] = ["pkl", "pickle", "pt", "pth", "ckpt", "safetensors", "npz"];
 const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
 /// The number of bytes at the end of a file that are inspected to decide whether it is text.
@@ -36,44 +44,101 @@ pub(super) fn ends_with_line(place: &Path) -> bool {
     read_end().is_some_and(|end| end.ends_with(b"\n") && end.iter().all(|byte| *byte > 6))
 }
 
-/// Returns whether the file at `place` is complete, judging by its content and the extension of `name`. Returns `None`
-/// if the format does not show this, or the file cannot be read.
+/// An open file whose format is being checked. Its methods return `None` if the format is another one, or a read fails.
+struct InspectedFile {
+    file: File,
+    size: u64,
+}
+
+/// Returns whether the file at `place` is complete. Returns `None` if its format does not show this, or it cannot be
+/// read. The content decides the format, and `name` matters only for files that are too short to have a signature.
 ///
-/// `torch.save` and NumPy write ZIP files.
+/// `torch.save`, Keras, Stable-Baselines3 and `numpy.savez` write ZIP files.
 pub(super) fn is_whole(place: &Path, name: &str) -> Option<bool> {
     let file = open_log(place).ok()?;
-    let size = file.metadata().ok()?.len();
-    let read = |from: u64, count: u64| {
-        let mut bytes = vec![0; count.min(size.saturating_sub(from)) as usize];
-        file.read_exact_at(&mut bytes, from).ok().map(|()| bytes)
+    let file = InspectedFile { size: file.metadata().ok()?.len(), file };
+    let start = file.read(0, 32)?;
+    let has_extension = |wanted: &[&str]| {
+        let name = name.rsplit('/').next().unwrap_or_default();
+        name.split('.').skip(1).any(|extension| wanted.contains(&extension))
     };
-    let start = read(0, 9)?;
-    let extension = name.rsplit_once('.')?.1;
-    let has_tensors = TENSOR_EXTENSIONS.contains(&extension);
-    match extension {
-        _ if size == 0 => has_tensors.then_some(false),
-        _ if start.starts_with(b"PK\x03\x04") && (has_tensors || extension == "bin") => {
-            let end = read(size.saturating_sub(ZIP_END_BYTES), ZIP_END_BYTES)?;
-            Some(end.windows(4).any(|bytes| bytes == b"PK\x05\x06"))
+    match start[..] {
+        [] => (has_tensor_extension(name) || has_extension(&["pth", "zip", "npy"])).then_some(false),
+        [b'P', b'K', 3, 4, ..] => file.has_zip_end(),
+        [_, _, _, _, 0, 0, 0, 0, b'{', b'"', ..] => file.has_all_tensors(),
+        [0x93, b'N', b'U', b'M', b'P', b'Y', 1, 0, low, high, ..] => {
+            file.has_whole_array(u16::from_le_bytes([low, high]).into())
         }
-        "safetensors" if start.get(8) == Some(&b'{') => {
-            let length =
-                Some(u64::from_le_bytes(*start.first_chunk()?)).filter(|length| *length <= JSON_BYTES)?;
-            let Some(data) = size.checked_sub(8 + length) else { return Some(false) };
-            let header: Value = serde_json::from_slice(&read(8, length)?).ok()?;
-            Some(header.as_object()?.values().all(|tensor| tensor["data_offsets"][1].as_u64() <= Some(data)))
-        }
-        // Skip pickle protocol 2: the legacy `torch.save` format uses it, and appends data after its pickles.
-        "pkl" | "pickle" if matches!(start[..], [0x80, 3..=5, ..]) => Some(read(size - 1, 1)? == b"."),
-        // Python writes `NaN`, which is invalid JSON, so a parse error does not prove that the file is truncated.
-        "json" if size <= JSON_BYTES => serde_json::from_slice::<Value>(&read(0, size)?).ok().map(|_| true),
+        // The legacy format of `torch.save` appends data after its pickles.
+        _ if start.windows(TORCH_MAGIC.len()).any(|bytes| bytes == TORCH_MAGIC) => None,
+        [0x80, 4 | 5, PICKLE_FRAME, _, _, _, _, _, 0, 0, 0, ..] => file.has_pickle_end(),
+        [0x80, 3..=5, ..] if has_extension(&["pkl", "pickle"]) => file.has_pickle_end(),
         _ => None,
+    }
+}
+
+impl InspectedFile {
+    /// Reads up to `count` bytes at the offset `from`.
+    fn read(&self, from: u64, count: u64) -> Option<Vec<u8>> {
+        let mut bytes = vec![0; count.min(self.size.saturating_sub(from)) as usize];
+        self.file.read_exact_at(&mut bytes, from).ok().map(|()| bytes)
+    }
+
+    /// Reads a little-endian number of `count` bytes.
+    fn read_number(&self, from: u64, count: u64) -> Option<u64> {
+        Some(self.read(from, count)?.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte)))
+    }
+
+    fn has_pickle_end(&self) -> Option<bool> {
+        Some(self.read(self.size - 1, 1)? == b".")
+    }
+
+    fn has_zip_end(&self) -> Option<bool> {
+        let from = self.size.saturating_sub(ZIP_END_BYTES + MAX_ZIP_COMMENT_BYTES);
+        let tail = self.read(from, self.size)?;
+        let records = tail.windows(ZIP_END_BYTES as usize).enumerate().rev();
+        let mut ends = records.filter(|(_, record)| record.starts_with(ZIP_END));
+        Some(ends.any(|(offset, _)| self.is_outer_zip_end(from + offset as u64) == Some(true)))
+    }
+
+    /// Returns whether the end record at `at` closes the file's own archive. Stable-Baselines3 stores PyTorch's archives
+    /// in its own, so a truncated file may end with one of theirs.
+    fn is_outer_zip_end(&self, at: u64) -> Option<bool> {
+        let zip64 =
+            at.checked_sub(ZIP64_END_BYTES).filter(|at| self.read(*at, 4).as_deref() == Some(b"PK\x06\x06"));
+        let (directory_end, bytes, offset) = match zip64 {
+            Some(at) => (at, self.read_number(at + 40, 8)?, self.read_number(at + 48, 8)?),
+            None => (at, self.read_number(at + 12, 4)?, self.read_number(at + 16, 4)?),
+        };
+        let start = directory_end.checked_sub(bytes)?.checked_sub(offset)?;
+        // Two calls of `torch.save` with one open file put one archive after the other.
+        Some(bytes == 0 || start == 0 || self.read(start.checked_sub(ZIP_END_BYTES)?, 4)? == ZIP_END)
+    }
+
+    /// Checks a file in the format of safetensors.
+    fn has_all_tensors(&self) -> Option<bool> {
+        let length = self.read_number(0, 8).filter(|length| *length <= JSON_BYTES)?;
+        let Some(data) = self.size.checked_sub(8 + length) else { return Some(false) };
+        let header: Value = serde_json::from_slice(&self.read(8, length)?).ok()?;
+        Some(header.as_object()?.values().all(|tensor| tensor["data_offsets"][1].as_u64() <= Some(data)))
+    }
+
+    /// Checks a NumPy array of numbers, whose header is like `{'descr': '<f4', ..., 'shape': (3, 4), }`.
+    fn has_whole_array(&self, header_bytes: u64) -> Option<bool> {
+        let Some(data) = self.size.checked_sub(10 + header_bytes) else { return Some(false) };
+        let header = String::from_utf8(self.read(10, header_bytes)?).ok()?;
+        let kind = header.strip_prefix("{'descr': '")?.split_once('\'')?.0;
+        let item_bytes: u64 = kind.get(1..)?.strip_prefix(['b', 'i', 'u', 'f', 'c'])?.parse().ok()?;
+        let shape = header.split_once("'shape': (")?.1.split_once(')')?.0;
+        let mut lengths = shape.split(',').map(str::trim).filter(|length| !length.is_empty());
+        let bytes = lengths.try_fold(item_bytes, |bytes, length| bytes.checked_mul(length.parse().ok()?))?;
+        Some(data >= bytes)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::{fs, process::Command};
 
     use super::*;
 
@@ -92,6 +157,38 @@ mod tests {
                 assert_eq!(judge(name, &bytes[..length]), Some(false), "{name} {length}");
             }
             assert_eq!(judge(name, b"another format"), None);
+        }
+    }
+
+    /// Writes files with Python's own libraries: an archive within an archive, two archives in a row, and a pickle.
+    const WRITER: &str = r"
+import io, pickle, zipfile
+def pack(*contents):
+    bytes = io.BytesIO()
+    with zipfile.ZipFile(bytes, 'w') as archive:
+        for number, content in enumerate(contents): archive.writestr(str(number), content)
+    return bytes.getvalue()
+open('nested', 'wb').write(pack(pack(b'policy'), pack(b'optimizer')))
+open('twice', 'wb').write(pack(bytes(70000)) + pack(b'optimizer'))
+open('pickle', 'wb').write(pickle.dumps(list(range(40)), 4))
+header = repr({'descr': '<f4', 'fortran_order': False, 'shape': (3, 4)}).encode()
+open('array', 'wb').write(b'\x93NUMPY\x01\x00' + bytes([len(header), 0]) + header + bytes(48))
+";
+
+    #[test]
+    fn every_truncation_is_detected_whatever_the_extension() {
+        let folder = tempfile::tempdir().unwrap();
+        let python = Command::new("python3").args(["-c", WRITER]).current_dir(&folder).status();
+        assert!(python.unwrap().success());
+        assert_eq!(is_whole(&folder.path().join("twice"), "twice"), Some(true));
+        for name in ["nested", "pickle", "array"] {
+            let place = folder.path().join(name);
+            assert_eq!(is_whole(&place, "state.any"), Some(true), "{name}");
+            let file = File::options().write(true).open(&place).unwrap();
+            for length in (11..file.metadata().unwrap().len()).rev() {
+                file.set_len(length).unwrap();
+                assert_eq!(is_whole(&place, "state.any"), Some(false), "{name} {length}");
+            }
         }
     }
 }
