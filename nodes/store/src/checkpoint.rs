@@ -1,7 +1,8 @@
 //! Records what the instances of a run have saved, and chooses what the next attempt resumes from.
 //!
 //! Each instance stores a [`CheckpointRecord`] with its last snapshots, each of which is its whole directory at one
-//! instant. A [`SaveMark`] says which save of the program a snapshot holds.
+//! instant. A [`SaveMark`] says which save of the program a snapshot holds, and a [`SaveWatch`] whether the run can be
+//! stopped at it.
 //!
 //! A node cannot know whether the program was between two files then, or whether other instances have stored
 //! their parts. So [`resumable`] chooses among the snapshots later, with the records of all instances.
@@ -15,6 +16,7 @@ mod record;
 mod retention;
 mod save;
 mod session;
+mod watch;
 
 pub use choice::{Resumable, find_save, resumable};
 pub use home::{HomeConflict, HomeFiles, is_home_nearly_full};
@@ -23,3 +25,4 @@ pub use mark::{SaveMark, is_status_name};
 pub use record::{CheckpointRecord, DamagedCheckpoint};
 pub use save::{CheckpointSave, EntryOrigin, OTHER_RUN, SaveStatus, SavedEntry};
 pub use session::format_age;
+pub use watch::{FileUse, ProgramFate, SaveGap, SaveWatch, WatchContext};

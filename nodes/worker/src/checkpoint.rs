@@ -8,6 +8,7 @@
 //! while it runs        saver      decides when a snapshot is due, and notes in the `ledger` what is stored
 //! and after its end    instant    takes a `snapshot` of the whole directory at one instant, if need be during a `freeze`
 //!                      writes     guesses from `open_files`, `formats` and `streams` whether a save is in progress
+//!                      verdict    judges from all writes and `reads` whether the save is whole, and the run can be stopped
 //!                      new_save   hashes what has changed
 //!                      upload     sends it to the controllers, or to a `datastore`
 //! in a session         mirror     takes the place of all rules for saves, and copies each file of a `session_listing` alone
@@ -29,6 +30,7 @@ mod new_save;
 mod open_files;
 mod paths;
 mod project_directory;
+mod reads;
 mod recovery;
 mod restore;
 mod saver;
@@ -37,6 +39,7 @@ mod snapshot;
 mod streams;
 mod timing;
 mod upload;
+mod verdict;
 mod working_copy;
 mod writes;
 
@@ -77,6 +80,8 @@ pub(crate) enum CheckpointNews {
     Captured(Millis),
     /// A record with a new save is stored.
     Save(ContentId),
+    /// A record with a new save is stored, but no run should be stopped at it.
+    UnprovenSave(ContentId),
     /// A record without a new save is stored.
     Snapshot(ContentId),
 }

@@ -257,6 +257,20 @@ fn find_reused_ranks(history: &RunHistory, run: RunId) -> ReconcileResult<Range<
     Ok(if job.is_some_and(|job| job.tidegate.array.is_none()) { 0..last_rank + 1 } else { 0..0 })
 }
 
+/// Returns the file for which the yields and resizes of an element wait, if its node has reported one.
+pub async fn find_awaited_file(
+    app: &Services,
+    run: &LiveRun,
+    element: u32,
+) -> ReconcileResult<Option<String>> {
+    let slot = Slot { run: run.id, element };
+    let Some(row) = history::query(app, move |history| Ok(history.checkpoint(slot)?)).await? else {
+        return Ok(None);
+    };
+    let record = read_record(app, row.tree, if run.gang.is_some() { element } else { 0 }).await?;
+    Ok(record.filter(|record| !record.has_ended).and_then(|record| record.awaited_file))
+}
+
 /// Reads the checkpoint record that is stored as `tree`. Returns `None` if it has expired with the run's outputs.
 pub(crate) async fn read_record(
     app: &Services,

@@ -82,14 +82,10 @@ impl<'a> SaveParts<'a> {
 
     /// Returns a note for the user if the save may be incomplete.
     pub(super) fn describe_doubt(&self, lagging: &[u32]) -> Option<String> {
-        let partial = self.marks.iter().find(|(_, mark)| mark.is_own() && mark.is_partial());
-        let reason = match (lagging, partial) {
-            ([], None) => return None,
-            ([], Some((rank, _))) => format!("instance {rank} has stored fewer files of it than usual"),
-            ([rank], _) => {
-                format!("instance {rank} has stored no part of it, which matters only if it saves too")
-            }
-            ([rank, others @ ..], _) => format!(
+        let reason = match lagging {
+            [] => return None,
+            [rank] => format!("instance {rank} has stored no part of it, which matters only if it saves too"),
+            [rank, others @ ..] => format!(
                 "instance {rank} and {} more have stored no part of it, which matters only if they save too",
                 others.len()
             ),

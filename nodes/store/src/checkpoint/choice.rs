@@ -150,6 +150,9 @@ fn choose<'a>(
     if !is_final && chosen.is_some() {
         notes.extend(skip_unaligned(&mut older, current, instances));
     }
+    if !is_final {
+        notes.extend(older[0].describe_doubts(current));
+    }
     let mut kept = vec![older.remove(0)];
     let limit = current.values().map(|record| record.count_kept_saves()).fold(KEPT, usize::max);
     while let Some(last) = kept.last().filter(|_| kept.len() < limit) {
@@ -346,6 +349,14 @@ impl<'a> JoinedSaves<'a> {
         let steps =
             self.incomplete.iter().map(|step| format!("`{}` is incomplete: {}", step.path, step.reason));
         steps.chain(self.mixed.clone()).map(|flaw| flaw + consequence).collect()
+    }
+
+    /// Returns a note for each instance whose node could not tell whether its snapshot mixes two saves.
+    fn describe_doubts(&self, records: &CurrentRecords<'_>) -> Vec<String> {
+        let newest =
+            records.iter().filter(|(rank, record)| self.saves.get(*rank).copied() == record.saves.first());
+        let doubts = newest.filter_map(|(_, record)| record.doubt.as_ref());
+        doubts.map(|doubt| format!("the newest save may be incomplete: {doubt}")).collect()
     }
 
     /// Returns the save of `record` whose state was written closest in time to that of these saves.

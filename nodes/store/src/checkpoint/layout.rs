@@ -16,6 +16,8 @@ pub const OUTPUTS: &str = ".outputs";
 pub const WORKING_COPY: &str = ".work/";
 /// The marker file that the `transformers` library keeps in a directory while it saves there after a signal.
 pub(super) const INCOMPLETE_MARKER: &str = "checkpoint-is-incomplete.txt";
+/// The files with which Trainer and `torch.distributed.checkpoint` end a step.
+pub(super) const LAST_FILES: [&str; 2] = ["trainer_state.json", ".metadata"];
 
 const LOG_EXTENSIONS: [&str; 7] = ["log", "csv", "tsv", "jsonl", "out", "err", "wandb"];
 const LOG_NAMES: [&str; 5] = ["log", "log.txt", "metrics", "metrics.txt", "hparams.yaml"];
@@ -59,7 +61,7 @@ impl SavedRole {
 }
 
 /// Splits a name such as `checkpoint-20` into the name without the numbers of its step, and those numbers.
-fn step_numbers(name: &str) -> (String, Vec<u64>) {
+pub(super) fn step_numbers(name: &str) -> (String, Vec<u64>) {
     let mut pattern = String::new();
     let mut numbers = Vec::new();
     let mut rest = name;

@@ -1,19 +1,16 @@
 //! Decides whether a snapshot holds a new save of the program, and numbers the saves.
 //!
-//! This never changes what is stored. A save that is overlooked is still restored, but no run is stopped at it.
+//! This never changes what is stored. A save that is overlooked is still restored.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use super::layout::{KnownSteps, step_directory};
+use super::watch::{SIZE_RATIO, SMALL_BYTES};
 use super::{CheckpointRecord, CheckpointSave, SaveStatus, SavedEntry};
 use crate::beneath::split;
 
-/// The size up to which a file may only describe a training.
-const SMALL_BYTES: u64 = 64 << 10;
-/// Small files make no save beside a file of state that is this many times as large.
-const SIZE_RATIO: u64 = 100;
 const STATUS_STEMS: [&str; 6] = ["status", "progress", "heartbeat", "config", "args", "hparams"];
 /// The words that mark a text or JSON file as a log, as in `train_log.txt` and `scalars.json`.
 const LOG_WORDS: [&str; 4] = ["log", "logs", "metrics", "scalars"];
@@ -41,10 +38,6 @@ pub struct SaveMark {
     pub(super) step: Option<String>,
     /// The written paths without numbers and hashes, which are the same at each save.
     pub(super) shapes: BTreeSet<String>,
-    /// The shapes of the previous save.
-    previous_shapes: BTreeSet<String>,
-    /// The shapes that both of the last two saves had, and that this one lacks so far.
-    pub(super) missing: BTreeSet<String>,
     /// The instances that have a part in the save. It is empty until their snapshots are merged.
     pub(super) ranks: BTreeSet<u32>,
 }
@@ -55,18 +48,14 @@ impl SaveMark {
         self.ranks.is_empty()
     }
 
-    /// Returns `true` if the program is probably between two files of this save.
-    pub(super) fn is_partial(&self) -> bool {
-        !self.missing.is_empty() && self.shapes.is_subset(&self.previous_shapes)
-    }
-
-    /// Returns `true` if `next` only adds files to this save: to its step, or soon after it and of another kind.
-    fn is_continued_by(&self, next: &SaveMark) -> bool {
+    /// Returns `true` if `next` only adds files to this save: to its step, or soon after it and of another kind, or
+    /// while it `lacks_files`.
+    fn is_continued_by(&self, next: &SaveMark, lacks_files: bool) -> bool {
         match (&self.step, &next.step) {
             (step, Some(next)) => step.as_ref() == Some(next),
             (_, None) => {
                 let is_soon = next.written.saturating_sub(self.written) < self.tolerance / 2;
-                self.shapes.is_disjoint(&next.shapes) && (is_soon || self.is_partial())
+                lacks_files || is_soon && self.shapes.is_disjoint(&next.shapes)
             }
         }
     }
@@ -84,7 +73,7 @@ fn has_log_word(path: &str) -> bool {
 }
 
 impl SavedEntry {
-    fn size(&self) -> u64 {
+    pub(super) fn size(&self) -> u64 {
         self.content().map_or(0, |(_, size)| size)
     }
 
@@ -134,18 +123,13 @@ impl CheckpointRecord {
             let was_declared =
                 self.saves.first().is_some_and(|save| matches!(save.status, SaveStatus::Declared(_)));
             if changed.is_empty() && !was_declared {
-                return Some(SaveMark { missing: BTreeSet::new(), ..before.clone() });
+                return Some(before.clone());
             }
             let is_overwritten = changed.iter().any(|entry| entry.replaced == Some(before.written));
-            if !is_declared && !is_overwritten && before.is_continued_by(&mark) {
-                let (shapes, missing) = (&before.shapes | &mark.shapes, &before.missing - &mark.shapes);
-                return Some(SaveMark { written, shapes, missing, ..before.clone() });
+            if !is_declared && !is_overwritten && before.is_continued_by(&mark, self.doubt.is_some()) {
+                return Some(SaveMark { written, shapes: &before.shapes | &mark.shapes, ..before.clone() });
             }
             mark.previous = Some(before.written);
-            mark.previous_shapes.clone_from(&before.shapes);
-            if !is_declared {
-                mark.missing = &(&before.shapes & &before.previous_shapes) - &mark.shapes;
-            }
         }
         let interval = written.saturating_sub(mark.previous.unwrap_or(self.started)).max(0);
         mark.tolerance = interval / 2;
@@ -161,22 +145,7 @@ impl CheckpointRecord {
     /// save much later, such as the result of an evaluation, does not.
     pub fn is_progress(&self, mark: &SaveMark) -> bool {
         let is_late = mark.written.saturating_sub(mark.first_written) > mark.tolerance;
-        !mark.is_partial() && (!is_late || self.last_mark().is_some_and(SaveMark::is_partial))
-    }
-
-    /// Returns `true` if the new `mark` may be the start of the first save of a Hugging Face Trainer. That begins with a
-    /// model's files, and only an earlier step could show whether more will follow.
-    pub fn may_precede_trainer_state(&self, snapshot: &CheckpointSave, mark: &SaveMark) -> bool {
-        let Some(step) = mark.step.as_deref() else { return false };
-        let is_in_step = |entry: &SavedEntry, name: &str| {
-            step_directory(&entry.path).filter(|_| entry.path.ends_with(name)).map(|found| found == step)
-        };
-        let has = |name: &str| snapshot.entries.iter().any(|entry| is_in_step(entry, name) == Some(true));
-        let mut known = self.entries().chain(&snapshot.entries);
-        !matches!(snapshot.status, SaveStatus::Declared(_))
-            && has("config.json")
-            && !has("trainer_state.json")
-            && known.all(|entry| is_in_step(entry, "config.json") != Some(false))
+        !is_late || self.doubt.is_some()
     }
 
     /// Returns the highest number that a save of the run has had, as far as this record knows.
@@ -211,7 +180,7 @@ impl CheckpointRecord {
 
     /// Returns `true` if this instance was not in the middle of a save. Libraries write a step's last file on rank 0,
     /// so only that rank's steps can be judged alone.
-    pub(super) fn is_whole_part(&self, snapshot: &CheckpointSave) -> bool {
+    pub fn is_whole_part(&self, snapshot: &CheckpointSave) -> bool {
         let is_first_rank = snapshot.entries.iter().any(|entry| !entry.is_inherited && entry.writer == 0);
         let lacks_last_file = || {
             let known = KnownSteps::of(self.entries().chain(&snapshot.entries).collect(), 1);

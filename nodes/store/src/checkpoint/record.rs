@@ -67,6 +67,12 @@ pub struct CheckpointRecord {
     /// The highest number that a save had before this attempt, or `None` if an earlier release has stored the record.
     #[serde(default)]
     pub last_number: Option<u32>,
+    /// The reason why the newest snapshot may mix two saves, although it is used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<String>,
+    /// The file for which yields and resizes wait, although the program has written others several times.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaited_file: Option<String>,
     /// The job's `keep_saves`.
     #[serde(default)]
     pub keep: Option<u32>,
@@ -151,6 +157,8 @@ impl CheckpointRecord {
         save.mark = save.mark.take().or_else(|| self.last_mark().cloned());
         if save.status == SaveStatus::Unknown
             && let Some(newest) = self.all().next().filter(|newest| newest.state() == save.state())
+            // The node takes such a snapshot when it no longer expects the rest of the save.
+            && !matches!(newest.status, SaveStatus::Unfinished(_))
         {
             save.status = newest.status.clone();
         }

@@ -1,6 +1,7 @@
 //! Tests which saves are kept and chosen. A save is written as words `PATH@TIME`, after an optional `STATUS:`.
 
 mod lost_nodes;
+mod stops;
 
 use std::collections::BTreeMap;
 
@@ -351,15 +352,7 @@ fn a_file_that_one_instance_wrote_at_its_start_costs_no_save() {
 }
 
 #[test]
-fn the_first_files_of_a_trainers_first_save_stop_no_run() {
+fn the_first_files_of_a_trainers_first_save_are_not_restored() {
     let settings = "checkpoint-2/config.json@10 checkpoint-2/generation_config.json@10";
     assert!(found(&first(&[&[settings]]), 0).is_empty(), "Trainer cannot load such a step");
-    for (more, is_doubted) in
-        [("", true), ("checkpoint-2/trainer_state.json@12", false), ("checkpoint-1/config.json@5", false)]
-    {
-        let mut record = CheckpointRecord::default();
-        add(&mut record, 0, None, &format!("{settings} checkpoint-2/model.safetensors@11 {more}"));
-        let save = &record.saves[0];
-        assert_eq!(record.may_precede_trainer_state(save, save.mark.as_ref().unwrap()), is_doubted, "{more}");
-    }
 }

@@ -5,11 +5,15 @@ use tidegate_types::{
     gpus::Devices,
     ids::ContentId,
     message::{Assignment, Progress},
-    time::WallMicros,
+    time::{Millis, WallMicros},
 };
 
 use super::{Action, AttemptStage, Attempts, Fence, FromWorker, Moment, stage::AgentAttempt};
 use crate::checkpoint::CheckpointNews;
+
+/// The age that is reported for an unproven save. The leader counts it, so an elastic run does not shrink at once like one that
+/// never saves. But it yields or resizes only at saves of the last two minutes.
+const UNPROVEN_AGE: Millis = Millis::seconds(125);
 
 impl Attempts {
     /// Returns the attempts whose command is running.
@@ -48,11 +52,13 @@ impl Attempts {
     pub(crate) fn on_saved(&mut self, now: Moment, fence: Fence, news: CheckpointNews) {
         self.now = now;
         if let Some(attempt) = self.known.get_mut(&fence) {
-            if let CheckpointNews::Save(content) | CheckpointNews::Snapshot(content) = news {
+            if let Some(content) = find_content(news) {
                 attempt.saved = Some(news);
                 tracing::debug!(parent: &attempt.span, %content, "a checkpoint is stored");
             }
-            self.send(build_message(fence, news));
+            for message in build_messages(fence, news) {
+                self.send(message);
+            }
         }
     }
 
@@ -60,7 +66,7 @@ impl Attempts {
     /// reported again.
     pub(super) fn on_kept(&mut self, fence: Fence, content: ContentId) {
         if let Some(attempt) = self.known.get_mut(&fence)
-            && matches!(attempt.saved, Some(CheckpointNews::Save(own) | CheckpointNews::Snapshot(own)) if own == content)
+            && attempt.saved.and_then(find_content) == Some(content)
         {
             if attempt.is_superseded {
                 tracing::warn!(parent: &attempt.span, %content, "a checkpoint is not used: its attempt was given up");
@@ -82,16 +88,31 @@ impl AgentAttempt {
     /// Returns the checkpoint and progress messages of this attempt that must be repeated to a new leader, ahead of the
     /// report of its end.
     pub(super) fn collect_repeated_reports(&self, fence: Fence) -> impl Iterator<Item = FromWorker> + use<> {
-        let saved = self.saved.map(|news| build_message(fence, news));
+        let saved = self.saved.map(|news| build_messages(fence, news)).unwrap_or_default();
         let progress = self.progress.clone().filter(|_| self.stage.is_live());
         saved.into_iter().chain(progress.map(|progress| FromWorker::Progress { fence, progress }))
     }
 }
 
-fn build_message(fence: Fence, news: CheckpointNews) -> FromWorker {
+fn build_messages(fence: Fence, news: CheckpointNews) -> Vec<FromWorker> {
     match news {
-        CheckpointNews::Captured(age) => FromWorker::SaveCaptured { fence, age },
-        CheckpointNews::Save(content) => FromWorker::Checkpoint { fence, content },
-        CheckpointNews::Snapshot(content) => FromWorker::Snapshot { fence, content },
+        CheckpointNews::Captured(age) => vec![FromWorker::SaveCaptured { fence, age }],
+        CheckpointNews::Save(content) => vec![FromWorker::Checkpoint { fence, content }],
+        CheckpointNews::UnprovenSave(content) => {
+            vec![
+                FromWorker::SaveCaptured { fence, age: UNPROVEN_AGE },
+                FromWorker::Checkpoint { fence, content },
+            ]
+        }
+        CheckpointNews::Snapshot(content) => vec![FromWorker::Snapshot { fence, content }],
+    }
+}
+
+fn find_content(news: CheckpointNews) -> Option<ContentId> {
+    match news {
+        CheckpointNews::Captured(_) => None,
+        CheckpointNews::Save(content)
+        | CheckpointNews::UnprovenSave(content)
+        | CheckpointNews::Snapshot(content) => Some(content),
     }
 }

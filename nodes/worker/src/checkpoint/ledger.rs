@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_store::{
     Digest,
-    checkpoint::{CheckpointRecord, DamagedCheckpoint, EntryOrigin},
+    checkpoint::{CheckpointRecord, DamagedCheckpoint, EntryOrigin, SaveWatch},
 };
 use tidegate_types::{ids::ContentId, message::Assignment};
 use tidegate_wire::usage::SaveTimes;
@@ -53,6 +53,11 @@ pub(super) struct CheckpointLedger {
     /// Whether `content` has a save that the record before it lacked.
     #[serde(default)]
     pub(super) has_new_save: bool,
+    /// Whether that save may lack some of the state, so that no run should be stopped at it.
+    #[serde(default)]
+    pub(super) is_unproven: bool,
+    #[serde(default)]
+    pub(super) watch: SaveWatch,
 }
 
 impl CheckpointLedger {
@@ -66,10 +71,10 @@ impl CheckpointLedger {
     /// Returns what the leader must be told about the stored record, if there is one.
     pub(super) fn describe_record(&self) -> Option<CheckpointNews> {
         let content = self.content?;
-        Some(if self.has_new_save {
-            CheckpointNews::Save(content)
-        } else {
-            CheckpointNews::Snapshot(content)
+        Some(match (self.has_new_save, self.is_unproven) {
+            (true, false) => CheckpointNews::Save(content),
+            (true, true) => CheckpointNews::UnprovenSave(content),
+            (false, _) => CheckpointNews::Snapshot(content),
         })
     }
 

@@ -73,11 +73,17 @@ impl CheckpointSaver {
     }
 
     /// Describes a snapshot without hashing its files, whose digests are therefore left blank. A file that has only
-    /// gained lines counts as unchanged, so that a log makes no save, whatever its name.
-    pub(super) fn outline(&self, snapshot: &Snapshot, status: SaveStatus) -> CheckpointSave {
+    /// gained lines counts as unchanged, so that a log makes no save, whatever its name. Also returns the paths of
+    /// those files.
+    pub(super) fn outline<'a>(
+        &self,
+        snapshot: &'a Snapshot,
+        status: SaveStatus,
+    ) -> (CheckpointSave, Vec<&'a String>) {
         let newest = self.ledger.record.all().take(1).flat_map(|save| &save.entries);
         let newest: BTreeMap<&String, &SavedEntry> = newest.map(|entry| (&entry.path, entry)).collect();
         let mut entries = Vec::new();
+        let mut logs = Vec::new();
         for (path, stamp) in &snapshot.stamps {
             let kind = match stamp.kind.clone() {
                 StampKind::Unsupported => continue,
@@ -89,16 +95,18 @@ impl CheckpointSaver {
             };
             entries.push(match newest.get(path).copied() {
                 Some(before)
-                    if before.modified == stamp.modified
-                        || self.ledger.stamps.get(path) == Some(stamp)
-                        || self.has_only_gained_lines(before, snapshot) =>
+                    if before.modified == stamp.modified || self.ledger.stamps.get(path) == Some(stamp) =>
                 {
+                    before.clone()
+                }
+                Some(before) if self.has_only_gained_lines(before, snapshot) => {
+                    logs.push(path);
                     before.clone()
                 }
                 before => self.build_entry(path.clone(), kind, stamp.modified, before),
             });
         }
-        CheckpointSave { entries, status, mark: None }
+        (CheckpointSave { entries, status, mark: None }, logs)
     }
 
     /// Returns `true` if `snapshot` has the file `before` with more lines of text at its end. A file that cannot be read

@@ -17,7 +17,8 @@ use tidegate_spec::{OutputMode, RemoteStore};
 use tidegate_store::{
     BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, StoreError, TreeEntry, TreeKind,
     checkpoint::{
-        CheckpointRecord, CheckpointSave, EntryOrigin, OTHER_RUN, Resumable, SavedRole, find_save, resumable,
+        CheckpointRecord, CheckpointSave, EntryOrigin, FileUse, OTHER_RUN, Resumable, SaveWatch, SavedRole,
+        find_save, resumable,
     },
 };
 use tidegate_types::{
@@ -34,7 +35,7 @@ use super::{
     ledger::CheckpointLedger,
     listing::{DirectoryListing, FileStamp, list_outputs},
     mirror::restore_outside_links,
-    project_directory, rank,
+    project_directory, rank, reads,
     snapshot::ScratchDirectory,
     timing,
     working_copy::{WorkingCopy, remove_replaced_files},
@@ -351,6 +352,10 @@ impl FetchedCheckpoint {
             if self.is_borrowed {
                 ledger.stamps.clear();
             }
+            if !ledger.record.is_session {
+                let usage = if ledger.is_shared { FileUse::Unknown } else { FileUse::Untouched };
+                ledger.watch = SaveWatch::resume(&ledger.record.earlier[0], rank(assignment), usage);
+            }
         }
         // Even with nothing to restore, the saver must know what to store and where.
         if restored.is_some()
@@ -413,6 +418,9 @@ impl FetchedCheckpoint {
             // Change the owner first, because doing so later would disturb the order of the files' ctimes.
             if let Some(account) = account.filter(|_| place == directory) {
                 give(&place, &account.as_file_user()).map_err(in_folder)?;
+            }
+            if place == directory && !self.ledger.record.is_session {
+                reads::mark_unread(&tree, &place).map_err(in_folder)?;
             }
             times.apply_in_order(&tree, &place).map_err(in_folder)?;
         }

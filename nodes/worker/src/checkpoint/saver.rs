@@ -9,11 +9,8 @@ use std::{
 };
 
 use tidegate_remote::some_names;
-use tidegate_store::checkpoint::{SaveMark, SaveStatus, SavedRole};
-use tidegate_types::{
-    message::{Assignment, End},
-    time::Millis,
-};
+use tidegate_store::checkpoint::{SaveStatus, SavedRole};
+use tidegate_types::message::{Assignment, End};
 use tidegate_wire::note::Note;
 
 use super::{
@@ -25,6 +22,7 @@ use super::{
     project_directory, rank,
     snapshot::Snapshot,
     timing::SaveTimer,
+    verdict::{CommandState, PendingSnapshot, SaveProgress},
     writes::WriteWatch,
 };
 use crate::{
@@ -43,8 +41,6 @@ const QUIET: Duration = Duration::from_millis(500);
 const DRAFT_LIFETIME: Duration = Duration::from_secs(5);
 /// A working directory may hold a whole data set, so the pause after a scan is this many times as long as the scan.
 const SCAN_PAUSE: u32 = 10;
-/// The time within which a node that is not busy captures a save.
-const CAPTURE_DELAY: Millis = Millis::seconds(3);
 /// How long snapshots may be put off before the user is told.
 const MAX_SILENT_WAIT: Duration = Duration::from_secs(60);
 const POSTPONED: &str = "postponed";
@@ -54,21 +50,6 @@ const STATE: &[SavedRole] = &[SavedRole::State];
 const ALWAYS_OPEN: &[SavedRole] = &[SavedRole::Log, SavedRole::Database];
 /// The roles of the files that count as the program's work, for its progress and its goodput.
 const WORK: &[SavedRole] = &[SavedRole::State, SavedRole::Database];
-
-/// A snapshot whose files have not been read yet.
-pub(super) struct PendingSnapshot {
-    snapshot: Snapshot,
-    status: SaveStatus,
-    mark: Option<SaveMark>,
-    /// By how much the node was late in capturing the save. `None` unless the program has finished a new one.
-    pub(super) save_age: Option<Millis>,
-}
-
-impl PendingSnapshot {
-    pub(super) fn is_declared(&self) -> bool {
-        matches!(self.status, SaveStatus::Declared(_))
-    }
-}
 
 /// Returns `true` if an instance must store a record at its end even if no file has changed. The next attempt then
 /// knows that no part of a save was lost with this node. A record would end a user's choice of an earlier save.
@@ -108,8 +89,10 @@ pub(super) struct CheckpointSaver {
     postponed_since: Option<Instant>,
     logs_due: Instant,
     scan_due: Instant,
+    /// The file time from which the newest snapshot is taken again, because the rest of its save is no longer expected.
+    review_due: Option<i64>,
     /// The modification time of the latest marker file. Reset to `None` once the save that it declares is stored.
-    declared_at: Option<i64>,
+    pub(super) declared_at: Option<i64>,
     /// Whether the program changed its files before a snapshot of its latest declared save was taken.
     has_missed_declaration: bool,
     named_hidden: BTreeSet<String>,
@@ -130,7 +113,7 @@ impl CheckpointSaver {
         aliases.extend(ledger.shared_directory.clone());
         let shared = preparer.checkpoints.find(attempt.assignment.fence).unwrap_or_default();
         let now = Instant::now();
-        Ok(Self {
+        let mut saver = Self {
             aliases,
             remote: preparer.remote.clone(),
             final_digests: shared.final_digests.clone(),
@@ -145,6 +128,7 @@ impl CheckpointSaver {
             freeze_due: now,
             logs_due: now,
             scan_due: now,
+            review_due: None,
             declared_at: None,
             has_missed_declaration: false,
             named_hidden: BTreeSet::new(),
@@ -154,7 +138,9 @@ impl CheckpointSaver {
             folder,
             attempt,
             ledger,
-        })
+        };
+        saver.review_due = saver.find_review_time();
+        Ok(saver)
     }
 
     /// Writes `note` to the run's standard error immediately, unless a warning on `topic` has already been given or
@@ -177,6 +163,7 @@ impl CheckpointSaver {
     pub(super) fn commit(&mut self, ledger: CheckpointLedger) -> io::Result<()> {
         self.mark_handled(ledger.stamps.clone());
         self.ledger = ledger;
+        self.review_due = self.find_review_time();
         self.declared_at = None;
         self.has_missed_declaration = false;
         self.timer.count(&self.ledger.stamps, &mut self.ledger.times);
@@ -191,6 +178,7 @@ impl CheckpointSaver {
         self.logs_due = Instant::now() + LOG_INTERVAL + Duration::from_secs(log_bytes >> 20);
         self.handled = stamps;
         self.had_new_state = false;
+        self.review_due = None;
     }
 
     /// Returns `true` if the attempt's rank is not 0. Such an instance resumes from the checkpoint of rank 0, so its
@@ -213,6 +201,7 @@ impl CheckpointSaver {
             return Ok(None);
         }
         let checked = std::mem::replace(&mut self.checked, read_clock());
+        self.check_reads()?;
         let listing = self.list()?;
         if self.ledger.working_copy.is_some() || self.ledger.shared_directory.is_some() {
             self.scan_due = started + started.elapsed() * SCAN_PAUSE;
@@ -246,15 +235,15 @@ impl CheckpointSaver {
             }
             None => SaveStatus::Unknown,
         };
-        let mut pending = self.classify(snapshot, status, checked, waited);
-        // A stop now would leave the save half made. The snapshot is still stored, as a disk would hold it.
-        if !is_still_declared
-            && let (Some(command), Some(mark)) = (command, &pending.mark)
-            && self.has_open_draft(command, &listing, mark.written)?
-        {
-            pending.save_age = None;
-        }
-        Ok(Some(pending))
+        // With a draft, a stop would leave the save half made. The snapshot is still stored, as a disk would hold it.
+        let written = self.writes.select(&listing.stamps, STATE).map(|(_, stamp)| stamp.modified).max();
+        let has_draft = match command.zip(written) {
+            Some((command, written)) if !is_still_declared => {
+                self.has_open_draft(command, &listing, written)?
+            }
+            _ => false,
+        };
+        Ok(Some(self.classify(snapshot, status, checked, CommandState::Running { waited, has_draft })))
     }
 
     fn warn_of_long_wait(&mut self) {
@@ -270,23 +259,6 @@ impl CheckpointSaver {
              keep such files elsewhere, or call `tidegate checkpoint` after each save"
         );
         self.warn_once(POSTPONED, Note::detail(text));
-    }
-
-    /// Finds out whether `snapshot` has a new save. The directory was last listed at `checked`, and the snapshot was
-    /// put off for `waited` nanoseconds.
-    fn classify(&self, snapshot: Snapshot, status: SaveStatus, checked: i64, waited: i64) -> PendingSnapshot {
-        let record = &self.ledger.record;
-        let outline = self.outline(&snapshot, status.clone());
-        let mark = record.find_new_mark(&outline, checked);
-        let progress = mark
-            .as_ref()
-            .filter(|mark| record.is_progress(mark) && !record.may_precede_trainer_state(&outline, mark));
-        let save_age = progress.map(|mark| {
-            // A program may give its files older times, but they were not there at the last check.
-            let finished = self.declared_at.unwrap_or(mark.written).max(checked - waited);
-            Millis(measure_age(finished).unwrap_or_default().as_millis() as u64).since(CAPTURE_DELAY)
-        });
-        PendingSnapshot { snapshot, status, mark, save_age }
     }
 
     /// Makes the final save of a command that has ended, which consists of all the files that the command has left.
@@ -327,14 +299,30 @@ impl CheckpointSaver {
             || has(ALWAYS_OPEN)
             || has(&[SavedRole::Output]) && self.is_secondary_rank()
             || self.ledger.record.all().next().is_some();
-        if is_used && (has_succeeded || is_declared || snapshot.stamps != self.ledger.stamps) {
-            let pending = self.classify(snapshot, status, self.checked, 0);
+        // How the command has ended may show whether a save with a gap is whole.
+        let has_news = snapshot.stamps != self.ledger.stamps || self.ledger.watch.gap().is_some();
+        if is_used && (has_succeeded || is_declared || has_news) {
+            let pending = self.classify(snapshot, status, self.checked, CommandState::Ended(ending));
+            self.warn_of_cut_save(&pending);
             self.make_save(pending, Some(&ending.end))
         } else if needs_closing_record(&self.attempt.assignment, &ending.end) && !self.ledger.is_shared {
             self.seal_unchanged(NewSave::new(snapshot, self.ledger.clone()))
         } else {
             Ok(None)
         }
+    }
+
+    /// Tells those who download the checkpoint what is wrong with the files that the command has left.
+    fn warn_of_cut_save(&mut self, pending: &PendingSnapshot) {
+        let text = match (&pending.status, &pending.doubt) {
+            (SaveStatus::Unfinished(path), _) if !self.ledger.is_shared => format!(
+                "`{path}` in the checkpoint directory belongs to a save that did not end; the last whole save is used, if \
+                 there is one"
+            ),
+            (_, Some(doubt)) => format!("the last save may be incomplete: {doubt}"),
+            _ => return,
+        };
+        self.notes.insert("cut".to_owned(), Note::incomplete(text));
     }
 
     /// Makes a record that marks the resume as failed, so that the next attempt resumes from another checkpoint.
@@ -355,7 +343,7 @@ impl CheckpointSaver {
     /// ended, or `None` while it runs.
     pub(super) fn make_save(
         &mut self,
-        PendingSnapshot { snapshot, status, mark, save_age }: PendingSnapshot,
+        PendingSnapshot { snapshot, status, mark, progress, doubt }: PendingSnapshot,
         end: Option<&End>,
     ) -> Result<Option<NewSave>, CheckpointError> {
         // Accept deleted files as intentional after a success, a declared save or a requeue. For example, a script may
@@ -363,7 +351,12 @@ impl CheckpointSaver {
         let is_intentional = matches!(end, Some(End::Succeeded | End::GivenBack { .. }))
             || matches!(status, SaveStatus::Declared(_));
         let (mut new, mut save) = self.read_snapshot(snapshot, status, end.is_some())?;
-        new.ledger.has_new_save = save_age.is_some() || end.is_some() && mark.is_some();
+        new.ledger.has_new_save = progress != SaveProgress::None || end.is_some() && mark.is_some();
+        new.ledger.is_unproven = progress == SaveProgress::Unproven && end.is_none();
+        let is_declared = matches!(save.status, SaveStatus::Declared(_));
+        let awaited_file = if is_declared { None } else { self.ledger.watch.find_awaited_file() };
+        new.ledger.record.awaited_file = awaited_file.map(str::to_owned);
+        new.ledger.record.doubt = doubt;
         save.mark = mark;
         if !is_intentional && self.ledger.record.would_lose_state(&save) {
             tracing::debug!("not storing the checkpoint: it lacks state that the stored one has");
@@ -429,6 +422,8 @@ impl CheckpointSaver {
             // If writes never pause, snapshot on even seconds, so that all instances capture the same save.
             let second = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             is_quiet || self.had_new_state && second.is_multiple_of(2)
+        } else if self.review_due.is_some_and(|due| read_clock() >= due) {
+            true
         } else if Instant::now() < self.logs_due {
             false
         } else {

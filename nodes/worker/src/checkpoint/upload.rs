@@ -22,7 +22,8 @@ use super::{
     new_save::NewSave,
     project_directory, rank,
     recovery::ResumeRecovery,
-    saver::{CheckpointSaver, PendingSnapshot, needs_closing_record},
+    saver::{CheckpointSaver, needs_closing_record},
+    verdict::{PendingSnapshot, SaveProgress},
 };
 use crate::{attempts::Finish, data::UNSENT, prepare::Preparer, threads::spawn_blocking};
 
@@ -236,7 +237,9 @@ impl SaverTurn<'_> {
     /// Tells the leader of a save before it is read and uploaded, so that a run which is to yield stops at once.
     async fn store_pending(&mut self, pending: PendingSnapshot) -> Result<(), CheckpointError> {
         let is_failing = self.saver.as_ref().is_some_and(|saver| saver.notes.contains_key(FAILING));
-        if let Some(age) = pending.save_age.filter(|_| !is_failing) {
+        if let SaveProgress::StopPoint(age) = pending.progress
+            && !is_failing
+        {
             (self.announce)(CheckpointNews::Captured(age));
         }
         self.store(Box::new(move |saver| saver.make_save(pending, None))).await

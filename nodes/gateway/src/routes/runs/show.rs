@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
-use tidegate_reconcile::runs::checkpoints::count_saves;
+use tidegate_reconcile::runs::checkpoints::{count_saves, find_awaited_file};
 use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, clash_notes};
 use tidegate_reconcile::trees;
@@ -98,6 +98,9 @@ pub(crate) async fn show(
     if run.instance_range.is_some() {
         add_sizes(&app, run.id, &mut details).await?;
     }
+    if matches!(position, ElementPosition::Placed { .. }) {
+        details.notes.extend(explain_unproven_saves(&app, &run, slot.element).await?);
+    }
     if let ElementPosition::Placed { fence, node, .. } = position
         && let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence.to_string())
     {
@@ -124,6 +127,24 @@ async fn add_stop_reasons(
         }
     }
     Ok(())
+}
+
+/// Returns a note if the run would yield or resize at a save, but its node cannot tell when one is whole.
+async fn explain_unproven_saves(app: &App, run: &LiveRun, element: u32) -> ApiResult<Option<String>> {
+    let id = run.id;
+    let may_yield = app.read(move |core| {
+        let state = core.state();
+        state.run(id).is_some_and(|run| state.pool_options(run.pool).yield_after.is_some())
+    });
+    if run.instance_range.is_none() && !may_yield.await? {
+        return Ok(None);
+    }
+    // A damaged checkpoint must not hide the run. The list of saves reports the error.
+    let Ok(Some(path)) = find_awaited_file(app, run, element).await else { return Ok(None) };
+    Ok(Some(format!(
+        "yields and resizes wait for a whole save, and `{path:.200}` in the checkpoint directory may be a part of one \
+         that has not been written again; call `tidegate checkpoint` after each save to remove the doubt"
+    )))
 }
 
 /// Adds the size of each attempt of an elastic run, what keeps the run from growing, and what a shrink would cost.

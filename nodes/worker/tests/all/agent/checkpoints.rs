@@ -272,3 +272,51 @@ async fn save_is_reported_only_after_the_draft_of_its_next_file() {
     let whole = node.controller.wait(is_stored).await;
     assert!(matches!(whole, FromNode::Say(FromWorker::Checkpoint { .. })), "the whole save must count");
 }
+
+/// Saves `model` and `optimizer` with times long ago, and waits for `go`. It then writes only `model` again.
+const HALF_SAVE: &str = r#"go=$PWD/go; cd $TIDEGATE_CHECKPOINT_DIR
+save() { echo $2 > .new; touch -d "$3 seconds ago" .new; mv .new $1; }
+save model 1 1000; save optimizer 1 900; until [ -e $go ]; do sleep 0.05; done; save model 2 0; sleep 1000"#;
+
+#[actix_rt::test]
+async fn a_stop_between_two_overwritten_files_resumes_from_the_save_before() {
+    let mut node = AgentNode::new().await;
+    node.run(1, HALF_SAVE).await;
+    loop {
+        let saved = node.controller.wait_saved(1).await;
+        if node.controller.files(&Digest::from(saved)).len() == 2 {
+            break;
+        }
+    }
+    std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
+    node.controller.wait_saved(1).await;
+    node.controller.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Evicted }).await;
+    let last = node.controller.wait_saved(1).await;
+    node.controller.wait_ended(1).await;
+    let ended = resume(&mut node, 2, last, "cd $TIDEGATE_CHECKPOINT_DIR; cat model optimizer").await;
+    assert_eq!(node.controller.stdout(&ended), "1\n1\n");
+    assert!(ended.report.notes.iter().any(|note| note.contains("an earlier save is used")), "{ended:?}");
+}
+
+#[actix_rt::test]
+async fn only_a_file_that_the_attempt_has_read_allows_a_stop() {
+    let mut node = AgentNode::new().await;
+    // Runs with the same name and job share a checkpoint path. This file's path keeps concurrent tests apart.
+    let go = node.attempt(2).join("wd/go");
+    let save = "cd $TIDEGATE_CHECKPOINT_DIR; save() { yes $1 | head -c 100000 > .new; cat .new > $2; }";
+    node.run(1, &format!("{save}; save 1 best; save 1 last; : {}", go.display())).await;
+    let checkpoint = node.controller.wait_saved(1).await;
+    node.controller.wait_ended(1).await;
+
+    let wait = format!("until [ -e {} ]; do sleep 0.05; done", go.display());
+    let body = job(&format!("{save}; head -n 1 last; save 2 best; {wait}; save 2 last; sleep 1000"), "");
+    let mut resumed = assignment(2, &body);
+    resumed.attempt = 2;
+    resumed.checkpoint = Some(checkpoint);
+    node.run_assignment(resumed, Some(&body)).await;
+    let is_captured = |message: &FromNode| matches!(message, FromNode::Say(FromWorker::SaveCaptured { .. }));
+    let is_fresh = |message: FromNode| matches!(message, FromNode::Say(FromWorker::SaveCaptured { age, .. }) if age < Millis::seconds(120));
+    assert!(!is_fresh(node.controller.wait(is_captured).await), "the best model must not stop the run");
+    std::fs::write(go, "").unwrap();
+    assert!(is_fresh(node.controller.wait(is_captured).await));
+}

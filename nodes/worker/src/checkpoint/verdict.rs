@@ -1,0 +1,165 @@
+//! Judges a snapshot: whether it has a new save, whether it mixes two, and whether the run can be stopped at it.
+
+use std::io::Read;
+
+use serde::Deserialize;
+use tidegate_store::checkpoint::{ProgramFate, SaveMark, SaveStatus, WatchContext};
+use tidegate_types::{message::End, time::Millis};
+
+use super::{
+    listing::{FileStamp, measure_age, read_clock},
+    rank, reads,
+    saver::CheckpointSaver,
+    snapshot::Snapshot,
+};
+use crate::{attempts::AttemptEnding, link::open_log};
+
+/// The time within which a node that is not busy captures a save.
+const CAPTURE_DELAY: Millis = Millis::seconds(3);
+const SECOND: i64 = 1_000_000_000;
+const MAX_NOTICE_BYTES: u64 = 256;
+
+/// A snapshot whose files have not been read yet.
+pub(super) struct PendingSnapshot {
+    pub(super) snapshot: Snapshot,
+    pub(super) status: SaveStatus,
+    pub(super) mark: Option<SaveMark>,
+    pub(super) progress: SaveProgress,
+    /// The reason why the snapshot may mix two saves, although it is used.
+    pub(super) doubt: Option<String>,
+}
+
+impl PendingSnapshot {
+    pub(super) fn is_declared(&self) -> bool {
+        matches!(self.status, SaveStatus::Declared(_))
+    }
+}
+
+/// What a snapshot means for the scheduler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SaveProgress {
+    None,
+    /// The program has saved something, but perhaps not all that it resumes from.
+    Unproven,
+    /// The run can be stopped without loss. The node was late by this time in capturing the save.
+    StopPoint(Millis),
+}
+
+/// The state of the command when a snapshot was taken.
+#[derive(Clone, Copy)]
+pub(super) enum CommandState<'a> {
+    Running {
+        /// The nanoseconds for which the snapshot was put off.
+        waited: i64,
+        /// Whether the command is writing its next file under a hidden name.
+        has_draft: bool,
+    },
+    Ended(&'a AttemptEnding),
+}
+
+/// The notice that the command was given before its end.
+#[derive(Deserialize)]
+struct GivenNotice {
+    why: String,
+    seconds: i64,
+    #[serde(skip)]
+    written: i64,
+}
+
+impl CheckpointSaver {
+    /// Notes which restored files the program has read. Call this before the node reads any itself.
+    pub(super) fn check_reads(&mut self) -> std::io::Result<()> {
+        let _acting = self.folder.act_as_owner()?;
+        let mut watch = std::mem::take(&mut self.ledger.watch);
+        let ledger = &self.ledger;
+        watch.check_reads(&|path| {
+            reads::find_use(&ledger.resolve(&self.folder, path), ledger.stamps.get(path))
+        });
+        self.ledger.watch = watch;
+        Ok(())
+    }
+
+    /// Judges `snapshot`, for which the checks of single files have given `status`. The directory was last listed at
+    /// `checked`.
+    pub(super) fn classify(
+        &mut self,
+        snapshot: Snapshot,
+        status: SaveStatus,
+        checked: i64,
+        command: CommandState<'_>,
+    ) -> PendingSnapshot {
+        let (waited, has_draft) = match command {
+            CommandState::Running { waited, has_draft } => (waited, has_draft),
+            CommandState::Ended(_) => (0, false),
+        };
+        let (mut outline, logs) = self.outline(&snapshot, status);
+        for path in logs {
+            self.ledger.watch.note_log(path, snapshot.stamps[path].modified);
+        }
+        let is_at_rest = !has_draft && self.ledger.record.is_whole_part(&outline);
+        let context = WatchContext { rank: rank(&self.attempt.assignment), checked, is_at_rest };
+        let stop_point = self.ledger.watch.observe(&outline, context);
+
+        let is_declared = matches!(outline.status, SaveStatus::Declared(_));
+        let doubt = match command {
+            CommandState::Running { .. } => {
+                self.ledger.watch.judge(&mut outline, read_clock(), ProgramFate::Interrupted)
+            }
+            CommandState::Ended(_) if self.ledger.record.is_final => None,
+            CommandState::Ended(ending) => {
+                let ended = ending.ended.0.cast_signed().saturating_mul(1000);
+                self.ledger.watch.judge(&mut outline, ended, self.find_fate(ending, ended))
+            }
+        };
+
+        let record = &self.ledger.record;
+        let mark = record.find_new_mark(&outline, checked);
+        let finished = if is_declared { self.declared_at } else { stop_point };
+        let progress = match (finished, &mark) {
+            (Some(finished), _) => {
+                // A program may give its files older times, but they were not there at the last check.
+                let is_new = snapshot.files.values().any(|file| file.stamp.modified == finished);
+                let finished = if is_new || is_declared { finished.max(checked - waited) } else { finished };
+                let age = Millis(measure_age(finished).unwrap_or_default().as_millis() as u64);
+                SaveProgress::StopPoint(age.since(CAPTURE_DELAY))
+            }
+            (None, Some(mark)) if is_at_rest && doubt.is_none() && record.is_progress(mark) => {
+                SaveProgress::Unproven
+            }
+            (None, _) => SaveProgress::None,
+        };
+        PendingSnapshot { snapshot, status: outline.status, mark, progress, doubt }
+    }
+
+    /// Finds out whether the command, which has ended at the file time `ended`, could finish its last save.
+    fn find_fate(&self, ending: &AttemptEnding, ended: i64) -> ProgramFate {
+        let Some(notice) = self.read_notice() else {
+            let was_killed = matches!(ending.end, End::Signaled { .. } | End::System { .. });
+            return if was_killed { ProgramFate::Interrupted } else { ProgramFate::Finished };
+        };
+        // A program that writes after the notice, and ends in time, has saved what it needs.
+        let has_responded = self.ledger.watch.gap().is_some_and(|gap| gap.written_at > notice.written);
+        let deadline = notice.written.saturating_add(notice.seconds.saturating_mul(SECOND));
+        if has_responded && (ending.returned || ended < deadline) {
+            ProgramFate::Finished
+        } else if notice.why == "preempted" {
+            ProgramFate::Preempted
+        } else {
+            ProgramFate::Interrupted
+        }
+    }
+
+    /// Returns `None` if the command had no notice, or has removed or changed it.
+    fn read_notice(&self) -> Option<GivenNotice> {
+        let path = self.folder.notice();
+        let file = open_log(&path).ok()?;
+        let notice: GivenNotice = serde_json::from_reader(file.take(MAX_NOTICE_BYTES)).ok()?;
+        Some(GivenNotice { written: FileStamp::of(&path).ok()?.modified, ..notice })
+    }
+
+    /// Returns when the newest stored snapshot, which is skipped for a missing file, must be judged again.
+    pub(super) fn find_review_time(&self) -> Option<i64> {
+        let is_skipped = matches!(self.ledger.record.saves.first()?.status, SaveStatus::Unfinished(_));
+        if is_skipped { self.ledger.watch.gap().map(|gap| gap.expires) } else { None }
+    }
+}
