@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+import pytest
 import torch
 import yaml
 from cluster import Training, load_example, started
@@ -36,23 +37,28 @@ def test_training_that_yields_twice_gives_the_same_result_as_uninterrupted_train
         assert training.best() == undisturbed.best()
 
 
-def test_trainer_with_tensorboard_yields_only_at_its_saves(tmp_path: Path) -> None:
-    job = {"code": str(Path(__file__).with_name("libraries")), "command": "python with_tensorboard.py", "compute": "turns"}
+def list_steps(training: Training, attempt: int) -> list[int]:
+    log = training.cluster.cli("run", "logs", training.name, "--attempt", attempt, check=False)
+    return [int(step) for step in re.findall(r"^step (\d+)$", log, re.MULTILINE)]
+
+
+#: Each program saves every 20 steps. Beside that, Trainer logs, and the others write a best model.
+@pytest.mark.parametrize(("library", "first_step"), [("tensorboard", 0), ("best_model", 21), ("sb3", 21)])
+def test_training_yields_only_at_its_saves(tmp_path: Path, library: str, first_step: int) -> None:
+    job = {"code": str(Path(__file__).with_name("libraries")), "command": f"python with_{library}.py", "compute": "turns"}
     with started(tmp_path) as cluster:
         (tmp_path / "pool.yml").write_text(yaml.safe_dump(POOL))
         cluster.cli("pool", "apply", "pool.yml")
         training = Training(cluster, "logging", job, 1, [])
+        # Before the first real save, nothing shows that the best model is not the state.
+        training.wait("the first save", lambda: len(list_steps(training, 1)) >= first_step)
         for short in ("first", "second"):
             cluster.cli("submit", "--pool", "turns", "--name", short, "--", "true")
 
-        def list_steps(attempt: int) -> list[int]:
-            log = cluster.cli("run", "logs", "logging", "--attempt", attempt, check=False)
-            return [int(step) for step in re.findall(r"^step (\d+)$", log, re.MULTILINE)]
-
-        training.wait("a step after the first yield", lambda: bool(list_steps(2)))
-        training.wait("a step after the second yield", lambda: bool(list_steps(3)))
+        training.wait("a step after the first yield", lambda: bool(list_steps(training, 2)))
+        training.wait("a step after the second yield", lambda: bool(list_steps(training, 3)))
         for attempt in (1, 2):
-            reached, resumed = list_steps(attempt)[-1], list_steps(attempt + 1)[0] - 1
+            reached, resumed = list_steps(training, attempt)[-1], list_steps(training, attempt + 1)[0] - 1
             print(f"attempt {attempt} reached step {reached}, and the next resumed from {resumed}")
             assert resumed >= 20 * attempt, training.describe()
             assert reached - resumed <= 2, training.describe()
