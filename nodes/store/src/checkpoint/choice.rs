@@ -10,7 +10,7 @@ use super::layout::{
     IncompleteStep, KnownSteps, find_mixed_saves, find_step, remove_remnants, remove_stale_shards,
     step_directory,
 };
-use super::retention::KEPT;
+use super::retention::{KEPT, RetentionRule};
 use super::{CheckpointRecord, CheckpointSave, OTHER_RUN, SaveMark, SaveStatus, SavedEntry};
 
 /// The checkpoints from which an instance can resume.
@@ -154,7 +154,13 @@ fn choose<'a>(
         notes.extend(older[0].describe_doubts(current));
     }
     let mut kept = vec![older.remove(0)];
-    let limit = current.values().map(|record| record.count_kept_saves()).fold(KEPT, usize::max);
+    let rule = RetentionRule {
+        count: current.values().map(|record| record.count_kept_saves()).fold(KEPT, usize::max),
+        count_at_stop: 1,
+        stopped_at: current.values().filter_map(|record| record.stopped_at).min(),
+        diverged_at: current.values().filter_map(|record| record.diverged_at).min(),
+    };
+    let limit = if rule.stopped_at.or(rule.diverged_at).is_some() { usize::MAX } else { rule.count };
     while let Some(last) = kept.last().filter(|_| kept.len() < limit) {
         let number = last.find_number();
         let is_earlier_save =
@@ -170,7 +176,14 @@ fn choose<'a>(
         skip_unaligned(&mut older, current, instances);
         kept.push(older.remove(0));
     }
-    (kept, notes)
+    (apply_retention(kept, &rule), notes)
+}
+
+/// Returns those of `saves` that `rule` keeps.
+fn apply_retention<'a>(saves: Vec<JoinedSaves<'a>>, rule: &RetentionRule) -> Vec<JoinedSaves<'a>> {
+    let find_time = |joined: &JoinedSaves<'_>| joined.merge_marks().map_or(i64::MIN, |mark| mark.written);
+    let reasons = rule.select(&Vec::from_iter(saves.iter().map(find_time)));
+    saves.into_iter().zip(reasons).filter_map(|(joined, reason)| reason.and(Some(joined))).collect()
 }
 
 /// Removes leading `candidates` in which an instance is behind the others, if an older one can take their place.
@@ -228,8 +241,17 @@ fn save_sets<'a>(records: &CurrentRecords<'a>, rank: u32) -> Vec<SaveSet<'a>> {
     // Use only the earlier checkpoints that all instances still list, because an instance that dropped one has also
     // deleted its part.
     let common = records.values().map(|record| record.earlier.len()).min().unwrap_or(0);
+    let has_diverged = records.values().any(|record| record.diverged_at.is_some());
+    let is_common = |position: usize, save: &CheckpointSave| match save.number() {
+        // A diverged run also drops saves from the middle of its list, so positions say nothing.
+        Some(number) if has_diverged => {
+            records.values().all(|record| find_save(&record.earlier, number).is_some())
+        }
+        _ => position < common,
+    };
     if let Some((rank, record)) = records.get_key_value(&rank).or(records.first_key_value()) {
-        sets.extend(record.earlier[..common].iter().map(|save| SaveSet::from([(*rank, save)])));
+        let earlier = record.earlier.iter().enumerate().filter(|(position, save)| is_common(*position, save));
+        sets.extend(earlier.map(|(_, save)| SaveSet::from([(*rank, save)])));
     }
     sets
 }

@@ -82,6 +82,12 @@ pub struct CheckpointRecord {
     /// Whether the command has ended, and all that it wrote is stored.
     #[serde(default)]
     pub has_ended: bool,
+    /// When the command was told to stop, in nanoseconds since 1970. A later save displaces no earlier one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<i64>,
+    /// Since when the run's loss is not finite, in nanoseconds since 1970. The last saves before then are kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diverged_at: Option<i64>,
 }
 
 impl CheckpointRecord {
@@ -236,6 +242,14 @@ impl CheckpointRecord {
         if save.objects().is_empty() {
             return with_times(&save, Vec::new());
         }
+        Self::export_whole(save, store)
+    }
+
+    /// Encodes one save with its outputs and its working copy, for a new run that continues the same job.
+    pub fn export_whole(
+        mut save: CheckpointSave,
+        store: Option<String>,
+    ) -> Result<(FolderTree, Vec<Vec<u8>>), DamagedCheckpoint> {
         save.entries.iter_mut().for_each(|entry| entry.writer = OTHER_RUN);
         Self { store, saves: vec![save], ..Self::default() }.encode(OTHER_RUN)
     }
@@ -283,7 +297,7 @@ impl CheckpointRecord {
     /// Checks that the record has valid paths, and refers to no content outside the tree `stored`. A job can name any
     /// tree as its checkpoint, and only the contents of that tree are known to belong to its workspace.
     fn check(&self, stored: &FolderTree, rank: u32) -> Result<(), DamagedCheckpoint> {
-        if self.all().count() > self.count_kept_saves() + 3 * KEPT || self.instances > MAX_INSTANCES {
+        if self.all().count() > self.count_kept_saves() + 5 * KEPT || self.instances > MAX_INSTANCES {
             return Err(DamagedCheckpoint::TooLarge);
         }
         let contents = stored.contents();

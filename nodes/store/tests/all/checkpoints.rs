@@ -1,6 +1,7 @@
 //! Tests which saves are kept and chosen. A save is written as words `PATH@TIME`, after an optional `STATUS:`.
 
 mod lost_nodes;
+mod pins;
 mod stops;
 
 use std::collections::BTreeMap;
