@@ -91,7 +91,9 @@ pub use node::capacity::{
     NodeMapGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolder, PoolHolders,
 };
 pub use node::{Eviction, IncidentView, NodeDrain, NodeState, NodeView, QuarantineView};
-pub use output::{OutputList, OutputView, PathList, SaveList, SaveView, WorkdirView};
+pub use output::{
+    DivergenceView, OutputList, OutputView, PathList, ResumePoint, SaveList, SaveView, WorkdirView,
+};
 pub use page::Page;
 pub use policy::{
     AffectedRunView, KeyDifference, PolicyApplied, PolicyChange, PolicyItem, PolicyItemEffect, PolicyKind,

@@ -75,6 +75,10 @@ pub struct ModelLineage {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = Object)]
     pub properties: BTreeMap<String, Value>,
+    /// The metrics at the save that was registered, if it was chosen by its number. NaN and the infinities are texts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = Object)]
+    pub metrics_at_save: BTreeMap<String, Value>,
     /// The id of the run in MLflow's API.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_id: Option<String>,

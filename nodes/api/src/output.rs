@@ -1,7 +1,8 @@
 //! Types of the output routes.
 
-use crate::Timestamp;
+use crate::{MetricValue, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The outputs of a run or of one element. They come from the attempt whose result was accepted, unless the request
@@ -100,4 +101,39 @@ pub struct SaveView {
     pub bytes: u64,
     /// Whether the program declared the save complete.
     pub declared: bool,
+    /// The value of each metric that the attempt logged nearest in time to the save, for up to 100 metrics.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = Object)]
+    pub metrics: BTreeMap<String, MetricValue>,
+    /// Whether a loss among `metrics` is NaN or infinite.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub diverged: bool,
+}
+
+/// The state from which a new run of the same job continues an element.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ResumePoint {
+    /// The entry for the job's `tidegate.checkpoints`. It has the checkpoint directory, the named outputs and the
+    /// working copy of a batch script. Absent if the element has stored nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<String>,
+    /// The number of the save. Absent if the stored files make no save.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub save: Option<u32>,
+}
+
+/// Whether the latest value of a loss is NaN or infinite.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DivergenceView {
+    /// `true` if a loss has diverged.
+    pub diverged: bool,
+    /// The name of the loss that diverged first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metric: Option<String>,
+    /// The step of its first value that is not finite.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<i64>,
+    /// The time of that value in milliseconds since 1970, by the clock of the program that logged it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_ms: Option<i64>,
 }

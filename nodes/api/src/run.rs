@@ -472,6 +472,12 @@ pub struct AttemptView {
     /// Exit code of the command; 128 plus the signal's number if a signal ended it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
+    /// The memory limit in MiB, or 0 if there was none. Present only if the command ran out of memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exceeded_memory_mib: Option<u64>,
+    /// `true` if the command was stopped at its time limit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub timed_out: bool,
     /// CPU time that the command used, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_seconds: Option<f64>,

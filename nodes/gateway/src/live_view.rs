@@ -141,6 +141,7 @@ pub(crate) async fn load_status(
     if run.state.is_over() {
         status.notes = history_view::load_missing_result_notes(app, run.id, run.count, None).await?;
         status.notes.extend(clash_notes(app, &run).await?);
+        status.notes.extend(tidegate_reconcile::runs::divergence::build_notes(app, &run).await?);
         status.notes.extend(over_reservation::build_notes(app, &run).await?);
     } else {
         status.notes.extend(storage_note(app, run.state));

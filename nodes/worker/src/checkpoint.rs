@@ -10,6 +10,7 @@
 //!                      writes     guesses from `open_files`, `formats` and `streams` whether a save is in progress
 //!                      verdict    judges from all writes and `reads` whether the save is whole, and the run can be stopped
 //!                      new_save   hashes what has changed
+//!                      pins       finds out whether a stop or a diverged loss keeps further saves
 //!                      upload     sends it to the controllers, or to a `datastore`
 //! in a session         mirror     takes the place of all rules for saves, and copies each file of a `session_listing` alone
 //! after a failure      recovery   sends the run back by one checkpoint
@@ -29,6 +30,7 @@ mod mirror;
 mod new_save;
 mod open_files;
 mod paths;
+mod pins;
 mod project_directory;
 mod reads;
 mod recovery;

@@ -149,6 +149,11 @@ impl RunApi {
         notes
     }
 
+    /// Logs the rest of an ended command's event files now. [`finish`](Self::finish) reports what goes wrong with them.
+    pub(crate) async fn flush_event_files(&self, fence: Fence) {
+        self.finish_event_files(fence).await;
+    }
+
     /// Forgets an attempt whose folder is gone.
     pub(crate) fn forget(&self, fence: Fence) {
         locked(&self.logs).remove(&fence);

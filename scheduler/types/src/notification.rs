@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The name and description of each event. Events are stored and sent by these names.
-pub const EVENTS: [(&str, &str); 18] = [
+pub const EVENTS: [(&str, &str); 19] = [
     ("run.started", "A run starts"),
     ("run.started_late", "A run starts after waiting for ten minutes or more"),
     ("run.completed", "A run completes"),
@@ -19,6 +19,7 @@ pub const EVENTS: [(&str, &str); 18] = [
     ("run.evicted", "A run loses its node"),
     ("run.resized", "An elastic run restarts with another number of instances"),
     ("run.saved", "A run saves a checkpoint"),
+    ("run.diverged", "A run logs a loss that is NaN or infinite"),
     ("run.stalled", "A run stops making progress"),
     ("run.idle_gpus", "A run leaves its GPUs idle"),
     ("booking.upcoming", "A booking begins within an hour"),

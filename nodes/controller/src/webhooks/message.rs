@@ -67,6 +67,7 @@ pub fn summarize_event(event: &WebhookEvent) -> String {
         "run.evicted" => run("lost its node"),
         "run.resized" => run("was resized"),
         "run.saved" => run("saved a checkpoint"),
+        "run.diverged" => run("has diverged"),
         "run.idle_gpus" => run("leaves its GPUs idle"),
         "booking.upcoming" => format!("booking {} of pool {} is about to begin", of("booking"), of("pool")),
         "budget.nearly_used" => "a budget is nearly used".to_owned(),

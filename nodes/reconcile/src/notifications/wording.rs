@@ -13,6 +13,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::allowance::Period;
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::WallMicros;
 
@@ -193,7 +194,10 @@ impl MessageDraft<'_> {
         let commands = match self.due.queued.event.kind.as_str() {
             _ if failure.is_some_and(|failure| failure.is_timed_out) => vec![logs, extend, retry],
             _ if failure.is_some_and(|failure| failure.is_out_of_memory) && failed == run => {
-                vec![logs, format!("submit --like {run} --memory SIZE")]
+                match self.find_larger_memory() {
+                    Some(mib) => vec![logs, format!("run continue {run} --memory {mib}Mi")],
+                    None => vec![logs, format!("show {run}")],
+                }
             }
             "run.failed" | "run.timed_out" => vec![logs, retry],
             "run.completed" => vec![format!("show {run}"), format!("download {run}")],
@@ -201,6 +205,7 @@ impl MessageDraft<'_> {
             "run.time_limit_50" | "run.time_limit_80" | "run.time_limit_90" => vec![extend],
             "run.preempted" | "run.evicted" => vec![format!("explain {run}")],
             "run.saved" => vec![format!("download {run} --checkpoint")],
+            "run.diverged" => vec![format!("show {run}"), format!("run saves {run}")],
             "run.stalled" => vec![format!("run stacks {run}"), format!("cancel {run}")],
             "run.idle_gpus" => vec![format!("top {run}"), format!("cancel {run}")],
             "booking.upcoming" => vec![format!("booking show {}", self.get("booking"))],
@@ -221,6 +226,17 @@ impl MessageDraft<'_> {
             workspace => format!(" --workspace {workspace}"),
         };
         commands.iter().map(|command| format!("tidegate {command}{scope}")).collect()
+    }
+
+    /// Returns twice the memory that the run has requested, in MiB, if its pool is sure to allow that.
+    fn find_larger_memory(&self) -> Option<u64> {
+        let id = RunId(self.get("run_id").parse().ok()?);
+        let run = self.state.run(id)?;
+        let Need::Part(part) = run.need else { return None };
+        let class = self.state.settings(id).and_then(|settings| settings.class.as_deref());
+        let has_rules = !self.state.find_run_rules(run.pool, class).is_empty();
+        let max = self.state.pool(run.pool)?.capacity().memory_mib;
+        Some(2 * part.memory_mib).filter(|mib| !has_rules && (1..=max).contains(mib))
     }
 
     fn find_link(&self) -> String {

@@ -10,7 +10,9 @@ use crate::services::{Services, run_blocking};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use tidegate_admission::{RequestScope, may_read_private};
-use tidegate_api::{OutputView, RunState, SaveList, SaveView, Timestamp, format_wall};
+use tidegate_api::{
+    MetricValue, OutputView, ResumePoint, RunState, SaveList, SaveView, Timestamp, format_wall,
+};
 use tidegate_remote::Remote;
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
 use tidegate_scheduler::ids::{RunId, Slot};
@@ -19,7 +21,8 @@ use tidegate_spec::CommandJob;
 use tidegate_store::checkpoint::{
     CheckpointRecord, CheckpointSave, Resumable, SaveStatus, SavedEntry, find_save, resumable,
 };
-use tidegate_store::{Digest, FolderTree, RunHistory};
+use tidegate_store::tracking::is_loss;
+use tidegate_store::{ContentAddress, Digest, FolderTree, RunHistory};
 
 /// The name of the checkpoint among the outputs of a run, unless its job has an output of that name.
 pub(crate) const NAME: &str = "checkpoint";
@@ -151,18 +154,25 @@ impl RunCheckpoints {
                 files: files().count() as u64,
                 bytes: files().map(|(_, size)| size).fold(0, u64::saturating_add),
                 declared: matches!(save.status, SaveStatus::Declared(_)),
+                metrics: BTreeMap::new(),
+                diverged: false,
             };
             found.push((view, mark.written / 1_000_000 + FILE_CLOCK_LAG_MS));
         }
+        let slot = run.find_logging_slot(element);
+        let workspace = run.workspace.clone();
         let (id, element) = (run.id, (run.count > 1 && run.gang.is_none()).then_some(element));
         let items = history::query(app, move |history| {
             let mut items = Vec::new();
             for saves in found.chunk_by(|one, next| one.0.attempt == next.0.attempt) {
                 let times: Vec<i64> = saves.iter().map(|(_, time)| *time).collect();
                 let steps = history.find_steps_at(id, element, saves[0].0.attempt, &times)?;
-                items.extend(
-                    saves.iter().zip(steps).map(|((view, _), step)| SaveView { step, ..view.clone() }),
-                );
+                let metrics = history.find_metrics_at(&workspace, slot, saves[0].0.attempt, &times)?;
+                for (((view, _), step), metrics) in saves.iter().zip(steps).zip(metrics) {
+                    let diverged = metrics.iter().any(|(key, value)| !value.is_finite() && is_loss(key));
+                    let metrics = metrics.into_iter().map(|(key, value)| (key, MetricValue(value))).collect();
+                    items.push(SaveView { step, metrics, diverged, ..view.clone() });
+                }
             }
             Ok(items)
         });
@@ -177,30 +187,47 @@ impl RunCheckpoints {
     /// Stores the latest save as a tree that clients can fetch. Returns `None` if there is no save, or its checkpoint
     /// directory is empty.
     pub async fn store_latest(self, app: &Services, workspace: &str) -> ReconcileResult<Option<OutputView>> {
-        let Some(save) = self.saves.into_iter().next() else { return Ok(None) };
+        let Some(save) = self.saves.first().cloned() else { return Ok(None) };
         let (directory, _) = save.directory_tree().map_err(internal)?;
         // The save may contain only the working directory of a batch script.
         if directory.entries().is_empty() {
             return Ok(None);
         }
-        let (tree, mut blobs) = CheckpointRecord::export(save, self.store).map_err(internal)?;
-        blobs.push(tree.encode());
-        let store = async {
-            let digests = app.controller.blobs().put_many(blobs).await?;
-            let digests = [digests, tree.contents()].concat();
-            match &self.private_to {
-                Some(user) => app.admission.note_private_access(user, workspace, digests).await?,
-                None => app.admission.note_upload(SERVER_USER, Some(workspace), digests).await?,
-            }
-            ReconcileResult::Ok(())
-        };
+        let (tree, blobs) = CheckpointRecord::export(save, self.store.clone()).map_err(internal)?;
         // Only warn, so that the other outputs can still be listed and fetched when the disk is full.
-        if let Err(error) = store.await {
+        if let Err(error) = self.store_export(app, workspace, &tree, blobs).await {
             tracing::warn!(%error, "the list of a checkpoint cannot be stored, so its download will fail");
         }
         let files = directory.files().count() as u64;
         let bytes = directory.total_bytes();
         Ok(Some(OutputView { name: NAME.to_owned(), tree: tree.digest().to_string(), files, bytes }))
+    }
+
+    /// Stores all that the next attempt would find of the latest save, as a tree from which a new run can start.
+    pub async fn store_resume_point(self, app: &Services, workspace: &str) -> ReconcileResult<ResumePoint> {
+        let Some(save) = self.saves.first().cloned() else { return Ok(ResumePoint::default()) };
+        let number = save.number();
+        let (tree, blobs) = CheckpointRecord::export_whole(save, self.store.clone()).map_err(internal)?;
+        self.store_export(app, workspace, &tree, blobs).await?;
+        Ok(ResumePoint { checkpoint: Some(ContentAddress::Tree(tree.digest()).to_string()), save: number })
+    }
+
+    /// Stores the `tree` of an exported save with its further `blobs`, and lets new jobs refer to them.
+    async fn store_export(
+        &self,
+        app: &Services,
+        workspace: &str,
+        tree: &FolderTree,
+        mut blobs: Vec<Vec<u8>>,
+    ) -> ReconcileResult<()> {
+        blobs.push(tree.encode());
+        let digests = app.controller.blobs().put_many(blobs).await?;
+        let digests = [digests, tree.contents()].concat();
+        match &self.private_to {
+            Some(user) => app.admission.note_private_access(user, workspace, digests).await?,
+            None => app.admission.note_upload(SERVER_USER, Some(workspace), digests).await?,
+        }
+        Ok(())
     }
 
     /// Copies the files of `part`, a part of the latest save, from their datastore to the controllers, where registered

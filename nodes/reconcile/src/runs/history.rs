@@ -130,6 +130,14 @@ impl HistoryAttempt {
         Some(if has_failed && was_full { format!("{result}: the node's disk was full") } else { result })
     }
 
+    pub fn is_out_of_memory(&self) -> bool {
+        matches!(self.end, Some(End::Signaled { out_of_memory: true, .. }))
+    }
+
+    pub fn is_timed_out(&self) -> bool {
+        self.end == Some(End::TimedOut)
+    }
+
     /// Reads the last line of the attempt's standard error, as a terminal would display it, which is where most
     /// programs report why they fail. Returns `None` unless the command has exited with an error code and left such a
     /// line.

@@ -150,12 +150,21 @@ impl LiveRun {
         self.instance_range.map_or(self.count, |range| range.max)
     }
 
+    /// Returns the slot under which `element` logs its metrics. The instances of a distributed run share one.
+    pub(crate) fn find_logging_slot(&self, element: u32) -> Slot {
+        Slot { run: self.id, element: if self.gang.is_some() { 0 } else { element } }
+    }
+
     /// Returns a description of `end`, the way in which an attempt of the run ended. Names the memory or time limit
     /// that was exceeded.
     pub fn result(&self, end: &End) -> String {
         match end {
             End::Signaled { out_of_memory: true, .. } if self.memory_mib > 0 => {
-                format!("{end}: it may use {} MiB (pool {})", self.memory_mib, self.pool)
+                let source = match self.need {
+                    Need::WholeNode => format!(", a whole node of pool {}", self.pool),
+                    Need::Part(_) => String::new(),
+                };
+                format!("{end}: it may use {} MiB{source}", self.memory_mib)
             }
             End::Stopped | End::System { .. } | End::GivenBack { .. }
                 if self.settings.starts_once && self.state == RunState::Failed =>

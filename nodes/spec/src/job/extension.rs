@@ -98,6 +98,11 @@ job_keys! {
         #[key(ARRAY, changes = Result, not_compared)]
         pub array: Option<ArrayElements>,
 
+        /// Set by [`continue`](saves.md#continuing-with-a-change): the array of which `array` names some indices. Elements
+        /// get their values and the number of elements from it.
+        #[key(ARRAY, changes = Result, protocol = 10, unlisted)]
+        pub whole_array: Option<ArrayElements>,
+
         /// Treats the command as a [Slurm batch script](slurm.md), with `srun` and the `SLURM_*` variables.
         #[key(SLURM, changes = Result)]
         pub slurm: Option<Box<SlurmSettings>>,

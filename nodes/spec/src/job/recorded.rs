@@ -18,9 +18,12 @@ pub const INCLUDED_PATHS: &str = "tidegate.shell.included_paths";
 pub const DIRECTORY_NAME: &str = "tidegate.shell.directory_name";
 /// The property with the absolute path of the code directory, if the job's environment has editable packages in it.
 pub const CHECKOUT: &str = "tidegate.shell.checkout";
+/// The property with the run whose checkpoint the job starts from, as `RUN`, or as `RUN@SAVE` if the save is known.
+pub const ORIGIN: &str = "tidegate.origin";
 
 /// All recorded properties, in the order in which a job has them. The job's digest depends on that order.
-pub const ALL: [&str; 10] = [
+pub const ALL: [&str; 11] = [
+    ORIGIN,
     GIT_BRANCH,
     GIT_COMMIT,
     GIT_DIRTY,

@@ -7,6 +7,7 @@
 
 mod audit;
 mod curve;
+mod divergence;
 mod item;
 mod overview;
 mod points;
@@ -22,6 +23,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use curve::{AttemptOnset, BucketedCurve, CurveWindow, PointBucket};
+pub use divergence::{Divergence, is_loss};
 pub use item::{DEFAULT_EXPERIMENT, ItemKind, TrackedItem, TrackedJob};
 pub use overview::{ExperimentRow, KeyUse, LoggedKeys};
 pub use points::{LoggedPoint, PointSummary};

@@ -24,15 +24,10 @@ pub(super) async fn find_source(
     let Some((run, element)) = job.spec.find_fork_source(assignment.slot.element) else {
         return Ok(job.checkpoint(assignment));
     };
-    let escape = |byte: u8| match byte {
-        b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    let segment: String = run.bytes().map(escape).collect();
     let mut reason = "it has no such element".to_owned();
     // An instance that the other run did not have at its end starts from the files of the first.
     for element in element.into_iter().chain(assignment.gang.is_some().then_some(0)) {
-        let path = format!("/api/v1/runs/{segment}/outputs?element={element}");
+        let path = format!("{}/outputs?element={element}", format_run_path(run));
         let response = tokio::time::timeout(MAX_WAIT, preparer.api.get_json(assignment.fence, path)).await;
         let body = response.map_err(|_| io::Error::other("no controller has answered"))?;
         if let Some(tree) = body["checkpoint"]["tree"].as_str().and_then(|tree| tree.parse().ok()) {
@@ -46,4 +41,13 @@ pub(super) async fn find_source(
     }
     notes.push(Note::detail(format!("this element starts from the beginning: {error}")));
     Ok(None)
+}
+
+/// Returns the path of `run` in the REST API.
+pub(super) fn format_run_path(run: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    format!("/api/v1/runs/{}", run.bytes().map(escape).collect::<String>())
 }

@@ -213,6 +213,7 @@ impl FetchedCheckpoint {
             datastore.take_over_departed(&records, assignment.count);
         }
         self.ledger.record.last_number = records.values().map(CheckpointRecord::find_last_number).max();
+        self.ledger.record.diverged_at = records.values().filter_map(|record| record.diverged_at).min();
         let mut found = resumable(&records, rank(assignment));
         // Omit the notes for a shared directory: the program sees it as it is, whichever save is chosen for its
         // outputs.

@@ -367,6 +367,7 @@ impl CheckpointSaver {
         new.ledger.stamps = new.snapshot.stamps.clone();
         let record = &mut new.ledger.record;
         record.startup_millis = self.startup_millis.get().copied().or(record.startup_millis);
+        record.stopped_at = self.find_stop_time(end);
         record.add(save);
         new.ledger.seal(&self.attempt.assignment, &mut new.contents)?;
         Ok(Some(new))

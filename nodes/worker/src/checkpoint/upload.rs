@@ -20,6 +20,7 @@ use tokio::{
 use super::{
     CheckpointError, CheckpointNews, SaveActivity,
     new_save::NewSave,
+    pins::update_divergence,
     project_directory, rank,
     recovery::ResumeRecovery,
     saver::{CheckpointSaver, needs_closing_record},
@@ -141,6 +142,10 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
     }
     let mut saver = attempt.saver.lock().await;
     let mut turn = SaverTurn { preparer, fence, saver: &mut saver, kept: attempt.kept.subscribe(), announce };
+    // A success drops the earlier saves, so the controllers must first know a last loss that is only in an event file.
+    if finish.ending.end == End::Succeeded {
+        preparer.api.flush_event_files(fence).await;
+    }
     let ending = finish.ending.clone();
     let stored = turn.store(Box::new(move |saver| saver.save_final(&ending))).await;
     if let Err(error) = &stored {
@@ -246,6 +251,11 @@ impl SaverTurn<'_> {
     }
 
     async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
+        let mut saver = self.take_saver().await?;
+        update_divergence(self.preparer, &saver.attempt.assignment, &mut saver.ledger.record.diverged_at)
+            .await;
+        *self.saver = Some(saver);
+
         let Some(new) = self.with(make).await?.map(Arc::new) else { return Ok(()) };
         self.publish(true);
         let sent = self.send(&new).await;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tidegate_os::closed_folders::remove_folder;
 use tidegate_store::{
     CodeFiles, FolderTree, TreeKind,
-    checkpoint::{CheckpointSave, WORKING_COPY},
+    checkpoint::{CheckpointSave, OTHER_RUN, WORKING_COPY},
 };
 use tidegate_types::message::Assignment;
 
@@ -79,7 +79,9 @@ impl WorkingCopy {
         folder: &AttemptFolder,
     ) -> io::Result<()> {
         let mut brought = self.code.clone();
-        let of_others = save.entries.iter().filter(|entry| entry.writer != rank);
+        // The first instance takes over the files of the run that this one continues.
+        let is_own = |writer: u32| writer == rank || rank == 0 && writer == OTHER_RUN;
+        let of_others = save.entries.iter().filter(|entry| !is_own(entry.writer));
         for path in of_others.filter_map(|entry| entry.path.strip_prefix(WORKING_COPY)) {
             ignore_absent(
                 fs::symlink_metadata(folder.work().join(path)).map(|found| brought.add(path, &found)),

@@ -46,11 +46,13 @@ pub(super) fn slurm_plan(assignment: &Assignment, plan: &JobPlan) -> Option<Slur
     ];
     if is_array {
         let index = array.and_then(|array| array.get(slot.element)).map_or(slot.element, |(index, _)| index);
+        let whole = job.tidegate.whole_array.as_ref().or(array);
+        let count = whole.map_or(*count, ArrayElements::count);
         let (min, max, step) =
-            array.and_then(ArrayElements::bounds).unwrap_or((0, count.saturating_sub(1), 1));
+            whole.and_then(ArrayElements::bounds).unwrap_or((0, count.saturating_sub(1), 1));
         let numbers = [
             ("ARRAY_TASK_ID", index),
-            ("ARRAY_TASK_COUNT", *count),
+            ("ARRAY_TASK_COUNT", count),
             ("ARRAY_TASK_MIN", min),
             ("ARRAY_TASK_MAX", max),
             ("ARRAY_TASK_STEP", step),

@@ -118,11 +118,11 @@ pub(crate) fn variables(
     all.set(env_vars::TMPDIR, temporary.to_string_lossy());
     set_contract_paths(&mut all, folder, paths);
     set_identity(&mut all, assignment);
-    let element = job.spec.tidegate.array.as_ref().and_then(|array| array.get(assignment.slot.element));
-    if let Some((index, value)) = element {
+    if let Some((index, value)) = job.spec.tidegate.find_array_element(assignment.slot.element) {
+        let count = job.spec.tidegate.whole_array.as_ref().map_or(assignment.count, |whole| whole.count());
         all.set(env_vars::TIDEGATE_ARRAY_INDEX, index.to_string());
         all.set(env_vars::TIDEGATE_ARRAY_VALUE, value);
-        all.set(env_vars::TIDEGATE_ARRAY_COUNT, assignment.count.to_string());
+        all.set(env_vars::TIDEGATE_ARRAY_COUNT, count.to_string());
     }
     let distribution = job.spec.distribution.as_ref();
     if let Some(gang) = &assignment.gang {

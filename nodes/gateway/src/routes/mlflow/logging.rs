@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
 use tidegate_api::MetricValue;
+use tidegate_reconcile::runs::divergence;
 use tidegate_scheduler::access::AccessRole::Contributor;
 use tidegate_store::tracking::ItemKind::{self, Model, Run};
 use tidegate_store::tracking::{LoggedPoint, TextValue, TrackingChange, ValueKind};
@@ -84,7 +85,15 @@ impl SentPoints {
     }
 
     async fn log(self, call: &MlflowCall, run: &str, texts: Vec<TextValue>) -> ApiResult {
-        log(call, Run, run, self.of_run.into_iter().collect(), texts).await?;
+        let metrics = Vec::from_iter(self.of_run);
+        let bad_loss = divergence::describe_bad_loss(&metrics);
+        log(call, Run, run, metrics, texts).await?;
+        // The points are stored, so the program must not fail for want of an event. Its next such point tries again.
+        if let Some(reason) = bad_loss
+            && let Err(error) = Box::pin(divergence::announce(&call.app, &call.caller, run, reason)).await
+        {
+            tracing::warn!(%error, "cannot announce that a run has diverged");
+        }
         for (model, points) in self.of_models {
             log(call, Model, &model, Vec::new(), points).await?;
         }

@@ -1,4 +1,4 @@
-//! Lists the saves of a run, and returns the files of one.
+//! Lists the saves of a run, returns the files of one, and says whether its loss has diverged.
 
 use crate::app::App;
 use crate::live_view;
@@ -6,8 +6,9 @@ use crate::problem::{self, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
-use tidegate_api::{OutputView, SaveList};
+use tidegate_api::{DivergenceView, OutputView, ResumePoint, SaveList};
 use tidegate_reconcile::runs::checkpoints::RunCheckpoints;
+use tidegate_reconcile::runs::divergence;
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -15,6 +16,13 @@ use utoipa::IntoParams;
 pub(crate) struct SavesQuery {
     /// Index of the element or instance; 0 if absent.
     element: Option<u32>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ResumePointQuery {
+    /// The number of a kept save; the latest checkpoint if absent.
+    save: Option<u32>,
 }
 
 /// Lists the kept saves of a run, with their times, sizes and steps.
@@ -54,4 +62,50 @@ pub(crate) async fn get_save(
     let is_empty = || problem::not_found(format!("the checkpoint directory was empty at save {number}"));
     let files: OutputView = chosen.store_latest(&app, &run.workspace).await?.ok_or_else(is_empty)?;
     Ok(HttpResponse::Ok().json(files))
+}
+
+/// Returns the state from which a new run of the same job continues an element.
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), SavesQuery, ResumePointQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The checkpoint for the new job.", body = ResumePoint),
+))]
+#[get("/api/v1/runs/{name}/resume-point")]
+pub(crate) async fn get_resume_point(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    query: web::Query<SavesQuery>,
+    choice: web::Query<ResumePointQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
+    let element = live_view::check_element(&run, query.element)?.element;
+    let mut checkpoints = RunCheckpoints::of(&app, &run, element).await?;
+    if let Some(number) = choice.save {
+        checkpoints = checkpoints.select(&run.name, number)?;
+    }
+    let point: ResumePoint = checkpoints.store_resume_point(&app, &run.workspace).await?;
+    Ok(HttpResponse::Ok().json(point))
+}
+
+/// Says whether the latest value of a loss is NaN or infinite, and since when.
+///
+/// Nodes ask for this before they replace a save, to keep the last ones from before that time.
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), SavesQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The state of the run's losses.", body = DivergenceView),
+))]
+#[get("/api/v1/runs/{name}/divergence")]
+pub(crate) async fn get_divergence(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    query: web::Query<SavesQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
+    let element = live_view::check_element(&run, query.element)?.element;
+    let view = divergence::find(&app, &run, element).await?.map(|found| DivergenceView {
+        diverged: true,
+        metric: Some(found.metric),
+        step: Some(found.first.step),
+        time_ms: Some(found.first.time),
+    });
+    Ok(HttpResponse::Ok().json(view.unwrap_or_default()))
 }

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
 use tidegate_reconcile::runs::checkpoints::{count_saves, find_awaited_file};
-use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, clash_notes};
+use tidegate_reconcile::runs::{costs, divergence};
 use tidegate_reconcile::trees;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::{NodeId, RunId};
@@ -76,6 +76,7 @@ pub(crate) async fn show(
             outputs.names().iter().map(|name| name.unwrap_or(DEFAULT_OUTPUT).to_owned()).collect();
     }
     details.notes.extend(clash_notes(&app, &run).await?);
+    details.notes.extend(divergence::build_notes(&app, &run).await?);
     details.after = live_view::load_dependencies(&app, run.id).await?;
     let expire = app.controller.outputs_retention().and_then(|span| removal_time(&run, &row, span));
     details.settings.outputs_removed_after =
@@ -357,6 +358,8 @@ fn view(run: &LiveRun, attempt: &HistoryAttempt, position: ElementPosition) -> A
         result: attempt.result_by(|end| run.result(end)),
         stop_reason: None,
         exit_code: attempt.exit_code(),
+        exceeded_memory_mib: attempt.is_out_of_memory().then_some(run.memory_mib),
+        timed_out: attempt.is_timed_out(),
         cpu_seconds: attempt.cpu_micros.map(|micros| micros as f64 / 1e6),
         max_rss_mib: attempt.max_rss_kib.map(|kib| kib as f64 / 1024.0),
         usage: attempt.artifacts.as_ref().and_then(|artifacts| use_view::ended(artifacts.usage.as_ref()?)),

@@ -12,6 +12,7 @@ use crate::runs::tracking::track;
 use crate::runs::{history, live, outputs};
 use crate::services::{Services, run_blocking};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use tidegate_api::{ModelDefinition, ModelLineage};
 use tidegate_controller::TrackError;
 use tidegate_scheduler::access::Requester;
@@ -91,8 +92,26 @@ pub(crate) async fn fill(
     let bytes = tree.encode();
     keep(app, caller, workspace, run_blocking(move || Ok(store.put(bytes)?)).await?, model).await?;
     model.is_file = is_file;
-    model.lineage = Some(ModelLineage { source, run_id: Some(run_id), ..load_lineage(app, run.id).await? });
+    let metrics_at_save = Box::pin(load_metrics_at_save(app, &addressed, output)).await?;
+    let lineage = load_lineage(app, run.id).await?;
+    model.lineage = Some(ModelLineage { source, run_id: Some(run_id), metrics_at_save, ..lineage });
     Ok(())
+}
+
+/// Returns the metrics at the save that `output` names, as `checkpoint@3` does. The run's last metrics may be far from them.
+async fn load_metrics_at_save(
+    app: &Services,
+    addressed: &AddressedRun,
+    output: &str,
+) -> ReconcileResult<BTreeMap<String, Value>> {
+    let Some(number) = output.split_once('@').and_then(|(_, number)| number.parse::<u32>().ok()) else {
+        return Ok(BTreeMap::new());
+    };
+    let element = addressed.element.unwrap_or(0);
+    let saves =
+        RunCheckpoints::of(app, &addressed.run, element).await?.list(app, &addressed.run, element).await?;
+    let metrics = saves.items.into_iter().filter(|save| save.number == number).flat_map(|save| save.metrics);
+    Ok(metrics.map(|(key, value)| (key, serde_json::json!(value))).collect())
 }
 
 fn extract_part(whole: &FolderTree, path: &str) -> ReconcileResult<Option<(FolderTree, bool)>> {

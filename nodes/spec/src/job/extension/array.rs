@@ -3,6 +3,7 @@
 use serde::Serialize;
 use tidegate_types::sorting::CompactSort;
 
+use super::TidegateSettings;
 use crate::diagnostics::error::SpecError;
 use crate::reader::fields::Field;
 use crate::reader::tree::Value;
@@ -72,6 +73,32 @@ impl ArrayElements {
             element -= range.count;
         }
         None
+    }
+}
+
+impl TidegateSettings {
+    /// Returns the index and the value that the command of an array's `element` gets.
+    pub fn find_array_element(&self, element: u32) -> Option<(u32, String)> {
+        let (index, value) = self.array.as_ref()?.get(element)?;
+        match (&self.array, &self.whole_array) {
+            (Some(ArrayElements::Indices(_)), Some(ArrayElements::Values(values))) => {
+                Some((index, values.get(index as usize).cloned().unwrap_or(value)))
+            }
+            _ => Some((index, value)),
+        }
+    }
+
+    /// Reduces an array of `count` elements to the ascending `elements`, whose commands notice no difference.
+    pub fn narrow_array(&mut self, count: u32, elements: &[u32]) {
+        let array = self.array.take().unwrap_or_else(|| ArrayElements::Indices(format!("0-{}", count - 1)));
+        let indices: Vec<u32> = elements.iter().filter_map(|element| Some(array.get(*element)?.0)).collect();
+        let format_range = |range: &[u32]| match range {
+            [first, .., last] => format!("{first}-{last}"),
+            _ => range[0].to_string(),
+        };
+        let ranges = indices.chunk_by(|one, next| one.checked_add(1) == Some(*next));
+        self.array = Some(ArrayElements::Indices(ranges.map(format_range).collect::<Vec<_>>().join(",")));
+        self.whole_array.get_or_insert(array);
     }
 }
 

@@ -44,7 +44,7 @@ impl LoggedPoint {
     }
 }
 
-fn unpack_points(data: &[u8]) -> impl Iterator<Item = LoggedPoint> + '_ {
+pub(super) fn unpack_points(data: &[u8]) -> impl Iterator<Item = LoggedPoint> + '_ {
     data.as_chunks::<8>().0.as_chunks::<3>().0.iter().map(|[step, time, value]| LoggedPoint {
         step: i64::from_le_bytes(*step),
         time: i64::from_le_bytes(*time),
