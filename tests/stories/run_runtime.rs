@@ -1,6 +1,7 @@
 //! A training does on a node what it does at home: its files, their times, its signals and its temporary folders.
 
 mod checkpoints;
+mod continuing;
 mod files;
 mod processes;
 

@@ -245,3 +245,25 @@ fn a_webhook_is_redelivered_with_the_same_id_after_errors_and_a_failover() -> Re
     ensure!(done["failures"] == 0 && done["last_failure"].to_string().contains("status 503"), "{done}");
     cluster.finish()
 }
+
+#[test]
+fn a_diverged_loss_is_announced_once_even_if_the_run_ends_at_once() -> Result<()> {
+    let receiver = WebhookReceiver::start()?;
+    let home = TestHome::new()?;
+    let file = home.write("server.toml", format!("webhooks.allow = ['{}']\n", receiver.address))?;
+    let cluster = TestCluster::options().argument("--config").argument(file).up()?;
+    receiver.store_secrets(&cluster.caller()?, "default")?;
+    let hook = home.write("hook.yml", format!("{SIGNED}events: [run.diverged, run.completed]\n"))?;
+    cluster.tidegate(["apply", &hook.display().to_string()])?.succeeded()?;
+
+    let command =
+        "tidegate metric best_loss inf; for step in 7 8; do tidegate metric --step $step val_loss nan; done";
+    cluster.tidegate(["submit", &cluster.job(&format!("command: {command}\n"))?, "--wait"])?.succeeded()?;
+    receiver.wait_for(true, "/ci", "run.completed")?;
+    let messages = receiver.all();
+    ensure!(
+        messages.len() == 2 && messages[0].body.contains("`val_loss` became NaN at step 7"),
+        "{messages:?}"
+    );
+    Ok(())
+}

@@ -1,32 +1,45 @@
-//! Explains how to continue from the checkpoint of a run, and sets up new runs that start from one.
+//! Sets up new runs that start from the checkpoint of another.
 
 use crate::error::CliError;
 use crate::older_server::fetch_version_before;
 use crate::output::note;
-use crate::table::{count, size};
+use serde_json::json;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use tidegate_api::{RunDetails, RunState};
 use tidegate_client::Client;
-use tidegate_spec::{After, ArrayElements, CommandJob, DependsOn};
+use tidegate_spec::recorded::ORIGIN;
+use tidegate_spec::{After, ArrayElements, CommandJob, DependsOn, PipelineDocument};
 use tidegate_store::ContentAddress;
 
 /// The maximum number of checkpoint addresses that fit into a job.
-const MAX_ELEMENTS: u32 = 500;
+pub(crate) const MAX_ELEMENTS: u32 = 500;
 /// How long a submission waits for a run that is storing its last checkpoint.
 const MAX_STORING_WAIT: Duration = Duration::from_secs(600);
 
-/// Prints a note on how to continue, if the first element of the ended run `name` has a checkpoint.
-pub(crate) fn note_after_end(client: &Client, name: &str) {
-    // Ignore errors here, so that a failure to fetch this hint does not hide the run's result.
-    let Some(kept) = client.outputs(name, None).ok().and_then(|list| list.checkpoint) else { return };
-    let run = format!("{name}{}", client.workspace_option());
-    note(format_args!(
-        "its checkpoint is kept ({}, {}): `tidegate run retry {run}` continues from it, with more time after \
-         `tidegate run set {run} time=TIME`; `tidegate run download {run} --checkpoint` fetches it",
-        count(kept.files as usize, "file"),
-        size(kept.bytes)
-    ));
+/// Splits `RUN` or `RUN@SAVE` into the name and the number of the save.
+pub(crate) fn split_save(source: &str) -> Result<(&str, Option<u32>), CliError> {
+    let Some((name, save)) = source.split_once('@') else { return Ok((source, None)) };
+    let save = save.parse().map_err(|_| {
+        CliError::Usage(format!(
+            "write the number of a save after `@`; `tidegate run saves {name}` lists them"
+        ))
+    })?;
+    Ok((name, Some(save)))
+}
+
+/// Returns the value of the property [`ORIGIN`].
+pub(crate) fn format_origin(run: &str, save: Option<u32>) -> String {
+    save.map_or_else(|| run.to_owned(), |save| format!("{run}@{save}"))
+}
+
+/// Names the run and the save that `run` continues, if it continues one.
+pub(crate) fn describe_origin(run: &RunDetails) -> Option<String> {
+    let origin = crate::printable::one_line(run.properties.get(ORIGIN)?.as_deref()?);
+    Some(match origin.split_once('@') {
+        Some((name, save)) => format!("run {name}, from its save {save}"),
+        None => format!("run {origin}"),
+    })
 }
 
 /// Makes `job` start from the checkpoints of `source`, which is `RUN` or `RUN@SAVE`, and use the same datastore unless
@@ -37,12 +50,7 @@ pub(crate) fn begin_from(
     job: &mut CommandJob,
     count: Option<u32>,
 ) -> Result<(), CliError> {
-    let (name, save) = source.split_once('@').map_or((source, None), |(name, save)| (name, Some(save)));
-    let save = save.map(str::parse::<u32>).transpose().map_err(|_| {
-        CliError::Usage(format!(
-            "write the number of a save after `@`; `tidegate run saves {name}` lists them"
-        ))
-    })?;
+    let (name, save) = split_save(source)?;
     let mut run = client.run(name, None)?;
     if run.summary.steps.is_some() {
         return Err(none(&run));
@@ -50,6 +58,12 @@ pub(crate) fn begin_from(
     let is_deferred = save.is_none() && await_final_save(client, &mut run, job)?;
     let sources = match_elements(client, &run, job, count)?;
     job.set_fork_source(is_deferred.then_some(run.summary.name.as_str()), &sources);
+    // Only an ended run's last save is sure to be the one that is fetched below. An older server lists no saves.
+    let has_one_last_save = run.summary.state.is_over() && (run.summary.count == 1 || run.gang.is_some());
+    let last = || client.list_saves(name, None).ok()?.items.first().map(|save| save.number);
+    let number = if save.is_none() && has_one_last_save { last() } else { save };
+    job.set_property(ORIGIN, &format_origin(name, number));
+
     job.tidegate.checkpoints.clear();
     for &source in &sources {
         let kept = match (source, save) {
@@ -91,7 +105,7 @@ pub(crate) fn begin_from(
     Ok(())
 }
 
-fn is_session(run: &RunDetails) -> bool {
+pub(crate) fn is_session(run: &RunDetails) -> bool {
     run.job["command"].as_str().is_some_and(|command| command.contains(CommandJob::SESSION_COMMAND))
 }
 
@@ -105,6 +119,41 @@ fn note_session_files(client: &Client, name: &str, job: &CommandJob) -> Result<(
     for text in client.list_saves(name, None)?.notes {
         note(format_args!("warning: of session {name}, {text}"));
     }
+    Ok(())
+}
+
+/// Makes each trial of `sweep` start from the checkpoint of `source`, which is `RUN` or `RUN@SAVE`.
+pub(crate) fn begin_trials_from(
+    client: &Client,
+    source: &str,
+    sweep: &mut PipelineDocument,
+) -> Result<(), CliError> {
+    let (name, save) = split_save(source)?;
+    let run = client.run(name, None)?;
+    if run.summary.count > 1 && run.gang.is_none() {
+        return Err(CliError::Usage(format!("trials start from one checkpoint, but run {name} is an array")));
+    }
+    if save.is_none() && !run.summary.state.is_over() {
+        return Err(CliError::Usage(format!(
+            "run {name} has not ended; choose one of its saves as `{name}@N`, which `tidegate run saves {name}{}` lists",
+            client.workspace_option()
+        )));
+    }
+
+    let mut trial = sweep.read_head()?;
+    trial.tidegate.after.clear();
+    begin_from(client, source, &mut trial, None)?;
+    sweep.json["tidegate"]["checkpoints"] = json!(trial.tidegate.checkpoints);
+    let inherited = [
+        ("checkpoint_store", json!(trial.tidegate.checkpoint_store)),
+        ("checkpoint_dir", json!(trial.tidegate.checkpoint_dir)),
+    ];
+    for (key, value) in inherited {
+        if !value.is_null() && sweep.json.pointer(&format!("/tidegate/{key}")).is_none() {
+            sweep.json["tidegate"][key] = value;
+        }
+    }
+    sweep.json["properties"][ORIGIN] = json!(trial.property(ORIGIN));
     Ok(())
 }
 

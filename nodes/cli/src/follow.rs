@@ -88,8 +88,8 @@ pub(crate) fn conclude(client: &Client, status: &RunStatus, quotes_log: bool) ->
     };
     note(format_args!("run {} {how}", status.name));
     status.notes.iter().for_each(note);
-    if status.state == RunState::Failed {
-        crate::checkpoint::note_after_end(client, &status.name);
+    if let Some(run) = &details {
+        crate::advice::build_advice(client, run).into_iter().for_each(note);
     }
     if status.count > 1
         && status.elements.failed > 0

@@ -18,6 +18,7 @@
 #[cfg(all(feature = "server", not(target_os = "linux")))]
 compile_error!("the server needs Linux; build the client with `--no-default-features`");
 
+mod advice;
 mod args;
 
 mod array_index;

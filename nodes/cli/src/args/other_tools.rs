@@ -32,6 +32,8 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("why, pending", "explain", "NAME"),
     ("requeue, restart, resume", "retry", "NAME"),
     ("rerun, resubmit", "submit --like", "NAME"),
+    ("fork, run fork, branch", "submit --from-checkpoint", "NAME --like NAME"),
+    ("rollback, rewind, run rollback", "run continue", "NAME@3"),
     ("suspend", "hold", "NAME"),
     ("scontrol update, job update, run update", "run set", "NAME time=2h priority=80"),
     ("sstat, stats", "top", ""),
@@ -107,6 +109,17 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         "--state --status --all --experiment",
         "tidegate run delete",
         "name the runs to delete; `tidegate list --state Failed -q` prints the names of failed runs",
+    ),
+    (
+        "--resume --resume-from --resume-from-checkpoint --checkpoint --from --fork --continue",
+        "from-checkpoint",
+        "`--from-checkpoint RUN` starts this job from the checkpoint of a run, and `tidegate continue RUN` goes on with that \
+         run's own job; a program's own options come after `--`",
+    ),
+    (
+        "--memory --mem --cpus --gpus --nodes --pool --set --env --name",
+        "stop",
+        "a retry repeats the same job; `tidegate continue` takes this option, and resumes from the checkpoint too",
     ),
     ("--account -A", "team", "use `--team TEAM`"),
     ("--nice", "priority", "use `--priority`"),

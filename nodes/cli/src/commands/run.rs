@@ -19,6 +19,7 @@ mod retry;
 mod saves;
 pub(crate) mod show;
 mod stacks;
+pub(super) mod stop;
 pub(super) mod tracked;
 mod tree;
 mod trials;
@@ -43,6 +44,7 @@ use self::show::RunShowArgs;
 use self::stacks::RunStacksArgs;
 use self::trials::{RunBestArgs, RunTrialsArgs};
 use self::wait::RunWaitArgs;
+use crate::commands::submit::RunContinueArgs;
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use clap::Subcommand;
@@ -82,6 +84,8 @@ pub(crate) enum RunCommand {
     Cancel(RunCancelArgs),
     /// Requeue runs or array elements that failed or were cancelled
     Retry(RunRetryArgs),
+    /// Continue a run from a save as a new run, with other resources or arguments
+    Continue(Box<RunContinueArgs>),
     /// Keep runs in the queue until they are released
     Hold(RunNamesArgs),
     /// Release held runs
@@ -106,7 +110,7 @@ impl RunCommand {
     /// Returns the run names among the command's arguments, and whether the command reads or changes those runs.
     fn names_mut(&mut self) -> (&mut [String], NameUse) {
         match self {
-            RunCommand::Cp(_) => (&mut [], NameUse::Read),
+            RunCommand::Cp(_) | RunCommand::Retry(_) | RunCommand::Continue(_) => (&mut [], NameUse::Read),
             RunCommand::List(list) => (list.job(), NameUse::Read),
             RunCommand::Compare(RunCompareArgs { names, .. })
             | RunCommand::Metrics(RunMetricsArgs { names, .. }) => (names, NameUse::Read),
@@ -124,7 +128,6 @@ impl RunCommand {
             | RunCommand::Set(RunSetArgs { name, .. })
             | RunCommand::Keep(RunKeepArgs { name, .. }) => (std::slice::from_mut(name), NameUse::Change),
             RunCommand::Cancel(RunCancelArgs { names, .. })
-            | RunCommand::Retry(RunRetryArgs { names, .. })
             | RunCommand::Hold(RunNamesArgs { names })
             | RunCommand::Release(RunNamesArgs { names })
             | RunCommand::Move(RunMoveArgs { runs: RunNamesArgs { names }, .. })
@@ -164,6 +167,7 @@ impl RunCommand {
             RunCommand::Open(open) => open.run(format, client),
             RunCommand::Cancel(cancel) => cancel.run(format, client),
             RunCommand::Retry(retry) => retry.run(format, client),
+            RunCommand::Continue(args) => args.run(format, client),
             RunCommand::Hold(runs) => runs.hold(format, client),
             RunCommand::Release(runs) => runs.release(format, client),
             RunCommand::Set(set) => set.run(format, client),

@@ -11,6 +11,7 @@ mod checkout;
 mod code_upload;
 mod command_line;
 mod command_warnings;
+mod continuation;
 mod data_inputs;
 mod dry_run;
 mod environment;
@@ -19,6 +20,7 @@ mod git_version;
 mod included;
 mod invoke;
 mod job_file;
+mod like;
 mod options;
 mod outside_inputs;
 mod pipeline;
@@ -39,6 +41,7 @@ pub(super) use change::{parse_variable, set_all};
 use change::{with_changes, with_labels, with_variables};
 pub(super) use changed_code::warn_about_changed_code;
 pub(super) use command_line::{command_line, is_shell_line, variable_as_text};
+pub(crate) use continuation::RunContinueArgs;
 pub(super) use environment::{adapt_environment, parse_environment as named_environment};
 pub(super) use git_commit::describe_commit;
 pub(super) use invoke::BatchInvokeOptions;
@@ -61,10 +64,9 @@ use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use tidegate_api::{ChildView, JobCopy, RunState, SubmitAnswer, SubmitRequest, friendly_name};
+use tidegate_api::{ChildView, RunState, SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_spec::{
-    CommandJob, PipelineDocument, SbatchCall, SpecError, find_unsupported, ignored, inputs_from_addresses,
-    is_batch_script,
+    CommandJob, SbatchCall, SpecError, find_unsupported, ignored, inputs_from_addresses, is_batch_script,
 };
 
 const NO_JOB: &str = "give a job file, a command after `--`, or the name of an earlier run with --like";
@@ -341,23 +343,6 @@ impl SubmitArgs {
         } else {
             client.submit(request)
         }
-    }
-
-    /// Fetches the job of the run `name`, and its number of elements if the run is an array.
-    fn fetch_run_job(&self, name: &str, client: &Client) -> Result<(SourceJob, Option<u32>), CliError> {
-        let mut name = name.to_owned();
-        resolve_name(client, &mut name, NameUse::Read)?;
-        let JobCopy { job, count, warnings } = client.job_copy(&name)?;
-        warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-        if !self.set.iter().any(|change| change.starts_with("code=") || change.starts_with("trial.code=")) {
-            warn_about_changed_code(client, &name, &job);
-        }
-        let job = if PipelineDocument::is_pipeline(&job) {
-            SourceJob::Pipeline(Box::new(PipelineDocument::from_json(job)))
-        } else {
-            SourceJob::Command(Box::new(CommandJob::from_json(&job)?))
-        };
-        Ok((job, count))
     }
 
     /// Applies the command-line options to `job`, and checks the result for unsupported keys.

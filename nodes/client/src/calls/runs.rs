@@ -311,6 +311,18 @@ impl Client {
         self.get(&format!("/runs/{}/saves/{number}", segment(name)), &of_element(element))
     }
 
+    /// Returns the state from which a new run of the same job continues `element`: its latest, or that of a `save`.
+    pub fn get_resume_point(
+        &self,
+        name: &str,
+        element: u32,
+        save: Option<u32>,
+    ) -> Result<tidegate_api::ResumePoint, ClientError> {
+        let query =
+            present([("element", Some(element.to_string())), ("save", save.map(|save| save.to_string()))]);
+        self.get(&format!("/runs/{}/resume-point", segment(name)), &query)
+    }
+
     /// Cancels one element, or the whole run.
     pub fn cancel_run(&self, name: &str, element: Option<u32>) -> Result<Touched, ClientError> {
         self.post(&format!("/runs/{}/cancel", segment(name)), &of_element(element), &json!({}))

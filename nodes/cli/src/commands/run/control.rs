@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use tidegate_api::RunChange;
 use tidegate_client::Client;
 use tidegate_spec::clock_time;
+use tidegate_types::action::quoted;
 
 /// The settings that `tidegate run set` can change.
 const SETTINGS: &str = "priority, team, time, expected_time and max_concurrent";
@@ -194,11 +195,50 @@ pub(crate) struct RunSetArgs {
 
 impl RunSetArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let change = change(&self.settings)?;
+        let change = change(&self.settings).map_err(|error| self.suggest_continuing(client, error))?;
         client.change_run(&self.name, &change)?;
         note(format_args!("run {}: {}", self.name, self.settings.join(", ")));
         format.print(&change, |_| String::new())
     }
+
+    /// Adds to `error` the command that makes those of the changes which need a new run.
+    fn suggest_continuing(&self, client: &Client, error: CliError) -> CliError {
+        let fixed = self.settings.iter().filter(|setting| !setting.starts_with("limits.timeout="));
+        let options: Vec<String> = fixed
+            .filter_map(|setting| setting.split_once('='))
+            .filter_map(|(key, value)| find_continue_option(key, value))
+            .collect();
+        if options.is_empty() {
+            return error;
+        }
+        let command =
+            format!("tidegate run continue {} {}{}", self.name, options.join(" "), client.workspace_option());
+        CliError::Explained(
+            Box::new(error),
+            format!("`{command}` does both, and resumes from the run's checkpoint"),
+        )
+    }
+}
+
+/// Parses a time limit into seconds, with 0 for `none`.
+pub(super) fn parse_time_limit(text: &str) -> Result<u64, &'static str> {
+    if text == "none" {
+        return Ok(0);
+    }
+    parse_limit_arg(text).map(|time| time.as_secs()).or_else(|what| clock_time(text).ok_or(what))
+}
+
+/// Returns the option of `tidegate run continue` that makes the change `key=value`, if `key` is one of a job.
+fn find_continue_option(key: &str, value: &str) -> Option<String> {
+    let option = match key.trim_start_matches("resources.") {
+        "memory" | "mem" => "memory",
+        "compute" | "pool" => "pool",
+        known @ ("cpus" | "gpus" | "nodes" | "retries") => known,
+        "keep_saves" => return Some(format!("--set {}", quoted(&format!("tidegate.{key}={value}")))),
+        _ if key.contains('.') => return Some(format!("--set {}", quoted(&format!("{key}={value}")))),
+        _ => return None,
+    };
+    Some(format!("--{option} {}", quoted(value)))
 }
 
 fn change(settings: &[String]) -> Result<RunChange, CliError> {
@@ -232,8 +272,7 @@ fn change(settings: &[String]) -> Result<RunChange, CliError> {
             "max_concurrent" => change.max_concurrent = Some(number(u32::MAX)?),
             "timeout" | "limits.timeout" | "time" if value.is_empty() => change.timeout = Some(0),
             "timeout" | "limits.timeout" | "time" => {
-                let seconds = parse_limit_arg(value).map(|time| time.as_secs());
-                change.timeout = Some(seconds.or_else(|what| clock_time(value).ok_or_else(|| wrong(what)))?);
+                change.timeout = Some(parse_time_limit(value).map_err(wrong)?)
             }
             "team" => change.team = Some(value.to_owned()),
             "expected_time" if value.is_empty() => change.expected_time = Some(0),

@@ -1,13 +1,18 @@
 //! `tidegate run saves` lists the saves that a run can be downloaded, retried or forked from.
 
+use super::tracked::format_rounded;
 use crate::array_index::resolve_element;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::printable::one_line;
-use crate::table::{between, size, table};
+use crate::table::{between, size, wide_table};
 use clap::Args;
+use std::collections::BTreeSet;
 use tidegate_api::SaveView;
 use tidegate_client::Client;
+
+/// The number of metrics that the table shows. JSON has the others too.
+const MAX_METRICS: usize = 3;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunSavesArgs {
@@ -40,19 +45,38 @@ impl RunSavesArgs {
             note(format_args!("run {name} keeps no save; {why}"));
             return format.print(&saves, |_| String::new());
         }
-        format.print(&saves, |saves| {
-            table(["SAVE", "SAVED", "STEP", "SIZE", "FILES", "ATTEMPT"], saves.items.iter().map(format_row))
-        })
+        format.print(&saves, |saves| format_table(&saves.items))
     }
 }
 
-fn format_row(save: &SaveView) -> [String; 6] {
-    [
+fn format_table(saves: &[SaveView]) -> String {
+    let names: BTreeSet<&str> =
+        saves.iter().flat_map(|save| save.metrics.keys()).map(String::as_str).collect();
+    let mut names = Vec::from_iter(names);
+    let has_diverged = |name: &str| {
+        saves.iter().any(|save| save.metrics.get(name).is_some_and(|value| !value.0.is_finite()))
+    };
+    names.sort_by_key(|name| (!name.to_lowercase().contains("loss"), !has_diverged(name)));
+    names.truncate(MAX_METRICS);
+
+    let headings = ["SAVE", "SAVED", "STEP", "SIZE", "FILES", "ATTEMPT"].map(str::to_owned);
+    let headings = headings.into_iter().chain(names.iter().map(|name| one_line(name).into_owned()));
+    wide_table(headings.collect(), saves.iter().map(|save| format_row(save, &names)))
+}
+
+fn format_row(save: &SaveView, metrics: &[&str]) -> Vec<String> {
+    let mut row = vec![
         save.number.to_string(),
         format!("{} ago", between(Some(&save.saved_at), None)),
         save.step.map_or_else(|| "-".to_owned(), |step| step.to_string()),
         size(save.bytes),
         save.files.to_string(),
         save.attempt.to_string(),
-    ]
+    ];
+    row.extend(
+        metrics.iter().map(|name| {
+            save.metrics.get(*name).map_or_else(|| "-".to_owned(), |value| format_rounded(*value))
+        }),
+    );
+    row
 }

@@ -76,6 +76,9 @@ impl RunShowArgs {
                 Err(error) => details.notes.push(format!("outputs in datastores are not shown: {error}")),
             }
         }
+        if is_table {
+            details.notes.extend(crate::advice::build_advice(client, &details));
+        }
         // The instances of a distributed run share one tracked run.
         let element = if details.gang.is_some() { 0 } else { details.element };
         let tracked = find_tracked(client, &format!("{name}[{element}]"))?;
@@ -173,7 +176,8 @@ fn explain_wait(client: &Client, name: &str) -> Result<String, CliError> {
 
 /// Formats the array value of the element being shown. Returns `None` unless the array is defined by a list or a range.
 fn array_value(details: &RunDetails) -> Option<String> {
-    let (index, value) = CommandJob::from_json(&details.job).ok()?.tidegate.array?.get(details.element)?;
+    let (index, value) =
+        CommandJob::from_json(&details.job).ok()?.tidegate.find_array_element(details.element)?;
     Some(format!("{} (element {index})", one_line(&value)))
 }
 
@@ -241,6 +245,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("held", run.held.then(|| in_workspace(&release, &run.workspace))),
         ("not before", details.settings.begin.as_ref().map(crate::local_time::format_local)),
         ("part of", run.parent.clone()),
+        ("continues", crate::checkpoint::describe_origin(details)),
         ("progress", run.progress.as_ref().map(progress).or_else(|| of_children(details))),
         ("result", run.result.clone().or_else(|| element_result.cloned())),
         ("instances", instances::describe(details)),
@@ -355,7 +360,7 @@ fn tags(details: &RunDetails) -> String {
 }
 
 /// Returns the time limit of each attempt in seconds, or `None` if there is no limit.
-fn time_limit(details: &RunDetails) -> Option<f64> {
+pub(crate) fn time_limit(details: &RunDetails) -> Option<f64> {
     let submitted = details.job.pointer("/limits/timeout").and_then(Value::as_f64);
     details.settings.timeout.map(|limit| limit as f64).or(submitted).filter(|limit| *limit > 0.0)
 }

@@ -16,6 +16,11 @@ const MAX_SUBDIRECTORIES: usize = 100;
 /// Prints a warning that names the files of the job's code whose local copies differ. Prints nothing if the current
 /// directory does not hold that code.
 pub(in crate::commands) fn warn_about_changed_code(client: &Client, name: &str, job: &Value) {
+    warn_about_changed_code_with(client, name, job, "submit the command or job file again");
+}
+
+/// Warns like [`warn_about_changed_code`], with another `remedy`.
+pub(super) fn warn_about_changed_code_with(client: &Client, name: &str, job: &Value, remedy: &str) {
     let address = job.get("code").unwrap_or(&job["trial"]["code"]);
     let Some(tree) = fetch_tree(&client.clone().without_retries(), address) else { return };
     let Some(directory) = find_origin(&tree) else { return };
@@ -27,7 +32,7 @@ pub(in crate::commands) fn warn_about_changed_code(client: &Client, name: &str, 
     if !changed.is_empty() {
         note(format_args!(
             "warning: {} changed here, but the code of run {name} is used as it was submitted; to run the new code, \
-             submit the command or job file again",
+             {remedy}",
             first_few(&changed.iter().map(String::as_str).collect::<Vec<_>>())
         ));
     }

@@ -47,6 +47,9 @@ impl SubmitArgs {
         let code = find_trial_code(&document, folder).filter(|_| is_sweep);
         let parent = document.json["parent_job_name"].clone();
         let connect = || global.client_for_child_of(parent.as_str());
+        if let Some(source) = &self.from_checkpoint {
+            crate::checkpoint::begin_trials_from(&connect()?, source, &mut document)?;
+        }
         let mut included = IncludedPaths::resolve(&self.include, code.as_deref(), &connect)?;
         let (mut document, mut files) =
             included.gather_within_limit(&|included| self.gather_with(document.clone(), folder, included))?;
@@ -250,7 +253,6 @@ impl SubmitArgs {
             .map(|(option, ..)| (*option, ["--array", "--each", "--each-line"].contains(option)));
         let others = [
             ("--count", self.count.is_some()),
-            ("--from-checkpoint", self.from_checkpoint.is_some()),
             ("--home", self.session.home),
             ("--independent", self.session.independent),
             ("--rank", self.rank.is_some()),

@@ -70,6 +70,9 @@ pub(super) struct TrialOptions {
     set: Vec<String>,
     #[command(flatten)]
     keys: JobKeyOptions,
+    /// The checkpoint from which each trial starts. Only `tidegate sweep` has an option for it.
+    #[arg(skip)]
+    from_checkpoint: Option<String>,
 }
 
 /// Hides `arg` from the help if it is an array option, because trials cannot be arrays.
@@ -104,6 +107,7 @@ impl TrialOptions {
             team,
             set,
             keys,
+            from_checkpoint,
             ..
         } = self;
         let stream = !self.detach && format == OutputFormat::Table;
@@ -117,6 +121,7 @@ impl TrialOptions {
             experiment,
             team,
             set,
+            from_checkpoint,
             has_printed_ranges: true,
             ..rest
         };
@@ -203,6 +208,9 @@ pub(crate) struct SweepArgs {
     /// End the sweep after this time, such as `8h`
     #[arg(long = "max-time", alias = "timeout", value_name = "TIME", value_parser = parse_limit_arg)]
     timeout: Option<Duration>,
+    /// Start each trial from the last checkpoint of this run, or with `RUN@N` from its save N
+    #[arg(long, value_name = "RUN")]
+    from_checkpoint: Option<String>,
     #[command(flatten)]
     options: TrialOptions,
     /// Command to run for each trial, with its parameters in braces
@@ -254,7 +262,7 @@ impl SweepArgs {
                 "target": self.good_enough,
             },
         });
-        self.options.submit(job, format, global)
+        TrialOptions { from_checkpoint: self.from_checkpoint, ..self.options }.submit(job, format, global)
     }
 
     /// Returns the sampling method of `--sampling`, or else the default for `space`. Fails if the sweep has no
