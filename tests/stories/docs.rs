@@ -225,6 +225,7 @@ pages! {
     design_simulator: "docs/design/simulator.md",
     guides_batch_scoring: "docs/guides/batch-scoring.md",
     guides_checkpoints: "docs/guides/checkpoints.md",
+    guides_continue: "docs/guides/continue.md",
     guides_data: "docs/guides/data.md",
     guides_distributed: "docs/guides/distributed.md",
     guides_endpoints: "docs/guides/endpoints.md",
