@@ -191,6 +191,41 @@ test("the form and doctor name the setting without which machines install no pac
   );
 });
 
+test("a command gets the files of a home, and a session that is run again gets its own", async () => {
+  const work = (name: string, options: string, script: string) =>
+    lab.runAs(
+      "ben",
+      `tidegate submit --name ${name} -p lab --cpus 1 ${options} -- tidegate inside session
+      until tidegate run exec ${name} -- sh -c 'cd $TIDEGATE_CHECKPOINT_DIR; ${script}'; do sleep 0.2; done
+      tidegate run cancel ${name}; tidegate run wait ${name} || true`,
+    );
+  await work("desk", "--home", "echo ls -A >train.sh; echo HF_TOKEN=imitated >.env; seq 200000 >large");
+  const page = await lab.open("ben", "/start?tool=command&from=desk");
+  await page.getByLabel("Command", { exact: true }).fill("sh train.sh");
+  await page.getByLabel("GPUs").fill("");
+  await page.getByLabel("Name").fill("from-home");
+  await page.getByText("Left out: .env").waitFor();
+  await page.getByRole("button", { name: "Submit", exact: true }).click();
+  await lab.waitFor("from-home", "Completed");
+  assert.match(await lab.sh("tidegate run logs from-home"), /^large\n.*train\.sh/s);
+
+  await work("apart", "", "echo own >note");
+  const again = await lab.open("ben", "/submit?like=apart");
+  await again.getByText("continues with the files of apart").waitFor();
+  await again.getByLabel("Name", { exact: true }).fill("apart-again");
+  await again.getByRole("button", { name: "Submit", exact: true }).click();
+  await lab.waitFor("apart-again", "Running");
+  assert.match(await lab.sh("tidegate run exec apart-again -- sh -c 'cat $TIDEGATE_CHECKPOINT_DIR/note'"), /own/);
+
+  await lab.sh("tidegate run cancel apart-again; tidegate config set homes.limit_mib 1");
+  const form = await lab.open("ben", "/start?tool=terminal");
+  await form.getByText("so no session starts in it").waitFor();
+  await form.getByRole("button", { name: "Delete", exact: true }).first().click();
+  await form.getByRole("button", { name: "Delete large" }).click();
+  await form.getByText("so no session starts in it").waitFor({ state: "hidden" });
+  await lab.sh("tidegate config unset homes.limit_mib");
+});
+
 test("a notebook is its owner's alone, and its scripts reach neither the API nor another notebook", async () => {
   await lab.runAs(
     "ann",

@@ -30,12 +30,15 @@ import {
   Table,
   toText,
   useGet,
+  useLoad,
   usePreview,
   Warnings,
   workspace,
 } from "../parts";
 import { flattenSettings, formatChanges, formatTime, warnOfBareTime } from "./run/changes";
 import { Advice, Runs } from "./run/Why";
+import { loadSessionFiles } from "./start/Files";
+import { SESSION_COMMAND } from "./start/OpenLinks";
 
 const COMMAND_FIELDS = {
   command: "Command",
@@ -85,7 +88,13 @@ function chooseLayout(job: Schema<"JobCopy">["job"]): { titles: Record<string, s
   return { titles: PIPELINE_FIELDS, rerun: "settings.force_rerun=true" };
 }
 
-export function useSubmission(path: string, previewPath: string | undefined, request: unknown) {
+/** `complete` returns what is submitted in place of `request`, if some of it can only be known then. */
+export function useSubmission(
+  path: string,
+  previewPath: string | undefined,
+  request: unknown,
+  complete?: () => Promise<unknown>,
+) {
   const scope = { workspace: workspace.value };
   const current = JSON.stringify(request);
   const preview = usePreview<Schema<"Preview">>(previewPath, request, scope);
@@ -96,7 +105,8 @@ export function useSubmission(path: string, previewPath: string | undefined, req
     if (isBusy) return;
     setBusy(true);
     try {
-      const { name, known, warnings = [] } = await send<Schema<"SubmitAnswer">>("POST", path, request, scope);
+      const body = complete ? await complete() : request;
+      const { name, known, warnings = [] } = await send<Schema<"SubmitAnswer">>("POST", path, body, scope);
       go(link(route`/runs/${name}`));
       const message = known ? `${name} was submitted before; nothing was added` : `Submitted ${name}`;
       outcome.value = { tone: "good", text: [message, ...warnings].join("\n") };
@@ -120,14 +130,23 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
     const text = toText(settings.get(key) ?? "");
     return key === "limits.timeout" && /^\d+$/.test(text) ? formatTime(Number(text)) : text;
   };
+  // A session outside a home continues with its own files, and not with those that it started from.
+  const hasOwnFiles = toText(settings.get("command") ?? "").includes(SESSION_COMMAND) && !settings.get("tidegate.home");
+  const files = useLoad(
+    hasOwnFiles ? original : undefined,
+    (signal) => loadSessionFiles(original, signal).then((own) => ({ own })),
+    { live: false },
+  );
+  const isReady = !hasOwnFiles || !!files.data;
   const changes = [
+    ...(files.data?.own ? [`tidegate.checkpoints=["tree:${files.data.own.tree}"]`] : []),
     ...Object.entries(typed).flatMap(([key, text]) => (text === before(key) ? [] : formatChanges(key, settings.get(key), text))),
     ...(rerun && forcesRerun ? [rerun] : []),
     ...more.split("\n").filter((line) => line.trim()),
   ];
   const path = route`/runs/${original}/resubmit`;
   const { preview, submit, isBusy, refusal } = useSubmission(path, `${path}/dry-run`, { name: name || undefined, changes });
-  const error = refusal ?? preview.error;
+  const error = refusal ?? files.error ?? preview.error;
   useEffect(() => refusal && document.querySelector<HTMLElement>("[aria-invalid=true]")?.focus(), [refusal]);
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value ?? "default" }, { live: false });
   const field = (key: string, label = key) => (
@@ -150,7 +169,7 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
       <form
         class="card"
         onSubmit={submit}
-        onKeyDown={(event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && submit(event)}
+        onKeyDown={(event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && isReady && submit(event)}
       >
         <div class="fields">
           <Field
@@ -185,10 +204,12 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
             />
           </div>
         </details>
+        {files.data?.own && <small>The session continues with the files of {original}.</small>}
+        {files.data && !files.data.own && <Warnings texts={[`${original} has no stored files that you may read.`]} />}
         <Command text={command("submit", "--like", original, ...options)} />
         <div class="row end">
           <small>Ctrl+Enter</small>
-          <button type="submit" class="primary" aria-busy={isBusy} disabled={!may("contributor")}>
+          <button type="submit" class="primary" aria-busy={isBusy} disabled={!may("contributor") || !isReady}>
             Submit{copy.count && " array"}
           </button>
         </div>

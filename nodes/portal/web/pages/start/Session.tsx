@@ -18,10 +18,13 @@ import {
   send,
   Table,
   Time,
+  useGet,
   useLoad,
+  Warnings,
   workspace,
 } from "../../parts";
 import { flatten, nameColumn, ON_NODES, type RunRow, runKey, secondsBetween, stateColumn, WaitReason } from "../run/cells";
+import { formatUse } from "./Files";
 import { OpenLinks, SESSION_COMMAND } from "./OpenLinks";
 
 type Details = Schema<"RunDetails">;
@@ -69,6 +72,9 @@ function Extend({ run }: { run: Details }) {
 
 export function SessionCard({ run }: { run: Details }) {
   const idleTimeout = /--idle-timeout[ =](\S+)/.exec(flatten(run.job).command ?? "")?.[1];
+  const path = flatten(run.job)["tidegate.home"] ? "/home" : undefined;
+  // The server refuses this to everyone but the owner and the operators, who then see no size.
+  const home = useGet<Schema<"HomeView">>(path, { workspace: run.workspace, owner: run.owner }, { live: 15 }).data;
   return (
     <Card title="Session" actions={<Extend run={run} />}>
       <Facts
@@ -76,8 +82,10 @@ export function SessionCard({ run }: { run: Details }) {
           ["Time left", <TimeLeft key="left" run={run} />],
           ["Stops when unused", idleTimeout ? `After ${idleTimeout}` : "Never"],
           ["Files last stored", run.checkpointed_at ? <Time at={run.checkpointed_at} /> : "Not yet"],
+          ["Home", home && (home.unix_user ? `That of the Unix user ${home.unix_user}` : formatUse(home))],
         ]}
       />
+      <Warnings texts={home?.notes} />
     </Card>
   );
 }

@@ -2,7 +2,6 @@
 import { useMemo } from "preact/hooks";
 import { createStoredSignal } from "../../frame/stored";
 import {
-  asError,
   bytes,
   Card,
   Chips,
@@ -19,11 +18,12 @@ import {
   type Paged,
   param,
   plural,
-  route,
   type Schema,
   Show,
+  send,
   useFields,
   useLoad,
+  usePreview,
   Warnings,
   workspace,
 } from "../../parts";
@@ -31,9 +31,9 @@ import { shortenModel } from "../lab/machines";
 import { normalizeTime, splitGpus, warnOfBareTime } from "../run/changes";
 import { Forecast, problemAt, useSubmission } from "../Submit";
 import { Cautions } from "./Cautions";
+import { buildCodeRequest, describeFiles, EXPERIMENT, HOME, HomeNotes, listFileOptions, loadFileChoices } from "./Files";
 import { SESSION_COMMAND, useNotebooks } from "./OpenLinks";
 
-const EXPERIMENT = "sessions";
 const IDLE_TIMES: [string, string][] = [
   ["30m", "After 30 minutes"],
   ["1h", "After 1 hour"],
@@ -48,31 +48,22 @@ type Form = ReturnType<typeof fillForm>;
 
 async function loadChoices(signal: AbortSignal) {
   const scope = { workspace: workspace.value ?? "default" };
-  const list = async <Item,>(path: string, query = {}) => (await get<Paged<Item>>(path, { ...scope, ...query }, signal)).items;
-  const [pools, shares, environments, runs] = await Promise.all([
+  const list = async <Item,>(path: string) => (await get<Paged<Item>>(path, scope, signal)).items;
+  const [pools, shares, environments, files] = await Promise.all([
     list<Schema<"PoolView">>("/pools"),
     list<Schema<"PoolShareView">>("/shares"),
     list<Schema<"AssetView">>("/environments"),
-    list<Schema<"RunSummary">>("/runs", { mine: true, experiment: EXPERIMENT, limit: 10 }),
+    loadFileChoices(signal),
   ]);
-  const loadFiles = async (name: string) => {
-    // A session that has not started, or whose files have expired, has nothing to continue from.
-    const outputs = await get<Schema<"OutputList">>(route`/runs/${name}/outputs`, scope, signal).catch((thrown) => {
-      if (![404, 409, 410].includes(asError(thrown).status)) throw thrown;
-    });
-    return outputs?.checkpoint ? [{ ...outputs.checkpoint, name }] : [];
-  };
-  const names = new Set([param("from") ?? [], ...runs.map(({ name }) => name)].flat());
-  const earlier = (await Promise.all([...names].map(loadFiles))).flat();
   return {
     pools,
     models: shares.flatMap((pool) => pool.gpu_models),
     environments: environments.filter(({ latest }) => latest),
-    earlier,
+    files,
   };
 }
 
-function fillForm({ models, earlier, environments }: Choices, tool: string) {
+function fillForm({ models, files, environments }: Choices, tool: string) {
   const last: Record<string, string> = JSON.parse(remembered.value || "{}")[tool] ?? {};
   const isOffered =
     !last.environment?.endsWith("@latest") || environments.some(({ name }) => `${name}@latest` === last.environment);
@@ -88,7 +79,8 @@ function fillForm({ models, earlier, environments }: Choices, tool: string) {
     packages: last.packages ?? (tool === "jupyter" ? "jupyterlab" : ""),
     image: last.image ?? "",
     idle: last.idle ?? "1h",
-    from: earlier.find(({ name }) => name === (param("from") ?? name))?.name ?? "",
+    from: files.named ?? (tool === "command" ? "" : HOME),
+    directory: "",
   };
 }
 
@@ -114,7 +106,8 @@ function buildJob(form: Form, tool: string, choices: Choices) {
   ].filter(Boolean);
   const { model, amount } = splitGpus(form.gpus);
   const [environment, environmentOptions] = buildEnvironment(form);
-  const files = choices.earlier.find(({ name }) => isSession && name === form.from);
+  const files = choices.files.earlier.find(({ name }) => isSession && name === form.from);
+  const usesHome = isSession && form.from === HOME;
   // Text that is no number is sent as it is, so that the server names the mistake.
   const toValue = (text: string) => (Number.isNaN(Number(text)) ? text : Number(text) || undefined);
   const job = {
@@ -126,7 +119,7 @@ function buildJob(form: Form, tool: string, choices: Choices) {
     limits: { timeout: toValue(normalizeTime(form.time)) },
     tidegate: {
       require: model && { gpu: model },
-      checkpoint_hidden: isSession || undefined,
+      home: usesHome || undefined,
       checkpoints: files && [`tree:${files.tree}`],
     },
   };
@@ -139,9 +132,11 @@ function buildJob(form: Form, tool: string, choices: Choices) {
     memory,
     experiment: job.experiment_name,
     "from-checkpoint": files?.name,
-    set: isSession && "tidegate.checkpoint_hidden=true",
   };
   const options = Object.entries(named).flatMap(([option, value]) => (value ? [`--${option}`, value] : []));
+  if (usesHome) options.push("--home");
+  // From the command line, a command gets these files by being submitted in the terminal of a session.
+  if (!isSession && form.from) options.push("--independent");
   return {
     job,
     options: [...options, ...environmentOptions, ...inWorkspace(workspace.value), "--", ...(isSession ? session : [form.script])],
@@ -166,7 +161,7 @@ export function Start() {
       <Show of={features}>
         {({ notebooks }) =>
           notebooks || tool === "command" ? (
-            <Show of={choices}>{(found) => <StartForm key={tool} tool={tool} choices={found} />}</Show>
+            <Show of={choices}>{(found) => <StartForm key={tool} tool={tool} choices={found} reload={choices.reload} />}</Show>
           ) : (
             <Card>
               <Empty
@@ -184,14 +179,24 @@ export function Start() {
   );
 }
 
-function StartForm({ tool, choices }: { tool: string; choices: Choices }) {
+function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; reload: () => void }) {
   const [form, bind] = useFields(() => fillForm(choices, tool));
   // The name is the idempotency key of a submission, so it is chosen here.
   const suggested = useMemo(() => `${tool === "command" ? "run" : tool}-${Math.random().toString(36).slice(2, 8)}`, []);
   const name = form.name.trim() || suggested;
   const { job, options } = buildJob(form, tool, choices);
-  const { preview, submit, isBusy, refusal } = useSubmission("/runs", job.command ? "/runs:dry-run" : undefined, { name, job });
-  const error = refusal ?? preview.error;
+  const isSession = tool !== "command";
+  const scope = { workspace: workspace.value };
+  const wanted = !isSession && form.from ? buildCodeRequest(choices.files, form.from, form.directory) : undefined;
+  const code = usePreview<Schema<"SessionCode">>(wanted && "/session-code", wanted, scope);
+  // The preview of the code may be old, so the files are taken again at the submission.
+  const addCode = async () => {
+    const { path } = await send<Schema<"SessionCode">>("POST", "/session-code", wanted, scope);
+    return { name, job: { ...job, code: path } };
+  };
+  const previewPath = job.command ? "/runs:dry-run" : undefined;
+  const { preview, submit, isBusy, refusal } = useSubmission("/runs", previewPath, { name, job }, wanted && addCode);
+  const error = (wanted && code.error) ?? refusal ?? preview.error;
   const start = (event: Event) => {
     const { gpus, time, environment, packages, image, idle } = form;
     remembered.value = JSON.stringify({
@@ -206,10 +211,6 @@ function StartForm({ tool, choices }: { tool: string; choices: Choices }) {
     ["image", "A container image"],
     ...choices.environments.map((known): [string, string] => [`${known.name}@latest`, known.name]),
   ];
-  const earlier = choices.earlier.map((run): [string, string] => [
-    run.name,
-    `Those of ${run.name} (${plural(run.files, "file")}, ${bytes(run.bytes)})`,
-  ]);
   const models = new Set(choices.models.map(({ model }) => `${shortenModel(model)}:1`));
   return (
     <div class="columns">
@@ -245,12 +246,17 @@ function StartForm({ tool, choices }: { tool: string; choices: Choices }) {
           {form.environment === "image" && <Field label="Image" required {...bind("image")} />}
           {tool !== "command" && <Field label="Stop when unused" options={IDLE_TIMES} {...bind("idle")} />}
           <Field label="Name" placeholder={suggested} problem={problemAt("name", error)} {...bind("name")} />
-          {tool !== "command" && (
-            <Field label="Files" wide options={[...earlier, ["", "An empty directory"]]} {...bind("from")} />
+          <Field label="Files" wide options={listFileOptions(choices.files, isSession)} {...bind("from")} />
+          {wanted && (
+            <Field label="Directory" placeholder="All files" problem={problemAt("directory", error)} {...bind("directory")} />
           )}
         </div>
-        {param("from") && !earlier.some(([run]) => run === param("from")) && (
-          <Warnings texts={[`${param("from")} has no stored files.`]} />
+        {param("from") && !choices.files.named && <Warnings texts={[`${param("from")} has no stored files.`]} />}
+        {wanted && code.data && (
+          <small>
+            {plural(code.data.files, "file")}, {bytes(code.data.bytes)}.
+            {code.data.left_out.length > 0 && ` Left out: ${code.data.left_out.join(", ")}.`}
+          </small>
         )}
         <details>
           <summary>Pool, CPUs and memory</summary>
@@ -264,11 +270,7 @@ function StartForm({ tool, choices }: { tool: string; choices: Choices }) {
             <Field label="Memory" placeholder="Such as 32Gi" problem={problemAt("resources.memory", error)} {...bind("memory")} />
           </div>
         </details>
-        <small>
-          {tool === "command"
-            ? "The command starts in an empty directory. To upload code from your disk, use the command line."
-            : "Your files are stored as you work, and your next session can continue with them."}
-        </small>
+        <small>{describeFiles(choices.files, form.from, isSession)}</small>
         <Command text={command("submit", "--name", name, ...options)} />
         <div class="row end">
           <button type="submit" class="primary" aria-busy={isBusy} disabled={!may("contributor")}>
@@ -293,6 +295,7 @@ function StartForm({ tool, choices }: { tool: string; choices: Choices }) {
         ) : (
           <Show of={preview}>{(found) => <Forecast preview={found} />}</Show>
         )}
+        {isSession && form.from === HOME && <HomeNotes home={choices.files.home} onChange={reload} />}
       </Card>
     </div>
   );
