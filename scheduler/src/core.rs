@@ -191,7 +191,7 @@ impl Core {
         }
         let tick = self.consensus.next_tick();
         let Some(leading) = self.leading.as_ref() else {
-            return [tick, self.reads.resend_at()].into_iter().flatten().min();
+            return [tick, self.find_next_read_request()].into_iter().flatten().min();
         };
         // Planning pauses while one of our entries is in flight or leadership is being transferred. The end of either
         // triggers the next plan, so no timer is needed.
@@ -199,7 +199,7 @@ impl Core {
         let planned = self.replan_at.filter(|_| plans);
         let planned = planned.map(|at| leading.elapsed.after(at.since(leading.cluster)));
         let watch = self.state.nodes().next().map(|_| leading.next_watch);
-        [tick, planned, watch, self.reads.resend_at()].into_iter().flatten().min()
+        [tick, planned, watch, self.find_next_read_request()].into_iter().flatten().min()
     }
 
     /// Returns the id of this controller.
@@ -361,7 +361,7 @@ impl Core {
             self.consensus.applied(self.state.applied(), &self.limits);
         }
         self.follow_configuration();
-        self.reads.confirm(output.reads);
+        self.confirm_reads(output.reads);
         self.maybe_snapshot();
         self.serve_reads();
         applied

@@ -301,6 +301,10 @@ declare_mutants! {
     HurryElections,
     /// A leader with a slow disk steps down as early as it did the last time.
     StepDownInALoop,
+    /// A request for a read replaces the one before it, whose response is then dropped.
+    DropLateReads,
+    /// A response also confirms the reads that began after its request was sent.
+    ConfirmLaterReads,
     /// A run that a node has rejected uses up one of its tries.
     ChargeRejection,
     /// A node that has rejected a run gets the next one.

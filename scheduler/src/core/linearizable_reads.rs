@@ -2,16 +2,16 @@
 //! read arrived.
 //!
 //! Waiting reads share one request to the leader. Reads that arrive while that request is in flight share the next one.
+//! A new request never replaces an earlier one, so a response counts however late it arrives in its term.
 
 use super::Core;
-use super::pending_reads::{ReadRequest, Reader};
+use super::pending_reads::Reader;
 use crate::effect::Effect;
 use crate::ids::ClientToken;
 use crate::mutants::{self, Mutant};
 use crate::time::Millis;
 
-/// The timeout after which a read request is sent again, because it may have been lost or have reached a previous
-/// leader.
+/// The time after which another request is sent, because the last one may have been lost or may just be slow.
 const RESEND_AFTER: Millis = Millis(150);
 
 impl Core {
@@ -19,30 +19,39 @@ impl Core {
         self.reads.waiting.push(Reader::Client(token));
     }
 
-    /// Sends a request for the waiting reads, or resends a request that has had no response. Returns `true` if Raft has
-    /// new work to do.
+    /// Returns the time at which another request is due, or `None` if no read waits for a response.
+    pub(super) fn find_next_read_request(&self) -> Option<Millis> {
+        if self.reads.unconfirmed.is_empty() {
+            return None;
+        }
+        Some(self.reads.sent_at.after(RESEND_AFTER))
+    }
+
+    pub(super) fn confirm_reads(&mut self, responses: Vec<(u64, Vec<u8>)>) {
+        self.reads.enter_term(self.consensus.term());
+        for (index, context) in responses {
+            self.reads.confirm(index, &context);
+        }
+    }
+
+    /// Sends a request if reads wait for one, or if the last request has had no response. Returns `true` if Raft has new
+    /// work to do.
     pub(super) fn request_reads(&mut self) -> bool {
         let now = self.moment.elapsed;
-        let term = self.consensus.term();
-        if let Some(request) =
-            self.reads.request.take_if(|request| request.resend_at <= now || request.term != term)
-        {
-            self.reads.waiting.splice(0..0, request.readers);
-        }
-        if self.reads.waiting.is_empty() || self.reads.request.is_some() {
+        self.reads.enter_term(self.consensus.term());
+        let is_due = match self.find_next_read_request() {
+            Some(at) => at <= now,
+            None => !self.reads.waiting.is_empty(),
+        };
+        if !is_due {
             return false;
         }
-        if mutants::is(Mutant::StaleRead) && self.consensus.leads() {
+        if mutants::is(Mutant::StaleRead) && self.consensus.leads() && !self.reads.waiting.is_empty() {
             let readers = std::mem::take(&mut self.reads.waiting);
             self.reads.confirmed.push((self.state.applied(), readers));
             return true;
         }
-        self.reads.number += 1;
-        let mut context = self.reads.salt.to_vec();
-        context.extend(self.reads.number.to_be_bytes());
-        let readers = std::mem::take(&mut self.reads.waiting);
-        let resend_at = now.after(RESEND_AFTER);
-        self.reads.request = Some(ReadRequest { context: context.clone(), readers, resend_at, term });
+        let context = self.reads.start_request(now);
         self.consensus.read(context);
         true
     }

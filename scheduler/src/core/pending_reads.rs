@@ -2,7 +2,9 @@
 
 use crate::ids::{ClientToken, NodeId};
 use crate::leader_view::LeaderView;
+use crate::mutants::{self, Mutant};
 use crate::time::{Millis, Moment};
+use std::collections::VecDeque;
 
 /// A request that waits for a linearizable read to be confirmed.
 pub(super) enum Reader {
@@ -22,19 +24,19 @@ pub(super) struct LeaseRequest {
 
 pub(crate) struct PendingReads {
     /// A salt that makes read contexts unique across controllers and restarts.
-    pub(super) salt: [u8; 24],
-    pub(super) number: u64,
+    salt: [u8; 24],
+    /// The number of the latest request.
+    number: u64,
+    /// The term in which the requests for `unconfirmed` were sent.
+    term: u64,
+    /// The time at which the latest request was sent.
+    pub(super) sent_at: Millis,
+    /// The reads for which no request has been sent.
     pub(super) waiting: Vec<Reader>,
-    pub(super) request: Option<ReadRequest>,
+    /// The reads that wait for a response, with the number of the first request that was sent after they began.
+    pub(super) unconfirmed: VecDeque<(u64, Vec<Reader>)>,
     /// Confirmed reads, with the index that must be applied first.
     pub(super) confirmed: Vec<(u64, Vec<Reader>)>,
-}
-
-pub(super) struct ReadRequest {
-    pub(super) context: Vec<u8>,
-    pub(super) readers: Vec<Reader>,
-    pub(super) resend_at: Millis,
-    pub(super) term: u64,
 }
 
 impl PendingReads {
@@ -43,18 +45,49 @@ impl PendingReads {
         for (part, number) in salt.chunks_exact_mut(8).zip([id, moment.wall.0, moment.elapsed.0]) {
             part.copy_from_slice(&number.to_be_bytes());
         }
-        PendingReads { salt, number: 0, waiting: Vec::new(), request: None, confirmed: Vec::new() }
-    }
-
-    pub(super) fn resend_at(&self) -> Option<Millis> {
-        self.request.as_ref().map(|request| request.resend_at)
-    }
-
-    pub(super) fn confirm(&mut self, confirmations: Vec<(u64, Vec<u8>)>) {
-        for (index, context) in confirmations {
-            if let Some(request) = self.request.take_if(|request| request.context == context) {
-                self.confirmed.push((index, request.readers));
-            }
+        PendingReads {
+            salt,
+            number: 0,
+            term: 0,
+            sent_at: moment.elapsed,
+            waiting: Vec::new(),
+            unconfirmed: VecDeque::new(),
+            confirmed: Vec::new(),
         }
+    }
+
+    /// Gives up the requests of terms before `term`, so that their reads wait for a new request.
+    pub(super) fn enter_term(&mut self, term: u64) {
+        if std::mem::replace(&mut self.term, term) != term {
+            self.abandon_requests();
+        }
+    }
+
+    fn abandon_requests(&mut self) {
+        let readers = self.unconfirmed.drain(..).flat_map(|(_, readers)| readers);
+        self.waiting.splice(0..0, readers);
+    }
+
+    /// Records a new request for all reads that have begun, and returns its context.
+    pub(super) fn start_request(&mut self, now: Millis) -> Vec<u8> {
+        if mutants::is(Mutant::DropLateReads) {
+            self.abandon_requests();
+        }
+        self.number += 1;
+        self.sent_at = now;
+        if !self.waiting.is_empty() {
+            self.unconfirmed.push_back((self.number, std::mem::take(&mut self.waiting)));
+        }
+        [&self.salt[..], &self.number.to_be_bytes()].concat()
+    }
+
+    /// Confirms the reads that began before the request with this `context` was sent. They may be served once `index` is
+    /// applied.
+    pub(super) fn confirm(&mut self, index: u64, context: &[u8]) {
+        let Some(Ok(number)) = context.strip_prefix(&self.salt).map(<[u8; 8]>::try_from) else { return };
+        let number =
+            if mutants::is(Mutant::ConfirmLaterReads) { u64::MAX } else { u64::from_be_bytes(number) };
+        let count = self.unconfirmed.partition_point(|(first, _)| *first <= number);
+        self.confirmed.extend(self.unconfirmed.drain(..count).map(|(_, readers)| (index, readers)));
     }
 }
