@@ -258,6 +258,17 @@ impl Core {
         self.consensus.term()
     }
 
+    /// Returns the longest recent round trip between the leader and a voter, including the time for which either had to
+    /// wait for a CPU.
+    pub fn round_trip(&self) -> Millis {
+        self.consensus.round_trip()
+    }
+
+    /// Returns the current election timeout, which follows [`Core::round_trip`].
+    pub fn election_timeout(&self) -> Millis {
+        self.consensus.election_timeout()
+    }
+
     /// Returns the replication progress of the follower `of`, or `None` if this controller is not the leader or `of` is
     /// not a member.
     pub fn progress(&self, of: ControllerId) -> Option<crate::consensus::Progress> {

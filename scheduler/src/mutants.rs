@@ -305,6 +305,10 @@ declare_mutants! {
     DropLateReads,
     /// A response also confirms the reads that began after its request was sent.
     ConfirmLaterReads,
+    /// The election timeout does not follow the round trip.
+    FixElectionTimeout,
+    /// Time in which a controller did not run counts towards its election timeout.
+    CountPausedTime,
     /// A run that a node has rejected uses up one of its tries.
     ChargeRejection,
     /// A node that has rejected a run gets the next one.

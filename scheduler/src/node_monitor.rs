@@ -57,10 +57,10 @@ impl NodeMonitor {
         self.silent.remove(&node)
     }
 
-    /// Trusts all nodes for another lease, because this process was paused and could not receive their messages.
-    pub fn trust_all(&mut self, now: Millis) {
+    /// Keeps `pause` from counting as silence of any node, because this process could not receive messages then.
+    pub fn excuse_pause(&mut self, pause: Millis, now: Millis) {
         for last_seen in self.last_seen.values_mut() {
-            *last_seen = now;
+            *last_seen = last_seen.after(pause).min(now);
         }
     }
 

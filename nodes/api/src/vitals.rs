@@ -54,6 +54,13 @@ pub struct VitalsView {
     pub leader: Option<u64>,
     /// The Raft term, which rises with every election.
     pub term: u64,
+    /// The longest round trip between the leader and a voter in the last 15 to 30 seconds, in milliseconds. It includes
+    /// the time for which either controller had to wait for a CPU.
+    #[serde(default)]
+    pub round_trip_ms: u64,
+    /// The current election timeout in milliseconds, which follows the round trip.
+    #[serde(default)]
+    pub election_timeout_ms: u64,
     /// The index of the last log entry that the controller has applied.
     pub applied: u64,
     /// The number of events of each kind that the controller has applied as the leader since it started.

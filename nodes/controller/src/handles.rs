@@ -20,6 +20,7 @@ use crate::trust::ca::HeldAuthority;
 use actix::Addr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::controllers::Roster;
 use tidegate_scheduler::event::Event;
@@ -28,6 +29,9 @@ use tidegate_scheduler::state::authority::Authority;
 use tidegate_scheduler::state::users::Users;
 use tidegate_store::RunHistory;
 use tokio::sync::{broadcast, watch};
+
+/// The most that a slow network adds to a timeout. Clients must still get a response before they try another controller.
+const MAX_EXTRA_TIME: Duration = Duration::from_secs(3);
 
 /// All handles that more than one part of the controller uses. Each controller has one instance, behind an `Arc`.
 pub(crate) struct Handles {
@@ -70,10 +74,19 @@ impl Handles {
         self.process.view(self.blobs.shortage(), environments.collect())
     }
 
+    /// Extends `timeout`, which suits a fast network, by the time that an exchange with the leader takes now. A query may
+    /// wait for the one before it, and each takes two round trips.
+    pub(crate) fn allow_for_delay(&self, timeout: Duration) -> Duration {
+        let round_trip = Duration::from_millis(self.process.round_trip_ms.load(Ordering::Relaxed));
+        timeout + (4 * round_trip).min(MAX_EXTRA_TIME)
+    }
+
     /// Transfers leadership to controller `to` or, if `to` is `None`, to the controller with the longest log. Returns
     /// `true` once this controller is no longer the leader, and `false` if it still is after the timeout.
     pub(crate) async fn transfer(&self, to: Option<ControllerId>) -> bool {
-        leadership::transfer(self.leadership.subscribe(), || self.core.input(Input::Transfer { to })).await
+        let interval = self.allow_for_delay(leadership::TRANSFER_INTERVAL);
+        let start = || self.core.input(Input::Transfer { to });
+        leadership::transfer(self.leadership.subscribe(), interval, start).await
     }
 
     /// Cancels a drain. Returns `false` and does nothing if the server is about to exit.

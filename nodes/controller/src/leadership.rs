@@ -6,11 +6,11 @@ use tidegate_scheduler::ids::ControllerId;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The interval between attempts to transfer leadership. Raft abandons a transfer after 400 ms and accepts no changes
-/// until then, so pending changes use the rest of the interval.
-const TRANSFER_INTERVAL: Duration = Duration::from_millis(500);
-/// The maximum number of attempts to transfer leadership. Together they take less than the five seconds for which a
-/// client waits for a response.
+/// The interval between attempts to transfer leadership on a fast network. Raft abandons a transfer after the election
+/// timeout and accepts no changes until then, so pending changes use the rest of the interval.
+pub(crate) const TRANSFER_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum number of attempts to transfer leadership. On a fast network, they take less than the five
+/// seconds for which a client waits for a response.
 const TRANSFER_ATTEMPTS: u32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,13 +40,17 @@ impl Leadership {
 /// last attempt.
 ///
 /// One attempt is not enough: a single slow write to the successor's disk keeps the successor from catching up in time.
-pub(crate) async fn transfer(mut leadership: watch::Receiver<Leadership>, start: impl Fn()) -> bool {
+pub(crate) async fn transfer(
+    mut leadership: watch::Receiver<Leadership>,
+    interval: Duration,
+    start: impl Fn(),
+) -> bool {
     if !leadership.borrow().leading {
         return true;
     }
     for _ in 0..TRANSFER_ATTEMPTS {
         start();
-        if let Ok(stepped_down) = timeout(TRANSFER_INTERVAL, leadership.wait_for(|now| !now.leading)).await {
+        if let Ok(stepped_down) = timeout(interval, leadership.wait_for(|now| !now.leading)).await {
             return stepped_down.is_ok();
         }
     }
@@ -69,13 +73,13 @@ mod tests {
             attempts.set(attempts.get() + 1);
             sender.send_modify(|now| now.leading = attempts.get() < 3);
         };
-        assert!(transfer(leadership, succeed_at_third_attempt).await);
+        assert!(transfer(leadership, TRANSFER_INTERVAL, succeed_at_third_attempt).await);
         assert_eq!(attempts.get(), 3);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_leadership_transfer_fails_if_the_successor_never_catches_up() {
         let (_sender, leadership) = watch::channel(LEADING);
-        assert!(!transfer(leadership, || {}).await);
+        assert!(!transfer(leadership, TRANSFER_INTERVAL, || {}).await);
     }
 }

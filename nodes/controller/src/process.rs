@@ -7,7 +7,7 @@ use blockages::PendingWork;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 use tidegate_api::BlockageView;
 use tokio::sync::watch;
@@ -49,6 +49,8 @@ pub(crate) struct Process {
     pending: PendingWork,
     /// Whether the server exits when the current drain completes. If so, no client may cancel the drain.
     pub(crate) is_ending: AtomicBool,
+    /// The round trip between the controllers that the core has measured, in milliseconds.
+    pub(crate) round_trip_ms: AtomicU64,
     /// The latest status of the leader's process, while this controller is a follower.
     pub(crate) leader: watch::Sender<ProcessView>,
 }
@@ -61,6 +63,7 @@ impl Process {
             events: EventCounters::default(),
             pending: PendingWork::default(),
             is_ending: AtomicBool::new(false),
+            round_trip_ms: AtomicU64::new(0),
             leader: watch::Sender::new(ProcessView::default()),
         }
     }

@@ -93,7 +93,8 @@ impl App {
     /// Catches up with the leader, so that very recent changes of users are known before a request is refused. Returns
     /// `true` if a leader responded in time.
     pub(crate) async fn refresh_users(&self) -> bool {
-        matches!(timeout(USERS_TIMEOUT, self.controller.catch_up()).await, Ok(Ok(())))
+        let limit = self.controller.allow_for_delay(USERS_TIMEOUT);
+        matches!(timeout(limit, self.controller.catch_up()).await, Ok(Ok(())))
     }
 
     /// Executes `command` on the leader on behalf of `caller`. A change with the same `key` is made only once, however

@@ -33,6 +33,7 @@ pub struct ServerConfig {
     pub sizes: Vec<ExtraSize>,
     pub retention: RetentionSettings,
     pub logs: LogSettings,
+    pub elections: ElectionSettings,
     pub homes: HomeSettings,
     pub http: HttpSettings,
     pub workers: WorkerSettings,
@@ -133,6 +134,24 @@ pub struct HomeSettings {
 impl HomeSettings {
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+/// The bounds of the election timeout, which [follows the round trip](./controllers.md#slow-networks-and-busy-hosts)
+/// between the controllers.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ElectionSettings {
+    /// The shortest election timeout in milliseconds, from 400 to 30000. It also raises a lower `max_timeout_ms`.
+    /// Default: 400.
+    pub min_timeout_ms: Option<u64>,
+    /// The longest election timeout in milliseconds, from 400 to 30000. Default: 5000.
+    pub max_timeout_ms: Option<u64>,
+}
+
+impl ElectionSettings {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.min_timeout_ms.is_none() && self.max_timeout_ms.is_none()
     }
 }
 

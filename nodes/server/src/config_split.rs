@@ -38,6 +38,8 @@ impl ServerConfig {
     /// `expects_local_nodes` is the default of `workers.local`.
     pub(crate) fn own_file(&self, expects_local_nodes: bool) -> OwnFile {
         let mut shared = collect_given([
+            ("elections.max_timeout_ms", json!(self.elections.max_timeout_ms)),
+            ("elections.min_timeout_ms", json!(self.elections.min_timeout_ms)),
             ("homes.limit_mib", json!(self.homes.limit_mib)),
             ("homes.unix", json!(self.homes.unix)),
             ("logs.limit_mib", json!(self.logs.limit_mib)),

@@ -1,8 +1,8 @@
 //! The configuration file of one controller, in TOML.
 
 use crate::config::{
-    ExtraSize, HomeSettings, LogSettings, PreparationTable, RetentionSettings, ServerConfig, WorkerSettings,
-    read,
+    ElectionSettings, ExtraSize, HomeSettings, LogSettings, PreparationTable, RetentionSettings,
+    ServerConfig, WorkerSettings, read,
 };
 use crate::config_split::WebhookSettings;
 use crate::error::ServerError;
@@ -67,6 +67,8 @@ pub struct ControllerFile {
     retention: RetentionSettings,
     #[serde(default)]
     logs: LogSettings,
+    #[serde(default, skip_serializing_if = "ElectionSettings::is_empty")]
+    elections: ElectionSettings,
     #[serde(default, skip_serializing_if = "HomeSettings::is_empty")]
     homes: HomeSettings,
     #[serde(default)]
@@ -104,6 +106,7 @@ impl ControllerFile {
             sizes,
             retention,
             logs,
+            elections,
             homes,
             http: clients,
             workers,
@@ -134,6 +137,7 @@ impl ControllerFile {
             preparation,
             retention,
             logs,
+            elections,
             homes,
             workers,
             environments,
@@ -180,6 +184,7 @@ impl ControllerFile {
             sizes: self.sizes.clone(),
             retention: self.retention.clone(),
             logs: self.logs.clone(),
+            elections: self.elections.clone(),
             homes: self.homes.clone(),
             http: HttpSettings {
                 listen: None,

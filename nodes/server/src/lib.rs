@@ -32,7 +32,8 @@ pub mod token;
 mod worker_program;
 
 pub use config::{
-    ExtraSize, HomeSettings, LogSettings, PreparationTable, RetentionSettings, ServerConfig, WorkerSettings,
+    ElectionSettings, ExtraSize, HomeSettings, LogSettings, PreparationTable, RetentionSettings,
+    ServerConfig, WorkerSettings,
 };
 pub use controller_file::{ControllerFile, DEFAULT_HTTP};
 pub use error::{InvalidSetting, ServerError};

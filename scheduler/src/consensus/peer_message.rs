@@ -34,7 +34,8 @@ pub struct PeerMessage {
     pub request_snapshot: u64,
     pub reject: bool,
     /// In a rejection, an index at which the two logs may match. In a response to a heartbeat, where Raft and earlier
-    /// releases ignore the field, the sender's wall clock in microseconds.
+    /// releases ignore the field, the sender's wall clock in microseconds. In a heartbeat or a request for a vote, the
+    /// round trip that the sender has measured, in milliseconds.
     pub reject_hint: u64,
     /// Opaque bytes that are returned unchanged in the response.
     #[serde(with = "serde_bytes")]

@@ -4,6 +4,7 @@
 //! log immediately, and the driver writes them to disk. Messages that promise durability are sent only after the driver
 //! has confirmed the write.
 
+use super::delays::DelayEstimate;
 use super::durable::{HardState, LogEntry, Members, SnapshotPoint};
 use super::election_timeouts;
 use super::membership::MembershipChange;
@@ -12,6 +13,7 @@ use super::peer_message::{self, FIRST_GROUP, PeerMessage, PeerMessageKind};
 use super::pending_writes::PendingBatch;
 use super::slow_disk::WriteTimer;
 use crate::limits::Limits;
+use crate::mutants::{self, Mutant};
 use crate::stored::Unreadable;
 use crate::time::Millis;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -61,6 +63,7 @@ pub struct Consensus {
     id: u64,
     pub(super) pending: VecDeque<PendingBatch>,
     pub(super) timer: WriteTimer,
+    pub(super) delays: DelayEstimate,
     ticked: u64,
 }
 
@@ -96,7 +99,8 @@ impl Consensus {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger).map_err(ConsensusError::Start)?;
         let ticked = now.0 / election_timeouts::TICK_MS;
-        let mut member = Consensus { node, id, pending: VecDeque::new(), timer, ticked };
+        let delays = DelayEstimate::default();
+        let mut member = Consensus { node, id, pending: VecDeque::new(), timer, delays, ticked };
         member.pin_timeout();
         Ok(member)
     }
@@ -114,12 +118,20 @@ impl Consensus {
         self.node.raft.set_randomized_election_timeout(ticks);
     }
 
-    /// Advances the Raft library's clock to `now`. After a long pause of the process, only part of the elapsed time is
-    /// counted.
+    /// Advances the Raft library's clock to `now`. Time in which this process did not run is not counted, because it
+    /// could not hear its peers then.
     pub fn tick(&mut self, now: Millis) {
         let due = now.0 / election_timeouts::TICK_MS;
-        let missed = due.saturating_sub(self.ticked).min(2 * election_timeouts::max_ticks() as u64);
+        let passed = due.saturating_sub(self.ticked);
         self.ticked = due.max(self.ticked);
+        self.delays.advance(now);
+        // A timer that fires a moment late may already be in the next tick.
+        let max_ticks = election_timeouts::MAX_SLEEP_TICKS + 1;
+        let missed = passed.min(if mutants::is(Mutant::CountPausedTime) { 200 } else { max_ticks });
+        // No round trip shows the heartbeats that a leader has failed to send, but its followers must wait for them.
+        if passed > missed && self.leads() && self.has_peers() {
+            self.delays.record(Millis(passed * election_timeouts::TICK_MS));
+        }
         self.time_writes(missed);
         if !self.has_peers()
             || self.is_installing()
@@ -128,9 +140,22 @@ impl Consensus {
             return;
         }
         for _ in 0..missed {
-            if !self.delay_election() && self.node.tick() {
+            if !self.delay_election() {
+                self.tick_once();
+            }
+        }
+    }
+
+    fn tick_once(&mut self) {
+        if self.delays.pass_tick() {
+            if self.node.tick() {
                 self.pin_timeout();
             }
+        } else if self.leads() {
+            // Heartbeats keep their interval while the election timer stands still.
+            let elapsed = std::mem::take(&mut self.node.raft.election_elapsed);
+            self.node.tick();
+            self.node.raft.election_elapsed = elapsed;
         }
     }
 
@@ -140,16 +165,18 @@ impl Consensus {
             return None;
         }
         let raft = &self.node.raft;
+        let until = |timeout: usize| self.delays.to_real_ticks(timeout.saturating_sub(raft.election_elapsed));
         let left = match raft.state {
             StateRole::Leader => {
                 let beat = raft.heartbeat_timeout().saturating_sub(raft.heartbeat_elapsed());
-                beat.min(raft.election_timeout().saturating_sub(raft.election_elapsed))
+                until(raft.election_timeout()).min(beat as u64)
             }
             StateRole::Follower | StateRole::Candidate | StateRole::PreCandidate => {
-                raft.randomized_election_timeout().saturating_sub(raft.election_elapsed)
+                until(raft.randomized_election_timeout())
             }
         };
-        Some(Millis((self.ticked + left.max(1) as u64) * election_timeouts::TICK_MS))
+        let left = left.clamp(1, election_timeouts::MAX_SLEEP_TICKS);
+        Some(Millis((self.ticked + left) * election_timeouts::TICK_MS))
     }
 
     fn is_sole_voter(&self) -> bool {
@@ -175,7 +202,7 @@ impl Consensus {
     }
 
     /// Handles a message from another controller. Invalid messages and those of other groups are dropped.
-    pub fn step(&mut self, message: PeerMessage) {
+    pub fn step(&mut self, mut message: PeerMessage) {
         // Drop forwarded proposals, which could arrive twice. Only the leader proposes entries.
         let foreign = message.group != FIRST_GROUP || message.kind == PeerMessageKind::Propose;
         // The Raft library cannot start an election while a snapshot is being written.
@@ -184,6 +211,7 @@ impl Consensus {
             return;
         }
         self.note_slow_peer(&message);
+        self.finish_timing(&mut message);
         // The Raft library returns an error for responses from removed controllers, which is safe to ignore.
         let _stale = self.node.step(peer_message::to_raft(message));
         self.pin_timeout();

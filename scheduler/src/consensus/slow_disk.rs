@@ -6,6 +6,7 @@
 //! - An election is given the time that votes take to reach the disks.
 //! - A leader steps down if its write is overdue and another voter has written the same entry.
 
+use super::delays::WAITED_FOR_DISK;
 use super::election_timeouts::{ELECTION_TICKS, TICK_MS};
 use super::peer_message::{PeerMessage, PeerMessageKind};
 use super::raft_node::Consensus;
@@ -139,6 +140,11 @@ impl Consensus {
         let oldest_unconfirmed = self.pending.front().map_or(number, |batch| batch.number);
         let is_term_durable = self.timer.written_term.1 < oldest_unconfirmed;
         if !is_term_durable || self.timer.waited >= HUNG_AFTER || mutants::is(Mutant::HoldHeartbeats) {
+            for response in
+                held.iter_mut().filter(|message| message.kind == PeerMessageKind::HeartbeatResponse)
+            {
+                response.log_term = WAITED_FOR_DISK;
+            }
             return Vec::new();
         }
         // Raft and earlier releases ignore `reject` in these responses, so it can report a slow disk.

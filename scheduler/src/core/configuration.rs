@@ -14,6 +14,7 @@ impl Core {
             self.config_revision = configuration.revision();
             self.configured_at = self.moment.elapsed;
             self.limits = configuration.limits(&self.limits);
+            self.consensus.set_election_bounds(configuration.election_bounds());
             self.mark_all_pools();
         }
     }

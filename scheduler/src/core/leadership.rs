@@ -121,9 +121,10 @@ impl Core {
             return;
         };
         // If this process was paused, messages from agents may still be unread, so their silence proves nothing.
-        let was_paused = now.since(leading.next_watch) > self.limits.lease;
+        let late = now.since(leading.next_watch);
+        let was_paused = late > self.limits.watch_every;
         if was_paused {
-            self.watch.trust_all(now);
+            self.watch.excuse_pause(late.after(self.limits.watch_every), now);
         }
         leading.next_watch = now.after(self.limits.watch_every);
         if self.state.is_standby() {
@@ -133,7 +134,7 @@ impl Core {
         let expired = self.watch.expire(&self.state, now, cluster_now, &limits);
         self.propose_end_of_long_leases();
         self.watch.forget_gone(&self.state);
-        if !was_paused {
+        if late <= self.limits.lease {
             self.propose_stall_stops();
             self.review_stops();
         }

@@ -6,12 +6,14 @@
 
 use super::Core;
 use super::pending_reads::Reader;
+use crate::consensus::SHORTEST_TIMEOUT;
 use crate::effect::Effect;
 use crate::ids::ClientToken;
 use crate::mutants::{self, Mutant};
 use crate::time::Millis;
 
-/// The time after which another request is sent, because the last one may have been lost or may just be slow.
+/// The time after which another request is sent, because the last one may have been lost or may just be slow. Unless
+/// new reads wait, it is stretched like the election timeout.
 const RESEND_AFTER: Millis = Millis(150);
 
 impl Core {
@@ -24,7 +26,11 @@ impl Core {
         if self.reads.unconfirmed.is_empty() {
             return None;
         }
-        Some(self.reads.sent_at.after(RESEND_AFTER))
+        if !self.reads.waiting.is_empty() || mutants::is(Mutant::DropLateReads) {
+            return Some(self.reads.sent_at.after(RESEND_AFTER));
+        }
+        let stretched = RESEND_AFTER.0 * self.consensus.election_timeout().0 / SHORTEST_TIMEOUT.0;
+        Some(self.reads.sent_at.after(Millis(stretched)))
     }
 
     pub(super) fn confirm_reads(&mut self, responses: Vec<(u64, Vec<u8>)>) {

@@ -86,6 +86,7 @@ impl Core {
     pub(super) fn send_peer(&mut self, mut message: PeerMessage) {
         self.report_fitness(&mut message);
         self.report_last_leader(&mut message);
+        self.consensus.start_timing(&mut message);
         let to = message.to;
         let message = Box::new(message);
         self.effects.push_back(match message.kind {

@@ -1,4 +1,4 @@
-//! The configuration that all controllers share. Values are JSON, and the core interprets only the three keys that this
+//! The configuration that all controllers share. Values are JSON, and the core interprets only the keys that this
 //! module defines.
 //!
 //! The state records each controller's file, so it can distinguish an edit, which changes the cluster, from an outdated
@@ -6,6 +6,7 @@
 
 use super::State;
 use crate::command::{ConfigCommand, ConfigFile, Outcome};
+use crate::consensus::ElectionBounds;
 use crate::ids::ControllerId;
 use crate::limits::{Limits, agreed};
 use crate::refusal::{Refusal, check_limit};
@@ -20,6 +21,13 @@ pub const LOST_AFTER: &str = "workers.lost_after";
 pub const RETENTION_DAYS: &str = "retention.days";
 /// The key of [`Limits::retained_runs`].
 pub const RETENTION_RUNS: &str = "retention.runs";
+/// The key of [`ElectionBounds::min`], in milliseconds.
+pub const MIN_ELECTION_TIMEOUT: &str = "elections.min_timeout_ms";
+/// The key of [`ElectionBounds::max`], in milliseconds.
+pub const MAX_ELECTION_TIMEOUT: &str = "elections.max_timeout_ms";
+/// The highest value of both bounds of the election timeout. Changing them needs a leader, so a typo must not prevent
+/// elections.
+pub const LONGEST_ELECTION_TIMEOUT: Millis = Millis::seconds(30);
 
 /// The shared configuration: the values that differ from their defaults, and the files of the controllers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -78,6 +86,14 @@ impl Configuration {
             retained_runs: number(RETENTION_RUNS).unwrap_or(defaults.retained_runs),
             ..limits.clone()
         }
+    }
+
+    /// Returns the bounds of the election timeout. A minimum above the maximum raises the maximum.
+    pub fn election_bounds(&self) -> ElectionBounds {
+        let read = |key| Some(Millis(self.values.get(key)?.json.parse().ok()?).min(LONGEST_ELECTION_TIMEOUT));
+        let defaults = ElectionBounds::default();
+        let min = read(MIN_ELECTION_TIMEOUT).unwrap_or(defaults.min);
+        ElectionBounds { min, max: read(MAX_ELECTION_TIMEOUT).unwrap_or(defaults.max).max(min) }
     }
 
     fn take_file(&mut self, of: ControllerId, file: &ConfigFile, changed: WallMicros) {

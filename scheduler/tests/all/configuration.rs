@@ -106,3 +106,24 @@ fn the_audit_log_records_changes_from_config_file_edits() {
     let lines: Vec<String> = cluster.events.iter().filter_map(line).collect();
     assert_eq!(lines, ["the file of c1: config.set a=2", "the file of c1: config.unset b"]);
 }
+
+#[test]
+fn the_minimum_of_the_election_timeout_applies_even_above_the_maximum() {
+    let mut cluster = ManualCluster::new();
+    assert_eq!(cluster.core.election_timeout(), Millis(400));
+    cluster.execute(file(1, &[("elections.max_timeout_ms", 1000)])).unwrap();
+    cluster.execute(set("elections.min_timeout_ms", 2000)).unwrap();
+    assert_eq!(cluster.core.election_timeout(), Millis(2000));
+}
+
+#[test]
+fn a_pause_of_the_leader_does_not_count_as_the_silence_of_its_nodes() {
+    let mut cluster = lab();
+    cluster.advance(Millis::seconds(1));
+    be_silent(&mut cluster, 1);
+    cluster.moment.elapsed = cluster.moment.elapsed.after(Millis(2500));
+    cluster.step(Input::Wake);
+    assert!(cluster.core.watch().silent().is_empty());
+    be_silent(&mut cluster, 3);
+    assert_eq!(cluster.core.watch().silent().len(), 3);
+}

@@ -10,6 +10,7 @@ use crate::stop_signals::PanicGuard;
 use crate::trust::ca_renewal;
 use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tidegate_scheduler::ids::{ControllerId, NodeId};
 use tidegate_scheduler::message::FromWorker;
@@ -92,9 +93,10 @@ impl CoreActor {
         self.set_timer(ctx);
     }
 
-    /// Publishes the members, the users and the configuration if they have changed.
+    /// Publishes the round trip, the members, the users and the configuration if they have changed.
     fn publish_tables(&self) {
         let handles = self.effects.handles();
+        handles.process.round_trip_ms.store(self.core.round_trip().0, Ordering::Relaxed);
         handles.roster.send_if_modified(|known| {
             let before = std::mem::replace(known, self.core.roster());
             before != *known

@@ -6,8 +6,12 @@ use std::collections::BTreeMap;
 use thiserror::Error;
 use tidegate_provider::Catalogue;
 use tidegate_scheduler::Limits;
+use tidegate_scheduler::consensus::{ElectionBounds, SHORTEST_TIMEOUT};
 use tidegate_scheduler::resources::{Resources, VmSize};
-use tidegate_scheduler::state::configuration::{LOST_AFTER, RETENTION_DAYS, RETENTION_RUNS};
+use tidegate_scheduler::state::configuration::{
+    LONGEST_ELECTION_TIMEOUT, LOST_AFTER, MAX_ELECTION_TIMEOUT, MIN_ELECTION_TIMEOUT, RETENTION_DAYS,
+    RETENTION_RUNS,
+};
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 pub(super) const OUTPUTS_DAYS: &str = "retention.outputs_days";
@@ -26,7 +30,9 @@ pub(super) const ENVIRONMENTS: &str = "environments.";
 pub(super) const SIZES: &str = "sizes.";
 
 /// All keys except those under the prefixes `environments.` and `sizes.`.
-pub(super) const SINGLE: [&str; 13] = [
+pub(super) const SINGLE: [&str; 15] = [
+    MAX_ELECTION_TIMEOUT,
+    MIN_ELECTION_TIMEOUT,
     HOME_LIMIT,
     UNIX_HOMES,
     LOG_LIMIT,
@@ -78,6 +84,8 @@ pub(super) fn default(key: &str) -> Value {
         RETENTION_DAYS => json!(limits.retention.0 / 86_400_000),
         RETENTION_RUNS => json!(limits.retained_runs),
         LOST_AFTER => json!(limits.lost_after.0 / 1000),
+        MIN_ELECTION_TIMEOUT => json!(ElectionBounds::default().min.0),
+        MAX_ELECTION_TIMEOUT => json!(ElectionBounds::default().max.0),
         STALL_AFTER => json!(1800),
         USAGE_NOTES => json!(60),
         LOG_LIMIT => json!(256),
@@ -159,6 +167,7 @@ fn is_environment(value: &Value) -> bool {
 fn validate_value(key: &str, value: &Value) -> Result<Value, InvalidConfig> {
     let (min, max) = match key {
         LOST_AFTER => (Limits::default().lease.0 / 1000, LOST_AFTER_MAX),
+        MIN_ELECTION_TIMEOUT | MAX_ELECTION_TIMEOUT => (SHORTEST_TIMEOUT.0, LONGEST_ELECTION_TIMEOUT.0),
         // For other keys 0 means no limit, but for these keys 0 would delete all ended runs immediately.
         RETENTION_DAYS | RETENTION_RUNS => (1, NUMBER_MAX),
         _ => (0, NUMBER_MAX),

@@ -80,6 +80,11 @@ impl Controller {
         }
     }
 
+    /// Extends `timeout`, which suits a fast network, by the time that [`Controller::catch_up`] takes on this one.
+    pub fn allow_for_delay(&self, timeout: Duration) -> Duration {
+        self.0.handles.allow_for_delay(timeout)
+    }
+
     /// Queries `leader` for its view, unless a query that started after this call has completed in the meantime.
     async fn fetch_view(&self, leader: ControllerId) -> Result<ViewQueryOutcome, Stopping> {
         let questions = &self.0.questions;
@@ -137,7 +142,7 @@ impl Controller {
         let view = Box::new(view);
         let caught_up =
             self.0.handles.core.request(|readable| CoreMessage::LeaderReported { view, readable });
-        let Ok(caught_up) = timeout(LAG_TIMEOUT, caught_up).await else {
+        let Ok(caught_up) = timeout(self.allow_for_delay(LAG_TIMEOUT), caught_up).await else {
             return Ok(ViewQueryOutcome::Lagging);
         };
         caught_up?;

@@ -101,7 +101,8 @@ pub(crate) async fn lead(app: web::Data<App>, caller: Caller, id: web::Path<Stri
     let mut leadership = app.controller.leadership();
     let given = app.controller.order(LeaderOrder::Transfer { to: id.0 }).await?;
     let leads = |now: &Leadership| now.leader == Some(id) && (id != now.own || now.leading);
-    if given && matches!(timeout(ELECTION_TIMEOUT, leadership.wait_for(leads)).await, Ok(Ok(_))) {
+    let limit = app.controller.allow_for_delay(ELECTION_TIMEOUT);
+    if given && matches!(timeout(limit, leadership.wait_for(leads)).await, Ok(Ok(_))) {
         return Ok(HttpResponse::NoContent().finish());
     }
     let leader = leadership.borrow().leader;

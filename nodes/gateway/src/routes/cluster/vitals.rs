@@ -115,6 +115,8 @@ fn cluster(core: &Core, controller: &Controller) -> VitalsView {
         controller: core.id().0,
         leader: core.leader().map(|leader| leader.0),
         term: core.term(),
+        round_trip_ms: core.round_trip().0,
+        election_timeout_ms: core.election_timeout().0,
         applied: state.applied(),
         refusing: leader.pressure,
         unfit: core.describe_unfitness(),

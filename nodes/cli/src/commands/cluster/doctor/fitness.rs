@@ -32,6 +32,15 @@ pub(super) fn list_findings(cluster: &VitalsView, all: &[&VitalsView]) -> Vec<Do
         };
         add("majority", result, text, "remove that cause there");
     }
+    // A single pause of a second is no reason to warn, so wait until the timeout is hardly longer than the round trip.
+    if 2 * cluster.round_trip_ms > cluster.election_timeout_ms {
+        let text = format!(
+            "a round trip between the controllers has taken {} ms, so commands are slow, and elections may come",
+            cluster.round_trip_ms
+        );
+        let remedy = "relieve their hosts or their network, or raise `elections.max_timeout_ms` with `tidegate config set`";
+        add("majority", Severity::Warning, text, remedy);
+    }
     let is_unheard =
         |id: &&u64| cluster.peers.contains(id) && all.iter().all(|vitals| vitals.controller != **id);
     for id in cluster.unfit_peers.iter().filter(is_unheard) {
