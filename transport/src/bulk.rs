@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quinn::{Connection, RecvStream, SendStream};
+use quinn::{Connection, ReadExactError, RecvStream, SendStream};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::mpsc,
@@ -154,7 +154,7 @@ impl BulkRecv {
     /// The message is too large or of another type, the peer has finished or abandoned the stream, or the link has
     /// closed.
     pub async fn message<T: Message>(&mut self) -> Result<T, BulkError> {
-        Ok(T::decode_body(&read_body(&mut self.stream, self.max_frame).await?)?)
+        Ok(T::decode_body(&read_body(&mut self.stream, self.max_frame, None).await?)?)
     }
 
     /// Starts to read a body. A body longer than `limit` is refused before any of it is read.
@@ -195,10 +195,33 @@ fn buffer_for(len: u64) -> Vec<u8> {
     vec![0; usize::try_from(len).unwrap_or(usize::MAX).min(COPY_BYTES)]
 }
 
+/// Fills `buffer` from `stream`. Fails if nothing arrives for `idle_timeout`, however long the whole read takes.
+async fn read_exact(
+    stream: &mut RecvStream,
+    buffer: &mut [u8],
+    idle_timeout: Option<Duration>,
+) -> Result<(), BulkError> {
+    let Some(after) = idle_timeout else { return stream.read_exact(buffer).await.map_err(BulkError::read) };
+    let mut filled = 0;
+    while filled < buffer.len() {
+        let read = tokio::time::timeout(after, stream.read(&mut buffer[filled..])).await;
+        filled += match read.map_err(|_| BulkError::Deadline { after })? {
+            Ok(Some(count)) => count,
+            Ok(None) => return Err(BulkError::read(ReadExactError::FinishedEarly(filled))),
+            Err(error) => return Err(BulkError::read(error.into())),
+        };
+    }
+    Ok(())
+}
+
 /// Reads the body of one frame. Memory grows with the bytes that arrive, not with the claimed length.
-async fn read_body(stream: &mut RecvStream, max: usize) -> Result<Vec<u8>, BulkError> {
+async fn read_body(
+    stream: &mut RecvStream,
+    max: usize,
+    idle_timeout: Option<Duration>,
+) -> Result<Vec<u8>, BulkError> {
     let mut header = [0; HEADER_BYTES];
-    stream.read_exact(&mut header).await.map_err(BulkError::read)?;
+    read_exact(stream, &mut header, idle_timeout).await?;
     let len = frame::parse_body_len(header, max)?;
     let mut body = Vec::new();
     while body.len() < len {
@@ -206,7 +229,7 @@ async fn read_body(stream: &mut RecvStream, max: usize) -> Result<Vec<u8>, BulkE
         // Grow the buffer eightfold, because each resize copies the received bytes and a blob chunk should need only a
         // few.
         body.resize(len.min(KEEP_BYTES.max(have * 8)), 0);
-        stream.read_exact(&mut body[have..]).await.map_err(BulkError::read)?;
+        read_exact(stream, &mut body[have..], idle_timeout).await?;
     }
     Ok(body)
 }
@@ -240,18 +263,15 @@ pub(crate) async fn accept_all(
     connection: Connection,
     arrived: mpsc::Sender<Result<IncomingBulk, BulkError>>,
     max_frame: usize,
-    deadline: Duration,
+    idle_timeout: Duration,
 ) {
     while let Ok(stream) = connection.accept_bi().await {
         let arrived = arrived.clone();
         tokio::spawn(async move {
             let mut stream = BulkStream::new(stream, max_frame);
-            let request = tokio::time::timeout(deadline, read_body(&mut stream.recv.stream, max_frame)).await;
-            let incoming = match request {
-                Ok(Ok(request)) => Ok(IncomingBulk { request, stream }),
-                Ok(Err(error)) => Err(error),
-                Err(_) => Err(BulkError::Deadline { after: deadline }),
-            };
+            // A request can carry small blobs, which take long on a slow line.
+            let request = read_body(&mut stream.recv.stream, max_frame, Some(idle_timeout)).await;
+            let incoming = request.map(|request| IncomingBulk { request, stream });
             // Sending fails only if the link was dropped, which also closes the connection.
             let _dropped = arrived.send(incoming).await;
         });

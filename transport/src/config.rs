@@ -33,8 +33,8 @@ pub struct Config {
     pub keep_alive: Duration,
     /// The time without received packets after which a link closes. The lower of the two sides' values applies.
     pub idle_timeout: Duration,
-    /// The time limit for a handshake, from the first packet to the agreed version, and for receiving the request at
-    /// the start of a bulk stream.
+    /// The time limit for a handshake, from the first packet to the agreed version, and for a pause within the
+    /// request at the start of a bulk stream.
     pub handshake_timeout: Duration,
     /// The round-trip time that is assumed until one has been measured. A lost first packet is retransmitted after
     /// about three times this value, so a low value finds a starting peer sooner.
@@ -43,7 +43,8 @@ pub struct Config {
     pub max_bulk_streams: u32,
     /// The maximum number of received but unread bytes on one stream.
     pub stream_window: usize,
-    /// The maximum number of bytes in flight to the peer, summed over all streams of a link.
+    /// The maximum number of bytes in flight to the peer, summed over all streams of a link. Messages may exceed it
+    /// by twice `stream_window`.
     pub send_window: usize,
     /// Size of the kernel's socket buffers for each direction, in bytes. The system may grant less.
     pub socket_buffer: usize,

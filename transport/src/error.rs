@@ -333,8 +333,8 @@ pub enum BulkError {
     /// The peer stopped sending or reading the stream.
     #[error("the peer abandoned the stream")]
     Abandoned,
-    /// A request did not arrive in time.
-    #[error("the peer did not send its request within {after:?}")]
+    /// A request has stopped arriving.
+    #[error("the peer has sent nothing of its request for {after:?}")]
     Deadline { after: Duration },
     /// The source or sink on this side failed.
     #[error("cannot read or write the data on this side: {0}")]

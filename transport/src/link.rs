@@ -84,6 +84,7 @@ struct LinkState {
     hello: Hello,
     protocol: u32,
     limits: FrameLimits,
+    send_window: usize,
     outboxes: [Arc<Outbox>; 2],
     inboxes: [Inbox; 2],
     bulk: Mutex<mpsc::Receiver<Result<bulk::IncomingBulk, BulkError>>>,
@@ -148,6 +149,14 @@ impl Link {
     /// Returns the latest measured round-trip time.
     pub fn rtt(&self) -> Duration {
         self.0.connection.rtt()
+    }
+
+    /// Estimates how long the link needs, at its current speed, to deliver as much data as it can buffer. A writer may see
+    /// no progress for that long although data is flowing.
+    pub fn estimate_drain_time(&self) -> Duration {
+        let path = self.0.connection.stats().path;
+        let round_trips = (self.0.send_window as u64).div_ceil(path.cwnd.max(1));
+        path.rtt.saturating_mul(u32::try_from(round_trips).unwrap_or(u32::MAX))
     }
 
     /// Queues a message behind earlier ones of the same class, and waits while the queue is full. Success means that

@@ -1,12 +1,61 @@
 //! The queue of messages to send on one stream. Frames are appended to one buffer, which the writer takes as a whole:
 //! many small frames become one write, and a frame is sent at once if the writer is idle.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
 
-use quinn::SendStream;
+use quinn::{Connection, SendStream, WriteError};
 use tokio::sync::Notify;
 
-use crate::{config::QueueLimits, frame::KEEP_BYTES};
+use crate::{
+    config::{Config, QueueLimits},
+    frame::KEEP_BYTES,
+};
+
+/// The limits on a connection's unacknowledged bytes.
+///
+/// QUIC's priorities only order the data that it has accepted, and a few bulk streams on a slow line keep the window full.
+/// Messages therefore have a reserve beyond it.
+#[derive(Clone, Copy)]
+pub(super) struct SendWindow {
+    shared: u64,
+    with_reserve: u64,
+}
+
+impl SendWindow {
+    pub(super) fn new(config: &Config) -> Self {
+        let shared = config.send_window as u64;
+        // Each of the two message streams can have one stream window in flight.
+        Self { shared, with_reserve: shared + 2 * config.stream_window as u64 }
+    }
+
+    /// Writes all of `bytes` to the message stream `stream`, using the reserve if the shared window is full.
+    async fn write_all(
+        self,
+        connection: &Connection,
+        stream: &mut SendStream,
+        mut bytes: &[u8],
+    ) -> Result<(), WriteError> {
+        while !bytes.is_empty() {
+            let write = poll_fn(|cx| {
+                let written = Pin::new(&mut *stream).poll_write(cx, bytes);
+                if written.is_ready() {
+                    return written;
+                }
+                connection.set_send_window(self.with_reserve);
+                let written = Pin::new(&mut *stream).poll_write(cx, bytes);
+                connection.set_send_window(self.shared);
+                written
+            });
+            let count = write.await?;
+            bytes = &bytes[count..];
+        }
+        Ok(())
+    }
+}
 
 /// The result of offering a frame to the queue.
 pub(super) enum PushResult {
@@ -107,17 +156,22 @@ impl Outbox {
     }
 
     /// Sends queued frames until the stream or the connection ends.
-    pub(super) async fn run(&self, mut stream: SendStream, connection: &quinn::Connection) {
+    pub(super) async fn run(&self, mut stream: SendStream, connection: &Connection, window: SendWindow) {
         tokio::select! {
-            end = self.write(&mut stream) => self.end(end),
+            end = self.write(&mut stream, connection, window) => self.end(end),
             _ = connection.closed() => self.end(OutboxPhase::Lost),
         }
     }
 
-    async fn write(&self, stream: &mut SendStream) -> OutboxPhase {
+    async fn write(
+        &self,
+        stream: &mut SendStream,
+        connection: &Connection,
+        window: SendWindow,
+    ) -> OutboxPhase {
         let mut batch = Vec::new();
         while self.take(&mut batch).await {
-            if stream.write_all(&batch).await.is_err() {
+            if window.write_all(connection, stream, &batch).await.is_err() {
                 return OutboxPhase::Lost;
             }
         }

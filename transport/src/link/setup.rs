@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{Mutex, mpsc};
 
-use super::{Config, Inbox, Link, LinkState, MessageClass, Outbox};
+use super::{Config, Inbox, Link, LinkState, MessageClass, Outbox, outbox::SendWindow};
 use crate::{
     bulk,
     close::CloseCode,
@@ -60,11 +60,12 @@ impl Link {
         (send, recv): ([SendStream; 2], [RecvStream; 2]),
         config: &Config,
     ) -> Self {
+        let window = SendWindow::new(config);
         let outboxes = send.map(|stream| {
             let outbox = Arc::new(Outbox::new(config.queue));
             let writer = outbox.clone();
             let connection = connection.clone();
-            tokio::spawn(async move { writer.run(stream, &connection).await });
+            tokio::spawn(async move { writer.run(stream, &connection, window).await });
             outbox
         });
         let [consensus, control] = recv;
@@ -83,6 +84,7 @@ impl Link {
             hello,
             protocol,
             limits: config.max_frame,
+            send_window: config.send_window,
             outboxes,
             inboxes,
             bulk: Mutex::new(bulk),

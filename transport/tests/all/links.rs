@@ -6,4 +6,5 @@ mod hostile;
 mod messages;
 mod pair;
 mod reconnect;
+mod slow_line;
 mod trust;

@@ -19,9 +19,11 @@ use tidegate_transport::link::Link;
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS, PARTS_PROTOCOL};
 use tidegate_wire::peer::PeerRequest;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::timeout;
 
-/// The timeout for replicating a blob to a majority, measured from the last progress.
+/// The timeout for replicating a blob to a majority, measured from the last progress. A slow link adds the time for
+/// which it can buffer data.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This controller's replica of the cluster's blobs. Clones share the replica.
@@ -256,17 +258,17 @@ impl ReplicatedBlobs {
         let leaving = voters.iter().filter(|voter| leaving.contains(voter)).count();
         let wanted = needed.max((voters.len() - leaving) / 2 + 1 + leaving);
         while have < wanted {
-            match tokio::time::timeout(TIMEOUT, pushes.join_next()).await {
-                Ok(Some(Ok(Ok(())))) => have += 1,
-                Ok(Some(Ok(Err(reason)))) => {
+            match self.wait_for_push(&voters, &mut pushes).await {
+                Some(Some(Ok(Ok(())))) => have += 1,
+                Some(Some(Ok(Err(reason)))) => {
                     tracing::debug!(%reason, "blobs were not pushed");
                     // Prefer to report a full disk, because an operator can fix that by freeing space.
                     why = if why.is_disk_full() { why } else { reason };
                 }
-                Ok(Some(Err(panicked))) => why = panicked.into(),
-                Ok(None) => break,
+                Some(Some(Err(panicked))) => why = panicked.into(),
+                Some(None) => break,
                 // A large blob can take longer than the timeout, so keep waiting while the transfer makes progress.
-                Err(_) => match progress.load(Ordering::Relaxed) {
+                None => match progress.load(Ordering::Relaxed) {
                     sent if sent > seen => seen = sent,
                     _ => break,
                 },
@@ -279,6 +281,20 @@ impl ReplicatedBlobs {
         pushes.detach_all();
         self.majorities.add(voters, &digests, Instant::now());
         Ok(())
+    }
+
+    /// Waits for the next of `pushes` to `voters` like `JoinSet::join_next`. Returns `None` after the timeout.
+    async fn wait_for_push(
+        &self,
+        voters: &[u64],
+        pushes: &mut JoinSet<Result<(), TransferError>>,
+    ) -> Option<Option<Result<Result<(), TransferError>, JoinError>>> {
+        if let Ok(ended) = timeout(TIMEOUT, pushes.join_next()).await {
+            return Some(ended);
+        }
+        let links = voters.iter().filter_map(|voter| self.peers.link(*voter));
+        let drain_time = links.map(|link| link.estimate_drain_time()).max()?;
+        timeout(drain_time, pushes.join_next()).await.ok()
     }
 
     fn no_majority(&self, have: usize, needed: usize, why: TransferError) -> BlobError {
