@@ -42,7 +42,7 @@ use crate::plan::DrainMode;
 use crate::state::State;
 use crate::state::nodes::Node;
 use crate::time::{Millis, Moment};
-use fitness::FitnessReports;
+use fitness::{FileSpace, FitnessReports};
 use following::FollowedLeader;
 use leader_clock::{LeaderClock, LeaderSeen};
 use pending_reads::PendingReads;
@@ -101,6 +101,9 @@ pub struct Core {
     pressure: Option<String>,
     /// The driver's latest [`Input::Fitness`].
     driver_problem: Option<String>,
+    space: FileSpace,
+    /// The term for which an operator has chosen this controller as the leader.
+    chosen_term: Option<u64>,
     clocks: clocks::ClockReadings,
     stop_watch: overdue_stops::StopWatchdog,
     fitness: FitnessReports,
@@ -154,6 +157,8 @@ impl Core {
             drain: DrainMode::No,
             pressure: None,
             driver_problem: None,
+            space: FileSpace::default(),
+            chosen_term: None,
             clocks: Default::default(),
             stop_watch: Default::default(),
             fitness: FitnessReports::default(),

@@ -141,6 +141,16 @@ pub enum Input {
         node: NodeId,
         protocol: u32,
     },
+    /// Tells how much space the driver has for files. A leader that has refused a file hands over to a voter that has
+    /// the file or space for it, if there is one. This refuses no runs, and makes no controller unfit to lead.
+    Space {
+        /// The size of the largest file that fits, in bytes.
+        free: u64,
+        /// The size of a file that the driver has just refused because it is larger than that.
+        refused: Option<u64>,
+        /// A controller that has that file.
+        holder: Option<ControllerId>,
+    },
 }
 
 /// An event that a provider reports about a node.

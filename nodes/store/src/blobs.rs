@@ -158,6 +158,17 @@ impl BlobStore {
         self.make_space(bytes, Some(name))
     }
 
+    /// Returns the size of the largest blob for which the disk has space, in bytes.
+    ///
+    /// # Errors
+    /// The file system does not report its free space.
+    pub fn measure_usable_space(&self) -> Result<u64, StoreError> {
+        let folder = &self.inner.folder;
+        let free = error::free_bytes(folder)
+            .map_err(|error| StoreError::io("ask for the free space of", folder, error))?;
+        Ok(free.saturating_sub(self.inner.options.keep_free))
+    }
+
     /// Checks for what keeps blobs from being stored although enough bytes are free.
     ///
     /// # Errors

@@ -1,10 +1,13 @@
 //! Compares the leader's wall clock with those of the other controllers and of machines, to find out whose is wrong.
+//!
+//! Only a clock that no other clock confirms is certainly wrong. Several clocks that agree with each other may be right
+//! although they are outnumbered, so they cost no machine its runs, and do not overrule an operator's choice of leader.
 
 use super::Core;
 use crate::duration::format_span;
 use crate::ids::NodeId;
 use crate::time::{Millis, Moment, WallMicros};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest difference between a controller's clock and the majority's, in milliseconds.
 const CONTROLLER_TOLERANCE: i64 = 5000;
@@ -22,6 +25,8 @@ const CONFIRM_AFTER: Millis = Millis::seconds(2);
 pub(super) struct ClockReadings {
     controllers: BTreeMap<u64, Moment>,
     machines: BTreeMap<NodeId, Moment>,
+    /// The nodes whose only problem is their clock.
+    pub(super) blamed: BTreeSet<NodeId>,
     outvoted_since: Option<Millis>,
 }
 
@@ -44,6 +49,17 @@ impl MedianRange {
     fn measure_error(self, offset: i64) -> i64 {
         offset - offset.clamp(self.low, self.high)
     }
+}
+
+/// Returns `true` if another clock agrees with the one at `offset`. `offsets` includes that clock itself.
+fn is_shared(offset: i64, offsets: &[i64]) -> bool {
+    offsets.iter().filter(|other| (offset - *other).abs() <= CONTROLLER_TOLERANCE).count() > 1
+}
+
+/// Returns how many milliseconds the leader's clock is certainly ahead of the median of `offsets`.
+fn measure_error_among(offsets: Vec<i64>) -> i64 {
+    let count = offsets.len();
+    MedianRange::find(offsets, count).map_or(0, |median| median.measure_error(0))
 }
 
 fn name_direction(error: i64) -> &'static str {
@@ -76,8 +92,30 @@ impl Core {
         let elapsed = self.moment.elapsed;
         self.clocks.controllers.insert(id, Moment { elapsed, wall });
         let since = self.clocks.outvoted_since.unwrap_or(elapsed);
-        let is_outvoted = !self.has_plausible_clock(self.id) && self.has_agreeing_majority();
-        self.clocks.outvoted_since = is_outvoted.then_some(since);
+        self.clocks.outvoted_since = self.should_yield_to_other_clocks().then_some(since);
+    }
+
+    fn should_yield_to_other_clocks(&self) -> bool {
+        if self.has_plausible_clock(self.id) || !self.has_agreeing_majority() {
+            return false;
+        }
+        let offsets = self.list_all_offsets();
+        if !is_shared(0, &offsets) {
+            return true;
+        }
+        self.chosen_term != self.leading_term() && measure_error_among(offsets).abs() > CONTROLLER_TOLERANCE
+    }
+
+    /// Lists the offsets of the voters, including this leader, and of each machine.
+    fn list_all_offsets(&self) -> Vec<i64> {
+        let find = |(node, reading): (&NodeId, &Moment)| {
+            Some((
+                &*self.state.machines().node(*node)?.name,
+                self.find_offset(reading, MACHINE_READING_LASTS)?,
+            ))
+        };
+        let by_machine: BTreeMap<&str, i64> = self.clocks.machines.iter().filter_map(find).collect();
+        by_machine.into_values().chain(self.list_voter_offsets()).collect()
     }
 
     /// Returns whether most voters have the same time. If they don't, another leader's clock would be no better.
@@ -100,27 +138,20 @@ impl Core {
     }
 
     /// Returns how many milliseconds this leader's clock is ahead of the majority. Machines have a say only if the
-    /// voters are too few, or disagree.
+    /// voters are too few, disagree, or contradict a clock that others share.
     fn measure_own_error(&self) -> i64 {
         let is_clear = |median: &MedianRange| {
             self.members().voters.len() > 1 && median.high - median.low <= CONTROLLER_TOLERANCE
         };
-        let ask_machines = || {
-            let find = |(node, reading): (&NodeId, &Moment)| {
-                Some((
-                    &*self.state.machines().node(*node)?.name,
-                    self.find_offset(reading, MACHINE_READING_LASTS)?,
-                ))
-            };
-            let by_machine: BTreeMap<&str, i64> = self.clocks.machines.iter().filter_map(find).collect();
-            let offsets: Vec<i64> = by_machine.into_values().chain(self.list_voter_offsets()).collect();
-            let count = offsets.len();
-            MedianRange::find(offsets, count)
-        };
-        self.find_voters_median()
-            .filter(is_clear)
-            .or_else(ask_machines)
-            .map_or(0, |median| median.measure_error(0))
+        let by_voters = self.find_voters_median().filter(is_clear).map(|median| median.measure_error(0));
+        if let Some(error) = by_voters.filter(|error| error.abs() <= CONTROLLER_TOLERANCE) {
+            return error;
+        }
+        let offsets = self.list_all_offsets();
+        match by_voters {
+            Some(error) if !is_shared(0, &offsets) => error,
+            _ => measure_error_among(offsets),
+        }
     }
 
     pub(super) fn describe_own_clock(&self) -> Option<String> {
@@ -134,23 +165,45 @@ impl Core {
         })
     }
 
-    /// Records the clock of a machine, and returns a message if it agrees with neither the leader nor the majority. The
-    /// message gives only the direction, because the exact difference would change with each report.
+    /// Records the clock of a machine, and returns a message if it agrees with neither the leader, the majority nor any
+    /// other clock. The message gives only the direction, because the exact difference would change with each report.
     pub(super) fn judge_machine_clock(&mut self, node: NodeId, wall: WallMicros) -> Option<String> {
         let reading = Moment { elapsed: self.moment.elapsed, wall };
         if self.clocks.machines.insert(node, reading).is_none()
             && self.clocks.machines.len().is_power_of_two()
         {
             self.clocks.machines.retain(|node, _| self.state.node(*node).is_some());
+            self.clocks.blamed.retain(|node| self.state.node(*node).is_some());
         }
         let offset = self.find_offset(&reading, Millis(0))?;
-        if offset.abs() <= MACHINE_TOLERANCE || (offset + self.measure_own_error()).abs() <= MACHINE_TOLERANCE
-        {
+        if offset.abs() <= MACHINE_TOLERANCE {
+            return None;
+        }
+        if is_shared(offset, &self.list_all_offsets()) {
+            self.clear_blame_for(offset);
+            return None;
+        }
+        if (offset + self.measure_own_error()).abs() <= MACHINE_TOLERANCE {
             return None;
         }
         let (max_seconds, way, controller) = (MACHINE_TOLERANCE / 1000, name_direction(offset), self.id);
         Some(format!(
             "its clock is more than {max_seconds} s {way} that of controller c{controller}; `timedatectl` shows whether it is synchronised"
         ))
+    }
+
+    /// Returns to service the machines that were alone with a clock at `offset`, which another clock now confirms.
+    fn clear_blame_for(&mut self, offset: i64) {
+        let agrees = |node: &NodeId| {
+            let reading = self.clocks.machines.get(node);
+            let own = reading.and_then(|reading| self.find_offset(reading, MACHINE_READING_LASTS));
+            own.is_some_and(|own| (own - offset).abs() <= CONTROLLER_TOLERANCE)
+        };
+        let cleared: Vec<NodeId> = self.clocks.blamed.iter().copied().filter(agrees).collect();
+        for node in cleared {
+            self.clocks.blamed.remove(&node);
+            self.stop_watch.reported.insert(node, None);
+            self.log_health(node);
+        }
     }
 }

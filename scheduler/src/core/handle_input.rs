@@ -1,6 +1,7 @@
 //! Routes each input to its handler, and compares an agent's attempts with the state.
 
 use super::Core;
+use super::fitness::FileSpace;
 use crate::command::Observation;
 use crate::effect::Effect;
 use crate::ids::{ContentId, Fence, NodeId};
@@ -53,6 +54,7 @@ impl Core {
             }
             Input::Surveyed { survey: scan } => self.file_scan = *scan,
             Input::Fitness { problem } => self.driver_problem = problem,
+            Input::Space { free, refused, holder } => self.space = FileSpace { free, refused, holder },
             Input::ProbeDisk => self.fitness.needs_probe = self.in_flight.is_empty(),
         }
     }

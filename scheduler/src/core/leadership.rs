@@ -1,7 +1,7 @@
 //! Starts and ends this controller's leadership, and detects silent nodes.
 
 use super::Core;
-use super::fitness::FitnessReports;
+use super::fitness::{FileSpace, FitnessReports};
 use super::leader_clock::LeaderClock;
 use crate::command::{ClientCommand, Command, Observation};
 use crate::effect::{Effect, Outcome};
@@ -40,6 +40,7 @@ impl Core {
         self.followed = None;
         self.watch = NodeMonitor::begin(&self.state, elapsed);
         self.fitness = FitnessReports::default();
+        self.space = FileSpace { free: self.space.free, ..FileSpace::default() };
         self.clocks = Default::default();
         self.stop_watch = Default::default();
         self.effects.push_back(Effect::Lead { term });

@@ -16,7 +16,11 @@ impl Core {
             return;
         }
         let problem: Option<String> = problem.map(|problem| problem.chars().take(agreed::REASON).collect());
+        self.clocks.blamed.remove(&node);
         let wrong_clock = if is_machine { self.judge_machine_clock(node, clock) } else { None };
+        if problem.is_none() && wrong_clock.is_some() {
+            self.clocks.blamed.insert(node);
+        }
         self.stop_watch.reported.insert(node, problem.or(wrong_clock));
         self.log_health(node);
     }

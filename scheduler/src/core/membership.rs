@@ -93,6 +93,7 @@ impl Core {
 
     /// Transfers leadership to `to`, or, if `to` is `None`, to the most up-to-date voter.
     pub(crate) fn transfer(&mut self, to: Option<ControllerId>) {
+        self.fitness.chosen_successor = to;
         let best = || {
             let others = self.consensus.members().voters.iter().copied().filter(|id| *id != self.id);
             let progress =

@@ -14,14 +14,14 @@ use tidegate_scheduler::{Input, Outcome, Refusal};
 const DONE: Result<Outcome, Refusal> = Ok(Outcome::Done);
 const TOKEN: ContentId = ContentId([7; 32]);
 
-fn token(uses: u32) -> ClientCommand {
+pub(crate) fn token(uses: u32) -> ClientCommand {
     let node = Some(Resources { vcpu: 4, memory_mib: 8192, gpu_milli: 0 });
     let admits = Admits::Workers { workspace: "default".into(), pool: "lab".into(), node };
     let token = JoinToken { admits, expires: WallMicros(3_600_000_000), uses };
     ClientCommand::AddJoinToken { id: TOKEN, token }
 }
 
-fn machine(name: &str, key: u8, vcpu: u32, gpu: Option<&str>) -> ClientCommand {
+pub(crate) fn machine(name: &str, key: u8, vcpu: u32, gpu: Option<&str>) -> ClientCommand {
     let capacity = Resources { vcpu, memory_mib: 2048 * u64::from(vcpu), gpu_milli: 0 };
     let labels: Labels = gpu.map(|gpu| ("gpu".to_owned(), gpu.to_owned())).into_iter().collect();
     let key = ContentId([key; 32]);

@@ -84,6 +84,7 @@ impl DiskActor {
         }
         self.report_pressure();
         self.report_fitness();
+        self.report_space();
         // If the quarantined blobs cannot be listed, the next repair reports the error.
         if let Ok(quarantined) = self.handles.blobs.local().all_quarantined()
             && quarantined != self.quarantined
@@ -112,14 +113,26 @@ impl DiskActor {
         self.handles.core.input(Input::Fitness { problem });
     }
 
+    /// Tells the core how much space there is, unless there is no other controller to compare with.
+    fn report_space(&self) {
+        let Handles { core, blobs, leadership, roster, .. } = &*self.handles;
+        if roster.borrow().voters.len() < 2 {
+            return;
+        }
+        let leads = leadership.borrow().leading;
+        match blobs.measure_space(leads) {
+            Ok(space) => core.input(space),
+            // `report_pressure` meets the same error, and reports it.
+            Err(error) => tracing::debug!(%error, "the free space is unknown"),
+        }
+    }
+
     fn report_pressure(&mut self) {
-        let Handles { core, blobs, leadership, .. } = &*self.handles;
+        let Handles { core, blobs, .. } = &*self.handles;
         // The log has reserved disk space, but runs are refused if there is no space for their results.
         let disk_full = || blobs.local().check_disk_space().err().map(|error| error.to_string());
-        // The disk is not full, but a blob did not fit: another controller may have space for it.
-        let blob_refused = || blobs.should_yield(leadership.borrow().leading);
         let pressure = self.log.pressure().map(|pressure| pressure.to_string());
-        let pressure = pressure.or_else(disk_full).or_else(blob_refused);
+        let pressure = pressure.or_else(disk_full);
         if pressure != self.pressure {
             self.pressure = pressure.clone();
             core.input(Input::Storage { pressure });

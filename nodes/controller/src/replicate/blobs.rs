@@ -4,7 +4,7 @@
 use crate::blobs::chunks::{self, ChunkSource};
 use crate::links::peers::Peers;
 use crate::replicate::majority_cache::MajorityCache;
-use crate::replicate::shortage::Shortage;
+use crate::replicate::shortage::{RefusedBlob, RefusedBlobs, Shortage};
 use crate::transfer_error::{BlobError, TransferError};
 use std::collections::VecDeque;
 use std::io::Read;
@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_os::erased::erase;
+use tidegate_scheduler::Input;
 use tidegate_scheduler::controllers::Roster;
+use tidegate_scheduler::ids::ControllerId;
 use tidegate_store::{BlobPart, BlobReader, BlobStore, Digest, ReadChunks, StoreError};
 use tidegate_transport::link::Link;
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS, PARTS_PROTOCOL};
@@ -40,6 +42,7 @@ pub struct ReplicatedBlobs {
     uploads: Shortage,
     /// Results of runs that were refused for another reason, such as a disk that has become read-only.
     failures: Shortage,
+    refused: RefusedBlobs,
 }
 
 impl ReplicatedBlobs {
@@ -61,6 +64,7 @@ impl ReplicatedBlobs {
             results,
             uploads,
             failures: Shortage::default(),
+            refused: RefusedBlobs::default(),
         }
     }
 
@@ -90,9 +94,18 @@ impl ReplicatedBlobs {
     /// Returns an error if this controller's disk has no space for `bytes` more bytes, so that a client's upload can be
     /// refused before it is sent.
     pub async fn check_space_for(&self, bytes: u64) -> Result<(), BlobError> {
+        self.check_fit(RefusedBlob { bytes, holder: None }).await
+    }
+
+    /// Returns an error, and records `blob` as refused, unless this controller's disk has space for it.
+    async fn check_fit(&self, blob: RefusedBlob) -> Result<(), BlobError> {
         let local = self.local.clone();
-        let checked = run_blocking(move || local.check_disk_space_for(bytes)).await;
-        checked.inspect_err(|error| self.uploads.add(&error.to_string(), bytes, Instant::now()))
+        let checked = run_blocking(move || local.check_disk_space_for(blob.bytes)).await;
+        if let Err(error) = &checked {
+            self.uploads.add(&error.to_string(), Instant::now());
+            self.refused.add(blob, Instant::now());
+        }
+        checked
     }
 
     /// Returns the path of the damaged copy of a blob, if there is one; see [`BlobStore::quarantined`].
@@ -105,22 +118,23 @@ impl ReplicatedBlobs {
     /// disks are those of other controllers.
     pub(crate) fn not_stored(&self, error: &TransferError, bytes: u64) {
         if error.is_disk_full() {
-            self.results.add(&error.to_string(), bytes, Instant::now());
+            self.results.add(&error.to_string(), Instant::now());
+            self.refused.add(RefusedBlob { bytes, holder: None }, Instant::now());
         } else {
-            self.failures.add(&error.to_string(), 0, Instant::now());
+            self.failures.add(&error.to_string(), Instant::now());
         }
     }
 
-    /// Returns the reason why this controller should give up leadership, if it has refused a blob for which another
-    /// controller may have space.
-    pub(crate) fn should_yield(&self, leads: bool) -> Option<String> {
-        if self.roster.borrow().voters.len() < 2 {
-            return None;
+    /// Measures the free space, and returns the input from which the core decides whether another controller should lead.
+    /// Blocks on disk I/O.
+    pub(crate) fn measure_space(&self, leads: bool) -> Result<Input, StoreError> {
+        if !leads {
+            self.refused.clear();
         }
-        let refused = [&self.results, &self.uploads].into_iter();
-        let needed =
-            refused.filter_map(|refused| refused.space_needed_elsewhere(leads, Instant::now())).max()?;
-        self.local.check_disk_space_for(needed).err().map(|error| error.to_string())
+        let free = self.local.measure_usable_space()?;
+        let refused = self.refused.choose(free, Instant::now());
+        let holder = refused.and_then(|blob| blob.holder);
+        Ok(Input::Space { free, refused: refused.map(|blob| blob.bytes), holder })
     }
 
     /// Records that the blobs `digests` were removed, so that they are replicated again if they are stored again.
@@ -300,9 +314,8 @@ impl ReplicatedBlobs {
     fn no_majority(&self, have: usize, needed: usize, why: TransferError) -> BlobError {
         let is_disk_full = why.is_disk_full();
         let error = BlobError::NoMajority { have, needed, why: Box::new(why) };
-        // The full disks are those of other controllers, so record no local need for space.
         if is_disk_full {
-            self.results.add(&error.to_string(), 0, Instant::now());
+            self.results.add(&error.to_string(), Instant::now());
         }
         error
     }
@@ -315,7 +328,7 @@ impl ReplicatedBlobs {
         let mut failure = None;
         for peer in self.peers.ids() {
             let Some(link) = self.peers.link(peer) else { continue };
-            match self.pull(&link, digest).await {
+            match self.pull(ControllerId(peer), &link, digest).await {
                 Ok(true) => return Ok(true),
                 Ok(false) => {}
                 Err(error) => {
@@ -328,7 +341,7 @@ impl ReplicatedBlobs {
     }
 
     /// Fetches a blob from one controller. Returns `false` if that controller does not have it.
-    async fn pull(&self, link: &Link, digest: Digest) -> Result<bool, TransferError> {
+    async fn pull(&self, peer: ControllerId, link: &Link, digest: Digest) -> Result<bool, TransferError> {
         let local = self.local.clone();
         let offset = run_blocking(move || local.received_len(&digest)).await?;
         let request = PeerRequest::Blobs(BulkRequest::GetBlob { digest, offset });
@@ -339,7 +352,7 @@ impl ReplicatedBlobs {
             other => return Err(TransferError::unexpected(other)),
         };
         // A leader without space for the blob hands over leadership.
-        self.check_space_for(len.saturating_sub(offset)).await?;
+        self.check_fit(RefusedBlob { bytes: len.saturating_sub(offset), holder: Some(peer) }).await?;
         let part = BlobPart::of(digest, len);
         let stored =
             chunks::store(self.local.clone(), part, offset, &mut stream.recv, ChunkSource::Get).await;

@@ -1,6 +1,7 @@
 //! `tidegate doctor` requests the vitals of every controller, and prints the problems that it finds.
 
 mod checks;
+mod clocks;
 mod damage;
 mod fitness;
 mod gpus;

@@ -26,7 +26,7 @@ const CHECKS: [&str; 13] = [
 ];
 
 /// The tolerated clock skew in seconds. Readings have a resolution of one second and take time to arrive.
-const CLOCK_SECONDS: u64 = 5;
+pub(super) const CLOCK_SECONDS: u64 = 5;
 /// The remaining validity, in seconds, below which a certificate is reported. The cluster's certificates are normally
 /// renewed while ten days or more are left.
 const EXPIRY_SECONDS: i64 = 7 * 86_400;
@@ -119,6 +119,10 @@ pub(super) fn check(all: &[ControllerResponse]) -> DoctorReport {
         );
     }
     examination.check_nodes();
+    if let Some(groups) = super::clocks::report_groups(cluster, &examination.responses) {
+        examination.findings.retain(|finding| finding.check != groups.check);
+        examination.findings.push(groups);
+    }
     examination.findings.extend(super::fitness::list_findings(cluster, &examination.responses));
     examination.findings.extend(super::gpus::report_issues(&cluster.nodes));
     examination.check_capacity();
