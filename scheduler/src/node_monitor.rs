@@ -9,9 +9,14 @@ use crate::ids::{Fence, NodeId};
 use crate::limits::Limits;
 use crate::message::Progress;
 use crate::state::State;
+use crate::state::nodes::Node;
 use crate::time::Millis;
 use observed_attempts::ObservedAttempts;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The time for which a machine that has not connected since a restore keeps its runs. An operator may have to visit it,
+/// and its runs are frozen meanwhile.
+pub const REJOIN_TIMEOUT: Millis = Millis::seconds(12 * 3600);
 
 /// The leader's observations of nodes and attempts.
 #[derive(Debug, Default)]
@@ -185,12 +190,20 @@ impl NodeMonitor {
             if last_seen.after(limits.lease) <= now && self.silent.insert(id) {
                 expired.silent.push(id);
             }
-            if last_seen.after(limits.lost_after) <= now && self.reported.insert(id) {
+            let is_overdue = last_seen.after(limits.lost_after) <= now;
+            let may_rejoin = || last_seen.after(REJOIN_TIMEOUT) > now && is_worth_awaiting(state, id, node);
+            if is_overdue && !may_rejoin() && self.reported.insert(id) {
                 expired.lost.push(id);
             }
         }
         expired
     }
+}
+
+/// Returns `true` if `node` has not connected since a restore, and has an attempt that is meant to continue.
+fn is_worth_awaiting(state: &State, id: NodeId, node: &Node) -> bool {
+    let continues = |fence: &Fence| state.attempt(*fence).is_some_and(|attempt| attempt.stopping.is_none());
+    state.machines().is_absent_since_restore(id) && node.attempts.iter().any(continues)
 }
 
 /// Returns the time that `node` may take to attach.

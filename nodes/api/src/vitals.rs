@@ -213,6 +213,9 @@ pub struct NodeVitalsView {
     /// The failing health check or the stuck attempts of the node, even if it is also drained. Null if there are none.
     #[serde(default)]
     pub problem: Option<String>,
+    /// Whether the node's machine has not connected since the cluster was restored, and so may have to join again.
+    #[serde(default)]
+    pub absent_since_restore: bool,
     /// The release of the node's agent.
     pub version: Option<String>,
     /// The number of seconds by which the node's clock is ahead of the controller's.

@@ -47,7 +47,11 @@ pub(crate) fn node_state(core: &Core, id: NodeId, node: &Node) -> (NodeState, Op
         {
             return (NodeState::Drained, Some(why));
         }
-        NodePhase::Ready if core.watch().silent().contains(&id) => NodeState::Silent,
+        NodePhase::Ready if core.watch().silent().contains(&id) => {
+            let is_absent = core.state().machines().is_absent_since_restore(id);
+            let why = "not connected since the restore; it may need `tidegate worker join`";
+            return (NodeState::Silent, is_absent.then(|| why.to_owned()));
+        }
         NodePhase::Ready if node.attempts.is_empty() => NodeState::Idle,
         NodePhase::Ready => NodeState::Running,
         NodePhase::Draining { why } => {

@@ -119,6 +119,26 @@ fn format_device_count(Accelerator { kind, devices, profile, .. }: &Accelerator,
     format!("{warning}the pool's accelerator is {kind}{which}, and this machine has {count}")
 }
 
+/// Returns `true` if `options` only repeat the size and the health check that the nodes of `member` have.
+fn keeps_settings(
+    folder: &MachineFolder,
+    member: &MachineFile,
+    options: &NodeOptions,
+) -> Result<bool, MemberError> {
+    let mut vcpu = 0;
+    let mut memory_mib = 0;
+    for node in &member.nodes {
+        let config = folder.worker(*node)?;
+        if options.health_check.is_some() && options.health_check != config.health_check {
+            return Ok(false);
+        }
+        vcpu += config.capacity.vcpu;
+        memory_mib += config.capacity.memory_mib;
+    }
+    Ok(options.vcpu.is_none_or(|wanted| wanted == vcpu)
+        && options.memory_mib.is_none_or(|wanted| wanted == memory_mib))
+}
+
 /// Returns the resources that the machine offers. Agents read their size and their health check when they start, so
 /// neither can change while they run.
 fn offer(
@@ -127,12 +147,14 @@ fn offer(
     options: &NodeOptions,
     note: Notify,
 ) -> Result<NodeOffer, MemberError> {
-    let NodeOptions { vcpu, memory_mib, health_check } = options;
+    let NodeOptions { vcpu, memory_mib, .. } = options;
     let member = if folder.is_running()? { folder.member()? } else { None };
-    if member.is_some() && (vcpu.is_some() || memory_mib.is_some() || health_check.is_some()) {
+    if let Some(member) = &member
+        && !keeps_settings(folder, member, options)?
+    {
         return Err(MemberError::Refused(
-            "the agents of this machine are running, so its size and its health check cannot change; end `tidegate worker \
-             run` first, for example with `systemctl stop tidegate-worker`".to_owned(),
+            "the agents of this machine are running, so its size and its health check cannot change; leave out these \
+             options, or end `tidegate worker run` first, for example with `systemctl stop tidegate-worker`".to_owned(),
         ));
     }
     // Reuse the node's size only if there is exactly one node. Several nodes split the machine, and their pool defines

@@ -177,7 +177,7 @@ impl Core {
         };
         let is_same_incarnation = node.incarnation == incarnation;
         let expected: Vec<Fence> = node.attempts.iter().copied().collect();
-        if !is_same_incarnation || !node.is_ready() {
+        if !is_same_incarnation || !node.is_ready() || self.state.machines().is_absent_since_restore(id) {
             self.observe(Observation::NodeReady { node: id, incarnation });
         }
         let known: BTreeSet<Fence> = attempts.iter().map(|(fence, _, _)| *fence).collect();

@@ -19,6 +19,9 @@ pub struct Machines {
     /// The join tokens, by the digest of their secrets.
     tokens: BTreeMap<ContentId, JoinToken>,
     nodes: PageMap<NodeId, MachineNode>,
+    /// The nodes of machines whose agents have not attached since the cluster was restored.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) absent: BTreeSet<NodeId>,
 }
 
 /// The record of the machine that a node is on.
@@ -74,6 +77,13 @@ impl Machines {
 
     pub(crate) fn remove_node(&mut self, node: NodeId) {
         self.nodes.remove(&node);
+        self.absent.remove(&node);
+    }
+
+    /// Returns `true` if `node` is on a member machine whose agent has not attached since the cluster was restored. It may
+    /// not know the new controller's address.
+    pub fn is_absent_since_restore(&self, node: NodeId) -> bool {
+        self.absent.contains(&node) && self.node(node).is_some_and(|machine| !machine.is_revoked)
     }
 
     /// Returns all nodes of machines, ordered by id.

@@ -29,6 +29,7 @@ mod regressions;
 mod released;
 mod rentals;
 mod replication;
+mod restored_machines;
 mod retention;
 mod serverless;
 mod serving;

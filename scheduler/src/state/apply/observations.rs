@@ -79,6 +79,7 @@ impl State {
 
     fn on_node_ready(&mut self, id: NodeId, incarnation: u64, context: &mut ApplyContext<'_>) {
         let Some(node) = self.nodes.get(&id) else { return };
+        self.machines.absent.remove(&id);
         match node.phase {
             NodePhase::Requested | NodePhase::Booting => {
                 let pool = node.pool;

@@ -144,6 +144,7 @@ fn node(core: &Core, controller: &Controller, id: NodeId, node: &Node) -> Option
         state,
         reason,
         problem: cluster.health_problem(id).map(str::to_owned),
+        absent_since_restore: cluster.machines().is_absent_since_restore(id),
         version: controller.agent_version(id),
         clock_offset: agent.as_ref().map(|agent| agent.clock),
         disk: agent.as_ref().and_then(|agent| agent.disk).map(disk),

@@ -371,11 +371,13 @@ impl Examination<'_> {
             self.each_node("nodes", remedy, |node| {
                 let reason = node.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
                 let is_out = matches!(node.state, NodeState::Silent | NodeState::Unusable)
+                    && !node.absent_since_restore
                     && !super::fitness::lacks_leader_link(node, cluster, &responses);
                 (is_out && node.machine.is_some() == is_machine)
                     .then(|| (Failed, format!("{}{reason}", node.state)))
             });
         }
+        self.each_node("nodes", super::fitness::JOIN_AGAIN, super::fitness::describe_absence);
         let release = cluster.version.split(' ').next().unwrap_or_default();
         self.each_node(
             "versions",

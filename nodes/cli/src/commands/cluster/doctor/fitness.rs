@@ -3,6 +3,16 @@
 use super::checks::{DoctorFinding, Severity};
 use tidegate_api::{NodeState, NodeVitalsView, VitalsView};
 
+/// The remedy for a machine that has not connected since a restore.
+pub(super) const JOIN_AGAIN: &str = "if the address has changed, run `tidegate worker join TOKEN` there, with a token from \
+     `tidegate token create --for worker`, and leave the agent running. Its runs wait for 12 hours. If it is lost: \
+     `tidegate node revoke NODE`";
+
+pub(super) fn describe_absence(node: &NodeVitalsView) -> Option<(Severity, String)> {
+    let text = "not connected since the cluster was restored";
+    (node.absent_since_restore && is_out(node)).then(|| (Severity::Failed, text.to_owned()))
+}
+
 /// Returns `true` if the agent of `node` is connected to another controller, but not to the leader `cluster`.
 pub(super) fn lacks_leader_link(node: &NodeVitalsView, cluster: &VitalsView, all: &[&VitalsView]) -> bool {
     let mut views = all.iter().flat_map(|vitals| &vitals.nodes);
