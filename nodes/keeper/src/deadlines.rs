@@ -12,6 +12,8 @@ pub(super) enum DeadlineKind {
     Timeout,
     /// The grace period after SIGTERM has passed.
     Kill,
+    /// It is time to check whether the machine was suspended.
+    SuspensionCheck,
 }
 
 /// All deadlines, earliest first.

@@ -173,7 +173,9 @@ fn freeze_if_due(
         }
         writer.queue(move |_| tracing::info!(fence, "a new lease names the run: thawing it"));
         orders::log_failure(fence, "thaw", run.thaw());
-        slot::arm_timeout(keeper, run, 0);
+        if run.first_limit_ms().is_some() {
+            slot::arm_timeout(keeper, run, 0);
+        }
     }
     if now < freeze_ms {
         return Some(if now < request_ms { request_ms } else { freeze_ms });

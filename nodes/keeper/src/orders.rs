@@ -142,6 +142,7 @@ pub(super) fn watch_deadlines(keeper: &Arc<KeeperState>) -> ! {
                 None => {}
             },
             DeadlineKind::Kill => log_failure(fence, "kill", run.kill()),
+            DeadlineKind::SuspensionCheck => slot::watch_suspensions(keeper, &run),
         }
     }
 }

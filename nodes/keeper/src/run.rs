@@ -19,6 +19,7 @@ use super::{
     log_limit::LogLimit,
     protocol::{Cause, StartRequest},
     reaper,
+    suspensions::{ClockCheck, Suspensions},
     terminate::{self, HelperDeadline, SignalOrder},
 };
 use crate::strict_script::{ScriptOutcome, ScriptState};
@@ -56,6 +57,15 @@ pub(super) struct RunControl {
     pub(super) marker: Option<String>,
     pub(super) freezes: Freezes,
     pub(super) helper_deadline: HelperDeadline,
+    pub(super) suspensions: Suspensions,
+}
+
+impl RunControl {
+    /// Records that the machine is running now, and the pause that has just ended, if any.
+    pub(super) fn check_suspension(&mut self) {
+        let frozen_ms = self.freezes.ms_since(SystemTime::UNIX_EPOCH);
+        self.suspensions.check(ClockCheck { wall: SystemTime::now(), boot_ms: boot_us() / 1000, frozen_ms });
+    }
 }
 
 /// A stop in progress.
@@ -102,15 +112,20 @@ impl RunProcess {
     /// Returns the time until one of the run's time limits may expire, or 0 if one has. Returns `None` if the run is
     /// frozen or no limit applies.
     ///
-    /// The command's limit counts from the end of the job's preparation. Frozen time does not count.
+    /// The command's limit counts from the end of the job's preparation. Time in which the run was frozen or its
+    /// machine was suspended does not count.
     pub(super) fn time_left_ms(&self) -> Option<u64> {
         if self.is_frozen() {
             return None;
         }
-        let frozen_ms = |since| self.control().freezes.ms_since(since);
+        self.control().check_suspension();
+        let paused_ms = |since| {
+            let control = self.control();
+            control.freezes.ms_since(since) + control.suspensions.ms_since(since)
+        };
         let timeout_ms = self.control().timeout_ms;
         let age_ms = self.started_boot_us().map_or(0, |started| boot_us().saturating_sub(started) / 1000);
-        let age_ms = age_ms.saturating_sub(frozen_ms(SystemTime::UNIX_EPOCH));
+        let age_ms = age_ms.saturating_sub(paused_ms(SystemTime::UNIX_EPOCH));
         let used_ms = match ScriptOutcome::of_preparation(&self.request.cwd).state() {
             ScriptState::None => age_ms,
             ScriptState::Incomplete { .. } => {
@@ -119,7 +134,7 @@ impl RunProcess {
             }
             ScriptState::Done(end) => {
                 let used = SystemTime::now().duration_since(end).unwrap_or_default();
-                u64::try_from(used.as_millis()).unwrap_or(u64::MAX).saturating_sub(frozen_ms(end))
+                u64::try_from(used.as_millis()).unwrap_or(u64::MAX).saturating_sub(paused_ms(end))
             }
         };
         timeout_ms.map(|limit| limit.saturating_sub(used_ms))

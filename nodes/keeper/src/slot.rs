@@ -24,6 +24,7 @@ use super::{
     spawn::SpawnCommand,
     start_error::CommandStartError,
     stop_signals,
+    suspensions::CHECK_EVERY_MS,
 };
 
 /// The interval for checking whether processes that a stopped command left behind are still running during its grace
@@ -137,6 +138,17 @@ pub(super) fn arm_timeout(keeper: &KeeperState, run: &RunProcess, left_ms: u64) 
         keeper.deadlines.cancel(earlier, run.request.fence, DeadlineKind::Timeout);
     }
     keeper.deadlines.arm(at, run.request.fence, DeadlineKind::Timeout);
+    let is_watched = control.suspensions.is_watched();
+    drop(control);
+    if !is_watched {
+        watch_suspensions(keeper, run);
+    }
+}
+
+/// Checks whether the machine was suspended, and schedules the next check.
+pub(super) fn watch_suspensions(keeper: &KeeperState, run: &RunProcess) {
+    run.control().check_suspension();
+    keeper.deadlines.arm(after(CHECK_EVERY_MS), run.request.fence, DeadlineKind::SuspensionCheck);
 }
 
 /// Waits until the command ends, removes what it left behind, and reaps it.

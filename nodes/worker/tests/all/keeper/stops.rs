@@ -428,3 +428,24 @@ async fn a_child_with_a_handler_is_signaled_together_with_its_parent() {
 async fn a_helper_that_its_program_waits_for_is_signaled_within_the_grace_period() {
     assert_eq!(stop_helped_program("plain waits", false, 3000).await, "-15\n");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_pause_of_the_machine_does_not_count_towards_the_time_limit() {
+    let mut node = KeeperNode::new(Cgroups::With).await;
+    let mut request =
+        node.shell(1, "sleep 0.3; echo $$ > ready; until [ -e go ]; do sleep 0.05; done; sleep 0.3");
+    request.timeout_ms = Some(5000);
+    node.start(request).await;
+    let paused = [node.agent.pid, number_in(&node.path("ready"))];
+    for pid in paused {
+        node::kill(pid, libc::SIGSTOP);
+    }
+    // This sleep is the fault itself: it outlasts the time limit.
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    std::fs::write(node.path("go"), "").unwrap();
+    for pid in paused {
+        node::kill(pid, libc::SIGCONT);
+    }
+    let exit = node.exit(1).await;
+    assert_eq!((exit.outcome, exit.cause), (CommandOutcome::Code(0), Cause::Natural));
+}
