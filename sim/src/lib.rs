@@ -11,8 +11,8 @@
 //!
 //! The `SimulationResult` holds a `SimulationVerdict` and the `Coverage` of situations that occurred. A `Sweep`
 //! simulates many seeds, `replay` simulates one seed again with a log of its events, and `shrink` reduces a failing
-//! simulation. `simulate_trees`, `simulate_ledger`, `simulate_starvation`, `simulate_slow_disks` and `simulate_goodput`
-//! are separate simulations that each cover one topic.
+//! simulation. `simulate_trees`, `simulate_ledger`, `simulate_starvation`, `simulate_slow_disks`,
+//! `simulate_slow_network` and `simulate_goodput` are separate simulations that each cover one topic.
 
 pub mod agent;
 pub mod clock;
@@ -48,6 +48,7 @@ mod simulation;
 mod simulation_log;
 mod single_checker;
 mod slow_disks;
+mod slow_networks;
 mod starvation;
 mod trees;
 mod vm;
@@ -63,6 +64,7 @@ pub use shrink::shrink;
 pub use simulation::{SimulationResult, simulate};
 pub use single_checker::find_failure;
 pub use slow_disks::simulate_slow_disks;
+pub use slow_networks::simulate_slow_network;
 pub use starvation::simulate_starvation;
 pub use sweep::{FULL_SWEEP, Sweep, SweepTally};
 pub use trees::simulate_trees;

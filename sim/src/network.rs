@@ -5,9 +5,11 @@
 //! stays closed.
 
 mod blocks;
+mod congestion;
 mod host;
 
 pub use blocks::Block;
+pub use congestion::Congestion;
 pub use host::{HostSet, SimulatedHost};
 
 use blocks::Blocks;
@@ -50,6 +52,9 @@ pub struct SimulatedNetwork {
     slow: BTreeMap<(SimulatedHost, SimulatedHost), (u32, u32)>,
     /// The clogged paths, each with the end of the clog and the number of the fault.
     clogged: BTreeMap<(SimulatedHost, SimulatedHost), (Micros, u32)>,
+    congestion: Option<Congestion>,
+    /// The time until which each congested path is occupied.
+    busy_until: BTreeMap<(SimulatedHost, SimulatedHost), Micros>,
     last: BTreeMap<(SimulatedHost, SimulatedHost), Micros>,
     /// The arrival times of the messages in flight on each path. Tracked only if queues are limited.
     under_way: BTreeMap<(SimulatedHost, SimulatedHost), Vec<Micros>>,
@@ -79,6 +84,8 @@ impl SimulatedNetwork {
             unreachable: HostSet::new(),
             slow: BTreeMap::new(),
             clogged: BTreeMap::new(),
+            congestion: None,
+            busy_until: BTreeMap::new(),
             last: BTreeMap::new(),
             under_way: BTreeMap::new(),
             tally: NetworkTally::default(),
@@ -147,6 +154,10 @@ impl SimulatedNetwork {
             delay = delay.saturating_mul(u64::from(*times));
             self.effective_faults.get_mut().insert(*number);
         }
+        if let Some(congestion) = self.congestion {
+            delay = delay
+                .saturating_add(congestion.enqueue(now, self.busy_until.entry((from, to)).or_default()).0);
+        }
         let arrival = now.after(Micros(delay));
         match self.clogged.get(&(from, to)) {
             Some((until, number)) if *until > now => {
@@ -184,14 +195,20 @@ impl SimulatedNetwork {
         self.clogged.retain(|(from, to), _| !(among.contains(from) && among.contains(to)));
     }
 
-    /// Ends random loss, duplication and reordering, and the limit on queues.
+    /// Ends random loss, duplication and reordering, congestion, and the limit on queues.
     pub fn end_faults(&mut self) {
+        self.congestion = None;
         self.quality = Quality { loss: 0, duplicate: 0, reorder: 0, queue: None, ..self.quality };
     }
 
     /// Holds back the messages from `from` to `to` until `until`. `number` identifies the fault.
     pub fn clog(&mut self, number: u32, from: SimulatedHost, to: SimulatedHost, until: Micros) {
         self.clogged.insert((from, to), (until, number));
+    }
+
+    /// Makes all paths long and narrow; `None` restores them.
+    pub fn congest(&mut self, congestion: Option<Congestion>) {
+        self.congestion = congestion;
     }
 
     /// Slows a path down by a factor; 1 restores its speed.

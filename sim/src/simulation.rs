@@ -66,6 +66,7 @@ fn simulate_plainly(seed: u64, options: &SimulationOptions) -> SimulationResult 
             crate::simulate_trees,
             crate::simulate_ledger,
             crate::simulate_slow_disks,
+            crate::simulate_slow_network,
             crate::simulate_starvation,
         ]
         .into_iter()

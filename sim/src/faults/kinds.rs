@@ -175,6 +175,10 @@ kinds! {
     NodeDiskHangs = "worker.disk-hangs", AtMoments, 1;
     /// A controller cannot store results, as without inodes or file descriptors.
     StoreFails = "disk.store-fails", AtMoments, 120;
+    /// All paths are long and narrow, with round trips of up to a second.
+    Congestion = "net.congestion", AtMoments, 120;
+    /// All controllers are paused at once, as on one busy host.
+    PauseAll = "process.pause-all", AtMoments, 10;
 }
 
 impl std::fmt::Display for FaultKind {

@@ -7,7 +7,7 @@ use crate::cloud::CloudError;
 use crate::disk::SnapshotFlaw;
 use crate::events::{ClusterEvent, ToController, ToVm};
 use crate::faults::{FaultKind, ScheduledFault};
-use crate::network::{Block, HostSet, SimulatedHost};
+use crate::network::{Block, Congestion, HostSet, SimulatedHost};
 use crate::vm::RunningVm;
 use tidegate_scheduler::Input;
 use tidegate_sim_base::Micros;
@@ -28,7 +28,7 @@ fn takes_effect_at_once(kind: FaultKind) -> bool {
         SlowDisk | FullDisk | BitRot | MisdirectedWrite | SyncFails | DiskLost => false,
         SnapshotTruncated | SnapshotFlipped | SnapshotMissing | HungDisk => false,
         CrashInside | MixedVersions | Drift | Transfer | Replace => false,
-        Evict | EvictPool | FalseNotice | RackOut => true,
+        Evict | EvictPool | FalseNotice | RackOut | Congestion | PauseAll => true,
         QuotaError | Throttled | Partial | Rejects | Unkillable | NodeDiskHangs => false,
         StockOut | ZoneOut | ListFails | Condemned | CreateTimesOut | CreatesTwice | NeverBoots
         | DeleteIgnored | StaleList => false,
@@ -146,6 +146,11 @@ impl SimulatedWorld {
                 self.slow(fault.number, id, random.scale(5..=200) as u32);
                 Some(format!("controller {id}"))
             }
+            FaultKind::Congestion => {
+                let congestion = Congestion::draw(random);
+                self.network.congest(Some(congestion));
+                Some(format!("all paths: {congestion:?}"))
+            }
             _ => None,
         }
     }
@@ -254,6 +259,12 @@ impl SimulatedWorld {
                 for id in all {
                     let pause = Micros(random.below(fault.span.0.max(1)));
                     self.crash(id, "together with all others", Some(pause));
+                }
+                Some("all controllers".into())
+            }
+            FaultKind::PauseAll => {
+                for id in self.controllers.keys().copied().collect::<Vec<u64>>() {
+                    self.pause(id, fault.span);
                 }
                 Some("all controllers".into())
             }
@@ -425,6 +436,7 @@ impl SimulatedWorld {
             FaultKind::SlowDisk => {
                 self.controllers.values_mut().for_each(|controller| controller.disk.slow(1))
             }
+            FaultKind::Congestion => self.network.congest(None),
             FaultKind::FullDisk => self.free_disks(),
             FaultKind::StoreFails => self.repair_stores(),
             FaultKind::HungDisk => self.resume_disks(),

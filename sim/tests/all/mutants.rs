@@ -154,6 +154,11 @@ fn slow_disk_mutants_are_caught() {
 }
 
 #[test]
+fn slow_network_mutants_are_caught() {
+    assert_found(Mutant::DropLateReads, 4, tidegate_sim::simulate_slow_network);
+}
+
+#[test]
 fn rejection_mutants_are_caught() {
     let has_fault = |seed: &u64| {
         Swarm::draw(*seed, &Default::default()).kinds.contains(&tidegate_sim::FaultKind::Rejects)

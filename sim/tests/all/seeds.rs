@@ -82,3 +82,11 @@ fn slow_disks_keep_the_leader_but_a_hung_disk_replaces_it() {
         assert!(verdict.is_kept(), "seed {seed}: {verdict}");
     }
 }
+
+#[test]
+fn slow_lines_and_pausing_hosts_only_make_the_cluster_slower() {
+    for seed in 0..20 {
+        let verdict = tidegate_sim::simulate_slow_network(seed);
+        assert!(verdict.is_kept(), "seed {seed}: {verdict}");
+    }
+}
