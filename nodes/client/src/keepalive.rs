@@ -18,7 +18,7 @@ const DEAD_MS: u32 = 15_000;
 /// the time in which a busy server reads nothing.
 const UPLOAD_DEAD_MS: u32 = 120_000;
 /// The size in bytes above which a request counts as an upload.
-const UPLOAD_BYTES: usize = 64 << 10;
+pub(crate) const UPLOAD_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(crate) struct KeepaliveConnector;

@@ -27,6 +27,7 @@ mod keepalive;
 mod known_servers;
 mod lend;
 mod log_reader;
+mod open_tries;
 mod request;
 mod retry;
 mod run_port;

@@ -3,6 +3,7 @@
 use crate::error::{ClientError, UploadError};
 use serde::Serialize;
 use std::io::{self, Cursor, Read};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_api::{UPLOAD_OFFSET_HEADER, VERIFY_HEADER};
 use ureq::http::request::Builder;
@@ -31,6 +32,8 @@ pub(crate) struct ApiRequest<'a> {
 pub(crate) struct RequestBody<'a> {
     kind: &'static str,
     length: u64,
+    /// The whole body, if it is in memory.
+    pub(crate) whole: Option<Arc<[u8]>>,
     open: Box<dyn Fn() -> Result<OpenedBody<'a>, ClientError> + 'a>,
 }
 
@@ -107,10 +110,11 @@ impl<'a> ApiRequest<'a> {
 
 impl<'a> RequestBody<'a> {
     pub(crate) fn json(value: &impl Serialize) -> Result<RequestBody<'a>, ClientError> {
-        let bytes = serde_json::to_vec(value)?;
+        let bytes: Arc<[u8]> = serde_json::to_vec(value)?.into();
+        let whole = Some(bytes.clone());
         let length = bytes.len() as u64;
         let open = move || Ok(OpenedBody { bytes: Box::new(Cursor::new(bytes.clone())), offset: None });
-        Ok(RequestBody { kind: "application/json", length, open: Box::new(open) })
+        Ok(RequestBody { kind: "application/json", length, whole, open: Box::new(open) })
     }
 
     /// Creates a body of `length` bytes. `open` returns them from the start.
@@ -126,7 +130,7 @@ impl<'a> RequestBody<'a> {
         length: u64,
         open: impl Fn() -> Result<OpenedBody<'a>, ClientError> + 'a,
     ) -> RequestBody<'a> {
-        RequestBody { kind: "application/octet-stream", length, open: Box::new(open) }
+        RequestBody { kind: "application/octet-stream", length, whole: None, open: Box::new(open) }
     }
 
     pub(crate) fn open(&self) -> Result<BodyUpload<'a>, ClientError> {

@@ -1,7 +1,8 @@
 //! Sends a request to the servers of a cluster until one of them responds.
 
 use crate::error::{ClientError, ConnectAdvice, ConnectFailure};
-use crate::keepalive::KeepaliveConnector;
+use crate::keepalive::{KeepaliveConnector, UPLOAD_BYTES};
+use crate::open_tries::{LATE_RESPONSE_TIMEOUT, OpenTries, TryResult};
 use crate::request::ApiRequest;
 use crate::retry::{RetryState, RetryStep};
 use crate::servers::Servers;
@@ -40,6 +41,17 @@ pub(crate) fn agent(trust: WebTrust, learn: LearnAuthority) -> Agent {
         .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
     let connector = KeepaliveConnector.chain(HttpsConnector::new(trust, learn));
     Agent::with_parts(config.build(), connector, DefaultResolver::default())
+}
+
+fn run(
+    agent: &Agent,
+    head: Builder,
+    body: impl AsSendBody,
+    timeout: Option<Duration>,
+    write_timeout: Option<Duration>,
+) -> TryResult {
+    let request = agent.configure_request(head.body(body)?);
+    agent.run(request.timeout_recv_response(timeout).timeout_per_write(write_timeout).build())
 }
 
 #[derive(Clone)]
@@ -102,6 +114,7 @@ impl RequestSender {
     ) -> Result<(), ClientError> {
         let mut retry =
             RetryState::new(self.servers.all().len(), self.retry_timeout, self.servers.were_running());
+        let mut tries = OpenTries::new();
         let mut refusals = 0;
         let mut may_reconnect = !self.has_several() && !self.retry_timeout.is_zero();
         // Holds the latest error from a server that did respond, such as one in an election.
@@ -109,7 +122,7 @@ impl RequestSender {
         loop {
             let (at, server) = self.servers.current();
             let sent_before = retry.sent_bytes;
-            let failure = match self.send_once(request, server, &mut retry, take) {
+            let failure = match self.send_once(request, server, &mut retry, &mut tries, take) {
                 Ok(()) => {
                     self.servers.record_contact();
                     return Ok(());
@@ -165,13 +178,14 @@ impl RequestSender {
         }
     }
 
-    fn send_once(
+    /// Sends `request` to `server`. Returns the result and the server that it is from, which may be that of an earlier try.
+    fn exchange(
         &self,
         request: &ApiRequest<'_>,
         server: &str,
         retry: &mut RetryState,
-        take: &mut ResponseHandler<'_>,
-    ) -> Result<(), ServerFailure> {
+        tries: &mut OpenTries,
+    ) -> Result<(String, TryResult), ServerFailure> {
         let mut head = request.head(server, self.token.as_deref());
         if self.servers.wants_others() {
             head = head.header(CONTROLLERS_HEADER, "?");
@@ -180,13 +194,28 @@ impl RequestSender {
             head = head.header(RESTORED_HEADER, restored);
         }
         let timeout = retry.response_timeout().map(|timeout| timeout + request.server_wait);
+        let whole = request.body.as_ref().and_then(|body| body.whole.clone());
+        // An upload cannot stay open beside the next try, because it reads from its caller's source.
+        let is_upload = request.body.is_some() && whole.as_ref().is_none_or(|body| body.len() > UPLOAD_BYTES);
+        if let Some(timeout) = timeout
+            && !is_upload
+        {
+            let agent = self.agent.clone();
+            let limit = Some(timeout + LATE_RESPONSE_TIMEOUT);
+            let send = move || match whole {
+                Some(body) => run(&agent, head, &body[..], limit, limit),
+                None => run(&agent, head, (), limit, None),
+            };
+            return Ok(tries.run(server, timeout, Box::new(send)));
+        }
         let response = match &request.body {
-            None => self.run(head, (), timeout, None),
+            None => run(&self.agent, head, (), timeout, None),
             Some(body) => {
                 let mut source = body.open().map_err(ServerFailure::Final)?;
                 let head = source.announce(head);
                 let write_timeout = retry.upload_timeout();
-                let response = self.run(head, SendBody::from_reader(&mut source), timeout, write_timeout);
+                let response =
+                    run(&self.agent, head, SendBody::from_reader(&mut source), timeout, write_timeout);
                 retry.record_upload(source.bytes_read, source.last);
                 if let Some(failure) = source.failure() {
                     return Err(ServerFailure::Final(failure));
@@ -194,6 +223,19 @@ impl RequestSender {
                 response
             }
         };
+        Ok((server.to_owned(), response))
+    }
+
+    fn send_once(
+        &self,
+        request: &ApiRequest<'_>,
+        server: &str,
+        retry: &mut RetryState,
+        tries: &mut OpenTries,
+        take: &mut ResponseHandler<'_>,
+    ) -> Result<(), ServerFailure> {
+        let (server, response) = self.exchange(request, server, retry, tries)?;
+        let server = server.as_str();
         let response = response.map_err(|error| {
             let closed = [ErrorKind::BrokenPipe, ErrorKind::ConnectionReset, ErrorKind::UnexpectedEof];
             let is_closed = matches!(&error, ureq::Error::Io(error) if closed.contains(&error.kind()));
@@ -216,17 +258,6 @@ impl RequestSender {
             }
             other => self.unreachable(server, other),
         })
-    }
-
-    fn run(
-        &self,
-        head: Builder,
-        body: impl AsSendBody,
-        timeout: Option<Duration>,
-        write_timeout: Option<Duration>,
-    ) -> Result<Response<Body>, ureq::Error> {
-        let request = self.agent.configure_request(head.body(body)?);
-        self.agent.run(request.timeout_recv_response(timeout).timeout_per_write(write_timeout).build())
     }
 
     /// Classifies a response that has an error status.
