@@ -109,6 +109,11 @@ fn a_full_home_loses_nothing_and_takes_sessions_again_once_it_has_room() -> Resu
     ann.start("one", "--home")?;
     ann.type_in("one", "head -c 900000 /dev/urandom >large; tidegate checkpoint")?;
     ensure_says(&ann.run("logs one")?, "nearly full")?;
+    wait::until_value(
+        "the time of the copy",
+        || cluster.run("one"),
+        |run| run["checkpointed_at"].is_string(),
+    )?;
     ann.type_in("one", "cp large larger; echo last >thesis.ipynb")?;
     ann.stop("one")?;
 

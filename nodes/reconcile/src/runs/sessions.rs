@@ -7,14 +7,20 @@ use crate::error::{ReconcileResult, not_found};
 use crate::services::{Services, run_blocking};
 use tidegate_admission::parse_session;
 use tidegate_scheduler::Core;
-use tidegate_scheduler::ids::{Fence, RunId};
+use tidegate_scheduler::ids::{Fence, RunId, Slot};
 use tidegate_scheduler::sorting::CompactSort;
+use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::CommandJob;
 
 /// Returns the job of `run` if that is a session.
 pub async fn load_job(app: &Services, run: RunId) -> ReconcileResult<Option<CommandJob>> {
     let (_, body) = history::run(app, run).await?;
     Ok(parse_session(&body))
+}
+
+/// Returns when the session in `slot` last stored its files, if it has.
+pub async fn find_last_copy(app: &Services, slot: Slot) -> ReconcileResult<Option<WallMicros>> {
+    Ok(history::query(app, move |history| Ok(history.checkpoint(slot)?)).await?.map(|row| row.wall))
 }
 
 /// Returns the run of the attempt `fence`.

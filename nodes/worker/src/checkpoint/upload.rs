@@ -252,8 +252,10 @@ impl SaverTurn<'_> {
 
     async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
         let mut saver = self.take_saver().await?;
-        update_divergence(self.preparer, &saver.attempt.assignment, &mut saver.ledger.record.diverged_at)
-            .await;
+        if !saver.ledger.record.is_session {
+            update_divergence(self.preparer, &saver.attempt.assignment, &mut saver.ledger.record.diverged_at)
+                .await;
+        }
         *self.saver = Some(saver);
 
         let Some(new) = self.with(make).await?.map(Arc::new) else { return Ok(()) };

@@ -12,10 +12,11 @@ use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use tidegate_admission::parse_session;
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
 use tidegate_reconcile::runs::checkpoints::{count_saves, find_awaited_file};
 use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, clash_notes};
-use tidegate_reconcile::runs::{costs, divergence};
+use tidegate_reconcile::runs::{costs, divergence, sessions};
 use tidegate_reconcile::trees;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::{NodeId, RunId};
@@ -59,6 +60,10 @@ pub(crate) async fn show(
     details.preemptions = interruptions.preemptions;
     details.unconfirmed_yields = interruptions.unconfirmed_yields;
     details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
+    // A session makes no saves, so the state does not know when it last stored its files.
+    if run.elements.running > 0 && parse_session(&body).is_some() {
+        details.checkpointed_at = sessions::find_last_copy(&app, slot).await?.and_then(Timestamp::of);
+    }
     // A damaged checkpoint must not hide the run. The list of saves reports the error.
     details.save_count = count_saves(&app, &run, slot.element).await.ok().flatten();
     details.cost = costs::load_for_run(&app, run.id).await?;
