@@ -147,6 +147,17 @@ def _warn_of_memmap(file: object) -> None:
     )
 
 
+def _has_gradient_hooks(tensor: object) -> bool:
+    return any(getattr(tensor, name, None) for name in ("_backward_hooks", "_post_accumulate_grad_hooks"))
+
+
+@functools.cache
+def _warn_of_gradient_hook() -> None:
+    from .._program import log
+
+    log.warning("calls get a tensor without its gradient hooks, which PyTorch does not pickle; register them inside the function")
+
+
 def _loaded(module: str, name: str) -> Any:
     return getattr(sys.modules.get(module), name, None)
 
@@ -235,6 +246,8 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if type(value) is getattr(sys.modules.get("numpy"), "memmap", None) and value.mode in ("r+", "w+"):
             _warn_of_memmap(value.filename)
             return _read_only, (sys.modules["numpy"].asarray(value),)
+        if issubclass(type(value), _loaded("torch", "Tensor") or ()) and _has_gradient_hooks(value):
+            _warn_of_gradient_hook()
         kind = type(value).__name__
         if kind in _GENERATOR_TYPES and any(type(value) is _loaded(module, kind) for module in _GENERATOR_TYPES[kind]):
             for module, name in _GLOBAL_GENERATORS:
