@@ -7,6 +7,8 @@ mod failures;
 mod included_data;
 mod inline_commands;
 mod inspecting_runs;
+mod plain_disk;
+mod run_files;
 mod sbatch;
 mod submit_options;
 

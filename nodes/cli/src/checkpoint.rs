@@ -99,6 +99,10 @@ pub(crate) fn begin_from(
     if is_session(&run) {
         note_session_files(client, name, job)?;
     }
+    // A program that saved in its project would not find the checkpoint anywhere else.
+    if job.tidegate.checkpoint_dir.is_none() && !job.runs_session_command() {
+        job.tidegate.checkpoint_dir = crate::run_files::find_checkpoint_dir(&run).map(str::to_owned);
+    }
     if job.tidegate.checkpoint_store.is_none() {
         job.tidegate.checkpoint_store = store_of(&run).map(str::to_owned);
     }
@@ -230,7 +234,8 @@ pub(crate) fn none(run: &RunDetails) -> CliError {
     } else if is_session(run) {
         "the files of a session are only for its owner and the workspace's operators; or it has left none, or they have expired"
     } else {
-        "its command saved none in $TIDEGATE_CHECKPOINT_DIR, or it has expired"
+        "its command saved none in $TIDEGATE_CHECKPOINT_DIR, or it has expired; `submit --checkpoint-dir DIR` puts that \
+         directory where a program saves"
     };
     CliError::Usage(format!("run {} has no checkpoint: {why}", run.summary.name))
 }

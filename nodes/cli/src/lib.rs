@@ -50,6 +50,7 @@ mod printable;
 mod private_file;
 mod prompt;
 mod reader_watch;
+mod run_files;
 #[cfg(feature = "server")]
 mod server;
 #[cfg(not(feature = "server"))]

@@ -159,11 +159,17 @@ fn note_code_size(files: usize, bytes: u64) {
     note(format_args!("code: {}, {}", count(files, "file"), size(bytes)));
 }
 
-/// Returns `true` if the run gets an ignored path after all, from an input or from the checkout.
+/// Returns `true` if the run gets an ignored path after all, from an input or from the checkout, or has its checkpoint
+/// directory there.
 pub(crate) fn is_supplied(job: &CommandJob, ignored: &IgnoredPath) -> bool {
     let path = Path::new(&ignored.path);
     (job.property(CHECKOUT).is_some() && !path.ends_with(".git"))
-        || job.tidegate.input_paths.values().any(|placed| path.starts_with(placed))
+        || job
+            .tidegate
+            .input_paths
+            .values()
+            .chain(&job.tidegate.checkpoint_dir)
+            .any(|placed| path.starts_with(placed))
 }
 
 /// Warns if the job's command refers to a path that the user's ignore rules exclude. `outputs/` and `logs/` are exempt, because
@@ -173,7 +179,13 @@ pub(crate) fn warn_about_named(ignored: &[IgnoredPath], job: &CommandJob, includ
     let tokens: Vec<&str> = tokens
         .map(|token| token.trim_start_matches("./"))
         .filter(|token| !is_included(token, included))
-        .filter(|token| !job.tidegate.input_paths.values().any(|placed| Path::new(token).starts_with(placed)))
+        .filter(|token| {
+            !job.tidegate
+                .input_paths
+                .values()
+                .chain(&job.tidegate.checkpoint_dir)
+                .any(|placed| Path::new(token).starts_with(placed))
+        })
         .collect();
     let is_named = |path: &str| tokens.iter().any(|token| Path::new(token).starts_with(path));
     let by_user =

@@ -90,10 +90,13 @@ fn a_model_is_evaluated_in_a_second_run_and_then_replaces_the_local_one() -> Res
     assert_contains(&sh(&cluster, "tidegate download train --out .")?.ended_with(2)?.stderr, &["--update"]);
     let updated =
         sh(&cluster, "cat out/model; tidegate download train --update >&2; cat out/*")?.succeeded()?;
-    assert_eq!(updated.stdout, "old\nnew\nnew\nmine\n");
-    assert_contains(&updated.stderr, &["replacing out/best\nreplacing out/model\n"]);
+    assert_eq!(updated.stdout, "old\nnew\nnew\nold\nmine\n");
+    assert_contains(
+        &updated.stderr,
+        &["replacing out/best\nreplacing out/model;", "kept as out/model.~1~\n"],
+    );
     assert!(!run_stdout(&cluster, "tidegate download train --update 2>&1")?.contains("replacing"));
-    let edit = "echo edited > out/model; tidegate download train --update >&2; cat out/model out/model.~1~";
+    let edit = "echo edited > out/model; tidegate download train --update >&2; cat out/model out/model.~2~";
     assert_eq!(run_stdout(&cluster, edit)?, "new\nedited\n");
     assert_contains(
         &sh(&cluster, "tidegate download held --update")?.ended_with(2)?.stderr,

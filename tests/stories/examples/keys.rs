@@ -34,11 +34,12 @@ fn known(text: &str) -> BTreeSet<String> {
 }
 
 /// The client fills in these keys: from a `pyproject.toml` or a list of packages, from another run, and from the code's folder.
-const FILLED_IN: [(&str, &str); 4] = [
+const FILLED_IN: [(&str, &str); 5] = [
     ("environment", "project"),
     ("environment", "files"),
     ("tidegate", "checkpoints"),
     ("tidegate", "code_times"),
+    ("tidegate", "omit_paths"),
 ];
 
 /// Keys of `tidegate` that need a datastore, which the cluster of the examples has not. docs/reference/data.md shows them.

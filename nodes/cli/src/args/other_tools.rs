@@ -121,6 +121,7 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         "stop",
         "a retry repeats the same job; `tidegate continue` takes this option, and resumes from the checkpoint too",
     ),
+    ("--keep-saves --keep-checkpoints", "retries", "use `--set tidegate.keep_saves=N`"),
     ("--account -A", "team", "use `--team TEAM`"),
     ("--nice", "priority", "use `--priority`"),
     ("--export --env-file -e", "env", "use `--env NAME=VALUE` for each variable"),

@@ -136,8 +136,13 @@ impl RunCommand {
     }
 
     pub(crate) fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        if matches!(self, RunCommand::Download(_)) {
+        if let RunCommand::Download(download) = &mut self {
             crate::follow::report_silent_server(client);
+            if download.name.contains('@')
+                && let Some(save) = names::resolve_name_with_save(client, &mut download.name)?
+            {
+                download.choose_save(save)?;
+            }
         }
         let takes_tracked = matches!(
             self,

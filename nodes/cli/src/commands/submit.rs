@@ -8,6 +8,7 @@ mod buildable;
 mod change;
 mod changed_code;
 mod checkout;
+mod checkpoint_dir;
 mod code_upload;
 mod command_line;
 mod command_warnings;
@@ -26,6 +27,7 @@ mod outside_inputs;
 mod pipeline;
 mod placed_input;
 mod portability;
+mod run_source;
 mod run_warnings;
 mod sbatch;
 mod session;
@@ -50,6 +52,7 @@ pub(super) use run_warnings::about_environment as environment_warning;
 pub(crate) use sbatch::SbatchArgs;
 use source::{JobSource, SourceJob};
 pub(crate) use sweep::SweepArgs;
+pub(super) use taken_name::fetch_tree;
 use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
 use tidegate_os::env_vars::SLURM_JOB_ID;
 
@@ -127,7 +130,7 @@ pub(crate) struct SubmitArgs {
     #[arg(long, value_name = "ENV")]
     environment: Option<String>,
     /// Also give the run an ignored path of any size, `.git` for the current commit, `PATH=SOURCE` for other data, or
-    /// `run:NAME` for the files of a run; can be repeated
+    /// `run:NAME`, `workdir:NAME` or `checkpoint:NAME` for the files of a run; can be repeated
     #[arg(long, value_name = "PATH")]
     include: Vec<String>,
     /// Experiment that the run belongs to

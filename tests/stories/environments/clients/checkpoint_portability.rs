@@ -76,3 +76,18 @@ fn training_resumes_from_its_checkpoint_in_another_kind_of_environment() -> Resu
     ensure!(models.iter().all(|model| *model == models[0]), "{models:?}");
     Ok(())
 }
+
+#[test]
+fn a_directory_of_the_project_is_the_checkpoint_directory_in_a_container() -> Result<()> {
+    let test = "a_directory_of_the_project_is_the_checkpoint_directory_in_a_container";
+    let Some(podman) = Podman::new(test)? else { return Ok(()) };
+    podman.make_image("localhost/plain:1", "plain")?;
+    let cluster = podman.server("outside = false\npreparation.containers = true\n")?.up()?;
+    let command = "if [ -e saved/place ]; then [ $(cat saved/place) = $(pwd -P) ] && cat /marker; exit; fi; \
+                   mkdir draft && pwd -P > draft/place && busybox rmdir saved && busybox mv draft saved; exit 1";
+    let keys = json!({"checkpoint_dir": "saved", "retries": 1});
+    let job = json!({"command": command, "environment": {"image": "localhost/plain:1"}, "tidegate": keys});
+    let ran = cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--stream"])?.succeeded()?;
+    assert_eq!(ran.stdout.trim_end(), "plain");
+    Ok(())
+}

@@ -5,13 +5,14 @@ use super::kind::KindCommands;
 use super::standard::{self, NamedVersion};
 use super::subcommands::{AssetAction, ParsedAction, parse_as};
 use crate::commands::run::download::{list_blob, note_caveats_at, write_folder_marker};
-use crate::commands::run::names::{NameUse, resolve_tracked_name};
+use crate::commands::run::names::resolve_name_with_save;
 use crate::commands::run::show::find_tracked;
 use crate::commands::run::tracked::is_unknown_run;
 use crate::error::CliError;
 use crate::follow::trials::is_sweep;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
+use crate::run_files::{describe_earlier_files, fetch_best_trial, find_checkpoint_dir};
 use crate::table::{count, size, table};
 use crate::upload::progress;
 use clap::{Arg, ArgGroup, ArgMatches, Args, Command, Subcommand};
@@ -61,12 +62,13 @@ struct ModelRegisterArgs {
     /// Name of the model
     name: String,
     /// Local directory or file; with `--run`, its path in that run
-    #[arg(required_unless_present = "output_name")]
+    #[arg(required_unless_present_any = ["output_name", "run"])]
     path: Option<String>,
-    /// Take the files from this run, element of an array or MLflow run, or from this sweep's best trial
+    /// Take the files from this run, element of an array or MLflow run, from this sweep's best trial, or with `RUN@N`
+    /// from a save
     #[arg(long)]
     run: Option<String>,
-    /// Take the files from this named output of the run
+    /// Take the files from this named output of the run, from its `checkpoint`, or from `workdir` for all its attempts
     #[arg(long, value_name = "OUTPUT", requires = "run")]
     output_name: Option<String>,
     #[command(flatten)]
@@ -245,22 +247,51 @@ impl AssetAction for ModelSubcommand {
 }
 
 impl ModelRegisterArgs {
+    /// Returns the address of the files in `run`, or in its `save`.
+    fn find_address(&self, client: &Client, run: &str, save: Option<u32>) -> Result<String, CliError> {
+        if self.path.is_none() && self.output_name.is_none() && save.is_none() {
+            return Err(CliError::Usage(format!(
+                "give the path of the model in run {run}, or `--output-name` for a named output or `checkpoint`"
+            )));
+        }
+        let path = self.path.as_deref().unwrap_or_default().trim_start_matches("./");
+        let job = match client.run(run, None) {
+            Err(error) if is_unknown_run(&error) => None,
+            job => Some(job?),
+        };
+        let is_in_project = job
+            .as_ref()
+            .and_then(find_checkpoint_dir)
+            .is_some_and(|saved| Path::new(path).starts_with(saved));
+        let output = match (self.output_name.as_deref(), save) {
+            (None, Some(save)) if is_in_project => format!("workdir@{save}"),
+            (None, Some(save)) => format!("checkpoint@{save}"),
+            (Some(output @ ("checkpoint" | "workdir")), Some(save)) => format!("{output}@{save}"),
+            (Some(output), Some(save)) => {
+                return Err(CliError::Usage(format!(
+                    "{run}@{save} names a save, which has no output `{output}`"
+                )));
+            }
+            (Some(output), None) => output.to_owned(),
+            (None, None) if job.is_none() && job_of_run_id(run).is_none() => {
+                return Ok(format!("runs:/{run}/{path}"));
+            }
+            (None, None) => {
+                job.iter().try_for_each(|job| note_omissions(client, job, path))?;
+                "artifacts".to_owned()
+            }
+        };
+        Ok(format!("azureml://jobs/{run}/outputs/{output}/paths/{path}"))
+    }
+
     fn run(self, client: &Client) -> Result<AssetView, CliError> {
-        let path = self.path.unwrap_or_default();
+        let path = self.path.clone().unwrap_or_default();
         let mut definition = json!({"path": path});
         let mut sweep = None;
-        if let Some(mut run) = self.run {
-            resolve_tracked_name(client, &mut run, NameUse::Read)?;
+        if let Some(mut run) = self.run.clone() {
+            let save = resolve_name_with_save(client, &mut run)?;
             sweep = is_sweep(client, &run).then(|| run.clone());
-            let is_job = job_of_run_id(&run).is_some()
-                || !client.run_status(&run).is_err_and(|error| is_unknown_run(&error));
-            let output = self.output_name.as_deref().unwrap_or("artifacts");
-            let path = path.trim_start_matches("./");
-            definition["path"] = json!(if is_job || self.output_name.is_some() {
-                format!("azureml://jobs/{run}/outputs/{output}/paths/{path}")
-            } else {
-                format!("runs:/{run}/{path}")
-            });
+            definition["path"] = json!(self.find_address(client, &run, save)?);
         } else if Path::new(&path).join("MLmodel").is_file() {
             definition["type"] = "mlflow_model".into();
         }
@@ -286,6 +317,22 @@ impl ModelRegisterArgs {
             ));
         })?)
     }
+}
+
+/// Names the files at `path` that the run's last attempt does not have.
+fn note_omissions(client: &Client, run: &RunDetails, path: &str) -> Result<(), CliError> {
+    let trial = fetch_best_trial(client, run)?;
+    let run = trial.as_ref().unwrap_or(run);
+    // Registering reports why the outputs cannot be listed, unless the files were logged with MLflow.
+    let Ok(list) = client.outputs(&run.summary.name, None) else { return Ok(()) };
+    let path = if path == "." { "" } else { path };
+    if path.is_empty() && list.checkpoint.is_some() && find_checkpoint_dir(run).is_none() {
+        note("left out: the run's checkpoint; `--output-name workdir` takes it too");
+    }
+    if let Some(view) = &list.workdir {
+        describe_earlier_files(&list.run, view, path, "--output-name workdir").into_iter().for_each(note);
+    }
+    Ok(())
 }
 
 fn download(

@@ -1,31 +1,33 @@
 //! `tidegate run download` downloads outputs.
 
-mod local_edits;
+mod local_files;
 mod outputs;
+mod workdir;
+mod write;
 
 pub(crate) use self::outputs::list_blob;
-use self::outputs::{DownloadOutput, OutputContents, OutputFiles, OutputSelection, fetch_files};
+use self::outputs::{DownloadOutput, DownloadPlan, OutputSelection};
+pub(crate) use self::write::download_stored_directory;
 use super::show::find_tracked;
 use super::tracked::{fetch_logged_runs, is_own, is_unknown_run};
 use crate::array_index::resolve_element;
 use crate::error::CliError;
 use crate::follow::trials::resolve_to_one_run;
 use crate::output::{OutputFormat, note};
-use crate::printable::one_line;
+use crate::run_files::{fetch_best_trial, find_checkpoint_dir};
 use crate::table::size;
-use crate::upload::progress;
 use anyhow::Context as _;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use tidegate_api::{OutputList, OutputView, RunDetails, RunState, Timestamp, TrackedRun};
-use tidegate_client::{Client, ClientError, SharedServerBlobs};
+use tidegate_api::{OutputList, RunDetails, RunState, TrackedRun};
+use tidegate_client::{Client, ClientError};
 use tidegate_spec::{ArrayIndices, PipelineDocument, SHARDS};
-use tidegate_store::{DOWNLOAD_MARKER, MaterializeError, MissingEntries};
+use tidegate_store::DOWNLOAD_MARKER;
 
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct RunDownloadArgs {
-    /// Name of the run, or name or ID of an MLflow run
+    /// Name of the run, `NAME@N` for its save N, or name or ID of an MLflow run
     pub(super) name: String,
     /// Only download this named output of the job
     #[arg(long, value_name = "OUTPUT", conflicts_with = "all")]
@@ -33,9 +35,15 @@ pub(crate) struct RunDownloadArgs {
     /// Also download named outputs, and those of pipeline steps
     #[arg(long)]
     all: bool,
+    /// Download the files of all attempts and the checkpoint; with `--update`, also remove the files that the run deleted
+    #[arg(long, conflicts_with_all = ["output_name", "attempt", "file", "refresh"])]
+    workdir: bool,
     /// Download the last stored checkpoint; with `--all`, in addition to the outputs
     #[arg(long, conflicts_with = "output_name")]
     checkpoint: bool,
+    /// Download the checkpoint to this relative path [default: the run's `--checkpoint-dir`, or `checkpoint`]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["output_name", "attempt"], value_parser = workdir::parse_checkpoint_dir)]
+    checkpoint_dir: Option<String>,
     /// Download this save of the checkpoint, as `run saves` numbers them
     #[arg(long, value_name = "N", conflicts_with_all = ["output_name", "all", "attempt"])]
     save: Option<u32>,
@@ -48,9 +56,13 @@ pub(crate) struct RunDownloadArgs {
     /// Directory to write to [default: a new directory with the name of the run]
     #[arg(long = "out", alias = "path", short_alias = 'p', value_name = "DIR")]
     path: Option<PathBuf>,
-    /// Write into the current directory, or that of `--out`, and replace and list the files that differ
+    /// Write into the current directory, or that of `--out`, and replace and list the files that differ; what exists only
+    /// on your disk is kept as `FILE.~N~`
     #[arg(long)]
     update: bool,
+    /// List what would be written, replaced and removed, and change nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Only download the files of this array element or instance
     #[arg(long, value_name = "N", aliases = ["rank", "instance"])]
     element: Option<u32>,
@@ -61,11 +73,11 @@ pub(crate) struct RunDownloadArgs {
 
 impl RunDownloadArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        if !self.checkpoint && (self.file.is_some() || self.refresh) && self.save.is_none() {
-            return Err(CliError::Usage("--file and --refresh need --checkpoint or --save".to_owned()));
-        }
-        if !self.checkpoint && self.save.is_some() {
+        if !self.checkpoint && (self.save.is_some() || self.checkpoint_dir.is_some() && !self.workdir) {
             return RunDownloadArgs { checkpoint: true, ..self.clone() }.run(format, client);
+        }
+        if !self.checkpoint && (self.file.is_some() || self.refresh) {
+            return Err(CliError::Usage("--file and --refresh need --checkpoint or --save".to_owned()));
         }
         let run = match client.run(&self.name, None) {
             Err(error) if is_unknown_run(&error) => return self.run_tracked(format, client, error),
@@ -81,56 +93,57 @@ impl RunDownloadArgs {
         }
         let attempt = self.attempt.map(|attempt| format!("-attempt-{attempt}")).unwrap_or_default();
         let folder = self.choose_folder(&format!("{}{attempt}", run.summary.name));
-        let mut found = match self.find_checkpoint_trial(client, &run)? {
-            Some(name) => {
-                let trial = client.run(&name, None)?;
-                RunDownloadArgs { name, ..self.clone() }.find(client, &trial, &folder)?
+        let trial = self.find_trial(client, &run)?;
+        let mut plan = DownloadPlan::default();
+        match &trial {
+            Some(trial) if self.checkpoint || self.workdir || find_checkpoint_dir(trial).is_some() => {
+                note(format_args!("the best trial is {}", trial.summary.name));
+                let of_trial = RunDownloadArgs { name: trial.summary.name.clone(), ..self.clone() };
+                of_trial.find(client, trial, &folder, &mut plan)?;
             }
-            None => self.find(client, &run, &folder)?,
-        };
-        self.write(client, &mut found, &folder, run.summary.submitted_at.as_ref())?;
-        self.report(&run, &found, &list_remote_outputs(client, &run)?);
+            // A sweep has the outputs of its best trial's last attempt, but not the rest of its files.
+            Some(trial) => {
+                self.find(client, &run, &folder, &mut plan)?;
+                self.note_omissions_of_trial(client, trial, &folder, &mut plan)?;
+            }
+            None => self.find(client, &run, &folder, &mut plan)?,
+        }
+        self.write(client, &mut plan, &folder, Some(trial.as_ref().unwrap_or(&run)))?;
+        self.report(&run, &plan.outputs, &list_remote_outputs(client, &run)?);
         note_caveats(client, &run)?;
-        format.print(
-            &found,
-            |found| if found.is_empty() { String::new() } else { folder.display().to_string() },
-        )
+        format.print(&plan.outputs, |found| {
+            if found.is_empty() { String::new() } else { folder.display().to_string() }
+        })
     }
 
-    /// Returns the name of the best trial if `run` is a sweep and `--checkpoint` was given. A sweep inherits the
-    /// outputs of its best trial, but not the checkpoint.
-    fn find_checkpoint_trial(
-        &self,
-        client: &Client,
-        run: &RunDetails,
-    ) -> Result<Option<String>, ClientError> {
-        if !self.checkpoint || !PipelineDocument::is_sweep(&run.job) {
-            return Ok(None);
+    /// Takes the number of a save that was given as `NAME@N`.
+    pub(super) fn choose_save(&mut self, number: u32) -> Result<(), CliError> {
+        if self.save.is_some() || self.all || self.output_name.is_some() || self.attempt.is_some() {
+            return Err(CliError::Usage(format!(
+                "{}@{number} names a save, so it cannot be used with --save, --all, --output-name or --attempt",
+                self.name
+            )));
         }
-        let trial = resolve_to_one_run(client, run)?;
-        trial.iter().for_each(|trial| note(format_args!("the best trial is {trial}")));
-        Ok(trial)
+        self.save = Some(number);
+        Ok(())
+    }
+
+    /// Returns the best trial if `run` is a sweep. Until that has completed, only a request for a checkpoint gets one.
+    fn find_trial(&self, client: &Client, run: &RunDetails) -> Result<Option<RunDetails>, ClientError> {
+        if !self.checkpoint || !PipelineDocument::is_sweep(&run.job) {
+            return fetch_best_trial(client, run);
+        }
+        resolve_to_one_run(client, run)?.map(|trial| client.run(&trial, None)).transpose()
     }
 
     /// Downloads all outputs of a run, and returns their folders.
     pub(super) fn fetch_all(client: &Client, name: &str, folder: &Path) -> Result<Vec<PathBuf>, CliError> {
-        let all = RunDownloadArgs {
-            name: name.to_owned(),
-            output_name: None,
-            all: true,
-            checkpoint: false,
-            save: None,
-            file: None,
-            refresh: false,
-            path: None,
-            update: false,
-            element: None,
-            attempt: None,
-        };
-        let mut found = all.find(client, &client.run(&all.name, None)?, folder)?;
-        all.write(client, &mut found, folder, None)?;
+        let all = RunDownloadArgs { name: name.to_owned(), all: true, ..RunDownloadArgs::default() };
+        let mut plan = DownloadPlan::default();
+        all.find(client, &client.run(&all.name, None)?, folder, &mut plan)?;
+        all.write(client, &mut plan, folder, None)?;
         client.run_status(&all.name)?.notes.iter().for_each(note);
-        Ok(found.into_iter().map(|found| found.place).collect())
+        Ok(plan.outputs.into_iter().map(|found| found.place).collect())
     }
 
     /// Downloads the artifacts of the tracked run that the command names by ID. Returns the error `unknown` if there is
@@ -147,15 +160,21 @@ impl RunDownloadArgs {
             let element = run.element.map(|element| indices.index(element)).or(self.element);
             return RunDownloadArgs { name, element, ..self.clone() }.run(format, client);
         }
-        if self.output_name.is_some() || self.checkpoint || self.attempt.or(self.element).is_some() {
+        if self.output_name.is_some()
+            || self.checkpoint
+            || self.workdir
+            || self.attempt.or(self.element).is_some()
+        {
             return Err(CliError::Usage(
                 "an MLflow run has only artifacts and models; these options need the name of a job"
                     .to_owned(),
             ));
         }
         let folder = self.choose_folder(&run.id);
-        let mut found = DownloadOutput::list_logged(client, &run, &folder)?;
-        self.write(client, &mut found, &folder, None)?;
+        let outputs = DownloadOutput::list_logged(client, &run, &folder)?;
+        let mut plan = DownloadPlan { outputs, ..DownloadPlan::default() };
+        self.write(client, &mut plan, &folder, None)?;
+        let found = plan.outputs;
         if found.is_empty() {
             note(format_args!("run {} has no artifacts on this server", run.id));
         }
@@ -169,96 +188,33 @@ impl RunDownloadArgs {
         self.path.clone().unwrap_or_else(|| if self.update { "." } else { default }.into())
     }
 
-    fn write(
-        &self,
-        client: &Client,
-        found: &mut [DownloadOutput],
-        folder: &Path,
-        submitted: Option<&Timestamp>,
-    ) -> Result<(), CliError> {
-        let trees = found
-            .iter_mut()
-            .map(|found| fetch_files(client, found, self.file.as_deref()))
-            .collect::<Result<Vec<_>, _>>()?;
-        // Check all outputs before any file is written.
-        let missing = found.iter().zip(&trees).map(|(found, files)| {
-            MissingEntries::compare(&files.tree, &found.place, self.update || self.refresh)
-        });
-        let missing = missing.collect::<Result<Vec<_>, _>>().map_err(|error| match &error {
-            MaterializeError::Exists(path)
-                if self.checkpoint && !self.all && !self.update && path.is_file() =>
-            {
-                anyhow::anyhow!("{error}, or add `--refresh` to replace it")
-            }
-            MaterializeError::Exists(path) if !self.update && path.is_file() => {
-                anyhow::anyhow!("{error}, or replace it with `tidegate download {} --update`", self.name)
-            }
-            _ => anyhow::Error::from(error),
-        })?;
-        for (output, missing) in found.iter_mut().zip(&missing) {
-            output.replaced = missing.list_replaced();
-            for path in &output.replaced {
-                let show = |path: &Path| {
-                    one_line(&path.strip_prefix(".").unwrap_or(path).to_string_lossy()).to_string()
-                };
-                let backup =
-                    if self.refresh { None } else { local_edits::back_up_if_edited(path, submitted)? };
-                let kept = backup.map(|backup| {
-                    format!("; it changed after the submission, and is kept as {}", show(&backup))
-                });
-                note(format_args!("replacing {}{}", show(path), kept.unwrap_or_default()));
-            }
-        }
-        if !found.is_empty() {
-            write_folder_marker(folder)?;
-        }
-        missing.iter().for_each(crate::upload::warn_about_changes);
-        let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
-        let blobs = SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) };
-        for (missing, files) in missing.iter().zip(&trees) {
-            missing
-                .write_in_parallel(&OutputContents { files, blobs: &blobs })
-                .map_err(anyhow::Error::from)?;
-        }
-        bar.finish_and_clear();
-        for (found, OutputFiles { tree, times, .. }) in found.iter().zip(&trees) {
-            if found.is_checkpoint && self.file.is_none() {
-                outputs::note_leftovers(tree, &found.place);
-            }
-            let set = times.iter().try_for_each(|times| times.apply(tree, &found.place));
-            set.with_context(|| format!("cannot set the file times in {}", found.place.display()))?;
-        }
-        Ok(())
-    }
-
     fn selection(&self) -> OutputSelection<'_> {
         match &self.output_name {
             Some(name) => OutputSelection::Named(name),
-            None if self.checkpoint && !self.all => OutputSelection::Nothing,
+            None if self.checkpoint && !self.all && !self.workdir => OutputSelection::Nothing,
             None if self.all => OutputSelection::All,
             None => OutputSelection::Default,
         }
     }
 
-    /// Selects the outputs to download, and the folder for each.
+    /// Adds the outputs to download to `plan`, with the folder for each.
     fn find(
         &self,
         client: &Client,
         run: &RunDetails,
         folder: &Path,
-    ) -> Result<Vec<DownloadOutput>, CliError> {
+        plan: &mut DownloadPlan,
+    ) -> Result<(), CliError> {
         let wanted = self.selection();
         let mut found = Vec::new();
         let mut names = BTreeSet::new();
         let name = &run.summary.name;
-        let indices = ArrayIndices::of_job(&run.job);
-        let mut notified = false;
         // Logged artifacts are shared by all attempts, so omit them when a specific attempt is requested.
         let with_logged =
             matches!(wanted, OutputSelection::All | OutputSelection::Default) && self.attempt.is_none();
         let tracked_runs = if with_logged { fetch_own_runs(client, run)? } else { BTreeMap::new() };
         let mut of_each = wanted;
-        if self.element.or(self.attempt).is_none() && is_array_step(client, run)? {
+        if self.element.or(self.attempt).is_none() && !self.workdir && is_array_step(client, run)? {
             let combined = OutputList { checkpoint: None, ..client.outputs_of_all_elements(name)? };
             found.extend(wanted.select_for_element(combined, None, folder, &mut names));
             of_each = OutputSelection::Nothing;
@@ -273,37 +229,23 @@ impl RunDownloadArgs {
                     "this server's release sends only the outputs of instance 0; use --instance N for another",
                 );
             }
-            if let Some(other) = list.other_attempts.last().filter(|_| self.attempt.is_none() && !notified) {
-                let part = element.map(|element| format!(" --element {}", indices.index(element)));
-                let options = part.unwrap_or_default() + &client.workspace_option();
-                note(format_args!(
-                    "earlier attempts have outputs of their own; `tidegate run download {name} --attempt {other}{options}` \
-                     fetches those of one"
-                ));
-                notified = true;
-            }
-            found.extend(of_each.select_for_element(list, element, &place, &mut names));
+            self.note_other_attempts(client, run, &list, element, plan);
+            let list = self.apply_workdir(client, list, &place, plan)?;
+            let selected = of_each.select_for_element(list, element, &place, &mut names);
+            found.extend(self.place_checkpoint(client, run, selected, &place, plan));
         }
-        if run.summary.steps.is_some() && !PipelineDocument::is_sweep(&run.job) {
-            found.extend(self.find_of_steps(client, name, folder)?);
+        if let Some(name) = self.output_name.as_ref().filter(|_| found.is_empty()) {
+            return Err(CliError::Usage(explain_absence(client, run, name, names)?));
         }
-        let checkpoints = found.iter().filter(|found| found.is_checkpoint).count();
-        if self.checkpoint && !self.all && checkpoints == 0 {
+        let needs_checkpoint = self.checkpoint && !self.all && !self.workdir;
+        if needs_checkpoint && !found.iter().any(|found| found.is_checkpoint) {
             return Err(crate::checkpoint::none(run));
         }
-        if !self.checkpoint && checkpoints > 0 {
-            found.retain(|found| !found.is_checkpoint);
-            let workspace = client.workspace_option();
-            note(format_args!(
-                "run {name} has a checkpoint; `tidegate run download {name} --checkpoint{workspace}` fetches it"
-            ));
+        plan.outputs.extend(found);
+        if run.summary.steps.is_some() && !PipelineDocument::is_sweep(&run.job) {
+            self.find_of_steps(client, name, folder, plan)?;
         }
-        match &self.output_name {
-            Some(name) if found.is_empty() => {
-                Err(CliError::Usage(explain_absence(client, run, name, names)?))
-            }
-            _ => Ok(found),
-        }
+        Ok(())
     }
 
     /// Lists the outputs of the chosen attempt, with the chosen save as their checkpoint.
@@ -330,29 +272,25 @@ impl RunDownloadArgs {
         client: &Client,
         name: &str,
         folder: &Path,
-    ) -> Result<Vec<DownloadOutput>, CliError> {
-        let mut found = Vec::new();
+        plan: &mut DownloadPlan,
+    ) -> Result<(), CliError> {
         if !self.all {
             note(format_args!("run {name} is a pipeline; --all fetches the outputs of its steps too"));
-            return Ok(found);
+            return Ok(());
         }
         for (step, run) in crate::follow::steps::list_started(client, name)? {
             let details = client.run(&run, None)?;
             let folder = folder.join("steps").join(step);
             let of_step = RunDownloadArgs { name: run, element: None, attempt: None, ..self.clone() };
-            found.extend(of_step.find(client, &details, &folder)?);
+            of_step.find(client, &details, &folder, plan)?;
             // Scripts written for 0.2.0 expect the files of the other instances in `instance-N` directories.
-            let instances = if details.gang.is_some() { details.summary.count } else { 1 };
+            let instances = if details.gang.is_some() && !self.workdir { details.summary.count } else { 1 };
             for instance in 1..instances {
                 let of_instance = RunDownloadArgs { element: Some(instance), ..of_step.clone() };
-                found.extend(of_instance.find(
-                    client,
-                    &details,
-                    &folder.join(format!("instance-{instance}")),
-                )?);
+                of_instance.find(client, &details, &folder.join(format!("instance-{instance}")), plan)?;
             }
         }
-        Ok(found)
+        Ok(())
     }
 
     /// Returns the elements to download, each with its target folder.
@@ -414,6 +352,7 @@ impl RunDownloadArgs {
                 None if count > 1 && run.gang.is_none() => format!(" of {elements} of {count} elements"),
                 _ => String::new(),
             };
+            let output = if output == "default" { "working directory" } else { output };
             note(format_args!(
                 "{output}{of}: {files} file{}, {}",
                 if files == 1 { "" } else { "s" },
@@ -429,38 +368,6 @@ impl RunDownloadArgs {
             note(format_args!("not all of its {count} instances have completed, so files may be missing"));
         }
     }
-}
-
-/// Downloads `files`, which are stored like a checkpoint, into `folder`, or `only` one path of them. Replaces no local file.
-pub(crate) fn download_stored_directory(
-    client: &Client,
-    files: OutputView,
-    only: Option<String>,
-    folder: &Path,
-) -> Result<OutputView, CliError> {
-    let mut found = DownloadOutput {
-        output: files,
-        element: None,
-        place: folder.to_owned(),
-        is_checkpoint: true,
-        replaced: Vec::new(),
-    };
-    let files = fetch_files(client, &mut found, only.as_deref())?;
-    let missing = MissingEntries::compare(&files.tree, folder, false).map_err(anyhow::Error::from)?;
-    write_folder_marker(folder)?;
-    crate::upload::warn_about_changes(&missing);
-    let bar = progress("downloading", missing.bytes());
-    let blobs = SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) };
-    missing
-        .write_in_parallel(&OutputContents { files: &files, blobs: &blobs })
-        .map_err(anyhow::Error::from)?;
-    bar.finish_and_clear();
-    if let Some(times) = &files.times {
-        times
-            .apply(&files.tree, folder)
-            .with_context(|| format!("cannot set the file times in {}", folder.display()))?;
-    }
-    Ok(found.output)
 }
 
 /// Fetches the job's own MLflow runs, keyed by element. Prints a note if the job's command has started further runs.

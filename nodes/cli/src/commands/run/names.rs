@@ -2,6 +2,7 @@
 
 use super::tracked::{SHORT_ID, is_own, is_unknown_run};
 use crate::array_index::resolve_element;
+use crate::checkpoint::split_save;
 use crate::error::CliError;
 use crate::output::note;
 use crate::prompt;
@@ -47,6 +48,16 @@ pub(crate) fn resolve_tracked_name(
         *name = run.id;
     }
     Ok(())
+}
+
+/// Resolves `name` like [`resolve_tracked_name`], and returns the number of the save if it is `RUN@N`. An MLflow run may
+/// have such a name itself.
+pub(crate) fn resolve_name_with_save(client: &Client, name: &mut String) -> Result<Option<u32>, CliError> {
+    resolve_tracked_name(client, name, NameUse::Read)?;
+    let (run, Some(save)) = split_save(name)? else { return Ok(None) };
+    *name = run.to_owned();
+    resolve_tracked_name(client, name, NameUse::Read)?;
+    Ok(Some(save))
 }
 
 /// Returns the name of the user's newest run, if any. Instances of endpoints are skipped, because they are started

@@ -1,16 +1,19 @@
 //! Uploads the code of a submission, and records the paths that exist in the user's shell but are missing from the run.
 
-use super::SubmitArgs;
 use super::checkout::record_checkout;
 use super::command_line::file_head;
 use super::git_commit::record_commit;
 use super::included::IncludedPaths;
 use super::run_warnings::check_build_folder;
 use super::source::JobSource;
+use super::{SubmitArgs, checkpoint_dir};
 use crate::error::CliError;
 use crate::output::note;
+use crate::printable::one_line;
 use crate::shell_record::{GIT_DIRECTORY, ShellRecord, UnusedEnvironment};
-use crate::upload::{gather_files_as, is_supplied, note_code, preview_files, send_files, warn_about_named};
+use crate::upload::{
+    first_few, gather_files_as, is_supplied, note_code, preview_files, send_files, warn_about_named,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_client::{Client, CodeOptions};
@@ -45,6 +48,7 @@ impl SubmitArgs {
         let is_typed = matches!(source, Some(JobSource::Args(_) | JobSource::Script(_)));
         let code = find_code_directory(job, folder);
         code.iter().try_for_each(|code| super::portability::check_command(&job.command, code))?;
+        code.iter().try_for_each(|code| checkpoint_dir::check(job, code))?;
         let mut included = IncludedPaths::resolve(&self.include, code.as_deref(), &|| Ok(client.clone()))?;
         if !self.dry_run {
             record_commit(job, folder);
@@ -91,13 +95,68 @@ impl SubmitArgs {
                 "editable packages are imported from the run's copy of the code, which also gets your ignored files",
             );
         }
+        checkpoint_dir::note_local_files(job, code, &ignored);
         ignored.retain(|out| !is_supplied(job, out));
+        note_ignored_settings(code, &ignored);
+        note_numbered_results(code, &ignored);
         let real = code.canonicalize().ok().filter(|_| is_typed && job.tidegate.slurm.is_none());
         ShellRecord {
             environment: None,
             missing: list_missing(code, &job.command, &ignored, is_typed),
             included: self.include.clone(),
             directory_name: real.and_then(|real| Some(real.file_name()?.to_str()?.to_owned())),
+        }
+    }
+}
+
+/// Names the `.env` files with secrets that the user's rules ignore. A program that loads one runs with its defaults
+/// if the file is missing. Those without secrets are listed with the other missing paths.
+fn note_ignored_settings(code: &Path, ignored: &[IgnoredPath]) {
+    let is_settings = |path: &&str| {
+        let name = path.rsplit('/').next().unwrap_or(path);
+        name == ".env" || name.starts_with(".env.")
+    };
+    let by_user = ignored.iter().filter(|out| !out.is_default).map(|out| out.path.as_str());
+    let mut files: Vec<&str> = by_user.filter(is_settings).collect();
+    if files.is_empty() {
+        return;
+    }
+    if let Ok(credentials) = find_credentials(code, &files) {
+        files.retain(|path| credentials.contains(*path));
+    }
+    if !files.is_empty() {
+        note(format_args!(
+            "warning: the run does not get {}, which is ignored and has secrets; pass its settings with `--env NAME=VALUE`, \
+             and its secrets with `tidegate secret set`",
+            first_few(&files)
+        ));
+    }
+}
+
+/// Warns if an ignored directory of results has numbered experiments. Such directories are not listed as missing, but a
+/// program that looks for the next free number depends on them.
+fn note_numbered_results(code: &Path, ignored: &[IgnoredPath]) {
+    let is_results = |out: &&IgnoredPath| {
+        let name = out.path.strip_suffix('/');
+        !out.is_default && name.is_some_and(|name| UNNEEDED_NAMES.split(' ').any(|known| known == name))
+    };
+    let list = |directory: &String| -> Vec<String> {
+        let entries = std::fs::read_dir(code.join(directory)).into_iter().flatten().flatten();
+        let directories = entries.take(MAX_RECORDED_PATHS).filter(|entry| entry.path().is_dir());
+        directories.map(|entry| format!("{directory}{}/", entry.file_name().to_string_lossy())).collect()
+    };
+    let is_first = |path: &&String| path.ends_with("_0/") || path.ends_with("_1/");
+
+    for results in ignored.iter().filter(is_results) {
+        let mut directories = list(&results.path);
+        if !directories.iter().any(|path| is_first(&path)) {
+            directories = directories.iter().flat_map(list).collect();
+        }
+        if let Some(first) = directories.iter().filter(is_first).min() {
+            note(format_args!(
+                "the run starts without {}, so a program that numbers its experiments will take that name again",
+                one_line(first)
+            ));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Implements the option `--include`. For `.git`, it uploads a new repository that holds only the current commit.
 
-use super::placed_input::{PlacedInput, RUN};
+use super::placed_input::{PlacedInput, add_omitted_paths};
+use super::run_source::RunSource;
 use crate::error::CliError;
 use crate::output::note;
 use crate::shell_record::GIT_DIRECTORY;
@@ -37,22 +38,22 @@ impl IncludedPaths {
         let mut all = IncludedPaths::default();
         for path in written {
             let refuse = |why: &str| CliError::Usage(format!("--include {path}: {why}"));
-            if code.is_none_or(|code| !code.join(path).exists())
-                && (path.contains('=') || path.starts_with(RUN))
-            {
-                let (target, source) = path.split_once('=').filter(|_| !path.starts_with(RUN)).unzip();
+            let is_of_run = RunSource::split_prefix(path).is_some();
+            if code.is_none_or(|code| !code.join(path).exists()) && (path.contains('=') || is_of_run) {
+                let (target, source) = path.split_once('=').filter(|_| !is_of_run).unzip();
                 let source = source.unwrap_or(path);
                 let target = target.map(|target| target.trim_start_matches("./"));
                 let leaves = |target: &str| {
                     target.is_empty() || target.starts_with('/') || target.split('/').any(|part| part == "..")
                 };
-                if target.is_some_and(leaves) || ["", RUN].contains(&source) {
+                let of_run = RunSource::split_prefix(source);
+                if target.is_some_and(leaves) || of_run.map_or(source, |(_, run)| run).is_empty() {
                     return Err(refuse(
                         "give a path inside the working directory and a source, such as `data=/srv/images` or `models=run:train`",
                     ));
                 }
-                all.inputs.push(match source.strip_prefix(RUN) {
-                    Some(run) => PlacedInput::from_run(target, run, &connect()?)?,
+                all.inputs.push(match of_run {
+                    Some((kind, run)) => kind.resolve(target, run, &connect()?)?,
                     None => PlacedInput::from_source(target.unwrap_or_default(), source)?,
                 });
                 continue;
@@ -95,7 +96,8 @@ impl IncludedPaths {
     }
 
     pub(super) fn add_inputs(&self, job: &mut Value) -> Result<(), CliError> {
-        self.inputs.iter().try_for_each(|input| input.add_to(job))
+        self.inputs.iter().try_for_each(|input| input.add_to(job))?;
+        add_omitted_paths(&self.inputs, job)
     }
 
     pub(super) fn provides(&self, path: &str) -> bool {

@@ -52,6 +52,10 @@ pub(super) struct JobKeyOptions {
     /// Number of times to retry a failed command
     #[arg(long, value_name = "N")]
     retries: Option<u32>,
+    /// Directory of the project in which the program saves, such as `checkpoints`; every attempt finds it as the last
+    /// one left it
+    #[arg(long, value_name = "DIR")]
+    checkpoint_dir: Option<String>,
     /// Priority from 0 to 100, or `low`, `medium` or `high`
     #[arg(long)]
     priority: Option<String>,
@@ -154,6 +158,8 @@ impl JobKeyOptions {
         let (model, gpus) = self.gpus.as_deref().map(model_and_count).unzip();
         let level = self.priority.as_deref().map(|priority| priority.parse::<i64>().map_err(|_| priority));
         let (indices, at_once) = self.array.as_deref().map(|array| cut_at(array, '%')).unzip();
+        let checkpoint_dir =
+            self.checkpoint_dir.as_ref().map(|path| path.replace(std::path::MAIN_SEPARATOR, "/"));
         let changes = [
             ("--pool", "compute", self.pool.as_deref().map(Value::from)),
             ("--cpus", "resources.cpus", self.cpus.map(Value::from)),
@@ -182,6 +188,7 @@ impl JobKeyOptions {
                 self.distinct_machines.then_some(true.into()),
             ),
             ("--retries", "tidegate.retries", self.retries.map(Value::from)),
+            ("--checkpoint-dir", "tidegate.checkpoint_dir", checkpoint_dir.map(Value::from)),
             // For a named level, also clear the file's numeric priority, which would override it.
             ("--priority", "tidegate.priority", level.map(|level| json!(level.ok()))),
             ("--priority", "queue_settings.priority", level.and_then(Result::err).map(Value::from)),

@@ -205,6 +205,7 @@ impl SubmitArgs {
                 "--priority" | "--class" | "--hold" | "--begin" | "--team" | "--time" => key,
                 "--notify" | "--notify-email" => key,
                 "--retries" => "settings.default_step.tidegate.retries",
+                "--checkpoint-dir" => "settings.default_step.tidegate.checkpoint_dir",
                 "--cross-bookings" => "settings.default_step.tidegate.cross_bookings",
                 "--array" | "--each" | "--each-line" => {
                     return Err(CliError::Usage(format!(

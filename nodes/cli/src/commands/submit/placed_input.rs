@@ -1,27 +1,21 @@
 //! Turns the values of `--include` that cannot be part of the code into inputs that appear in the working directory.
 
-use super::taken_name::fetch_tree;
-use crate::commands::run::names::{NameUse, resolve_name};
 use crate::error::CliError;
-use crate::output::note;
 use serde_json::{Value, json};
-use std::path::Path;
-use tidegate_api::RunState;
-use tidegate_client::Client;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use tidegate_spec::changes::set_entry;
 use tidegate_spec::{DataAddress, DataPath};
-use tidegate_store::FolderTree;
-
-/// The prefix of a source that is the files of a run.
-pub(super) const RUN: &str = "run:";
 
 pub(super) struct PlacedInput {
     /// The path in the working directory, or `.` for that directory itself.
-    path: String,
-    /// The input's keys in a job.
-    keys: Value,
-    /// The files, if they are all those of a run.
-    files: Option<FolderTree>,
+    pub(super) path: String,
+    /// The input's keys in a job, or `None` if it only omits files.
+    pub(super) keys: Option<Value>,
+    /// The paths in the working directory at which it has files and directories, if they are known.
+    pub(super) entries: Option<BTreeSet<String>>,
+    /// The paths in the working directory that the source has deleted.
+    pub(super) omitted: Vec<String>,
 }
 
 impl PlacedInput {
@@ -29,57 +23,30 @@ impl PlacedInput {
     pub(super) fn from_source(path: &str, source: &str) -> Result<PlacedInput, CliError> {
         let source = match DataPath::parse(source) {
             DataPath::Local(local) if DataAddress::parse(source).is_none() => {
+                let local = expand_home(Path::new(&local));
                 std::path::absolute(local).map_err(anyhow::Error::from)?.display().to_string()
             }
             _ => source.to_owned(),
         };
-        Ok(PlacedInput { path: path.to_owned(), keys: json!({"path": source}), files: None })
+        let keys = Some(json!({"path": source}));
+        Ok(PlacedInput { path: path.to_owned(), keys, entries: None, omitted: Vec::new() })
     }
 
-    /// Creates an input from `NAME` or `NAME/PATH`. If only one of the two paths is given, the other is the same.
-    pub(super) fn from_run(
-        path: Option<&str>,
-        source: &str,
-        client: &Client,
-    ) -> Result<PlacedInput, CliError> {
-        let (run, inner) = source.split_once('/').unwrap_or((source, path.unwrap_or_default()));
-        let inner = if inner == "." { "" } else { inner.trim_start_matches("./").trim_end_matches('/') };
-        let (name, element) = run.split_at(run.find('[').unwrap_or(run.len()));
-        let mut name = name.to_owned();
-        resolve_name(client, &mut name, NameUse::Read)?;
-        let status = client.run_status(&name)?;
-        if element.is_empty() && !status.state.is_over() {
-            return Err(CliError::Usage(format!(
-                "--include {RUN}{source}: run {name} has not ended, so its files are not known; submit after \
-                 `tidegate wait {name}{}`, or make both runs steps of a pipeline",
-                client.workspace_option()
-            )));
-        }
-        if element.is_empty() && status.state != RunState::Completed {
-            note(format_args!("warning: run {name} has not completed, so its files may be incomplete"));
-        }
-        status.notes.iter().for_each(|text| note(format_args!("run {name}: {text}")));
-        let path = path.unwrap_or(if inner.is_empty() { "." } else { inner });
-        let outputs = if path == "." && status.count == 1 {
-            client.outputs_of_attempt(&name, None, None)?.items
-        } else {
-            Vec::new()
-        };
-        let default = outputs.iter().find(|output| output.name == "default");
-        let files = default.and_then(|output| fetch_tree(client, &json!(format!("tree:{}", output.tree))));
-        // The run gets its own copy, because a second stage of training overwrites the model of the first.
-        let address = format!("azureml://jobs/{name}{element}/outputs/default/paths/{inner}");
-        Ok(PlacedInput { path: path.to_owned(), keys: json!({"path": address, "mode": "download"}), files })
-    }
-
-    /// Returns `true` if the input gives the run something at `path`.
+    /// Returns `true` if the input gives the run something at `path`, or a directory above it.
     pub(super) fn provides(&self, path: &str) -> bool {
-        Path::new(path).starts_with(&self.path)
-            || self.files.as_ref().is_some_and(|files| files.get(path.trim_end_matches('/')).is_some())
+        Path::new(path).starts_with(&self.path) || self.may_have(path.trim_end_matches('/'))
+    }
+
+    fn may_have(&self, path: &str) -> bool {
+        match &self.entries {
+            Some(entries) => entries.contains(path),
+            None => Path::new(path).starts_with(&self.path),
+        }
     }
 
     /// Adds the input to a command job or a sweep.
     pub(super) fn add_to(&self, job: &mut Value) -> Result<(), CliError> {
+        let Some(keys) = &self.keys else { return Ok(()) };
         let mut name =
             format!("include_{:.60}", self.path.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
         while !job["inputs"][&name].is_null() {
@@ -89,8 +56,33 @@ impl PlacedInput {
         let known = job.pointer("/tidegate/input_paths").or(job.pointer("/trial/tidegate/input_paths"));
         let mut paths = known.and_then(Value::as_object).cloned().unwrap_or_default();
         paths.insert(name.clone(), json!(self.path));
-        set_entry(job, "inputs", &name, self.keys.clone())
+        set_entry(job, "inputs", &name, keys.clone())
             .and_then(|()| set_entry(job, "tidegate", "input_paths", paths.into()))
             .map_err(|error| CliError::Usage(format!("--include {}: {error}", self.path)))
+    }
+}
+
+/// Adds to `job` the paths that the sources of `inputs` have deleted, unless that input or a later one has them.
+pub(super) fn add_omitted_paths(inputs: &[PlacedInput], job: &mut Value) -> Result<(), CliError> {
+    let known = job.pointer("/tidegate/omit_paths").or(job.pointer("/trial/tidegate/omit_paths"));
+    let known = known.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+    let mut omitted: BTreeSet<String> = known.map(str::to_owned).collect();
+    let had_any = !omitted.is_empty();
+    for input in inputs {
+        omitted.extend(input.omitted.iter().cloned());
+        omitted.retain(|path| !input.may_have(path));
+    }
+    if omitted.is_empty() && !had_any {
+        return Ok(());
+    }
+    set_entry(job, "tidegate", "omit_paths", json!(omitted))
+        .map_err(|error| CliError::Usage(format!("--include: {error}")))
+}
+
+/// Replaces a leading `~` with the home directory, which most shells do not do after `PATH=`.
+fn expand_home(path: &Path) -> PathBuf {
+    match (path.strip_prefix("~"), std::env::home_dir()) {
+        (Ok(rest), Some(home)) if !path.exists() => home.join(rest),
+        _ => path.to_owned(),
     }
 }

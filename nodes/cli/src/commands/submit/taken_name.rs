@@ -105,7 +105,7 @@ fn different_keys(one: &Value, other: &Value, at: &str, found: &mut Vec<String>)
 
 /// Downloads the folder tree of the uploaded code at `address`. Returns `None` if it cannot be read, in which case its
 /// files cannot be named.
-pub(super) fn fetch_tree(client: &Client, address: &Value) -> Option<FolderTree> {
+pub(crate) fn fetch_tree(client: &Client, address: &Value) -> Option<FolderTree> {
     let digest = ContentAddress::parse_tree(address.as_str()?)?;
     let mut bytes = Vec::new();
     BlobDownload::open(client, &digest, 0).ok()?.take(MAX_TREE_BYTES as u64).read_to_end(&mut bytes).ok()?;

@@ -1,8 +1,10 @@
 //! Selects the outputs of a run to download.
 
+use super::local_files::is_backup;
 use crate::error::CliError;
 use crate::output::note;
 use crate::printable::one_line;
+use crate::run_files::DEFAULT_CHECKPOINT_PATH;
 use crate::table::cut;
 use anyhow::{Context as _, anyhow};
 use serde::Serialize;
@@ -10,12 +12,32 @@ use std::collections::HashSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use tidegate_api::{OutputList, OutputView, TrackedRun};
+use tidegate_api::{OutputList, OutputView, PathList, TrackedRun};
 use tidegate_client::{BlobDownload, Client, SharedServerBlobs};
 use tidegate_store::checkpoint::{CheckpointRecord, OTHER_RUN};
 use tidegate_store::{
-    Digest, FileTimes, FolderTree, LocalPaths, MAX_TREE_BYTES, ResumableSource, StoreError,
+    Digest, FileTimes, FolderTree, LocalPaths, MAX_TREE_BYTES, ResumableSource, StoreError, is_placeholder,
 };
+
+/// What a download is to write and remove.
+#[derive(Default)]
+pub(super) struct DownloadPlan {
+    pub(super) outputs: Vec<DownloadOutput>,
+    /// The paths that the run has deleted, with the folder that stands for its working directory.
+    pub(super) deletions: Vec<(PathBuf, PathList)>,
+    /// The topics of the notes that were printed, each of which is given once for all elements of a run.
+    pub(super) noted: BTreeSet<(String, &'static str)>,
+}
+
+impl DownloadPlan {
+    pub(super) fn note_once(&mut self, run: &str, topic: &'static str, text: Option<String>) {
+        if let Some(text) = text
+            && self.noted.insert((run.to_owned(), topic))
+        {
+            note(text);
+        }
+    }
+}
 
 /// An output and its target folder.
 #[derive(Serialize)]
@@ -34,21 +56,40 @@ pub(super) struct DownloadOutput {
     /// The local files that `--update` replaces.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) replaced: Vec<PathBuf>,
+    /// The local files that `--workdir` removes. Only the first output lists them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) removed: Vec<PathBuf>,
+    /// The backups of those replaced and removed files of which Tidegate has no copy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) kept: Vec<PathBuf>,
+    /// A directory of the output that is left out, because the checkpoint takes its place.
+    #[serde(skip)]
+    pub(super) superseded: Option<String>,
 }
 
 impl DownloadOutput {
+    pub(super) fn new(output: OutputView, element: Option<u32>, place: PathBuf) -> DownloadOutput {
+        DownloadOutput {
+            output,
+            element,
+            place,
+            is_checkpoint: false,
+            replaced: Vec::new(),
+            removed: Vec::new(),
+            kept: Vec::new(),
+            superseded: None,
+        }
+    }
+
     /// Lists the artifacts and logged models of a tracked run, with target folders below `folder`.
     pub(super) fn list_logged(
         client: &Client,
         run: &TrackedRun,
         folder: &Path,
     ) -> Result<Vec<DownloadOutput>, CliError> {
-        let placed = |output: OutputView| DownloadOutput {
-            place: folder.join(&output.name),
-            output,
-            element: run.element,
-            is_checkpoint: false,
-            replaced: Vec::new(),
+        let placed = |output: OutputView| {
+            let place = folder.join(&output.name);
+            DownloadOutput::new(output, run.element, place)
         };
         Ok(client.artifact_folders(&run.id, true)?.into_iter().map(placed).collect())
     }
@@ -87,14 +128,11 @@ impl OutputSelection<'_> {
                 "default" => folder.to_owned(),
                 name => folder.join("named").join(name),
             };
-            DownloadOutput { output, element, place, is_checkpoint: false, replaced: Vec::new() }
+            DownloadOutput::new(output, element, place)
         });
         let checkpoint = |output| DownloadOutput {
-            output,
-            element,
-            place: folder.join("checkpoint"),
             is_checkpoint: true,
-            replaced: Vec::new(),
+            ..DownloadOutput::new(output, element, folder.join(DEFAULT_CHECKPOINT_PATH))
         };
         found.chain(list.checkpoint.map(checkpoint)).collect()
     }
@@ -140,6 +178,12 @@ pub(super) fn fetch_files(
     let of_output = || format!("output {}", output.name);
     let bytes = list_blob(client, &of_output(), output.tree.parse().map_err(anyhow::Error::from)?)?;
     let tree = FolderTree::decode(&bytes).with_context(of_output)?;
+    if let Some(path) = &found.superseded {
+        let tree = tree.without_part(path).with_context(of_output)?;
+        found.output.files = tree.files().count() as u64;
+        found.output.bytes = tree.total_bytes();
+        return Ok(OutputFiles { tree, ..OutputFiles::default() });
+    }
     if !found.is_checkpoint {
         return Ok(OutputFiles { tree, ..OutputFiles::default() });
     }
@@ -176,7 +220,7 @@ pub(super) fn note_leftovers(tree: &FolderTree, place: &Path) {
         entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     let local = LocalPaths::of(tree);
     let own: HashSet<&str> = tree.entries().iter().map(|entry| local.get(&entry.path)).collect();
-    names.retain(|name| !own.contains(name.as_str()));
+    names.retain(|name| !own.contains(name.as_str()) && !is_backup(name) && !is_placeholder(name));
     names.sort();
     if !names.is_empty() {
         note(format_args!(

@@ -1,0 +1,176 @@
+//! Keeps `download --update` from destroying what exists only on the user's disk.
+
+use crate::commands::submit::fetch_tree;
+use crate::run_files::stays_inside;
+use anyhow::Context as _;
+use std::collections::{BTreeSet, HashSet};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use tidegate_api::RunDetails;
+use tidegate_client::Client;
+use tidegate_store::{Digest, FolderTree, MissingEntries, hash_reader};
+
+/// The files with which a run has started. The server has a copy of them, and on one disk the run would have replaced
+/// them too.
+#[derive(Default)]
+pub(super) struct SubmittedFiles {
+    /// The paths that they have in the target folder.
+    paths: HashSet<PathBuf>,
+    contents: HashSet<Digest>,
+    sizes: HashSet<u64>,
+}
+
+impl SubmittedFiles {
+    /// Fetches the lists of the code and of the included inputs of `run`. A list that cannot be read counts as empty,
+    /// which only causes more backups.
+    pub(super) fn fetch(client: &Client, run: &RunDetails, folder: &Path) -> SubmittedFiles {
+        let placed = run.job["tidegate"]["input_paths"].as_object().into_iter().flatten();
+        let inputs =
+            placed.filter_map(|(name, path)| Some((path.as_str()?, &run.job["inputs"][name]["path"])));
+        let mut files = SubmittedFiles::default();
+        for (path, address) in inputs.chain([(".", &run.job["code"])]) {
+            let Some(tree) = fetch_tree(client, address) else { continue };
+            let place = folder.join(path);
+            files.paths.extend(tree.entries().iter().map(|entry| place.join(&entry.path)));
+            files.paths.insert(place);
+            files.contents.extend(tree.contents());
+            files.sizes.extend(tree.files().map(|(.., size)| size));
+        }
+        files
+    }
+
+    /// Returns the path at which the content of `path` must be kept, or `None` if it needs no backup. No backup takes a
+    /// path for which `is_taken` holds. A backup that already has the content is chosen again.
+    pub(super) fn choose_backup(
+        &self,
+        path: &Path,
+        is_taken: &dyn Fn(&Path) -> bool,
+    ) -> anyhow::Result<Option<PathBuf>> {
+        let failure = || format!("cannot read {}; nothing was replaced", path.display());
+        let found = fs::symlink_metadata(path).with_context(failure)?;
+        if !found.is_file() {
+            return Ok(None);
+        }
+        if self.sizes.contains(&found.len())
+            && self.contents.contains(&hash_file(path).with_context(failure)?)
+        {
+            return Ok(None);
+        }
+
+        for number in 1_u64.. {
+            let mut name = path.as_os_str().to_owned();
+            name.push(format!(".~{number}~"));
+            let backup = PathBuf::from(name);
+            let is_usable = match fs::symlink_metadata(&backup) {
+                _ if is_taken(&backup) => false,
+                Ok(other) if other.is_file() && other.len() == found.len() => {
+                    hash_file(&backup).ok() == Some(hash_file(path).with_context(failure)?)
+                }
+                other => other.is_err(),
+            };
+            if is_usable {
+                return Ok(Some(backup));
+            }
+        }
+        unreachable!("a directory has fewer entries than there are numbers")
+    }
+
+    /// Returns the directories below `place` that get files of `tree`, each with its entries that the run has neither
+    /// written nor seen. They are probably from another experiment.
+    pub(super) fn find_mixed(
+        &self,
+        tree: &FolderTree,
+        missing: &MissingEntries<'_>,
+        place: &Path,
+    ) -> Vec<(PathBuf, Vec<String>)> {
+        let directories: BTreeSet<&str> =
+            missing.list_written().filter_map(|path| Some(path.rsplit_once('/')?.0)).collect();
+        let mut mixed = Vec::new();
+        for directory in directories {
+            let local = place.join(directory);
+            let entries = fs::read_dir(&local).into_iter().flatten().flatten();
+            let mut others: Vec<String> =
+                entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+            others.retain(|name| {
+                let is_known = tree.get(&format!("{directory}/{name}")).is_some()
+                    || self.paths.contains(&local.join(name));
+                !is_known && !is_backup(name) && !name.starts_with('.') && name != "__pycache__"
+            });
+            others.sort();
+            if !others.is_empty() {
+                mixed.push((local, others));
+            }
+        }
+        mixed
+    }
+}
+
+fn hash_file(path: &Path) -> io::Result<Digest> {
+    Ok(hash_reader(&mut File::open(path)?)?.0)
+}
+
+/// Returns `true` for a name such as `model.pt.~1~`.
+pub(super) fn is_backup(name: &str) -> bool {
+    let number = name.strip_suffix('~').and_then(|rest| rest.rsplit_once(".~"));
+    number.is_some_and(|(_, number)| number.parse::<u64>().is_ok())
+}
+
+/// Keeps the content of `path` at `backup`, unless that exists already. A download replaces a file by a rename, so a
+/// hard link is enough, and takes no space.
+pub(super) fn back_up(path: &Path, backup: &Path) -> anyhow::Result<()> {
+    if backup.exists() || fs::hard_link(path, backup).is_ok() {
+        return Ok(());
+    }
+    let failure = || format!("cannot keep a copy of {}; nothing was replaced", path.display());
+    fs::copy(path, backup).map(drop).with_context(failure)
+}
+
+/// Returns the local path of what a run has deleted at `path`, if `folder` has an entry of that kind there. A path
+/// through a link is refused, because it may lead anywhere.
+pub(super) fn find_deleted(folder: &Path, path: &str) -> Option<PathBuf> {
+    if !stays_inside(path) || path.split('/').any(|name| name.eq_ignore_ascii_case(".git")) {
+        return None;
+    }
+    let is_directory = |path: &Path| fs::symlink_metadata(path).ok().map(|found| found.is_dir());
+    let relative = Path::new(path.trim_end_matches('/'));
+    let mut parents = relative.ancestors().skip(1).filter(|parent| !parent.as_os_str().is_empty());
+    let is_reachable = parents.all(|parent| is_directory(&folder.join(parent)) == Some(true));
+    let local = folder.join(relative);
+    (is_reachable && is_directory(&local) == Some(path.ends_with('/'))).then_some(local)
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deleted_path_never_leads_out_of_the_folder_or_into_a_repository() {
+        let temp = tempfile::tempdir().unwrap();
+        let folder = temp.path().join("project");
+        fs::create_dir_all(folder.join(".git")).unwrap();
+        for file in ["outside", "project/inside", "project/.git/HEAD"] {
+            fs::write(temp.path().join(file), "x").unwrap();
+        }
+        std::os::unix::fs::symlink(temp.path(), folder.join("link")).unwrap();
+        let absolute = temp.path().join("outside").display().to_string();
+        for path in ["../outside", "link/outside", &absolute, ".git/HEAD", "inside/", "", "./"] {
+            assert_eq!(find_deleted(&folder, path), None, "{path}");
+        }
+        assert_eq!(find_deleted(&folder, "inside"), Some(folder.join("inside")));
+    }
+
+    #[test]
+    fn a_backup_replaces_no_other_and_is_not_repeated() {
+        let temp = tempfile::tempdir().unwrap();
+        let at = |name: &str| temp.path().join(name);
+        fs::write(at("model"), "new").unwrap();
+        fs::write(at("model.~1~"), "old").unwrap();
+        let choose = || {
+            SubmittedFiles::default().choose_backup(&at("model"), &|path| path == at("model.~2~")).unwrap()
+        };
+        assert_eq!(choose(), Some(at("model.~3~")));
+        back_up(&at("model"), &at("model.~3~")).unwrap();
+        assert_eq!(choose(), Some(at("model.~3~")));
+    }
+}

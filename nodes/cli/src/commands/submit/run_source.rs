@@ -1,0 +1,248 @@
+//! Turns the values of `--include` that name the files of a run into inputs.
+
+use super::placed_input::PlacedInput;
+use super::taken_name::fetch_tree;
+use crate::array_index::resolve_element;
+use crate::checkpoint::split_save;
+use crate::commands::run::names::{NameUse, resolve_name};
+use crate::error::CliError;
+use crate::output::note;
+use crate::run_files::{
+    DEFAULT_CHECKPOINT_PATH, describe_earlier_files, describe_merged_files, describe_rewritten_files,
+    describe_unlisted_deletions, explain_missing_view, fetch_best_trial, find_checkpoint_dir, name_files,
+};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::path::Path;
+use tidegate_api::{OutputList, RunDetails, RunState};
+use tidegate_client::Client;
+use tidegate_store::FolderTree;
+
+/// Which files of a run an input has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RunSource {
+    /// The files that the last attempt wrote, and the checkpoint of a run with `checkpoint_dir`.
+    LastAttempt,
+    /// The files of all attempts with the checkpoint, and without those that the run deleted.
+    Workdir,
+    Checkpoint,
+}
+
+const PREFIXES: [(&str, RunSource); 3] = [
+    ("run:", RunSource::LastAttempt),
+    ("workdir:", RunSource::Workdir),
+    ("checkpoint:", RunSource::Checkpoint),
+];
+
+/// The run that `NAME`, `NAME[INDEX]` or either of them with `@SAVE` refers to.
+struct SourceRun {
+    /// The run's full name, with the index if one was given.
+    name: String,
+    /// The run, or the best trial of a sweep.
+    details: RunDetails,
+    index: Option<u32>,
+    save: Option<u32>,
+}
+
+/// A part of a run's files, and its path in the new run.
+#[derive(Clone, Copy)]
+struct IncludedPart<'a> {
+    inner: &'a str,
+    path: &'a str,
+}
+
+impl RunSource {
+    pub(super) fn split_prefix(source: &str) -> Option<(RunSource, &str)> {
+        PREFIXES.into_iter().find_map(|(prefix, kind)| Some((kind, source.strip_prefix(prefix)?)))
+    }
+
+    /// Creates an input at `path` from `RUN` or `RUN/PATH`.
+    pub(super) fn resolve(
+        self,
+        path: Option<&str>,
+        source: &str,
+        client: &Client,
+    ) -> Result<PlacedInput, CliError> {
+        let (run, inner) = source.split_once('/').map_or((source, None), |(run, inner)| (run, Some(inner)));
+        let run = SourceRun::find(client, run, self)?;
+        if self == RunSource::Checkpoint {
+            return run.include_checkpoint(path, normalize(inner.unwrap_or_default()));
+        }
+
+        // If only one of the two paths is given, the other is the same.
+        let inner = normalize(inner.or(path).unwrap_or_default());
+        let part = IncludedPart { inner, path: path.unwrap_or(if inner.is_empty() { "." } else { inner }) };
+        if self == RunSource::Workdir || run.save.is_some() {
+            run.include_workdir(client, part)
+        } else {
+            run.include_last_attempt(client, part)
+        }
+    }
+}
+
+impl SourceRun {
+    fn find(client: &Client, given: &str, kind: RunSource) -> Result<SourceRun, CliError> {
+        let (run, save) = split_save(given)?;
+        let (name, element) = run.split_at(run.find('[').unwrap_or(run.len()));
+        let mut name = name.to_owned();
+        resolve_name(client, &mut name, NameUse::Read)?;
+        let status = client.run_status(&name)?;
+        let needs_end = element.is_empty() && save.is_none() && kind != RunSource::Checkpoint;
+        if needs_end && !status.state.is_over() {
+            return Err(CliError::Usage(format!(
+                "--include: run {name} has not ended, so its files are not known; submit after \
+                 `tidegate wait {name}{}`, or make both runs steps of a pipeline",
+                client.workspace_option()
+            )));
+        }
+        if element.is_empty() && save.is_none() && status.state != RunState::Completed {
+            note(format_args!("warning: run {name} has not completed, so its files may be incomplete"));
+        }
+        status.notes.iter().for_each(|text| note(format_args!("run {name}: {text}")));
+
+        let details = client.run(&name, None)?;
+        let details = fetch_best_trial(client, &details)?.unwrap_or(details);
+        let index = element.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')?.parse().ok());
+        Ok(SourceRun { name: name + element, details, index, save })
+    }
+
+    fn is_whole_array(&self) -> bool {
+        self.index.is_none() && self.details.summary.count > 1 && self.details.gang.is_none()
+    }
+
+    fn require_one_element(&self) -> Result<(), CliError> {
+        if !self.is_whole_array() {
+            return Ok(());
+        }
+        Err(CliError::Usage(format!(
+            "--include: each element of array {0} has its own working directory and checkpoint; name one as '{0}[INDEX]'",
+            self.name
+        )))
+    }
+
+    /// Creates an input from `part` of the run's `output`.
+    fn build_input(&self, output: &str, part: IncludedPart<'_>) -> PlacedInput {
+        let address =
+            format!("azureml://jobs/{}/outputs/{}/paths/{}", self.name, self.add_save(output), part.inner);
+        // The run gets its own copy, because a second stage of training overwrites the model of the first.
+        let keys = Some(json!({"path": address, "mode": "download"}));
+        PlacedInput { path: part.path.to_owned(), keys, entries: None, omitted: Vec::new() }
+    }
+
+    fn add_save(&self, output: &str) -> String {
+        self.save.map_or_else(|| output.to_owned(), |number| format!("{output}@{number}"))
+    }
+
+    fn include_checkpoint(&self, path: Option<&str>, inner: &str) -> Result<PlacedInput, CliError> {
+        self.require_one_element()?;
+        let directory = find_checkpoint_dir(&self.details).unwrap_or(DEFAULT_CHECKPOINT_PATH);
+        let usual = format!("{directory}/{inner}");
+        if path.is_none() {
+            self.note_default_path();
+        }
+        let path = path.unwrap_or(usual.trim_end_matches('/'));
+        Ok(self.build_input("checkpoint", IncludedPart { inner, path }))
+    }
+
+    fn note_default_path(&self) {
+        if find_checkpoint_dir(&self.details).is_none() {
+            note(format_args!(
+                "run {0} has no `--checkpoint-dir`, so its checkpoint appears at {DEFAULT_CHECKPOINT_PATH}/; \
+                 `--include PATH=checkpoint:{0}` puts it at PATH",
+                self.name
+            ));
+        }
+    }
+
+    fn include_workdir(&self, client: &Client, part: IncludedPart<'_>) -> Result<PlacedInput, CliError> {
+        self.require_one_element()?;
+        let run = &self.details.summary.name;
+        let element = resolve_element(client, run, self.index)?;
+        let list = client.outputs(run, element)?;
+        let view = list.workdir.ok_or_else(|| explain_missing_view(client, run))?;
+        if list.checkpoint.is_some() && part.inner.is_empty() {
+            self.note_default_path();
+        }
+        let caveats = [
+            describe_merged_files(run, &view, part.inner),
+            describe_rewritten_files(run, &view, part.inner),
+            describe_unlisted_deletions(run, &view),
+        ];
+        caveats.into_iter().flatten().for_each(note);
+
+        let files = client.list_output_files(run, element, &self.add_save("workdir"))?;
+        let mut input = self.build_input("workdir", part);
+        input.entries = Some(part.place_all(&files));
+        input.omitted = view.deleted.paths.iter().filter_map(|path| part.place(path)).collect();
+        if !input.omitted.is_empty() && files.files().all(|(path, ..)| part.place(path).is_none()) {
+            input.keys = None;
+        }
+        Ok(input)
+    }
+
+    fn include_last_attempt(&self, client: &Client, part: IncludedPart<'_>) -> Result<PlacedInput, CliError> {
+        let mut input = self.build_input("default", part);
+        let run = &self.details.summary.name;
+        // A reused array has no elements, and the server explains an index that does not exist.
+        let Ok(element) = resolve_element(client, run, self.index) else { return Ok(input) };
+        let Ok(list) = client.outputs(run, element) else { return Ok(input) };
+        self.note_omissions(&list, part);
+
+        let default = list.items.iter().find(|output| output.name == "default");
+        let files = match default {
+            _ if self.is_whole_array() => None,
+            _ if find_checkpoint_dir(&self.details).is_some() => {
+                Some(client.list_output_files(run, element, "workdir")?)
+            }
+            default => default.and_then(|output| fetch_tree(client, &json!(format!("tree:{}", output.tree)))),
+        };
+        input.entries = files.map(|files| part.place_all(&files));
+        Ok(input)
+    }
+
+    /// Names what `run:NAME` leaves out or behind.
+    fn note_omissions(&self, list: &OutputList, part: IncludedPart<'_>) {
+        let name = &self.name;
+        if self.is_whole_array() {
+            if list.checkpoint.is_some() || !list.other_attempts.is_empty() {
+                note(format_args!(
+                    "left out: the checkpoints and the earlier attempts of array {name}; `--include 'workdir:{name}[INDEX]'` \
+                     takes all files of one element"
+                ));
+            }
+            return;
+        }
+        if list.checkpoint.is_some() && find_checkpoint_dir(&self.details).is_none() {
+            note(format_args!(
+                "warning: `run:{name}` leaves out the checkpoint of that run; add `--include PATH=checkpoint:{name}`"
+            ));
+        }
+
+        let Some(view) = &list.workdir else { return };
+        let remedy = format!("--include workdir:{name}");
+        let deleted = name_files(&view.deleted, &|path| part.place(path).is_some()).map(|files| {
+            format!("warning: run {name} deleted {files}, but the new run gets your copy; `{remedy}` leaves it out")
+        });
+        let earlier = describe_earlier_files(&list.run, view, part.inner, &remedy);
+        let rewritten = describe_rewritten_files(&list.run, view, part.inner);
+        [earlier, rewritten, deleted].into_iter().flatten().for_each(note);
+    }
+}
+
+impl IncludedPart<'_> {
+    /// Returns the path in the new run of what the source has at `path`, or `None` if that is outside this part.
+    fn place(self, path: &str) -> Option<String> {
+        let rest = Path::new(path).strip_prefix(self.inner).ok()?.to_str()?;
+        Some(normalize(&format!("{}/{rest}", normalize(self.path))).trim_start_matches('/').to_owned())
+            .filter(|path| !path.is_empty())
+    }
+
+    fn place_all(self, tree: &FolderTree) -> BTreeSet<String> {
+        tree.entries().iter().filter_map(|entry| self.place(&entry.path)).collect()
+    }
+}
+
+/// Removes `./` and a trailing `/`. The top directory becomes the empty path.
+fn normalize(path: &str) -> &str {
+    if path == "." { "" } else { path.trim_start_matches("./").trim_end_matches('/') }
+}
