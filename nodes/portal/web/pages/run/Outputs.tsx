@@ -4,14 +4,19 @@ import { Files } from "../files/Files";
 import { parseIndices } from "./indices";
 import { type AnyRun, chosenElement, fetchDirectories, isJob } from "./run-files";
 
+const MAX_DELETED = 10;
+
 export function Outputs({ run }: { run: AnyRun }) {
   const attempt = param("attempt");
   const job = isJob(run) ? run : undefined;
   const element = job && chosenElement(job);
   const found = useLoad(`${run.name} ${element} ${attempt}`, (signal) => fetchDirectories(run, attempt, signal), { live: 3 });
+  const isWhole = found.data?.directories.some(({ key }) => key === "workdir") ?? false;
+  const deleted = found.data?.list?.workdir?.deleted.paths.filter((path) => !path.endsWith("/")) ?? [];
   const options = [
     ...(job && element !== undefined ? ["--element", parseIndices(job).index(element)] : []),
     ...(attempt ? ["--attempt", attempt] : []),
+    ...(isWhole ? ["--workdir"] : []),
     ...inWorkspace(run.workspace),
   ];
   const others = found.data?.list?.other_attempts ?? [];
@@ -24,8 +29,15 @@ export function Outputs({ run }: { run: AnyRun }) {
             label="Attempt"
             options={[["", "Accepted attempt"], ...others.map((other): [string, string] => [`${other}`, `Attempt ${other}`])]}
           />
-          {found.data?.list?.attempt && `These are the outputs of attempt ${found.data.list.attempt}.`}
+          {isWhole && "The working directory has the files of all attempts."}
+          {!isWhole && found.data?.list?.attempt && `These are the outputs of attempt ${found.data.list.attempt}.`}
         </div>
+      )}
+      {deleted.length > 0 && (
+        <p class="muted">
+          The run deleted {deleted.slice(0, MAX_DELETED).join(", ")}
+          {deleted.length > MAX_DELETED && " and more"} from its copy of the project.
+        </p>
       )}
       <Show of={found}>
         {({ directories }) =>

@@ -7,6 +7,8 @@ import { parseIndices } from "./indices";
 /** A job, or an MLflow run without a job, whose `name` is its run id. */
 export type AnyRun = Schema<"RunDetails"> | { name: string; workspace: string; owner: string };
 
+const OUTPUT_TITLES: Record<string, string | undefined> = { default: "Outputs", workdir: "Working directory" };
+
 export const isJob = (run: AnyRun): run is Schema<"RunDetails"> => "attempts" in run;
 
 /** The name of a sweep's best trial so far. Other jobs have none. */
@@ -44,7 +46,7 @@ async function fetchOutputs(run: Schema<"RunDetails">, attempt: string | undefin
   const list = await get<Schema<"OutputList">>(route`/runs/${run.name}/outputs`, query, signal);
   const directory = ({ name, tree }: Schema<"OutputView">): RunDirectory => ({
     key: name,
-    title: name === "default" ? "Outputs" : `Output ${name}`,
+    title: OUTPUT_TITLES[name] ?? `Output ${name}`,
     path: route`/runs/${run.name}/outputs/${name}/`,
     query,
     version: tree,
@@ -53,7 +55,17 @@ async function fetchOutputs(run: Schema<"RunDetails">, attempt: string | undefin
       args: [path, "--run", typedName(run), ...(name === "default" && path ? [] : ["--output-name", name])],
     }),
   });
-  return { list, directories: list.items.filter(({ files }) => files > 0).map(directory) };
+  const outputs = withWorkdir(list).filter(({ files }) => files > 0);
+  return { list, directories: outputs.map(directory) };
+}
+
+/** Puts the view of all attempts and the checkpoint in place of the last attempt's files, if it has more. */
+function withWorkdir({ items, workdir, checkpoint }: Schema<"OutputList">): Schema<"OutputView">[] {
+  const hasMore = checkpoint || workdir?.only_earlier.paths.length;
+  if (!workdir || !hasMore || items.some(({ name }) => name === "workdir")) return items;
+  const { written } = workdir;
+  const whole = { ...written, tree: `${written.tree} ${checkpoint?.tree}`, files: written.files + (checkpoint?.files ?? 0) };
+  return [whole, ...items.filter(({ name }) => name !== "default")];
 }
 
 async function fetchArtifacts(run: AnyRun, signal: AbortSignal): Promise<RunDirectory[]> {
