@@ -47,6 +47,9 @@ pub(crate) struct RunContinueArgs {
     /// Set an environment variable; without a value, it is copied from your shell; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
+    /// Refused, like the other options that choose the elements of an array
+    #[arg(long, value_name = "N", hide = true)]
+    count: Option<u32>,
     #[command(flatten)]
     keys: JobKeyOptions,
     /// Label that the run's machine must have, such as `gpu=A100`; can be repeated
@@ -88,24 +91,14 @@ impl RunContinueArgs {
         warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         let earlier = CommandJob::from_json(&copy)?;
 
-        let RunContinueArgs { name: new_name, set, env, keys, require, wait, stream, dry_run, words, .. } =
-            self;
         // A batch script is named by the next job number.
-        let new_name = match new_name {
+        let new_name = match self.name {
             None if earlier.tidegate.slurm.is_none() => Some(choose_name(client, &continuation.run)?),
             given => given,
         };
-        let submit = SubmitArgs {
-            name: new_name,
-            set,
-            env,
-            keys,
-            require,
-            wait,
-            stream,
-            dry_run,
-            ..SubmitArgs::default()
-        };
+        let RunContinueArgs { set, env, count, keys, require, wait, stream, dry_run, words, .. } = self;
+        let changes = SubmitArgs { name: new_name, set, env, count, keys, require, ..SubmitArgs::default() };
+        let submit = SubmitArgs { wait, stream, dry_run, ..changes };
         let mut job = continuation.change_job(&submit, earlier.clone(), &words)?;
         if job.code == earlier.code {
             warn_about_changed_code_with(client, &name, &copy, "add `--set code=DIRECTORY`");
@@ -243,7 +236,7 @@ impl Continuation<'_> {
 
         let array = job.tidegate.array.clone();
         let CheckedJob { mut job, without_effect } = submit.with_options(job)?;
-        if job.tidegate.array != array {
+        if job.tidegate.array != array || submit.count.is_some() {
             return Err(CliError::Usage(
                 "the elements of a continued run stay the same; for others, use `submit --like RUN --from-checkpoint RUN`"
                     .to_owned(),
