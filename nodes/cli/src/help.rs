@@ -21,7 +21,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Submit", "submit sbatch sweep automl schedule apply convert"),
     (
         "Runs",
-        "run list show logs download cancel explain top tensorboard ssh-config metric progress checkpoint",
+        "run list show logs download cancel continue explain top tensorboard ssh-config metric progress checkpoint",
     ),
     (ASSETS, "environment data datastore component model secret home"),
     ("Serving", "deploy endpoint deployment batch-endpoint batch-deployment"),
