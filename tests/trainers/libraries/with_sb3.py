@@ -32,5 +32,7 @@ class RisingRewards(gymnasium.Wrapper):
 saved = sorted(Path(CHECKPOINTS).glob("rl_model_*_steps.zip"), key=os.path.getmtime)
 environment = gymnasium.make("CartPole-v1")
 model = A2C.load(saved[-1], environment) if saved else A2C("MlpPolicy", environment)
-evaluation = EvalCallback(RisingRewards(gymnasium.make("CartPole-v1")), eval_freq=6, best_model_save_path=CHECKPOINTS, log_path=CHECKPOINTS)
+evaluation = EvalCallback(
+    RisingRewards(gymnasium.make("CartPole-v1")), eval_freq=6, best_model_save_path=CHECKPOINTS, log_path=CHECKPOINTS
+)
 model.learn(1000, [SlowSteps(), CheckpointCallback(20, CHECKPOINTS), evaluation], reset_num_timesteps=False)

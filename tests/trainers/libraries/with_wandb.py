@@ -31,4 +31,6 @@ arguments = TrainingArguments(
 )
 model = GPT2LMHeadModel(GPT2Config(vocab_size=256, n_positions=16, n_embd=64, n_layer=1, n_head=2, bos_token_id=0, eos_token_id=0))
 chunks = [{"input_ids": chunk, "labels": chunk} for chunk in torch.randint(256, (80, 16))]
-Trainer(model, arguments, train_dataset=chunks, callbacks=[SlowSteps()]).train(resume_from_checkpoint=get_last_checkpoint(CHECKPOINTS))
+Trainer(model, arguments, train_dataset=chunks, callbacks=[SlowSteps()]).train(
+    resume_from_checkpoint=get_last_checkpoint(CHECKPOINTS)
+)

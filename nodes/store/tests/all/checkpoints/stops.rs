@@ -244,7 +244,7 @@ fn a_stop_at_any_time_resumes_from_the_last_whole_save_or_has_a_note() {
     assert!(outcomes[&(ResumedState::LastSave, false)] > CASES / 2, "a note on every run would pass too");
 }
 
-/// Plays a program that writes `PATH@SECOND` in turn, and returns the seconds at which it can be stopped.
+/// Plays a program that writes `PATH@SECOND` in turn, and returns the seconds at which it can be stopped without loss.
 fn list_stop_points(writes: &str) -> Vec<i64> {
     let mut agent = PlayedAgent::default();
     let mut points = Vec::new();
@@ -254,7 +254,7 @@ fn list_stop_points(writes: &str) -> Vec<i64> {
         let bytes = if path.ends_with(".json") { 100 } else { 1 << 20 };
         agent.apply(&FileWrite { time, path: path.to_owned(), bytes: Some(bytes), save: None });
         agent.checked = time;
-        if agent.store(time, ProgramFate::Interrupted).is_some() {
+        if agent.store(time, ProgramFate::Interrupted) == Some(time) {
             points.push(time / SECOND);
         }
     }
