@@ -28,7 +28,7 @@ def test_cancelled_data_loader_leaves_no_shared_memory(tmp_path: Path, options: 
         makers = re.search(r"makers (.*)", cluster.cli("run", "logs", "loading"))[1].split()
 
         def list_segments() -> list[Path]:
-            return [path for maker in makers for path in Path("/dev/shm").glob(f"torch_{maker}_*")]
+            return [path for maker in makers for path in Path("/dev/shm").glob(f"*_{maker}_*")]
 
         assert list_segments()
         # The node looks for segments twice a second.

@@ -2,7 +2,7 @@
 //!
 //! All programs of the machine share that folder, and people keep data there. So a file counts as the run's own only if the run's user made it
 //! after the run began, and a process of the run had it mapped for writing, or has its id in the name that PyTorch
-//! gives a segment. A container has a `/dev/shm` of its own.
+//! or OpenMP gives a segment. A container has a `/dev/shm` of its own.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +21,8 @@ const FOLDER: &str = "/dev/shm";
 /// How many times a new file is searched for among the run's memory mappings. Reading the mappings is slow, and most
 /// such files belong to other programs.
 const LOOKS: u8 = 4;
+/// The beginnings of names that continue with the id of the process that has made the file.
+const MAKER_PREFIXES: [&str; 2] = ["torch_", "__KMP_REGISTERED_LIB_"];
 
 /// The segments of one run, by inode.
 #[derive(Debug)]
@@ -31,7 +33,7 @@ pub(crate) struct RunSegments {
     /// The number of searches so far for each existing file, by inode.
     looks: BTreeMap<u64, u8>,
     own: BTreeSet<u64>,
-    /// The processes of the run that have made segments of PyTorch, which nobody maps while a batch waits in a queue.
+    /// The processes of the run that have segments with their id in the name. Nobody maps them while, for example, a batch waits in a queue.
     makers: BTreeSet<i32>,
 }
 
@@ -112,11 +114,12 @@ impl RunSegments {
     }
 }
 
-/// Returns the process id in the name of a segment of PyTorch, which is `torch_PID_RANDOM_COUNT`.
+/// Returns the process id in the name of a segment of PyTorch or of LLVM's OpenMP.
 fn find_maker(entry: &fs::DirEntry) -> Option<i32> {
     let name = entry.file_name();
-    let (pid, _) = name.to_str()?.strip_prefix("torch_")?.split_once('_')?;
-    pid.parse().ok()
+    let name = name.to_str()?;
+    let rest = MAKER_PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))?;
+    rest.split('_').next()?.parse().ok()
 }
 
 /// Returns the inodes of the files in `/dev/shm` that `processes` have mapped as shared memory, with permissions that
