@@ -31,7 +31,7 @@ impl<'a> Student<'a> {
     }
 
     fn submit_session(&self, name: &str, options: &str) -> Result<CommandResult> {
-        self.run(&format!("submit --name {name} --cpus 1 {options} -- tidegate inside session"))
+        self.run(&format!("submit --name {name} --pool lab --cpus 1 {options} -- tidegate inside session"))
     }
 
     fn start(&self, name: &str, options: &str) -> Result<()> {

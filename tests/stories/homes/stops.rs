@@ -58,6 +58,8 @@ fn draw_training(random: &mut StdRng, number: u32) -> String {
 struct Semester {
     cluster: TestCluster,
     token: String,
+    /// The oracle. It lies outside the directory that `submit` uploads.
+    plain: tempfile::TempDir,
     random: StdRng,
     uses_home: bool,
     edits: u32,
@@ -69,10 +71,8 @@ impl Semester {
     }
 
     fn run_on_disk(&self, script: &str) -> Result<String> {
-        let directory = self.cluster.home().path().join("plain");
-        std::fs::create_dir_all(&directory)?;
         let mut shell = Command::new("sh");
-        shell.args(["-ec", script]).env("DECLARE", "true").current_dir(directory);
+        shell.args(["-ec", script]).env("DECLARE", "true").current_dir(self.plain.path());
         Ok(CommandResult::run(&mut shell)?.succeeded()?.stdout)
     }
 
@@ -101,7 +101,7 @@ impl Semester {
     }
 
     fn submit(&self, name: &str, previous: Option<&str>, command: &str) -> Result<()> {
-        let mut arguments = vec!["submit", "--name", name, "--priority", "10"];
+        let mut arguments = vec!["submit", "--name", name, "--pool", "lab", "--priority", "10"];
         match previous {
             _ if self.uses_home => arguments.push("--home"),
             Some(previous) => arguments.extend(["--from-checkpoint", previous]),
@@ -126,7 +126,9 @@ impl Semester {
             Stop::TimeLimit => drop(self.cluster.tidegate(["run", "set", name, "time=1s"])?.succeeded()?),
             Stop::Idleness => drop(self.ann().try_in(name, "touch .done")?),
             Stop::Preemption => {
-                self.cluster.tidegate(["submit", "--priority", "90", "--wait", "--", "true"])?.succeeded()?;
+                self.cluster
+                    .tidegate(["submit", "--pool", "lab", "--priority", "90", "--wait", "--", "true"])?
+                    .succeeded()?;
             }
             Stop::Drain => {
                 let node = self.cluster.nodes("lab", None)?.pop().context("no node")?;
@@ -152,7 +154,8 @@ fn spend_semester(test: &str, uses_home: bool) -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let token = Student::join(&cluster, "ann", "contributor")?.token;
-    let mut semester = Semester { cluster, token, random: chance(test)?, uses_home, edits: 0 };
+    let mut semester =
+        Semester { cluster, token, plain: tempfile::tempdir()?, random: chance(test)?, uses_home, edits: 0 };
     let mut stops =
         [Stop::Cancel, Stop::TimeLimit, Stop::Idleness, Stop::Preemption, Stop::Drain, Stop::Restart];
     stops.shuffle(&mut semester.random);

@@ -18,7 +18,8 @@ fn a_training_from_a_session_outlives_it_and_gives_its_token_no_other_right() ->
         |line: &str| ann.try_in("desk", &format!("HOME=/nowhere XDG_CONFIG_HOME=/nowhere tidegate {line}"));
 
     ensure_says(&in_session("submit -- sh train.sh")?, "--independent")?;
-    in_session("submit --independent --name training --cpus 1 --hold -- sh train.sh")?.succeeded()?;
+    in_session("submit --independent --name training --pool lab --cpus 1 --hold -- sh train.sh")?
+        .succeeded()?;
     for line in [
         "cancel training",
         "submit --independent -- tidegate inside session",
@@ -26,14 +27,16 @@ fn a_training_from_a_session_outlives_it_and_gives_its_token_no_other_right() ->
     ] {
         ensure!(in_session(line)?.succeeded().is_err(), "{line}");
     }
-    in_session("submit --name child --cpus 1 --set parent_job_name=desk -- tidegate inside session")?
-        .succeeded()?;
+    in_session(
+        "submit --name child --pool lab --cpus 1 --set parent_job_name=desk -- tidegate inside session",
+    )?
+    .succeeded()?;
     cluster.wait_for_state("child", "Running")?;
     ensure_says(
         &ann.try_in("child", "tidegate submit --independent -- true")?,
         "only a session that a user has started",
     )?;
-    let of_run = ann.run("submit --cpus 1 --stream -- tidegate submit --independent -- true")?;
+    let of_run = ann.run("submit --pool lab --cpus 1 --stream -- tidegate submit --independent -- true")?;
     ensure_says(&of_run, "only a session that a user has started")?;
 
     ann.stop("desk")?;
