@@ -8,6 +8,9 @@ use tidegate_scheduler::node_monitor::REJOIN_TIMEOUT;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Input, Loaded, Member, State};
 
+/// The interval of the checks for silent nodes. It is long, so that hours take few steps.
+const WATCH_EVERY: Millis = Millis::seconds(20);
+
 /// Returns a cluster that was restored while the runs `first` and `second` were active. No machine has connected yet.
 fn restore() -> ManualCluster {
     let mut cluster = lab();
@@ -19,10 +22,13 @@ fn restore() -> ManualCluster {
     let state = State::decode(&state.encode()).unwrap();
     let hard_state = HardState { term: point.term, vote: 0, commit: point.index };
     let restored = Restored { hard_state, point, entries: Vec::new() };
+    cluster.limits.watch_every = WATCH_EVERY;
+    // The harness would otherwise boot a new agent for each node that it does not reach.
+    cluster.automatic = false;
     let member = Member { id: id.0, founders: vec![id.0] };
     cluster.core =
         Core::new(&member, Loaded::of(state), restored, cluster.limits.clone(), cluster.moment).unwrap();
-    be_unreachable(&mut cluster, Millis::seconds(1));
+    be_unreachable(&mut cluster, WATCH_EVERY);
     cluster
 }
 
@@ -30,9 +36,11 @@ fn restore() -> ManualCluster {
 fn be_unreachable(cluster: &mut ManualCluster, span: Millis) {
     let workers = std::mem::take(&mut cluster.workers);
     cluster.run_effects();
-    for _ in 0..span.0 / 1000 {
-        cluster.moment.elapsed = cluster.moment.elapsed.after(Millis::seconds(1));
+    cluster.sync_all();
+    for _ in 0..span.0 / WATCH_EVERY.0 {
+        cluster.moment.elapsed = cluster.moment.elapsed.after(WATCH_EVERY);
         cluster.step(Input::Wake);
+        cluster.sync_all();
     }
     cluster.workers = workers;
 }
@@ -44,8 +52,9 @@ fn a_machine_is_awaited_only_until_it_has_connected_once() {
     be_unreachable(&mut cluster, Millis::seconds(600));
     cluster.attach(first.0);
     cluster.run_effects();
+    cluster.sync_all();
     assert_eq!(cluster.attempt_of("first"), first);
-    be_unreachable(&mut cluster, Millis::seconds(62));
+    be_unreachable(&mut cluster, Millis::seconds(80));
     assert!(cluster.core.state().attempt(first.1).is_none());
     assert!(cluster.core.state().attempt(second.1).is_some());
 }
@@ -54,8 +63,8 @@ fn a_machine_is_awaited_only_until_it_has_connected_once() {
 fn the_wait_for_a_machine_ends_with_its_revocation_or_the_timeout() {
     let mut cluster = restore();
     let [first, second] = ["first", "second"].map(|name| cluster.attempt_of(name));
-    cluster.execute(ClientCommand::RevokeMachine { node: first.0 }).unwrap();
-    be_unreachable(&mut cluster, Millis::seconds(62));
+    cluster.send(ClientCommand::RevokeMachine { node: first.0 });
+    be_unreachable(&mut cluster, Millis::seconds(80));
     assert!(cluster.core.state().attempt(first.1).is_none());
     assert!(cluster.core.state().attempt(second.1).is_some());
     be_unreachable(&mut cluster, REJOIN_TIMEOUT);
