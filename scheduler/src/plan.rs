@@ -74,7 +74,9 @@ pub(crate) fn plan_ahead(
     dirty: &BTreeSet<PoolId>,
 ) -> (Plan, Vec<TakenCapacity>) {
     let mut plan = Plan::default();
-    let (mut taken, mut requests, mut started) = (Vec::new(), Vec::new(), Vec::new());
+    let mut taken = Vec::new();
+    let mut requests = Vec::new();
+    let mut started = Vec::new();
     let mut limits = RunningLimits::default();
     let mut growth = Growth::of(input);
     prepare_pass(input, index, &mut plan);
@@ -102,7 +104,8 @@ pub(crate) fn plan_ahead(
         let limit = limits.of(input, index, &mut growth, pool.workspace, &plan.over_quota);
         let elastic = &index.list_running_elastic(*id);
         let (queues, nodes) = index.parts_mut();
-        let (mut unplaced, taken_before) = (Unplaced::default(), taken.len());
+        let mut unplaced = Unplaced::default();
+        let taken_before = taken.len();
         // Elastic runs may be able to grow even if the queue is empty.
         let queue = queues.get(id).or((!elastic.is_empty()).then_some(&empty_queue));
         if let Some(queue) = queue.filter(|_| !pool.deleting) {
@@ -119,9 +122,11 @@ pub(crate) fn plan_ahead(
             let pools = PoolsView { queues, nodes };
             moves::fallback::fall_back(input, *id, pool, pools, &unplaced, &mut growth, &mut plan);
         }
-        let (view, open) = (PoolInPass { input, id: *id, pool, nodes }, growth.nodes(*id, pool));
+        let view = PoolInPass { input, id: *id, pool, nodes };
+        let open = growth.nodes(*id, pool);
         if !give_notices(view, queue, &bookings, &mut plan) && !plan.unfinished.contains(id) {
-            let (has_started, quota) = (taken.len() > taken_before, &growth.quota);
+            let has_started = taken.len() > taken_before;
+            let quota = &growth.quota;
             let stage = StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota, arrivals };
             stage.decide(&mut plan).pass_on(pool, &mut unplaced, &mut growth);
         }

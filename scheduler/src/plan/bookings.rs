@@ -48,7 +48,8 @@ pub(crate) fn list_planned(input: &PlanInput<'_>, pool: PoolId) -> Vec<PlannedBo
             .map(|window| input.to_cluster_time(window.from)..input.to_cluster_time(window.until))
             .collect();
         let key = (periods.first()?.start, stored.booking.name.clone());
-        let (stored, parts) = (Arc::clone(stored), input.state.list_booked_parts(stored));
+        let parts = input.state.list_booked_parts(stored);
+        let stored = Arc::clone(stored);
         let is_recalled = periods[0].contains(&input.now)
             && parts.iter().any(|(node, part)| {
                 input.state.attempts_on(*node).any(|(_, attempt)| {

@@ -37,7 +37,8 @@ impl PoolScenario<'_> {
             let mut take = |place: &Place| {
                 let host =
                     hosts.entry(place.node).or_insert_with(|| self.find_host(place.node, &who, demand, &[]));
-                let (host, resources) = (host.as_mut()?, self.view.find_resources(&demand.need, place.node));
+                let host = host.as_mut()?;
+                let resources = self.view.find_resources(&demand.need, place.node);
                 host.members = host.members.checked_sub(1)?;
                 host.window
                     .choose_devices(&resources, place.devices)
@@ -64,7 +65,8 @@ impl PoolScenario<'_> {
 
     /// Returns whether quota may allow `demand` on some node.
     pub(super) fn has_quota(&self, who: &Eligibility, demand: &Demand) -> bool {
-        let (state, pool) = (self.view.input.state, self.view.pool);
+        let state = self.view.input.state;
+        let pool = self.view.pool;
         self.is_exempt_from_quota(who)
             || self.quota.is_empty()
             || self.admits(
@@ -75,7 +77,8 @@ impl PoolScenario<'_> {
     }
 
     pub(super) fn has_quota_at(&self, who: &Eligibility, demand: &Demand, places: &[Place]) -> bool {
-        let (state, pool) = (self.view.input.state, self.view.pool);
+        let state = self.view.input.state;
+        let pool = self.view.pool;
         self.is_exempt_from_quota(who)
             || self.quota.is_empty()
             || self.admits(who, demand, &mut state.list_holdings_at(who.run, pool, demand.need, places))
@@ -231,7 +234,8 @@ impl PoolScenario<'_> {
         demand: &Demand,
         hosts: &[FittingHost],
     ) -> Option<Vec<Place>> {
-        let (input, pool) = (self.view.input, self.view.pool);
+        let input = self.view.input;
+        let pool = self.view.pool;
         let hold = |place| {
             [Holding { running: 0, ..input.state.list_holdings_at(who.run, pool, demand.need, &[place])[0] }]
         };
@@ -249,7 +253,8 @@ impl PoolScenario<'_> {
             }
         }
         candidates.compact_sort_by_key(|(strain, _)| Reverse(*strain));
-        let (mut quota, mut allowed) = (self.quota.clone(), BTreeMap::<NodeId, Vec<Place>>::new());
+        let mut quota = self.quota.clone();
+        let mut allowed = BTreeMap::<NodeId, Vec<Place>>::new();
         while let Some((_, place)) = candidates.pop() {
             if self.count_allowed(&quota, who.run, &hold(place)) > 0 {
                 quota.charge(&subject, &hold(place), input.moment());

@@ -88,9 +88,10 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
     }
     let placed = members.first().map_or(now, |member| member.placed);
     let last_save = find_last_save(&members, elastic.save_interval.unwrap_or_default());
-    let (saved, lead) = (last_save.unwrap_or(placed), find_rental_lead(pool));
-    let (size, horizon) =
-        (run.elements.count(), find_horizon(run, elastic, now.since(placed), now.since(saved)));
+    let saved = last_save.unwrap_or(placed);
+    let lead = find_rental_lead(pool);
+    let size = run.elements.count();
+    let horizon = find_horizon(run, elastic, now.since(placed), now.since(saved));
     let due = elastic.save_interval.map(|interval| saved.after(interval));
     // Nodes that are rented together become ready one by one, so the start counts as a checkpoint while they arrive.
     // Growing then loses all work since the start, and must pay off before the next checkpoint, when the run could grow

@@ -144,7 +144,8 @@ impl<'a> PoolScenario<'a> {
         time: Millis,
         leaving: &[Fence],
     ) -> Option<Window> {
-        let (view, now) = (self.view, self.view.input.now);
+        let view = self.view;
+        let now = self.view.input.now;
         if self.excluded.contains(&node) {
             return None;
         } else if self.is_vacant {

@@ -100,7 +100,8 @@ impl StopStage<'_> {
 
     /// Returns the pool as it will be once the decisions so far have taken effect.
     fn to_scenario(&self) -> PoolScenario<'_> {
-        let (input, mut scenario) = (self.view.input, self.unplaced.to_scenario(self.view));
+        let input = self.view.input;
+        let mut scenario = self.unplaced.to_scenario(self.view);
         scenario.quota.clone_from(self.quota);
         for (subject, holding) in super::moves::fallback::list_charges(input, self.arrivals, self.view.id) {
             scenario.quota.charge(&subject, &[holding], input.moment());
@@ -113,7 +114,9 @@ impl StopStage<'_> {
     }
 
     fn serve_waiting_runs(&self, effects: &mut StopEffects, plan: &mut Plan) -> Option<Rearrangement> {
-        let (view, unplaced, state) = (self.view, self.unplaced, self.view.input.state);
+        let view = self.view;
+        let unplaced = self.unplaced;
+        let state = self.view.input.state;
         let is_short = unplaced.has_blocked || unplaced.has_limited || !self.elastic.is_empty();
         let queue = unplaced.queue.filter(|queue| is_short && queue.runs() > 0)?;
         let has_holders = unplaced.timeline.bookings.iter().any(|booking| booking.is_active(view.input.now));
@@ -124,7 +127,8 @@ impl StopStage<'_> {
         }
         let supply = Some(StopSupply::survey(view, self.elastic))
             .filter(|supply| has_rights || supply.is_flexible())?;
-        let (guarantees, mut served) = (Guarantees::new(state, view.pool), plan.decided_runs());
+        let guarantees = Guarantees::new(state, view.pool);
+        let mut served = plan.decided_runs();
         let mut base = self.to_scenario();
         for round in list_rounds(has_holders, self.has_owners()) {
             let is_for_holders = round == ChallengerRound::Holders;
@@ -188,7 +192,9 @@ impl StopStage<'_> {
         is_for_holders: bool,
         plan: &mut Plan,
     ) -> Option<ChallengeResult> {
-        let (state, id, demand) = (self.view.input.state, challenger.id, &challenger.demand);
+        let state = self.view.input.state;
+        let id = challenger.id;
+        let demand = &challenger.demand;
         let mut who = Eligibility::new(id, demand);
         let reservations = base.timeline.reservations();
         let mut concessions = Vec::new();
@@ -250,7 +256,9 @@ impl StopStage<'_> {
         challenger: &Challenger<'_>,
         is_for_holders: bool,
     ) -> std::collections::BTreeSet<usize> {
-        let (state, id, reservations) = (self.view.input.state, challenger.id, base.timeline.reservations());
+        let state = self.view.input.state;
+        let id = challenger.id;
+        let reservations = base.timeline.reservations();
         let is_honoured = |other: &Reservation| match other.kind {
             ReservationKind::Claim => true,
             _ if other.run == id => false,
@@ -274,7 +282,8 @@ impl StopStage<'_> {
         let nodes @ 1.. = self.open + self.view.nodes.pool(self.view.id)?.coming().len() as u64 else {
             return None;
         };
-        let (run, demand) = (challenger.run, challenger.demand);
+        let run = challenger.run;
+        let demand = challenger.demand;
         let on_new_nodes = u32::try_from(nodes)
             .ok()?
             .checked_mul(elements_per_node(self.view.pool.capacity(), &run.need))?;
@@ -286,7 +295,8 @@ impl StopStage<'_> {
         challenger.demand.members =
             demand.members.checked_sub(on_new_nodes).filter(|members| *members > 0)?;
         let mut base = base.clone();
-        let (input, pool) = (self.view.input, self.view.pool);
+        let input = self.view.input;
+        let pool = self.view.pool;
         let holding = Holding {
             running: 0,
             ..input.state.find_holding(challenger.id, pool, run.need, on_new_nodes, None)
@@ -341,7 +351,8 @@ impl StopStage<'_> {
 
     /// Restarts an elastic run that has just saved, if it can grow within its team's guarantee by stopping borrowers.
     fn grow_owner(&self, plan: &mut Plan) -> Option<Rearrangement> {
-        let (view, state) = (self.view, self.view.input.state);
+        let view = self.view;
+        let state = self.view.input.state;
         let is_quiet = !self.has_started
             && view.nodes.pool(view.id).is_none_or(|nodes| nodes.coming().len() == 0)
             && self.unplaced.elastic_nodes == 0
@@ -352,12 +363,14 @@ impl StopStage<'_> {
         self.elastic.iter().find_map(|&id| {
             let chance =
                 find_growth_chance(state, id, view.input.now).ok().filter(|chance| chance.is_fresh)?;
-            let (own, guarantees) = (self.find_elastic_unit(id)?, Guarantees::new(state, view.pool));
+            let own = self.find_elastic_unit(id)?;
+            let guarantees = Guarantees::new(state, view.pool);
             // Nothing is stopped for a run that new nodes can serve.
             if self.open > 0 && own.run.demand().topology != Topology::Required {
                 return None;
             }
-            let (elastic, mut base) = (own.run.elastic()?, self.to_scenario());
+            let elastic = own.run.elastic()?;
+            let mut base = self.to_scenario();
             own.members.iter().for_each(|(fence, attempt)| base.stop(*fence, attempt));
             let member = state.find_holding(id, view.pool, own.run.need, 1, Some(own.first().node));
             let guaranteed = base.quota.count_guaranteed(&state.find_subject(id, view.pool), member);
@@ -394,7 +407,8 @@ fn count_members_without_room(
     {
         return None;
     }
-    let (mut refunded, mut concessions) = (base.clone(), Vec::new());
+    let mut refunded = base.clone();
+    let mut concessions = Vec::new();
     units.iter().for_each(|unit| challenger.add_concessions(unit, &mut concessions));
     for concession in concessions.iter().filter(|concession| concession.from <= base.at) {
         if let rights::Conceded::Unit(unit, size) = concession.what {
@@ -409,7 +423,8 @@ fn count_members_without_room(
 
 /// Lists the nodes on which a challenger may start. An owner has its rights only where its team's guarantee applies.
 fn list_nodes(scenario: &PoolScenario<'_>, challenger: &Challenger<'_>) -> Vec<NodeId> {
-    let (PoolInPass { input, pool, .. }, demand) = (scenario.view, &challenger.demand);
+    let PoolInPass { input, pool, .. } = scenario.view;
+    let demand = &challenger.demand;
     let subject = input.state.find_subject(challenger.id, pool);
     let mut nodes = scenario.view.list_ready_nodes();
     nodes.retain(|node| {

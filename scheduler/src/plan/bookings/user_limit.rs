@@ -23,7 +23,8 @@ pub(super) struct BookedHolding {
 impl PlannedBooking {
     /// Counts the attempts and the claims of the state.
     pub(super) fn load_holdings(&mut self, input: &PlanInput<'_>) {
-        let (state, nodes) = (input.state, Vec::from_iter(self.parts.keys().copied()));
+        let state = input.state;
+        let nodes = Vec::from_iter(self.parts.keys().copied());
         for (_, attempt) in nodes.into_iter().flat_map(|node| state.attempts_on(node)) {
             let until = predict_end(attempt.stated_end(), input.now).max(input.now.after(Millis(1)));
             let place = Place { node: attempt.node, devices: attempt.devices };

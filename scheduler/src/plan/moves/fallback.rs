@@ -128,7 +128,8 @@ fn awaits_nodes(input: &PlanInput<'_>, id: RunId, pools: PoolsView<'_>, growth: 
     let Some((run, pool)) = found.filter(|(run, pool)| gets_nodes(run.pool, pool, pools, growth)) else {
         return false;
     };
-    let (timeline, demand) = (PoolTimeline::new(list_planned(input, run.pool)), run.demand());
+    let timeline = PoolTimeline::new(list_planned(input, run.pool));
+    let demand = run.demand();
     let view = PoolInPass { input, id: run.pool, pool, nodes: pools.nodes };
     let mut scenario = PoolScenario::new(view, &timeline, input.silent, None);
     scenario.quota.clone_from(&growth.quota);
@@ -156,7 +157,8 @@ impl<'a, 'g> Mover<'a, 'g> {
         growth: &'a mut Growth<'g>,
         plan: &'a mut Plan,
     ) -> Self {
-        let (routes, mut decided) = (Routes::new(input), plan.decided_runs());
+        let routes = Routes::new(input);
+        let mut decided = plan.decided_runs();
         decided.extend(input.state.claims().map(|(run, _)| run));
         Mover {
             input,
@@ -233,7 +235,8 @@ impl<'a, 'g> Mover<'a, 'g> {
     }
 
     fn move_guest(&mut self, id: RunId, run: &Run) {
-        let (input, pools) = (self.input, self.pools);
+        let input = self.input;
+        let pools = self.pools;
         let state = input.state;
         self.plan.steps += 1;
         let is_limited =
@@ -279,7 +282,8 @@ pub(crate) struct FallbackObstacles {
 pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: RunId) -> FallbackObstacles {
     let state = input.state;
     let mut found = FallbackObstacles::default();
-    let (pools, mut growth) = (PoolsView::of(index), Growth::of(input));
+    let pools = PoolsView::of(index);
+    let mut growth = Growth::of(input);
     let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
         return found;
     };

@@ -66,7 +66,8 @@ impl<'a> Routes<'a> {
     }
 
     fn list_fallbacks(&mut self, pool: PoolId, id: RunId, run: &Run) -> Vec<FallbackRoute<'a>> {
-        let (state, now) = (self.state, self.now);
+        let state = self.state;
+        let now = self.now;
         let all = self.find_fallbacks(pool);
         // A run that is on schedule for its deadline waits for a low-priority VM.
         let is_on_schedule = behind_at(run, all).is_some_and(|until| until > now);

@@ -52,7 +52,8 @@ pub(crate) fn list_claims(state: &State, pool: PoolId) -> Vec<LiveClaim<'_>> {
 impl LiveClaim<'_> {
     /// Returns the claimed places, if the run fits there in `scenario`. Claims of earlier machine versions name only nodes.
     pub(crate) fn find_places(&self, scenario: &PoolScenario<'_>) -> Option<Vec<Place>> {
-        let (demand, PreemptionClaim { places, nodes, .. }) = (self.run.demand(), self.stored);
+        let demand = self.run.demand();
+        let PreemptionClaim { places, nodes, .. } = self.stored;
         if places.is_empty() {
             let nodes = Vec::from_iter(nodes.iter().map(|(node, _)| *node));
             return scenario.fit(Eligibility::new(self.id, &demand), &demand, &nodes);
@@ -88,7 +89,8 @@ impl PoolTimeline {
         wait: std::ops::Range<Millis>,
         is_owner: bool,
     ) {
-        let (from, to) = (wait.start, wait.end.after(claim.run.demand().time).after(Millis(1)));
+        let from = wait.start;
+        let to = wait.end.after(claim.run.demand().time).after(Millis(1));
         let amounts =
             places.iter().map(|place| (place.node, NodeAmount::from_need(&claim.run.need, place.devices)));
         let kind = ReservationKind::Claim;

@@ -77,7 +77,8 @@ impl<'a> PoolConstraints<'a> {
         id: PoolId,
         quota: &RunQuotas,
     ) -> Option<PoolConstraints<'a>> {
-        let (state, pool) = (input.state, input.state.pool(id)?);
+        let state = input.state;
+        let pool = input.state.pool(id)?;
         let share_of_gpu =
             state.find_run_rules(id, None).find_share_of_gpu().filter(|_| !mutants::is(Mutant::StrandGpus));
         if share_of_gpu.is_none() && !quota.covers(&pool.settings) {
@@ -86,7 +87,8 @@ impl<'a> PoolConstraints<'a> {
         let mut units = quota.list_meters(&pool.settings).map(|meter| &meter.scope().unit);
         let has_models =
             state.machines().has_pool(id) && units.any(|unit| matches!(unit, QuotaUnit::GpusOfModel(_)));
-        let (kinds, spare) = (OnceCell::new(), OnceCell::new());
+        let kinds = OnceCell::new();
+        let spare = OnceCell::new();
         Some(PoolConstraints {
             input,
             id,
@@ -127,7 +129,8 @@ impl<'a> PoolConstraints<'a> {
     pub(crate) fn keeps_promises(&self, run: RunId, time: Millis, holdings: &[Holding<'_>]) -> bool {
         let now = self.input.moment();
         self.promises.iter().all(|promise| {
-            let (subject, waiting) = (self.find_subject(run), self.find_subject(promise.run));
+            let subject = self.find_subject(run);
+            let waiting = self.find_subject(promise.run);
             if promise.run == run || (subject.user != waiting.user && !promise.is_first) {
                 return true;
             }
@@ -199,7 +202,8 @@ impl<'a> PoolConstraints<'a> {
     /// Returns an upper bound on the number of further runs with `demand` that quota allows, using the accounts of
     /// `run`.
     pub(crate) fn count_allowed(&self, run: RunId, demand: &Demand) -> u64 {
-        let (subject, now) = (self.find_subject(run), self.input.moment());
+        let subject = self.find_subject(run);
+        let now = self.input.moment();
         let anywhere = self.quota.count_allowed(
             &subject,
             &[self.find_holding(run, demand.need, demand.members, None)],
@@ -286,7 +290,9 @@ impl<'a> PoolConstraints<'a> {
         need: Need,
         mut hosts: Vec<(NodeId, u32)>,
     ) -> Vec<(NodeId, u32)> {
-        let (subject, now, mut quota) = (self.find_subject(run), self.input.moment(), self.quota.clone());
+        let subject = self.find_subject(run);
+        let now = self.input.moment();
+        let mut quota = self.quota.clone();
         hosts.retain_mut(|(node, members)| {
             *members = self.count_spare_fits(*node, need).min(*members);
             if self.find_kinds(need).is_some() {
@@ -309,8 +315,9 @@ impl<'a> PoolConstraints<'a> {
 
     /// Charges the constraints for the run `who`, which starts an element of `demand` in each of `places`.
     pub(crate) fn charge(&mut self, who: &Eligibility, demand: &Demand, places: &[Place]) {
-        let (subject, now, end) =
-            (self.find_subject(who.run), self.input.moment(), self.input.now.after(demand.time));
+        let subject = self.find_subject(who.run);
+        let now = self.input.moment();
+        let end = self.input.now.after(demand.time);
         let holdings = list_charges(self.input.state, self.pool, who, demand.need, places);
         self.quota.charge(&subject, &holdings, now);
         for promise in self.promises.iter_mut().filter(|promise| end > promise.from) {

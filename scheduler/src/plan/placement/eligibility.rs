@@ -193,8 +193,10 @@ fn withhold(state: &State, node: NodeId, window: Window, part: &BookedPart) -> W
     if part.is_whole {
         return window.close();
     }
-    let (booked, idle) = (part.devices.intersection(window.gpus()), window.list_gpus_with(1000));
-    let (mut counted, mut held) = (booked.intersection(idle), Resources::default());
+    let booked = part.devices.intersection(window.gpus());
+    let idle = window.list_gpus_with(1000);
+    let mut counted = booked.intersection(idle);
+    let mut held = Resources::default();
     for (_, attempt) in state.attempts_on(node) {
         let busy = attempt.devices.intersection(booked).difference(idle);
         if !busy.is_empty() {

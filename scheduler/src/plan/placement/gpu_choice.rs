@@ -43,7 +43,8 @@ impl PoolTimeline {
         preferred: Place,
         window: &Window,
     ) -> Option<(Drawbacks, Devices)> {
-        let (node, resources) = (preferred.node, view.find_resources(&demand.need, preferred.node));
+        let node = preferred.node;
+        let resources = view.find_resources(&demand.need, preferred.node);
         let fitting = window.choose_devices(&resources, preferred.devices)?;
         let rater = GpuRater {
             records: view.input.state.gpu_records(node),
@@ -108,8 +109,8 @@ impl GpuRater<'_> {
     pub(crate) fn choose(&self, free: Devices, preferred: Devices) -> Devices {
         let count = preferred.count();
         let measure_cost = |devices: Devices| {
-            let (inside, cut) =
-                (self.count_links(devices, devices), self.count_links(devices, free.difference(devices)));
+            let inside = self.count_links(devices, devices);
+            let cut = self.count_links(devices, free.difference(devices));
             (self.rate(devices), Reverse(inside), cut)
         };
         if count == 0 || measure_cost(preferred) == (Drawbacks::default(), Reverse(0), 0) {

@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn a_node_map_agrees_with_a_btree_map_across_pages() {
-        let (mut map, mut oracle) = (NodeMap::default(), BTreeMap::new());
+        let mut map = NodeMap::default();
+        let mut oracle = BTreeMap::new();
         for (step, id) in [33, 0, 31, u64::MAX, 32, 33, 1 << 40, 64].into_iter().enumerate() {
             assert_eq!(map.entry(NodeId(id)).replace(step), oracle.insert(NodeId(id), step));
         }

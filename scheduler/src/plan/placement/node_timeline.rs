@@ -213,7 +213,8 @@ impl Window {
     /// Returns `preferred` if an element with `resources` fits on those devices, and otherwise the fullest devices on
     /// which it does. Returns `None` if it does not fit at all.
     pub(crate) fn choose_devices(&self, resources: &Resources, preferred: Devices) -> Option<Devices> {
-        let (free, shape) = (self.free?.to_free(), packing::task_shape(resources)?);
+        let free = self.free?.to_free();
+        let shape = packing::task_shape(resources)?;
         if free.minus(&shape, preferred).is_some() {
             return Some(preferred);
         }

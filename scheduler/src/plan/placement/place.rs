@@ -170,7 +170,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     /// The run may not start on excluded nodes, on nodes without the labels that it requires, or on resources that are
     /// reserved or booked before it would end.
     fn load_openings(&mut self, who: &Eligibility, demand: &Demand) -> OpeningsKey {
-        let (state, now) = (self.input.state, self.input.now);
+        let state = self.input.state;
+        let now = self.input.now;
         let exclusions =
             self.timeline.bookings.iter().map(|booking| booking.excludes(state, who, now)).collect();
         let exemptions =
@@ -219,7 +220,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     /// Places what fits, and returns the rest. `elastic` has the pool's running elastic runs.
     pub(crate) fn place(mut self, elastic: &[RunId], plan: &mut Plan) -> Unplaced<'q> {
         self.unplaced.excluded.extend(&plan.over_quota);
-        let (state, first) = (self.input.state, plan.commands.len());
+        let state = self.input.state;
+        let first = plan.commands.len();
         let mut is_queue_outdated = self.serve_claims(plan);
         // An elastic run that started on its claim may borrow only what queued runs leave over, so walk the queue in
         // this same pass.
@@ -329,8 +331,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     /// Takes the capacity and the quota for an element of `demand` in each of `places`, for the rest of the pass.
     fn take_places(&mut self, who: &Eligibility, demand: &Demand, places: &[Place]) -> Option<()> {
         for &Place { node, devices } in places {
-            let (resources, until) =
-                (self.view().find_resources(&demand.need, node), self.input.now.after(demand.time));
+            let resources = self.view().find_resources(&demand.need, node);
+            let until = self.input.now.after(demand.time);
             self.taken.push(self.nodes.take_capacity(node, &resources, devices, until)?);
             self.timeline.record_start(node, || NodeAmount::from_placement(&resources, devices), until);
             self.openings.retain(|_, openings| !openings.limited.contains_key(&node));

@@ -90,7 +90,8 @@ fn build_probe<'a>(
     pools: PoolsView<'a>,
     quota: &RunQuotas,
 ) -> Option<Probe<'a>> {
-    let (pool, nodes) = (input.state.pool(id)?, pools.nodes.pool(id)?);
+    let pool = input.state.pool(id)?;
+    let nodes = pools.nodes.pool(id)?;
     // Return early if the pool is simply full, which is common and cheap to check.
     nodes.last_host(&demand.need, demand.members.into(), input.silent)?;
     let view = PoolInPass { input, id, pool, nodes: pools.nodes };
@@ -109,7 +110,8 @@ fn build_probe<'a>(
         let mut scenario = probe.to_scenario();
         scenario.quota = RunQuotas::default();
         let scenario = scenario.finish_stops();
-        let (places, start) = (claim.find_places(&scenario)?, claim.find_start(input.state, input.now)?);
+        let places = claim.find_places(&scenario)?;
+        let start = claim.find_start(input.state, input.now)?;
         probe.timeline.reserve_claim(claim, &places, input.now..start, false);
     }
     queue.map_or(Some(()), |queue| probe.reserve_for_queue(queue)).map(|()| probe)
@@ -158,7 +160,8 @@ impl Probe<'_> {
             QueueWalk::new(input, pool, queue.demands().map(|(lane, root)| (lane, root.bounds.first, root)));
         let mut tries = 0..MAX_DEMANDS;
         while let Some((lane, first, demands)) = walk.next() {
-            let (run, demand) = (first.run(), &demands.bounds.min);
+            let run = first.run();
+            let demand = &demands.bounds.min;
             if self
                 .constraints
                 .as_ref()
@@ -180,7 +183,8 @@ impl Probe<'_> {
             tries.next().filter(|_| !fits)?;
             let is_owner = self.constraints.as_ref().is_some_and(|pool| pool.is_guaranteed(run, demand));
             let is_overdue = is_owner || demands.bounds.queued.after(input.limits.patience) <= input.now;
-            let (who, without) = (Eligibility::new(run, demand), &self.find_unusable(demand, run));
+            let who = Eligibility::new(run, demand);
+            let without = &self.find_unusable(demand, run);
             let request = ReservationRequest { demand, who, without, growth: None, scenario: None };
             if let Some(start) = StartSearch::new(&self.timeline, view, request).find_start(is_overdue) {
                 self.timeline.reserve(view, demand, &start, ReservationKind::Queue, is_owner);

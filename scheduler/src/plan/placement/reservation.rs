@@ -101,7 +101,8 @@ impl PoolTimeline {
         kind: ReservationKind,
         is_owner: bool,
     ) {
-        let (state, run) = (view.input.state, start.who.run);
+        let state = view.input.state;
+        let run = start.who.run;
         let from = if start.at == Millis::NEVER { view.input.now } else { start.at };
         let to = start.at.after(demand.time);
         let on_nodes = start.nodes.iter().filter(|_| start.places.is_empty()).filter_map(|&(id, members)| {
@@ -168,7 +169,8 @@ impl<'a> StartSearch<'a> {
         view: PoolInPass<'a>,
         request: ReservationRequest<'a>,
     ) -> Self {
-        let (now, boot) = (view.input.now, view.pool.usual_boot_time());
+        let now = view.input.now;
+        let boot = view.pool.usual_boot_time();
         let mut search = StartSearch { timeline, view, request, new_nodes: Vec::new() };
         if let Some(growth) = request.growth {
             let coming = view.nodes.pool(view.id).into_iter().flat_map(PoolNodes::coming);
@@ -247,7 +249,8 @@ impl<'a> StartSearch<'a> {
         }
         // These counts ignore reservations, so they are an upper bound that only grows over time.
         let hosts = self.view.nodes.pool(self.view.id).map(|nodes| nodes.hosts(&demand.need));
-        let (mut counts, mut total) = (NodeMap::default(), 0);
+        let mut counts = NodeMap::default();
+        let mut total = 0;
         for (node, count) in hosts.into_iter().flatten().filter(|(node, _)| !without.contains(node)) {
             *counts.entry(node) = Some(count);
             total += u64::from(count);
@@ -286,7 +289,8 @@ impl<'a> StartSearch<'a> {
 
     /// Returns a start on `hosts` that `scenario` allows, on the nodes that [`StartSearch::try_start`] prefers if possible.
     fn try_start_in(&self, scenario: &PoolScenario<'_>, hosts: &NodeMap<u32>) -> Option<PlannedStart> {
-        let (ReservationRequest { demand, who, .. }, at) = (self.request, scenario.at);
+        let ReservationRequest { demand, who, .. } = self.request;
+        let at = scenario.at;
         let has_quota = scenario.has_quota(&who, demand);
         if !has_quota && !self.timeline.is_holder(self.view.input.state, who.run, at) {
             return None;
@@ -348,7 +352,8 @@ impl<'a> StartSearch<'a> {
     /// shortfall. Only the ends up to `horizon` count. Returns `None` if the pool has too few nodes that are large
     /// enough.
     fn find_unknown(&self, horizon: Millis) -> Option<PlannedStart> {
-        let (ReservationRequest { demand, without, .. }, now) = (self.request, self.view.input.now);
+        let ReservationRequest { demand, without, .. } = self.request;
+        let now = self.view.input.now;
         let nodes = self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing);
         let nodes = nodes.map(|(_, node)| node).filter(|node| !without.contains(node));
         let nodes = nodes.map(|node| (node, self.count_usable_when_empty(node))).filter(|(_, max)| *max > 0);
@@ -358,7 +363,8 @@ impl<'a> StartSearch<'a> {
             Topology::Any | Topology::Preferred => demand.members as usize + SPARE_NODES_CONSIDERED,
         };
         let hosts = nodes.take(considered).filter_map(|(id, max)| {
-            let (node, holds) = (self.timeline.load_node(self.view, id)?, &self.list_holds(id));
+            let node = self.timeline.load_node(self.view, id)?;
+            let holds = &self.list_holds(id);
             let window = self.restrict(id, node.find_window(holds, horizon, Millis::NEVER), now);
             let opening = self.restrict(id, node.find_opening(holds, now, Millis::NEVER), now);
             let shortfall = [window, opening].map(|window| node.measure_shortfall(&window, &demand.need));
@@ -369,7 +375,8 @@ impl<'a> StartSearch<'a> {
             return Some(PlannedStart { horizon, ..start });
         };
         // Collecting resources is futile if quota would not allow the run on them even once they are free.
-        let (who, empty) = (self.request.who, scenario.clone().stop_all());
+        let who = self.request.who;
+        let empty = scenario.clone().stop_all();
         let nodes = Vec::from_iter(start.nodes.iter().map(|(node, _)| *node));
         let places = empty
             .fit(who, demand, &nodes)
@@ -408,7 +415,8 @@ impl<'a> StartSearch<'a> {
 
     /// Distributes the members over hosts, which are in order of preference, and over new nodes.
     fn assign(&self, at: Millis, hosts: Vec<HostCapacity>) -> Option<PlannedStart> {
-        let (from, to) = (at.min(AFTER_KNOWN_ENDS), at.after(self.request.demand.time));
+        let from = at.min(AFTER_KNOWN_ENDS);
+        let to = at.after(self.request.demand.time);
         let overlapping =
             self.timeline.reservations().iter().filter(|other| other.from < to && from < other.to);
         let taken: usize = overlapping.map(|other| other.future_nodes).sum();

@@ -45,8 +45,8 @@ impl SpareCapacity {
     /// Returns what `fractions` hold beyond the share of their GPUs.
     fn find_excess(&self, fractions: Resources) -> Resources {
         let gpus = fractions.gpu_milli.div_ceil(1000);
-        let (vcpu, memory_mib) =
-            (self.share.vcpu.saturating_mul(gpus), self.share.memory_mib.saturating_mul(gpus.into()));
+        let vcpu = self.share.vcpu.saturating_mul(gpus);
+        let memory_mib = self.share.memory_mib.saturating_mul(gpus.into());
         subtract(fractions, &Resources { vcpu, memory_mib, gpu_milli: 0 })
     }
 

@@ -269,7 +269,8 @@ impl PoolTimeline {
         holds: &[Hold],
         time: Millis,
     ) -> Option<Window> {
-        let (now, end) = (view.input.now, view.input.now.after(time));
+        let now = view.input.now;
+        let end = view.input.now.after(time);
         if holds.iter().any(|hold| hold.overlaps(now, end)) && !mutants::is(Mutant::IgnorePromises) {
             Some(self.load_node(view, node)?.find_opening(holds, now, end))
         } else {
@@ -308,7 +309,8 @@ impl PoolTimeline {
         who: &Eligibility,
         mut barred: BTreeSet<NodeId>,
     ) -> Openings {
-        let (state, now) = (view.input.state, view.input.now);
+        let state = view.input.state;
+        let now = view.input.now;
         // Most nodes of a wide reservation are full, and the index rules those out by itself.
         let has_room =
             |node| !needs_cpus || view.nodes.find_ready(node).is_some_and(|(free, _)| free.cpu > 0);
@@ -387,7 +389,8 @@ fn merge(
     one: impl Iterator<Item = (Millis, NodeId)>,
     other: impl Iterator<Item = (Millis, NodeId)>,
 ) -> impl Iterator<Item = (Millis, NodeId)> {
-    let (mut one, mut other) = (one.peekable(), other.peekable());
+    let mut one = one.peekable();
+    let mut other = other.peekable();
     std::iter::from_fn(move || match (one.peek(), other.peek()) {
         (Some((first, _)), Some((second, _))) if second < first => other.next(),
         (Some(_), _) => one.next(),

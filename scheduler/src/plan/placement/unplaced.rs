@@ -190,10 +190,12 @@ impl<'a> Unplaced<'a> {
     /// Counts the unplaced elements outside gangs that quota would allow to start on new nodes. Returns `None` if the pool
     /// has no constraints.
     fn count_singles_within_quota(&self) -> Option<NeedCounts> {
-        let (mut constraints, mut allowed) = (self.constraints.clone()?, NeedCounts::default());
+        let mut constraints = self.constraints.clone()?;
+        let mut allowed = NeedCounts::default();
         let mut demands_left = MAX_LIMITED_DEMANDS;
         self.queue?.search(|lane, demands| {
-            let (first, min) = (demands.bounds.first.run(), &demands.bounds.min);
+            let first = demands.bounds.first.run();
+            let min = &demands.bounds.min;
             let max =
                 if min.members == 1 && demands_left > 0 { constraints.count_allowed(first, min) } else { 0 };
             if let Some(shape) = lane.shape(min).filter(|_| max > 0 && demands.is_item())

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 /// Records one overrun in the pool. The next pass finds those of other users.
 pub(crate) fn record_overrun(view: PoolInPass<'_>, plan: &mut Plan) {
-    let (state, now) = (view.input.state, view.input.now);
+    let state = view.input.state;
+    let now = view.input.now;
     let Some(options) = state.pool_options.get(&view.id) else { return };
     if options.classes.values().chain([&options.rules]).all(|rules| rules.limits.time.is_none()) {
         return;

@@ -97,7 +97,8 @@ impl<'q, T> QueueWalk<'q, T> {
         parts: impl Iterator<Item = (&'q Lane, Rank, T)>,
     ) -> Self {
         let order = pool.settings.order;
-        let (mut people, mut teams) = (Vec::<PersonTurns<'q, T>>::new(), Vec::new());
+        let mut people = Vec::<PersonTurns<'q, T>>::new();
+        let mut teams = Vec::new();
         for (lane, rank, part) in parts {
             let previous = people.last().map(|person| person.lane);
             let is_new_team =

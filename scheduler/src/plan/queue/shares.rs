@@ -41,7 +41,8 @@ impl<'a> PoolShares<'a> {
 
     /// Returns whether the waiting run `first` is ahead of `second` by band, pin, shares and rank.
     pub(crate) fn is_ahead(&self, first: RunId, second: RunId) -> bool {
-        let (state, order) = (self.input.state, self.pool.settings.order);
+        let state = self.input.state;
+        let order = self.pool.settings.order;
         let is_one_team = state.run(first).map(|run| run.team()) == state.run(second).map(|run| run.team());
         let find_key = |id: RunId| {
             let run = state.run(id)?;
@@ -66,7 +67,8 @@ impl<'a> PoolShares<'a> {
     /// odd remaining slot only after the others have caught up. Charging a whole run would also upset a pool that
     /// divides evenly.
     pub(crate) fn list_personal_shares(&self, team: &str, people: &[(&str, RunId)]) -> Vec<Ratio> {
-        let (histories, capacity) = (self.pool.people.get(team), self.pool.capacity());
+        let histories = self.pool.people.get(team);
+        let capacity = self.pool.capacity();
         let find_use = |(user, _): &(&str, RunId)| {
             let history = histories.and_then(|users| users.get(*user)).copied().unwrap_or_default();
             let past = history.average_milli(self.input.now).into();
@@ -90,7 +92,9 @@ impl<'a> PoolShares<'a> {
     pub(crate) fn find_team_weight(&self, team: &str) -> u32 {
         self.meters.iter().find_map(|meter| meter.find_team_weight(team)).unwrap_or_else(|| {
             let Account { region, family, tier, workspace, .. } = self.pool.account();
-            let (family, workspace, team) = (Some(family), Some(workspace), Some(team.to_owned()));
+            let family = Some(family);
+            let workspace = Some(workspace);
+            let team = Some(team.to_owned());
             let allowance =
                 self.input.state.quota().allowance(&QuotaKey { region, family, tier, workspace, team });
             allowance.map_or(1, |allowance| allowance.weight)

@@ -165,7 +165,8 @@ fn plan_node_requests(
     unplaced: &Unplaced<'_>,
     plan: &mut Plan,
 ) -> Vec<NodeRequest> {
-    let (view, nodes) = (PoolInPass { input, id, pool, nodes }, nodes.pool(id));
+    let view = PoolInPass { input, id, pool, nodes };
+    let nodes = nodes.pool(id);
     let serving = nodes.map_or(0, PoolNodes::serving) - released;
     let open = u64::from(pool.settings.max_instances.saturating_sub(pool.nodes));
     let open = open.min(input.state.affordable(id, input.wall));
@@ -248,7 +249,8 @@ fn plan_gang_requests(
     supply: &mut NodeSupply,
     plan: &mut Plan,
 ) -> Vec<u64> {
-    let (PoolInPass { input, pool, .. }, nodes) = (view, view.nodes.pool(view.id));
+    let PoolInPass { input, pool, .. } = view;
+    let nodes = view.nodes.pool(view.id);
     let booked = PoolTimeline::new(unplaced.timeline.bookings.clone());
     let mut batches = Vec::new();
     let mut used: u64 = 0;

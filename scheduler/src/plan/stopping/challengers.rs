@@ -74,7 +74,8 @@ pub(super) fn list_units(view: PoolInPass<'_>) -> Vec<StopUnit<'_>> {
 impl<'a> StopSupply<'a> {
     /// `elastic` has the pool's running elastic runs.
     pub(super) fn survey(view: PoolInPass<'a>, elastic: &[RunId]) -> StopSupply<'a> {
-        let (state, now) = (view.input.state, view.input.now);
+        let state = view.input.state;
+        let now = view.input.now;
         let options = state.pool_options.get(&view.id);
         let mut attempts = BTreeMap::new();
         if let Some(turn) = options.and_then(|options| options.yield_after) {
@@ -190,7 +191,9 @@ impl<'a> StopSupply<'a> {
         has_claims: bool,
     ) -> bool {
         let PoolInPass { input, pool, .. } = self.view;
-        let (state, first, min) = (input.state, demands.bounds.first.run(), &demands.bounds.min);
+        let state = input.state;
+        let first = demands.bounds.first.run();
+        let min = &demands.bounds.min;
         let band = match round {
             ChallengerRound::Holders => return scenario.timeline.is_holder(state, first, scenario.at),
             ChallengerRound::Owners(_)
@@ -250,7 +253,8 @@ impl<'a> StopSupply<'a> {
         if self.has_fresh_units {
             walk.sort_by(|demands| demands.bounds.min.service_level.into());
         }
-        let (mut groups, mut shortest) = (Vec::new(), BTreeMap::new());
+        let mut groups = Vec::new();
+        let mut shortest = BTreeMap::new();
         // A search visits every unit, so a large pool gets fewer of them.
         let mut budget: usize = 1024;
         for _ in 0..MAX_STEPS {

@@ -93,7 +93,8 @@ fn add_holding<'a>(state: &'a State, sums: &mut BTreeMap<TeamAccount<'a>, u64>, 
 
 impl<'a> Guarantees<'a> {
     pub(super) fn new(state: &'a State, pool: &Pool) -> Guarantees<'a> {
-        let (has_owners, mut stopping) = (state.run_quota().has_owners(&pool.settings), BTreeMap::new());
+        let has_owners = state.run_quota().has_owners(&pool.settings);
+        let mut stopping = BTreeMap::new();
         for (_, attempt) in state.attempts().take_while(|_| has_owners) {
             if attempt.stopping.is_some() {
                 add_holding(state, &mut stopping, attempt);
@@ -129,7 +130,8 @@ impl<'a> Guarantees<'a> {
     /// Returns whether `unit` holds owned GPUs beyond its team's guarantee, where `preemptible: false` has no effect.
     pub(super) fn is_uncovered(&self, unit: &StopUnit<'_>) -> bool {
         let list = || {
-            let (mut sums, mut uncovered) = (BTreeMap::new(), BTreeSet::new());
+            let mut sums = BTreeMap::new();
+            let mut uncovered = BTreeSet::new();
             for (fence, attempt) in self.state.attempts().filter(|(_, attempt)| attempt.stopping.is_none()) {
                 add_holding(self.state, &mut sums, attempt);
                 if let Some((account, [_, nominal, _])) = self.find_account(attempt)

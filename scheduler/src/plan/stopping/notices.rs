@@ -33,7 +33,8 @@ pub(crate) fn give_notices(
     bookings: &[PlannedBooking],
     plan: &mut Plan,
 ) -> bool {
-    let (input, state) = (view.input, view.input.state);
+    let input = view.input;
+    let state = view.input.state;
     let mut stops = BTreeMap::new();
     for booking in bookings.iter().filter(|_| !mutants::is(Mutant::KeepIntruders)) {
         let mut intruders = booking.parts.keys().flat_map(|node| booking.list_intruders(state, *node));
@@ -41,8 +42,8 @@ pub(crate) fn give_notices(
         for start in booking.periods.iter().map(|period| period.start) {
             let mut needed = None;
             for unit in &units {
-                let (fence, due) =
-                    (unit.members[0].0, PlannedBooking::find_notice_time(start, unit.first(), unit.run));
+                let fence = unit.members[0].0;
+                let due = PlannedBooking::find_notice_time(start, unit.first(), unit.run);
                 if due > input.now {
                     plan.look_again_at(due);
                 } else if is_always_stopped(booking, start, unit, input.now)
@@ -85,7 +86,8 @@ fn list_holders_runs(
     start: Millis,
     plan: &Plan,
 ) -> Vec<RunId> {
-    let (input, decided) = (view.input, plan.decided_runs());
+    let input = view.input;
+    let decided = plan.decided_runs();
     let is_holder = |id: RunId| input.state.is_booking_holder(id, &booking.stored.booking);
     let lanes = queue.into_iter().flat_map(Queue::lanes);
     let queued: BTreeSet<_> = lanes
@@ -117,7 +119,8 @@ fn find_needed(
     units: &[StopUnit<'_>],
     runs: &[RunId],
 ) -> BTreeSet<Fence> {
-    let (state, now) = (view.input.state, view.input.now);
+    let state = view.input.state;
+    let now = view.input.now;
     let timeline = PoolTimeline::new(bookings.to_vec());
     let nodes = Vec::from_iter(booking.parts.keys().copied());
     let mut base = PoolScenario::new(view, &timeline, view.input.silent, None).finish_stops();
@@ -155,10 +158,13 @@ fn simulate_window(
     units: &[&StopUnit<'_>],
     runs: &[RunId],
 ) -> (BTreeSet<Fence>, Vec<RunId>) {
-    let (state, start) = (base.view.input.state, base.at);
-    let (guarantees, nodes) =
-        (Guarantees::new(state, base.view.pool), Vec::from_iter(booking.parts.keys().copied()));
-    let (mut needed, mut started, mut counted) = (BTreeSet::new(), Vec::new(), booking.clone());
+    let state = base.view.input.state;
+    let start = base.at;
+    let guarantees = Guarantees::new(state, base.view.pool);
+    let nodes = Vec::from_iter(booking.parts.keys().copied());
+    let mut needed = BTreeSet::new();
+    let mut started = Vec::new();
+    let mut counted = booking.clone();
     for (id, run) in runs.iter().filter_map(|id| Some((*id, state.run(*id)?))) {
         let challenger = Challenger::new(&base, &guarantees, id, run);
         let who = Eligibility::new(id, &challenger.demand).keep_to_bookings(state);

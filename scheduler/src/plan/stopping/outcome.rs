@@ -76,8 +76,11 @@ impl<'a> StopProblem<'a> {
         nodes: &[NodeId],
         depth: SimulationDepth,
     ) -> Option<StopDecision<'a>> {
-        let (mut scenario, input) = (self.base.clone(), self.base.view.input);
-        let (mut losses, mut slots, mut restarting) = (TeamLosses::default(), 0, Vec::new());
+        let mut scenario = self.base.clone();
+        let input = self.base.view.input;
+        let mut losses = TeamLosses::default();
+        let mut slots = 0;
+        let mut restarting = Vec::new();
         for concession in &concessions {
             losses.add(&concession.losses);
             match concession.what {
@@ -102,7 +105,8 @@ impl<'a> StopProblem<'a> {
         if slots < self.missing_slots || !losses.are_permitted(self.challenger.is_owner) {
             return None;
         }
-        let (mut restarts, mut moving) = (Vec::new(), Vec::new());
+        let mut restarts = Vec::new();
+        let mut moving = Vec::new();
         for (unit, size) in restarting {
             match (size < unit.members.len()).then(|| scenario.find_restart_in_place(unit, size)).flatten() {
                 Some(places) => {
@@ -173,7 +177,8 @@ impl<'a> StopProblem<'a> {
         mut scenario: PoolScenario<'_>,
         mut moving: Vec<(&StopUnit<'_>, usize)>,
     ) -> Option<Vec<(RunId, Vec<Place>)>> {
-        let (view, reservations) = (scenario.view, scenario.timeline.reservations());
+        let view = scenario.view;
+        let reservations = scenario.timeline.reservations();
         let moved = moving.iter().filter(|(unit, size)| *size == unit.members.len()).map(|(unit, _)| *unit);
         if !self.is_worth_moving(&Vec::from_iter(moved)) {
             return None;
@@ -194,7 +199,8 @@ impl<'a> StopProblem<'a> {
 
     /// Returns whether the challenger gains more work than the `moved` units lose.
     fn is_worth_moving(&self, moved: &[&StopUnit<'_>]) -> bool {
-        let (pool, now) = (self.base.view.pool, self.base.view.input.now);
+        let pool = self.base.view.pool;
+        let now = self.base.view.input.now;
         let lose = |unit: &&StopUnit<'_>| {
             unit.measure_loss(pool, now) + measure_work(pool, unit.measure_size(pool), RESTART_TIME)
         };
@@ -230,7 +236,9 @@ impl StopDecision<'_> {
 
     /// Returns the command for the decision, after adding the claims that it takes over to `plan` as released.
     pub(super) fn into_rearrangement(self, problem: &StopProblem<'_>, plan: &mut Plan) -> Rearrangement {
-        let (id, mut stops, mut claims) = (problem.challenger.id, Vec::new(), self.restarts);
+        let id = problem.challenger.id;
+        let mut stops = Vec::new();
+        let mut claims = self.restarts;
         for concession in self.concessions {
             match concession.what {
                 Conceded::Unit(unit, _) => {

@@ -27,7 +27,8 @@ pub(crate) fn list_prospective_stops(
     outlook: StopOutlook,
 ) -> Option<Vec<ProspectiveStop>> {
     let state = base.view.input.state;
-    let (guarantees, units) = (Guarantees::new(state, base.view.pool), list_units(base.view));
+    let guarantees = Guarantees::new(state, base.view.pool);
+    let units = list_units(base.view);
     [true, false].into_iter().find_map(|is_owner| {
         let mut challenger = Challenger::new(base, &guarantees, id, state.run(id)?);
         (challenger.is_owner, challenger.outlook) = (is_owner, outlook);

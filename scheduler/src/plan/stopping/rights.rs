@@ -93,7 +93,8 @@ impl<'a> Challenger<'a> {
         id: RunId,
         run: &'a Run,
     ) -> Challenger<'a> {
-        let (view, state) = (scenario.view, scenario.view.input.state);
+        let view = scenario.view;
+        let state = scenario.view.input.state;
         let needs_gpus = !matches!(run.need, Need::Part(Resources { gpu_milli: 0, .. }));
         let mut intruders = BTreeMap::new();
         let own = scenario.timeline.list_own_bookings(state, id, scenario.at);
@@ -107,7 +108,8 @@ impl<'a> Challenger<'a> {
                 }
             }
         }
-        let (shares, demand) = (PoolShares::new(view.input, view.pool), run.demand());
+        let shares = PoolShares::new(view.input, view.pool);
+        let demand = run.demand();
         Challenger {
             view,
             guarantees,
@@ -139,7 +141,8 @@ impl<'a> Challenger<'a> {
 
     /// Adds every way in which `unit` may give way, now or later, to `found`.
     pub(super) fn add_concessions(&self, unit: &'a StopUnit<'a>, found: &mut Vec<Concession<'a>>) {
-        let (PoolInPass { input, pool, .. }, first) = (self.view, unit.first());
+        let PoolInPass { input, pool, .. } = self.view;
+        let first = unit.first();
         if unit.id == self.id {
             return;
         }
@@ -238,7 +241,8 @@ impl<'a> Challenger<'a> {
 
     /// Returns whether `unit` can resume from a checkpoint, and has no protection against a yield or a move.
     fn may_interrupt(&self, unit: &StopUnit<'_>) -> bool {
-        let (input, first) = (self.view.input, unit.first());
+        let input = self.view.input;
+        let first = unit.first();
         !unit.is_protected()
             && !first.tries.is_exhausted()
             && first.loan.is_none()
@@ -265,7 +269,8 @@ impl<'a> Challenger<'a> {
     /// Returns whether the guarantee of the challenger's own team covers `unit`, but would not cover any of the challenger.
     /// Another team could then preempt the challenger, and `unit` would reclaim from that team, in a cycle.
     fn would_forfeit_guarantee(&self, unit: &StopUnit<'_>) -> bool {
-        let (PoolInPass { input, pool, .. }, node) = (self.view, Some(unit.first().node));
+        let PoolInPass { input, pool, .. } = self.view;
+        let node = Some(unit.first().node);
         let uses_owned = || {
             let subject = input.state.find_subject(self.id, pool);
             let holding = input.state.find_holding(self.id, pool, self.demand.need, 1, node);
@@ -280,7 +285,8 @@ impl<'a> Challenger<'a> {
     /// Applies the pool's `preemption`. A higher band always wins. In the same band a unit stays, unless its team would
     /// keep at least the share that the challenger's team reaches.
     fn find_policy_rule(&self, unit: &StopUnit<'_>) -> Option<StopRule> {
-        let (band, [team, own_team]) = (find_challenging_band(self.run), [unit.run.team(), self.run.team()]);
+        let band = find_challenging_band(self.run);
+        let [team, own_team] = [unit.run.team(), self.run.team()];
         match self.view.pool.settings.policy.preemption {
             Preemption::None => None,
             _ if unit.run.band < band || mutants::is(Mutant::PreemptEquals) => Some(StopRule::Priority),
@@ -295,7 +301,8 @@ impl<'a> Challenger<'a> {
 
     /// Lists the sizes to which `unit` may shrink, the smallest first. Its first `booked` members go only to a holder.
     fn list_shrunk_sizes(&self, unit: &StopUnit<'_>, booked: usize) -> Vec<usize> {
-        let (input, state) = (self.view.input, self.view.input.state);
+        let input = self.view.input;
+        let state = self.view.input.state;
         // Unfinished children may be running in the members' places.
         let is_steady = || {
             unit.members.len() == unit.run.elements.count() as usize
@@ -328,7 +335,8 @@ impl<'a> Challenger<'a> {
 
     /// Returns the time from which `unit` may yield, in a pool whose turns have the length `turn`.
     fn find_yield_time(&self, unit: &StopUnit<'_>, turn: Millis, mature: Millis) -> Option<Millis> {
-        let (now, first) = (self.view.input.now, unit.first());
+        let now = self.view.input.now;
+        let first = unit.first();
         let due = first.placed.after(turn).max(mature).max(now);
         let will_save = match self.outlook {
             StopOutlook::Now => unit.is_fresh(turn, now),
@@ -342,7 +350,8 @@ impl<'a> Challenger<'a> {
     /// A run that never saves cannot give the turn back, so the rest of the unit's resources may be idle until it ends.
     /// Runs that state no time are mostly short.
     fn is_worth_yield(&self, unit: &StopUnit<'_>) -> bool {
-        let (size, wait) = (unit.measure_size(self.view.pool), self.run.planned_time());
+        let size = unit.measure_size(self.view.pool);
+        let wait = self.run.planned_time();
         let idle = u128::from(size.saturating_sub(self.measure_size())) * u128::from(wait.0);
         self.run.expected_time() == Millis::NEVER
             || self.run.has_save()
@@ -352,7 +361,8 @@ impl<'a> Challenger<'a> {
     /// Between teams or people, the challenger's share must not end up larger than the other's is now, so splitting
     /// work into short runs gains no share.
     fn may_take_turn_from(&self, unit: &StopUnit<'_>) -> bool {
-        let (shares, part) = (&self.shares, self.measure_size() as i64);
+        let shares = &self.shares;
+        let part = self.measure_size() as i64;
         let [team, own_team] = [unit.run.team(), self.run.team()];
         let [user, own_user] =
             [unit.id, self.id].map(|run| principal::user_of(self.view.input.state.owner(run)));
@@ -393,11 +403,13 @@ impl<'a> Challenger<'a> {
         scenario: &PoolScenario<'_>,
         position: usize,
     ) -> Option<Concession<'a>> {
-        let (input, state) = (self.view.input, self.view.input.state);
+        let input = self.view.input;
+        let state = self.view.input.state;
         let reservation = &scenario.timeline.reservations()[position];
         let other = Some(reservation.run)
             .filter(|other| reservation.kind == ReservationKind::Claim && *other != self.id)?;
-        let (claim, run) = (state.claim(other)?, state.run(other)?);
+        let claim = state.claim(other)?;
+        let run = state.run(other)?;
         let is_booked_for = |run| {
             claim
                 .places

@@ -58,7 +58,8 @@ fn find_minimal(
     suffices: &dyn Fn(&[usize]) -> bool,
     may_go_on: &dyn Fn() -> bool,
 ) -> Option<Vec<usize>> {
-    let (mut too_few, mut enough) = (0, order.len().min(1));
+    let mut too_few = 0;
+    let mut enough = order.len().min(1);
     while !suffices(&order[..enough]) {
         (too_few, enough) = (enough, Some(order.len().min(2 * enough)).filter(|more| *more > enough)?);
     }
@@ -85,12 +86,14 @@ fn find_minimal(
 impl<'a> StopProblem<'a> {
     /// Returns the cheapest decision that the search finds. It has no concessions if the challenger fits without any.
     pub(super) fn solve(&self, concessions: &'a [Concession<'a>]) -> Option<StopDecision<'a>> {
-        let (base, demand) = (&self.base, &self.challenger.demand);
+        let base = &self.base;
+        let demand = &self.challenger.demand;
         let mut all = Vec::from_iter(concessions);
         all.compact_sort_by_key(|concession| concession.cost);
         let usable = BTreeSet::from_iter(self.nodes.iter().copied());
-        let (mut freed, mut by_node, mut shrinks) =
-            (Vec::new(), BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut freed = Vec::new();
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        let mut shrinks = BTreeMap::<_, Vec<_>>::new();
         for (at, concession) in all.iter().enumerate() {
             let mut nodes = match concession.what {
                 Conceded::Claim(position) => base.timeline.list_reserved_nodes(position),
@@ -124,7 +127,8 @@ impl<'a> StopProblem<'a> {
 impl<'a> Solver<'a, '_> {
     /// Returns the concessions at `positions`. Of several for one unit, the one that leaves it the least counts.
     fn resolve(&self, positions: &[usize]) -> Vec<&'a Concession<'a>> {
-        let (mut claims, mut units) = (Vec::new(), BTreeMap::new());
+        let mut claims = Vec::new();
+        let mut units = BTreeMap::new();
         for &at in positions {
             match self.all[at].what {
                 Conceded::Claim(_) => claims.push(at),
@@ -140,7 +144,8 @@ impl<'a> Solver<'a, '_> {
     /// Lists the seeds, the most promising first. Returns `None` if all concessions together make too little room.
     fn list_seeds(&self) -> Option<Vec<Seed>> {
         let StopProblem { base, who, challenger, .. } = self.problem;
-        let (demand, mut rated) = (&challenger.demand, Vec::new());
+        let demand = &challenger.demand;
+        let mut rated = Vec::new();
         let mut room: u64 =
             self.open.iter().map(|node| u64::from(base.count_places(*who, demand, *node, &[]))).sum();
         for (&node, order) in &self.by_node {
@@ -230,7 +235,9 @@ impl<'a> Solver<'a, '_> {
     /// Returns the order in which concessions are added to `seed`. Those on other nodes help only a gang, or with quota.
     fn extend_seed(&self, seed: &Seed, seeds: &[Seed]) -> Vec<usize> {
         let StopProblem { base, who, challenger, missing_slots, .. } = self.problem;
-        let (state, demand, mut order) = (base.view.input.state, &challenger.demand, seed.chosen.clone());
+        let state = base.view.input.state;
+        let demand = &challenger.demand;
+        let mut order = seed.chosen.clone();
         let nodes = if seed.node.is_some() { seed.node.as_slice() } else { &self.freed[seed.chosen[0]] };
         if demand.members == 1 {
             order.extend(nodes.iter().flat_map(|node| &self.by_node[node]));
@@ -255,8 +262,9 @@ impl<'a> Solver<'a, '_> {
 
     /// Drops the concessions that add nothing to those before them, or that would take a team's guarantee.
     fn keep_permitted(&self, order: &[usize], may_overshoot: bool) -> Vec<usize> {
-        let (mut losses, mut units, mut seen) =
-            (TeamLosses::default(), BTreeMap::<Fence, (usize, usize)>::new(), BTreeSet::new());
+        let mut losses = TeamLosses::default();
+        let mut units = BTreeMap::<Fence, (usize, usize)>::new();
+        let mut seen = BTreeSet::new();
         self.steps.set(self.steps.get() + order.len() / 8);
         let is_permitted = |at: &usize| {
             let Conceded::Unit(unit, size) = self.all[*at].what else { return seen.insert(*at) };

@@ -77,7 +77,8 @@ impl<'a> StopUnit<'a> {
     pub(crate) fn find(state: &'a State, fence: Fence) -> Option<StopUnit<'a>> {
         let find = |fence| Some((fence, state.attempt(fence).filter(|attempt| attempt.stopping.is_none())?));
         let member @ (_, attempt) = find(fence)?;
-        let (id, run) = (attempt.slot.run, state.run(attempt.slot.run)?);
+        let id = attempt.slot.run;
+        let run = state.run(attempt.slot.run)?;
         let members = match run.gang() {
             Some(_) => run.elements.placed().filter_map(|(_, fence)| find(fence)).collect(),
             None => vec![member],
@@ -90,7 +91,8 @@ impl<'a> StopUnit<'a> {
         state: &'a State,
         attempts: &mut dyn Iterator<Item = (Fence, &'a Attempt)>,
     ) -> Vec<StopUnit<'a>> {
-        let (mut units, mut gangs) = (Vec::new(), BTreeSet::new());
+        let mut units = Vec::new();
+        let mut gangs = BTreeSet::new();
         for (fence, attempt) in attempts {
             if !gangs.contains(&attempt.slot.run)
                 && let Some(unit) = StopUnit::find(state, fence)

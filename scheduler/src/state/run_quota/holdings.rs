@@ -105,7 +105,8 @@ impl State {
             None => *pool.capacity(),
         };
         let names = node.map(|node| self.find_gpu_names(node)).unwrap_or_default();
-        let (resources, elements) = (need.on(&size), members.into());
+        let resources = need.on(&size);
+        let elements = members.into();
         Holding { resources, elements, names, devices: Devices::ALL, spare_devices: 0, running: 1, queued: 0 }
     }
 
@@ -414,8 +415,8 @@ impl State {
 
     /// Returns a copy of the ledger with all usage recomputed from the attempts and the waiting runs.
     pub(in crate::state) fn recount_quota(&self) -> RunQuotas {
-        let (mut quota, now) =
-            (RunQuotas { meters: self.run_quota.meters.clone(), ..RunQuotas::default() }, self.moment());
+        let mut quota = RunQuotas { meters: self.run_quota.meters.clone(), ..RunQuotas::default() };
+        let now = self.moment();
         if quota.is_empty() {
             return quota;
         }
@@ -435,7 +436,8 @@ impl State {
             let accounts = quota.list_accounts(self.moment()).into_iter().filter(|account| account.used > 0);
             accounts.map(|account| (account.key, account.used)).collect::<Vec<_>>()
         };
-        let (counted, held) = (list_use(&self.run_quota), list_use(&self.recount_quota()));
+        let counted = list_use(&self.run_quota);
+        let held = list_use(&self.recount_quota());
         if counted != held {
             broken.push(format!("the quota of runs counts {counted:?}, but runs hold {held:?}"));
         }

@@ -183,7 +183,8 @@ impl Meter {
 
     /// Calls `visit` with each bound on how much `subject` may add to its usage.
     pub(super) fn visit_bounds(&self, subject: &QuotaSubject<'_>, now: Now, visit: &mut dyn FnMut(UseBound)) {
-        let (scale, unused) = (self.scope.unit.scale(), MeterAccount::default());
+        let scale = self.scope.unit.scale();
+        let unused = MeterAccount::default();
         let accounts = [
             (AccountLevel::Everyone, &self.everyone, None),
             (AccountLevel::Team, self.teams.get(subject.team).unwrap_or(&unused), None),
@@ -278,7 +279,8 @@ impl Meter {
     }
 
     fn list_all_withheld(&self) -> impl Iterator<Item = (&str, u64)> {
-        let (lends, scale) = (self.find_binding_limit().is_none(), self.scope.unit.scale());
+        let lends = self.find_binding_limit().is_none();
+        let scale = self.scope.unit.scale();
         self.teams.iter().filter_map(move |(name, account)| {
             let Allowance { nominal, lending_limit, .. } = account.allowance?;
             let lent = if lends { lending_limit? } else { 0 };

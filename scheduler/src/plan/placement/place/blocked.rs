@@ -33,7 +33,8 @@ impl<'q> PoolPlacement<'_, 'q> {
     /// Records a run that does not fit, and reserves resources for it if the backfill policy allows. Returns whether the
     /// next run of its group is to be checked too.
     pub(super) fn record_blocked(&mut self, rank: Rank, group: &RunGroup<'q>, plan: &mut Plan) -> bool {
-        let (run, Demand { need, members, .. }) = (rank.run(), group.demand);
+        let run = rank.run();
+        let Demand { need, members, .. } = group.demand;
         if let Some(turn) = self.holder_turn {
             return self.record_blocked_holder(turn, run, &group.demand, plan);
         }
@@ -90,7 +91,8 @@ impl<'q> PoolPlacement<'_, 'q> {
     /// Lets the first run keep its turn if its reservation is about to begin. A run that needs a single GPU is not
     /// pinned: it loses only one turn, while a wide run would have to wait until all its GPUs are free together again.
     pub(super) fn pin_imminent_run(&self, plan: &mut Plan) {
-        let (state, now) = (self.input.state, self.input.now);
+        let state = self.input.state;
+        let now = self.input.now;
         if state.version() < crate::version::REARRANGEMENTS || plan.unfinished.contains(&self.id) {
             return;
         }
@@ -150,7 +152,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         // Quota may allow a node later that it forbids now, which the scenario finds out.
         let suitable = is_intricate
             .then(|| &self.without_labels(run, demand) | &self.list_borrowed_nodes(run, demand).collect());
-        let (scenario, without) = (scenario.as_ref(), suitable.as_ref().unwrap_or(without));
+        let scenario = scenario.as_ref();
+        let without = suitable.as_ref().unwrap_or(without);
         let start = self.list_offers(is_scattered).into_iter().find_map(|growth| {
             let search = StartSearch::new(
                 &self.timeline,
@@ -247,7 +250,8 @@ impl<'q> PoolPlacement<'_, 'q> {
     /// ends that, but leaves them idle, so it starts only when the wait is far longer than the runs that are in the
     /// way.
     fn has_lost_trust(&self, queued: Millis, start: &PlannedStart) -> bool {
-        let (state, waited) = (self.input.state, self.input.now.since(queued));
+        let state = self.input.state;
+        let waited = self.input.now.since(queued);
         if self.pool.settings.policy.backfill != Backfill::Predicted || waited < *TRUSTED_WAIT.start() {
             return false;
         }

@@ -48,7 +48,8 @@ impl PoolPlacement<'_, '_> {
     pub(super) fn widen_starts(&mut self, first: usize, has_walked_queue: bool, plan: &mut Plan) {
         let state = self.input.state;
         // If the queue walk ran out of steps, it is unknown how much capacity the queued runs leave over.
-        let (mut starts, has_seen_queue) = (Vec::new(), !plan.unfinished.contains(&self.id));
+        let mut starts = Vec::new();
+        let has_seen_queue = !plan.unfinished.contains(&self.id);
         for command in &mut plan.commands[first..] {
             // The queue walk starts an elastic run with a minimum of one as a single run, so convert that start to a
             // gang start.
@@ -99,8 +100,10 @@ impl PoolPlacement<'_, '_> {
         parts: u32,
         may_leave_booking: bool,
     ) -> Option<()> {
-        let (state, run) = (self.input.state, self.input.state.run(id)?);
-        let (started, mut unstarted) = (self.to_scenario(), self.to_scenario());
+        let state = self.input.state;
+        let run = self.input.state.run(id)?;
+        let started = self.to_scenario();
+        let mut unstarted = self.to_scenario();
         let holdings = state.list_holdings_at(id, self.pool, run.need, places);
         unstarted.quota.refund(&state.find_subject(id, self.pool), &holdings, self.input.moment());
         let scopes =
@@ -123,7 +126,8 @@ impl PoolPlacement<'_, '_> {
         run: &Run,
         places: &[Place],
     ) -> impl Iterator<Item = Eligibility> + use<> {
-        let (state, who) = (self.input.state, Eligibility::new(id, &run.demand()));
+        let state = self.input.state;
+        let who = Eligibility::new(id, &run.demand());
         let is_booked = places
             .iter()
             .all(|place| state.is_within_booking(id, place.node, place.devices, self.input.wall));
@@ -148,8 +152,10 @@ impl PoolPlacement<'_, '_> {
         places: &[Place],
         parts: u32,
     ) -> Option<Vec<Place>> {
-        let (state, demand, elastic, first) =
-            (self.input.state, run.demand(), run.elastic()?, *places.first()?);
+        let state = self.input.state;
+        let demand = run.demand();
+        let elastic = run.elastic()?;
+        let first = *places.first()?;
         let mut further = who.keep_to_model_of(state, first);
         further.is_started = true;
         let is_near = |node: &NodeId| {
@@ -169,7 +175,8 @@ impl PoolPlacement<'_, '_> {
             .iter()
             .map(|node| started.count_places(further, &demand, *node, &[]))
             .fold(0, u32::saturating_add);
-        let (size, step) = (places.len() as u32, elastic.settings.step.max(1));
+        let size = places.len() as u32;
+        let step = elastic.settings.step.max(1);
         let max = elastic
             .round_down(size.saturating_add((free / parts).min(self.limit.of(state, who.run))))?
             - size;
@@ -230,10 +237,12 @@ impl PoolPlacement<'_, '_> {
 
     /// Requests the nodes that a waiting run can use above its minimum, together with those for the minimum.
     fn plan_first_size(&mut self, id: RunId, supply: &mut u32) -> Option<()> {
-        let (state, now) = (self.input.state, self.input.now);
+        let state = self.input.state;
+        let now = self.input.now;
         let run = state.run(id).filter(|run| run.gang_at() <= now)?;
         let elastic = run.elastic().filter(|elastic| elastic.may_borrow(now))?;
-        let (hosts, per_node) = (self.list_free_hosts(run), self.count_fits_on_new_node(run));
+        let hosts = self.list_free_hosts(run);
+        let per_node = self.count_fits_on_new_node(run);
         let free = gang::members_that_fit(&hosts);
         let by_quota = self.constraints().map_or(u32::MAX, |pool| pool.count_allowed_members(id, run.need));
         let in_reach = free.saturating_add(supply.saturating_mul(per_node));
@@ -258,9 +267,12 @@ impl PoolPlacement<'_, '_> {
         supply: &mut u32,
         plan: &mut Plan,
     ) -> Option<()> {
-        let (state, now) = (self.input.state, self.input.now);
-        let (elastic, unit) = (run.elastic()?, StopUnit::find(state, run.elements.placed().next()?.1)?);
-        let (places, size) = (unit.list_places(usize::MAX), unit.members.len() as u32);
+        let state = self.input.state;
+        let now = self.input.now;
+        let elastic = run.elastic()?;
+        let unit = StopUnit::find(state, run.elements.placed().next()?.1)?;
+        let places = unit.list_places(usize::MAX);
+        let size = unit.members.len() as u32;
         let mut unstarted = self.to_scenario();
         unit.members.iter().for_each(|(fence, attempt)| unstarted.stop(*fence, attempt));
         unstarted.delay = run.grace;
@@ -281,7 +293,8 @@ impl PoolPlacement<'_, '_> {
             run.demand().topology != Topology::Required && !self.timeline.is_holder(state, id, now);
         let per_node = if may_rent { self.count_fits_on_new_node(run) } else { 0 };
         // Free places that are too few for a step of the run's range still count together with new nodes.
-        let (who, mut hosts) = (Eligibility::new(id, &run.demand()), count_by_node(&further));
+        let who = Eligibility::new(id, &run.demand());
+        let mut hosts = count_by_node(&further);
         if per_node > 0 && elastic.settings.step > 1 {
             hosts = self.timeline.narrow_hosts(self.view(), &who, &run.demand(), &self.list_free_hosts(run));
         }

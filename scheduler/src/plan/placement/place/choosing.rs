@@ -82,7 +82,8 @@ impl PoolPlacement<'_, '_> {
         node: NodeId,
         preferred: Devices,
     ) -> Option<(Drawbacks, Devices)> {
-        let (view, state) = (self.view(), self.input.state);
+        let view = self.view();
+        let state = self.input.state;
         let is_intricate = self.constraints().is_some_and(|pool| pool.is_intricate(demand.need));
         let is_plain = self.timeline.bookings.is_empty()
             && !state.gpus.contains(&node)

@@ -13,7 +13,8 @@ impl PoolPlacement<'_, '_> {
     /// Processes each claim in the pool by starting its run, reserving its resources or releasing it. Returns whether
     /// any run has started.
     pub(super) fn serve_claims(&mut self, plan: &mut Plan) -> bool {
-        let (state, now) = (self.input.state, self.input.moment());
+        let state = self.input.state;
+        let now = self.input.moment();
         let claims = list_claims(state, self.id);
         // Each claim needs its quota only after those before it, as when they were made.
         if let Some(constraints) = &mut self.unplaced.constraints {
@@ -39,7 +40,8 @@ impl PoolPlacement<'_, '_> {
     /// An earlier claim that waits for the GPUs of a stopping attempt gets that attempt's CPUs and memory too, so it need
     /// not keep those that are free already.
     fn find_free_places(&self, claim: LiveClaim<'_>) -> Option<Vec<Place>> {
-        let (state, mut present) = (self.input.state, self.count_restarts_once());
+        let state = self.input.state;
+        let mut present = self.count_restarts_once();
         claim.find_places(&present).or_else(|| {
             let mut handed_over = present.clone();
             for (position, kept) in self.timeline.reservations().iter().enumerate() {
@@ -66,7 +68,8 @@ impl PoolPlacement<'_, '_> {
     /// Returns other free places on the claimed nodes, if a claimed GPU is held beyond a grace period. Such an attempt may
     /// never end. Nodes that other runs have claimed too are left out, because their places may not be reserved yet.
     fn find_substitute_places(&self, claim: LiveClaim<'_>) -> Option<Vec<Place>> {
-        let (state, now) = (self.input.state, self.input.now);
+        let state = self.input.state;
+        let now = self.input.now;
         let is_overdue = |place: &Place| {
             state.attempts_on(place.node).any(|(_, attempt)| {
                 attempt.stopping.is_some()
@@ -89,7 +92,8 @@ impl PoolPlacement<'_, '_> {
     /// Returns the present scenario without the stopping attempts whose places are reserved for their own restart. They would
     /// count twice, and a slow one would keep a claimant from the resources that are already free.
     fn count_restarts_once(&self) -> PoolScenario<'_> {
-        let (state, mut scenario) = (self.input.state, self.to_scenario());
+        let state = self.input.state;
+        let mut scenario = self.to_scenario();
         for kept in self.timeline.reservations() {
             let Some((claim, run)) = state.claim(kept.run).zip(state.run(kept.run)) else { continue };
             let own = run.elements.placed().filter_map(|(_, fence)| Some((fence, state.attempt(fence)?)));
@@ -122,11 +126,12 @@ impl PoolPlacement<'_, '_> {
 
     /// Reserves the places and the quota of a claim. Returns `None` if the attempts that are stopping free too little.
     fn keep_claim(&mut self, claim: LiveClaim<'_>, plan: &mut Plan) -> Option<()> {
-        let (state, now) = (self.input.state, self.input.now);
+        let state = self.input.state;
+        let now = self.input.now;
         let scenario = self.to_scenario().finish_stops();
         // Attempts on other nodes may be stopping to free quota.
-        let (places, from) =
-            (claim.find_places(&scenario)?, claim.find_start(state, now).or(scenario.stops_end)?);
+        let places = claim.find_places(&scenario)?;
+        let from = claim.find_start(state, now).or(scenario.stops_end)?;
         let holding = state.find_holding(
             claim.id,
             self.pool,
@@ -151,7 +156,8 @@ impl PoolPlacement<'_, '_> {
     }
 
     fn start_claimant(&mut self, claim: LiveClaim<'_>, places: Vec<Place>, plan: &mut Plan) -> Option<()> {
-        let (run, demand) = (claim.id, claim.run.demand());
+        let run = claim.id;
+        let demand = claim.run.demand();
         let slot = Slot { run, element: claim.run.elements.next_waiting()? };
         self.take_places(&Eligibility::new(run, &demand), &demand, &places)?;
         self.limit.take(run, places.len() as u32);

@@ -37,7 +37,8 @@ impl HolderTurn {
 impl PoolPlacement<'_, '_> {
     /// Serves the holder of each active booking in turn, until one starts a run. Returns whether any run has started.
     pub(super) fn serve_holders(&mut self, plan: &mut Plan) -> bool {
-        let (state, taken_before) = (self.input.state, self.taken.len());
+        let state = self.input.state;
+        let taken_before = self.taken.len();
         for booking in 0..self.timeline.bookings.len() {
             let planned = &self.timeline.bookings[booking];
             if !planned.is_active(self.input.now)
@@ -48,9 +49,13 @@ impl PoolPlacement<'_, '_> {
             }
             let stored = planned.stored.clone();
             // The walk over the whole queue meets the same runs again, and records them for the later stages.
-            let (unplaced, claimants) = (&self.unplaced, self.started_claimants.clone());
-            let (singles, apart, first_single) = (unplaced.singles, unplaced.apart, unplaced.first_single);
-            let (is_personal, wall) = (stored.booking.is_personal, self.input.wall);
+            let unplaced = &self.unplaced;
+            let claimants = self.started_claimants.clone();
+            let singles = unplaced.singles;
+            let apart = unplaced.apart;
+            let first_single = unplaced.first_single;
+            let is_personal = stored.booking.is_personal;
+            let wall = self.input.wall;
             self.holder_turn =
                 Some(HolderTurn { booking, is_personal, blocked_demands: 0, has_reservation: false });
             // A person who also holds another booking uses both in the turn of the personal one.
@@ -76,14 +81,15 @@ impl PoolPlacement<'_, '_> {
         demand: &Demand,
         plan: &mut Plan,
     ) -> bool {
-        let (state, backfill) = (self.input.state, self.pool.settings.policy.backfill);
+        let state = self.input.state;
+        let backfill = self.pool.settings.policy.backfill;
         let who = Eligibility::new(run, demand);
         if self.timeline.bookings[turn.booking].exceeds_user_limit(state, &who, self.input.now) {
             // A user at the booking's limit must not hold up its other holders.
             return false;
         }
-        let (booking, mut cleared) =
-            (&self.timeline.bookings[turn.booking], self.to_scenario().finish_stops());
+        let booking = &self.timeline.bookings[turn.booking];
+        let mut cleared = self.to_scenario().finish_stops();
         let nodes = Vec::from_iter(booking.parts.keys().copied());
         nodes
             .iter()
@@ -111,7 +117,8 @@ impl PoolPlacement<'_, '_> {
     /// booked part of that start is also reserved. It competes for the rest in the pool's queue.
     fn reserve_in_booking(&mut self, run: RunId, demand: &Demand, plan: &mut Plan) -> bool {
         let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
-        let (scenario, without) = (self.to_scenario(), &self.without_labels(run, demand));
+        let scenario = self.to_scenario();
+        let without = &self.without_labels(run, demand);
         let is_overdue = self
             .input
             .state

@@ -110,7 +110,8 @@ impl<'q> PoolPlacement<'_, 'q> {
 
     /// Returns whether quota alone would keep a run waiting, even if all nodes were empty.
     pub(super) fn is_at_limit(&self, run: RunId, demand: &Demand) -> bool {
-        let (who, nodes) = (Eligibility::new(run, demand), self.view().list_ready_nodes());
+        let who = Eligibility::new(run, demand);
+        let nodes = self.view().list_ready_nodes();
         let fits_booking = self.timeline.is_holder(self.input.state, run, self.input.now)
             && self
                 .to_scenario()
@@ -136,11 +137,17 @@ impl<'q> PoolPlacement<'_, 'q> {
     /// Keeps the quota that the run `id` needs for its earliest start. If that start is unknown and the run has waited
     /// too long, the quota is kept as it becomes free.
     fn promise_quota(&mut self, id: RunId, reserved: Option<PlannedStart>, is_first: bool) -> Option<()> {
-        let (input, pool, state) = (self.input, self.pool, self.input.state);
-        let (run, view) = (state.run(id)?, PoolInPass { input, id: self.id, pool, nodes: self.nodes });
-        let (demand, scenario, has_reservation) = (run.demand(), self.to_scenario(), reserved.is_some());
+        let input = self.input;
+        let pool = self.pool;
+        let state = self.input.state;
+        let run = state.run(id)?;
+        let view = PoolInPass { input, id: self.id, pool, nodes: self.nodes };
+        let demand = run.demand();
+        let scenario = self.to_scenario();
+        let has_reservation = reserved.is_some();
         let start = reserved.or_else(|| {
-            let (who, without) = (Eligibility::new(id, &demand), &self.without_labels(id, &demand));
+            let who = Eligibility::new(id, &demand);
+            let without = &self.without_labels(id, &demand);
             let request = ReservationRequest {
                 demand: &demand,
                 who,

@@ -89,7 +89,8 @@ impl PoolPlacement<'_, '_> {
     /// Returns the form of `demand` under which a result is cached for the runs of all lanes. Returns `None` if `run`
     /// is the holder of a booking, or is bound by other reservations than most runs.
     fn generalize(&self, run: RunId, demand: &Demand) -> Option<Demand> {
-        let (state, bookings) = (self.input.state, &self.timeline.bookings);
+        let state = self.input.state;
+        let bookings = &self.timeline.bookings;
         let mut reservations = self.timeline.reservations().iter();
         let is_special =
             reservations.any(|other| other.binds(state, run) == (other.kind == ReservationKind::Personal));
@@ -144,11 +145,12 @@ impl PoolPlacement<'_, '_> {
         let demand = Demand { topology: Topology::Any, ..demands.min };
         let reserve_at = demands.queued.after(self.input.limits.patience);
         let is_overdue = self.is_overdue(reserve_at);
-        let (run, shared) = (demands.first.run(), self.generalize(demands.first.run(), &demand));
+        let run = demands.first.run();
+        let shared = self.generalize(demands.first.run(), &demand);
         let has_no_start = shared.is_some_and(|shared| self.known.without_start.covers(&shared));
         if is_overdue || !has_no_start {
-            let (who, without) =
-                (self.find_eligibility(run, &demand), &self.without_labels(run, &demands.min));
+            let who = self.find_eligibility(run, &demand);
+            let without = &self.without_labels(run, &demands.min);
             let scenario = self.holds_booking(run).then(|| self.to_scenario());
             let request = ReservationRequest {
                 demand: &demand,

@@ -110,7 +110,8 @@ impl<'q> PoolPlacement<'_, 'q> {
     ) -> Option<Box<RunGroup<'q>>> {
         loop {
             plan.steps += 1;
-            let (first, min) = (demands.bounds.first, &demands.bounds.min);
+            let first = demands.bounds.first;
+            let min = &demands.bounds.min;
             if self.is_beyond_limit(&demands.bounds) {
                 plan.waits |= self.limit.unreserved() < self.limit.all();
                 return None;
@@ -156,7 +157,9 @@ impl<'q> PoolPlacement<'_, 'q> {
         plan: &mut Plan,
     ) -> ControlFlow<()> {
         plan.steps += 1;
-        let (run, lane, demand) = (rank.run(), group.lane, group.demand);
+        let run = rank.run();
+        let lane = group.lane;
+        let demand = group.demand;
         if self.started_claimants.remove(&run) {
             if let Some(next) = group.skip_start(self.input.state, rank) {
                 walk.push(lane, next, WaitingPart::Group(group));
