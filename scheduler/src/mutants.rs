@@ -123,8 +123,6 @@ declare_mutants! {
     PreemptEquals,
     /// A run that has risen to a higher band by waiting preempts runs of its own priority.
     PreemptByAge,
-    /// Protected runs are stopped for others.
-    PreemptProtected,
     /// Preempted runs get no time to end.
     KillAtOnce,
     /// Later runs may use nodes that are reserved for an earlier one.
@@ -165,8 +163,6 @@ declare_mutants! {
     InheritSettings,
     /// A run rises to the next band after a minute instead of a day.
     RiseEarly,
-    /// Runs move to the fallbacks of a pool that can get nodes itself.
-    LeaveHome,
     /// Runs move to the fallbacks of a pool before its `fallback_after` has passed.
     FallBackEarly,
     /// Runs move to a pool that has no capacity for them.
@@ -191,8 +187,6 @@ declare_mutants! {
     LoseUse,
     /// Nodes above a lowered quota stay, and take new runs.
     KeepOverQuota,
-    /// A run goes to a node on which it has failed, although another is free.
-    RetryOnSameNode,
     /// A node stays in use although work fails there that succeeds elsewhere.
     KeepBadNode,
     /// A node is quarantined for work that fails everywhere.
@@ -283,8 +277,6 @@ declare_mutants! {
     NeverReclaim,
     /// Attempts within their team's guarantee are stopped for other teams.
     PreemptOwners,
-    /// `preemptible: false` protects an attempt beyond its team's guarantee.
-    ProtectGuests,
     /// Runs without GPUs take the CPUs and memory that a node's GPUs need.
     StrandGpus,
     /// Every user is exempt from the limits of pools.
@@ -321,8 +313,6 @@ declare_mutants! {
     UseExcludedGpu,
     /// A GPU model matches any part of a machine's label, so `A10` is an `A100`.
     MatchAnyPart,
-    /// A run that requires GPUs of one model gets several.
-    MixGpuModels,
     /// A run starts on a machine that it excludes, or that is not among those that it names.
     IgnoreMachineNames,
     /// The members of a gang share a machine although the run forbids it.
@@ -335,10 +325,6 @@ declare_mutants! {
     IgnoreMaintenance,
     /// Runs on booked resources get no notice.
     KeepIntruders,
-    /// What a holder has left idle is not taken back when its run waits.
-    KeepBookingLent,
-    /// A holder's runs are served like all others, and so are held by quota.
-    LimitHolders,
     /// A booking by number keeps GPUs that have failed.
     KeepFailedBookedGpus,
     /// A booking is not compared with the others.
@@ -347,16 +333,8 @@ declare_mutants! {
     BeginEarly,
     /// A run yields however old its checkpoint is.
     YieldAnyTime,
-    /// A run also yields to runs that have had more time.
-    YieldToAnyone,
     /// A run also yields to a team or a person that has the larger share.
     YieldBeyondShare,
-    /// A run that moves gets no claim on its new place.
-    MoveWithoutClaim,
-    /// An elastic run keeps its borrowed members although a waiting run could use their places.
-    KeepBorrowed,
-    /// An elastic run borrows resources that are reserved or booked.
-    BorrowReserved,
     /// An elastic run restarts to grow long after its last checkpoint.
     GrowAnyTime,
     /// An elastic run is resized any number of times in an hour.

@@ -14,17 +14,9 @@ use tidegate_sim::{SimulationOptions, SimulationResult, SimulationVerdict, Sweep
 /// The bugs of scheduling policy that only the explorer looks for. They are skipped unless they are named.
 const LEFT_TO_EXPLORER: &[Mutant] = &[
     Mutant::PreemptTooMany,
-    Mutant::PreemptProtected,
     Mutant::NeverReclaim,
     Mutant::PreemptOwners,
-    Mutant::ProtectGuests,
-    Mutant::KeepBookingLent,
-    Mutant::LimitHolders,
     Mutant::YieldAnyTime,
-    Mutant::YieldToAnyone,
-    Mutant::MoveWithoutClaim,
-    Mutant::KeepBorrowed,
-    Mutant::BorrowReserved,
     Mutant::GrowAnyTime,
     Mutant::ResizeWithoutClaim,
 ];

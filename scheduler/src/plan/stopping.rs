@@ -26,7 +26,6 @@ use super::scaling::pool_growth::{Growth, is_served_by_new_nodes};
 use super::scenario::PoolScenario;
 use crate::command::{Place, PlanCommand, Rearrangement, StopRule};
 use crate::ids::{NodeId, RunId};
-use crate::mutants::{self, Mutant};
 use crate::policy::{Preemption, Topology};
 use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, RunQuotas};
@@ -341,11 +340,11 @@ impl StopStage<'_> {
         let unit = self.find_elastic_unit(self.unplaced.growing?)?;
         // Where teams have guarantees, the members above the minimum may be the team's own too.
         let kept = if self.has_owners() { unit.members.len() } else { unit.run.submitted_count() as usize };
-        let claim = (!mutants::is(Mutant::ResizeWithoutClaim)).then(|| (unit.id, unit.list_places(kept)));
+
         Some(Rearrangement {
             by: None,
             stops: vec![unit.plan_stop(StopRule::Grow)],
-            claims: Vec::from_iter(claim),
+            claims: vec![(unit.id, unit.list_places(kept))],
         })
     }
 

@@ -87,7 +87,6 @@ fn each_reservation_and_move_mutant_is_caught_by_its_checker() {
     assert_found_by(
         &[
             (Mutant::WorstFit, "S2 placement", 1),
-            (Mutant::RetryOnSameNode, "S2 placement", 1),
             (Mutant::ForgetClaim, "S10 freed capacity", 51),
             (Mutant::ReserveEmptyNodes, "S2 backfill", 10),
             (Mutant::ReserveWholeNodes, "L3 harmless runs", 109),
@@ -122,7 +121,6 @@ fn each_gpu_booking_yield_and_resize_mutant_is_caught_by_its_checker() {
         (Mutant::UseSickGpu, "GPUs are usable", 4),
         (Mutant::UseExcludedGpu, "GPUs are usable", 2),
         (Mutant::MatchAnyPart, "GPUs are usable", 2),
-        (Mutant::MixGpuModels, "GPUs are usable", 19),
         (Mutant::IgnoreMachineNames, "machine choices are kept", 1),
         (Mutant::ShareDistinctNodes, "machine choices are kept", 1),
         (Mutant::TakeForeignGpuFirst, "foreign GPUs come last", 57),

@@ -5,7 +5,6 @@ use super::routes::{FallbackRoute, Routes, fallback_delay};
 use super::run_moves::{MoveObstacle, find_dedicated_pools, find_obstacle, is_settled, may_take, move_run};
 use crate::ids::{PoolId, RunId};
 use crate::index::{Index, Queue, Rank, ShapeQueue};
-use crate::mutants::{self, Mutant};
 use crate::plan::bookings::list_planned;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::eligibility::Eligibility;
@@ -118,8 +117,7 @@ pub(crate) fn list_charges<'a>(
 
 /// Returns `true` if `pool` has requested nodes that are not ready yet, or can request some.
 fn gets_nodes(id: PoolId, pool: &Pool, pools: PoolsView<'_>, growth: &mut Growth<'_>) -> bool {
-    pools.nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some())
-        || (growth.nodes(id, pool) > 0 && !mutants::is(Mutant::LeaveHome))
+    pools.nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some()) || growth.nodes(id, pool) > 0
 }
 
 /// Returns `true` if new nodes of its present pool will let the run `id` start, which therefore does not move.

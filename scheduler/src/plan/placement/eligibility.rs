@@ -11,7 +11,6 @@ use crate::demand::Demand;
 use crate::gpus::Devices;
 use crate::ids::{FNV_OFFSET, NodeId, RunId, fnv1a};
 use crate::index::PoolNodes;
-use crate::mutants::{self, Mutant};
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::bookings::BookedPart;
@@ -75,7 +74,6 @@ impl Eligibility {
         self.has_requirement
             && self.needs_gpus
             && state.settings(self.run).is_some_and(|settings| settings.gpus.is_uniform)
-            && !mutants::is(Mutant::MixGpuModels)
     }
 
     /// Lists the alternative eligibilities under which the run can be placed: one for each GPU model of the pool if the

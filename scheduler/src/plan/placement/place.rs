@@ -27,7 +27,6 @@ use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId, Slot};
 use crate::index::{Nodes, PoolNodes, Queue, TakenCapacity};
-use crate::mutants::{self, Mutant};
 use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scenario::PoolScenario;
@@ -203,7 +202,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     /// returns to a node where it has failed only if it fits nowhere else.
     fn find_avoided_nodes(&self, run: RunId, barred: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
         let failed_on = self.input.state.run(run)?.failed_on()?;
-        (!mutants::is(Mutant::RetryOnSameNode)).then(|| failed_on | barred)
+        Some(failed_on | barred)
     }
 
     /// Returns the excluded nodes, plus those that are missing a label which `run` requires.

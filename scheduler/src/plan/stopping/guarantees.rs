@@ -144,7 +144,6 @@ impl<'a> Guarantees<'a> {
             uncovered
         };
         self.has_owners
-            && !mutants::is(Mutant::ProtectGuests)
             && unit.members.iter().any(|(fence, _)| self.uncovered.get_or_init(list).contains(fence))
     }
 }

@@ -241,15 +241,7 @@ impl StopDecision<'_> {
         let mut claims = self.restarts;
         for concession in self.concessions {
             match concession.what {
-                Conceded::Unit(unit, _) => {
-                    let mutant = if concession.rule == StopRule::Move {
-                        Mutant::MoveWithoutClaim
-                    } else {
-                        Mutant::ResizeWithoutClaim
-                    };
-                    claims.retain(|(run, _)| *run != unit.id || !mutants::is(mutant));
-                    stops.push(unit.plan_stop(concession.rule.clone()));
-                }
+                Conceded::Unit(unit, _) => stops.push(unit.plan_stop(concession.rule.clone())),
                 Conceded::Claim(at) => plan
                     .commands
                     .push(PlanCommand::ReleaseClaim { run: problem.base.timeline.reservations()[at].run }),

@@ -99,7 +99,7 @@ impl<'a> Challenger<'a> {
         let mut intruders = BTreeMap::new();
         let own = scenario.timeline.list_own_bookings(state, id, scenario.at);
         for booking in own.filter(|booking| state.is_covered_by(id, &booking.stored.booking)) {
-            for (node, part) in booking.parts.iter().filter(|_| !mutants::is(Mutant::KeepBookingLent)) {
+            for (node, part) in &booking.parts {
                 let is_usable =
                     part.is_whole || (needs_gpus && part.overlaps(state.find_usable_gpus(*node, id)));
                 if is_usable && state.fulfils(*node, id) && view.nodes.find_ready(*node).is_some() {
@@ -149,7 +149,7 @@ impl<'a> Challenger<'a> {
         let mut add = |severity, rule: StopRule, size, from| {
             let losses = self.find_losses(unit, severity, size);
             let is_override =
-                first.tries.is_exhausted() || (unit.is_protected() && severity != StopSeverity::Preempt);
+                first.tries.is_exhausted() || (unit.run.is_protected() && severity != StopSeverity::Preempt);
             let cost = StopCost::new(
                 (severity, is_override, unit.run.band),
                 unit.measure_loss(pool, input.now),
@@ -243,7 +243,7 @@ impl<'a> Challenger<'a> {
     fn may_interrupt(&self, unit: &StopUnit<'_>) -> bool {
         let input = self.view.input;
         let first = unit.first();
-        !unit.is_protected()
+        !unit.run.is_protected()
             && !first.tries.is_exhausted()
             && first.loan.is_none()
             && unit.run.priority <= self.run.priority
@@ -262,7 +262,7 @@ impl<'a> Challenger<'a> {
             self.find_policy_rule(unit)
                 .filter(|_| !unit.first().tries.is_exhausted() && !self.would_forfeit_guarantee(unit))?
         };
-        let is_exposed = !unit.is_protected() || self.outlook == StopOutlook::Unprotected;
+        let is_exposed = !unit.run.is_protected() || self.outlook == StopOutlook::Unprotected;
         (is_exposed || self.guarantees.is_uncovered(unit)).then_some(rule)
     }
 
@@ -308,8 +308,7 @@ impl<'a> Challenger<'a> {
             unit.members.len() == unit.run.elements.count() as usize
                 && state.trees.open_children(unit.id) == 0
         };
-        let Some(elastic) = unit.run.elastic().filter(|_| is_steady() && !mutants::is(Mutant::KeepBorrowed))
-        else {
+        let Some(elastic) = unit.run.elastic().filter(|_| is_steady()) else {
             return Vec::new();
         };
         let is_shared = unit.members[..booked].last().is_some_and(|(_, member)| {
@@ -343,8 +342,8 @@ impl<'a> Challenger<'a> {
             StopOutlook::Later | StopOutlook::Unprotected => !(now..=due).contains(&first.stated_end()),
         };
         let has_had_more = unit.find_yielding_level(turn, due)? > self.run.service().find_waiting_level(now);
-        let is_turn = has_had_more || mutants::is(Mutant::YieldToAnyone);
-        (will_save && is_turn && self.may_take_turn_from(unit) && self.is_worth_yield(unit)).then_some(due)
+        (will_save && has_had_more && self.may_take_turn_from(unit) && self.is_worth_yield(unit))
+            .then_some(due)
     }
 
     /// A run that never saves cannot give the turn back, so the rest of the unit's resources may be idle until it ends.

@@ -3,7 +3,6 @@
 use crate::command::Place;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::index::PoolNodes;
-use crate::mutants::{self, Mutant};
 use crate::policy::Band;
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -124,11 +123,6 @@ impl<'a> StopUnit<'a> {
             .collect()
     }
 
-    /// Returns whether the job has `preemptible: false`.
-    pub(super) fn is_protected(&self) -> bool {
-        self.run.is_protected() && !mutants::is(Mutant::PreemptProtected)
-    }
-
     /// Returns the number of leading members that includes all those within the run's own bookings.
     pub(super) fn count_booked(&self, state: &State, now: Now) -> usize {
         let is_booked = |(_, member): &(Fence, &Attempt)| {
@@ -165,7 +159,7 @@ pub(crate) fn measure_node_loss(state: &State, node: NodeId, now: Now) -> Option
     let units = StopUnit::group(state, &mut state.attempts_on(node));
     let is_stoppable = |unit: &StopUnit<'_>| {
         unit.first().placed.after(pool.settings.policy.min_run_time) <= now.time
-            && !unit.is_protected()
+            && !unit.run.is_protected()
             && !unit.first().tries.is_exhausted()
             && unit.count_booked(state, now) == 0
     };

@@ -8,12 +8,10 @@ use crate::command::count_by_node;
 use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
-use crate::mutants::{self, Mutant};
 use crate::plan::growth::{GrowthChance, GrowthObstacle, find_growth_chance, find_rental_lead};
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
-use crate::plan::placement::timeline::PoolTimeline;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scenario::PoolScenario;
 use crate::plan::stopping::victims::StopUnit;
@@ -65,10 +63,7 @@ impl PoolPlacement<'_, '_> {
                 starts.push((*run, places));
             }
         }
-        if !starts.is_empty() && mutants::is(Mutant::BorrowReserved) {
-            self.timeline = PoolTimeline::new(std::mem::take(&mut self.timeline.bookings));
-            self.openings.clear();
-        }
+
         // Runs that start together first get equal parts of the spare capacity. The second round gives whatever a run
         // could not use to the other runs.
         let count = starts.len();

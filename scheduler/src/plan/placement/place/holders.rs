@@ -6,7 +6,6 @@
 use super::{KnownFits, PoolPlacement};
 use crate::demand::Demand;
 use crate::ids::RunId;
-use crate::mutants::{self, Mutant};
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
@@ -41,10 +40,7 @@ impl PoolPlacement<'_, '_> {
         let taken_before = self.taken.len();
         for booking in 0..self.timeline.bookings.len() {
             let planned = &self.timeline.bookings[booking];
-            if !planned.is_active(self.input.now)
-                || self.taken.len() > taken_before
-                || mutants::is(Mutant::LimitHolders)
-            {
+            if !planned.is_active(self.input.now) || self.taken.len() > taken_before {
                 continue;
             }
             let stored = planned.stored.clone();
@@ -96,8 +92,7 @@ impl PoolPlacement<'_, '_> {
             .flat_map(|node| booking.list_intruders(state, *node))
             .for_each(|(fence, attempt)| cleared.stop(fence, attempt));
         let is_recalled = cleared.fit(self.find_eligibility(run, demand), demand, &nodes).is_some();
-        self.timeline.bookings[turn.booking].is_recalled |=
-            is_recalled && !mutants::is(Mutant::KeepBookingLent);
+        self.timeline.bookings[turn.booking].is_recalled |= is_recalled;
         let is_claimed =
             state.claim(run).is_some() && state.run(run).is_some_and(|run| run.startable() <= demand.members);
         let may_reserve = !is_claimed && (!turn.has_reservation || backfill == Backfill::Conservative);
