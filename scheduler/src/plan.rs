@@ -5,6 +5,7 @@
 //! release nodes that are not needed; request nodes for the remaining runs, and reclaim lent quota for them; drop runs that ended long ago.
 
 pub mod admission;
+mod assertions;
 pub(crate) mod bookings;
 mod cluster;
 pub mod deadlocks;

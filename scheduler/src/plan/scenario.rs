@@ -3,9 +3,10 @@
 //! Every decision is simulated on a [`PoolScenario`], and [`PoolScenario::fit`] then answers the ordinary question again. A
 //! scenario holds only its differences from the pass, so a clone is a cheap checkpoint, and dropping it rolls back.
 
+use super::assertions::must_exist;
 use super::placement::constraints::PoolConstraints;
 use super::placement::node_timeline::{AFTER_KNOWN_ENDS, Hold, NodeAmount, Window};
-use super::placement::timeline::{PoolInPass, PoolTimeline, ReservationKind, predict_end};
+use super::placement::timeline::{PoolInPass, PoolTimeline, Reservation, ReservationKind, predict_end};
 use crate::command::Place;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::Need;
@@ -13,6 +14,25 @@ use crate::state::run_quota::RunQuotas;
 use crate::state::runs::Attempt;
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Which attempts count as ended, apart from those that the scenario stops one by one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum EndedAttempts {
+    None,
+    /// The attempts that are already stopping. There is at least one, and the last should end at `last_end`.
+    Stopping {
+        last_end: Millis,
+    },
+    /// All attempts, so the nodes are empty and nothing is reserved on them.
+    All,
+}
+
+/// Whether a run must leave the quota that an earlier run waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PromisedQuota {
+    Kept,
+    Ignored,
+}
 
 /// The capacity, reservations and quota of one pool under a set of assumptions.
 #[derive(Clone)]
@@ -29,12 +49,9 @@ pub(crate) struct PoolScenario<'a> {
     pub(super) delay: Millis,
     /// The positions of the reservations that runs may delay.
     pub(super) overridden: BTreeSet<usize>,
-    /// Whether a run must leave the quota that an earlier run of its user waits for.
-    pub(super) keeps_promises: bool,
-    /// The latest expected end of the attempts that were already stopping, if there are any and they count as ended.
-    pub(super) stops_end: Option<Millis>,
-    /// Whether all nodes count as empty, although their attempts still use quota.
-    is_vacant: bool,
+    pub(super) promised_quota: PromisedQuota,
+    ended: EndedAttempts,
+    /// The attempts that the scenario has stopped.
     stopped: BTreeSet<Fence>,
     /// The need of each element that starts on a node, and what it holds there.
     started: BTreeMap<NodeId, Vec<(Need, Hold)>>,
@@ -57,9 +74,8 @@ impl<'a> PoolScenario<'a> {
             at: view.input.now,
             delay: Millis(0),
             overridden: BTreeSet::new(),
-            keeps_promises: true,
-            stops_end: None,
-            is_vacant: false,
+            promised_quota: PromisedQuota::Kept,
+            ended: EndedAttempts::None,
             stopped: BTreeSet::new(),
             started: BTreeMap::new(),
         }
@@ -68,25 +84,52 @@ impl<'a> PoolScenario<'a> {
     /// Lets the attempts that are already stopping end, so that decisions need not wait for each other.
     #[must_use]
     pub(crate) fn finish_stops(mut self) -> PoolScenario<'a> {
+        debug_assert_eq!(self.ended, EndedAttempts::None, "the attempts would be refunded twice");
         let input = self.view.input;
+
+        let mut last_end = None;
         for (_, attempt) in input.state.attempts().filter(|(_, attempt)| attempt.stopping.is_some()) {
             input.state.refund_attempt(&mut self.quota, attempt, input.moment());
-            self.stops_end = self.stops_end.max(Some(predict_end(attempt.until, input.now)));
+            last_end = last_end.max(Some(predict_end(attempt.until, input.now)));
         }
-        PoolScenario { keeps_promises: false, ..self }
+        if let Some(last_end) = last_end {
+            self.ended = EndedAttempts::Stopping { last_end };
+        }
+
+        self.ignore_promises()
     }
 
-    /// Removes all attempts, reservations and bookings from the nodes. Only quota and the nodes themselves still limit a run.
+    /// Returns the latest expected end of the attempts that [`PoolScenario::finish_stops`] has ended, if there were any.
+    pub(super) fn find_stops_end(&self) -> Option<Millis> {
+        match self.ended {
+            EndedAttempts::Stopping { last_end } => Some(last_end),
+            EndedAttempts::None | EndedAttempts::All => None,
+        }
+    }
+
+    /// Lets runs take the quota that is kept for earlier runs.
+    #[must_use]
+    pub(super) fn ignore_promises(self) -> PoolScenario<'a> {
+        PoolScenario { promised_quota: PromisedQuota::Ignored, ..self }
+    }
+
+    /// Removes all limits of quota.
+    #[must_use]
+    pub(super) fn ignore_quota(self) -> PoolScenario<'a> {
+        PoolScenario { quota: RunQuotas::default(), ..self }
+    }
+
+    /// Removes all attempts, reservations and bookings from the nodes. The attempts still use their quota.
     #[must_use]
     pub(super) fn vacate(self) -> PoolScenario<'a> {
-        PoolScenario { is_vacant: true, keeps_promises: false, at: AFTER_KNOWN_ENDS, ..self }
+        PoolScenario { ended: EndedAttempts::All, at: AFTER_KNOWN_ENDS, ..self }.ignore_promises()
     }
 
     /// Ends all attempts, including those that the pass has started. Only the bookings of the present remain.
     #[must_use]
     pub(super) fn stop_all(mut self) -> PoolScenario<'a> {
         self.quota.clear_use(self.view.input.moment());
-        PoolScenario { is_vacant: true, keeps_promises: false, ..self }
+        PoolScenario { ended: EndedAttempts::All, ..self }.ignore_promises()
     }
 
     /// Ends an attempt, which frees its resources and its quota.
@@ -98,9 +141,11 @@ impl<'a> PoolScenario<'a> {
     }
 
     pub(super) fn has_ended(&self, fence: Fence, attempt: &Attempt) -> bool {
-        self.is_vacant
-            || (self.stops_end.is_some() && attempt.stopping.is_some())
-            || self.stopped.contains(&fence)
+        match self.ended {
+            EndedAttempts::All => true,
+            EndedAttempts::Stopping { .. } if attempt.stopping.is_some() => true,
+            EndedAttempts::Stopping { .. } | EndedAttempts::None => self.stopped.contains(&fence),
+        }
     }
 
     /// Starts `run` in `places`, which takes their resources and its quota.
@@ -108,9 +153,10 @@ impl<'a> PoolScenario<'a> {
         let PoolInPass { input, pool, .. } = self.view;
         for place in places {
             let amount = NodeAmount::from_need(&need, place.devices);
-            let hold = Hold { reservation: usize::MAX, from: input.now, to: Millis::NEVER, amount };
+            let hold = Hold { from: input.now, to: Millis::NEVER, amount };
             self.started.entry(place.node).or_default().push((need, hold));
         }
+
         if !self.quota.is_empty() {
             let holdings = input.state.list_holdings_at(run, pool, need, places);
             self.quota.charge(&input.state.find_subject(run, pool), &holdings, input.moment());
@@ -120,9 +166,16 @@ impl<'a> PoolScenario<'a> {
     /// Starts a waiting run like [`PoolScenario::start`], and ends its reservations, which would count it twice.
     pub(super) fn start_reserved(&mut self, run: RunId, need: Need, places: &[Place]) {
         self.start(run, need, places);
-        let reservations = self.timeline.reservations().iter().enumerate();
-        let own = reservations.filter(|(_, own)| own.run == run && own.kind != ReservationKind::Claim);
-        self.overridden.extend(own.map(|(position, _)| position));
+        self.override_reservations(&|other| other.run == run && other.kind != ReservationKind::Claim);
+    }
+
+    /// Lets runs delay the reservations that `is_overridden` selects.
+    pub(super) fn override_reservations(&mut self, is_overridden: &dyn Fn(&Reservation) -> bool) {
+        for (position, reservation) in self.timeline.reservations().iter().enumerate() {
+            if is_overridden(reservation) {
+                self.overridden.insert(position);
+            }
+        }
     }
 
     /// Lists the needs of the elements that the scenario has started on `node`.
@@ -130,9 +183,23 @@ impl<'a> PoolScenario<'a> {
         self.started.get(&node).into_iter().flatten().map(|(need, _)| *need)
     }
 
-    /// Returns whether the nodes are as the pass has left them.
+    /// Returns whether runs start now, without waiting for any attempt to stop.
     pub(super) fn is_present(&self) -> bool {
-        self.at == self.view.input.now && self.stops_end.is_none() && self.stopped.is_empty()
+        self.at == self.view.input.now && self.find_stops_end().is_none() && self.stopped.is_empty()
+    }
+
+    /// Lists what `run` must leave on `node` to reservations and to the scenario's starts.
+    fn list_holds(&self, node: NodeId, run: RunId) -> Vec<Hold> {
+        let mut holds = Vec::new();
+        for reserved in self.timeline.list_binding_holds(self.view.input.state, node, run) {
+            if !self.overridden.contains(&reserved.reservation) {
+                holds.push(reserved.hold);
+            }
+        }
+        if let Some(started) = self.started.get(&node) {
+            holds.extend(started.iter().map(|(_, hold)| hold));
+        }
+        holds
     }
 
     /// Returns the resources of `node` that stay free for `time` and are not reserved against `run`. The attempts in
@@ -145,27 +212,29 @@ impl<'a> PoolScenario<'a> {
         leaving: &[Fence],
     ) -> Option<Window> {
         let view = self.view;
-        let now = self.view.input.now;
+        let now = view.input.now;
         if self.excluded.contains(&node) {
             return None;
-        } else if self.is_vacant {
+        }
+        if self.ended == EndedAttempts::All {
             return Some(self.timeline.load_node(view, node)?.find_empty_window());
         }
-        let mut holds = self.timeline.list_holds(view.input.state, node, run);
-        holds.retain(|hold| !self.overridden.contains(&hold.reservation));
-        holds.extend(self.started.get(&node).into_iter().flatten().map(|(_, hold)| hold));
+
+        let holds = self.list_holds(node, run);
         if self.is_present() && leaving.is_empty() {
             return self.timeline.find_free(view, node, &holds, time);
         }
+
+        // Only the attempts that the scenario has ended are gone at its start, even if others are due by then.
         let find_end = |fence, attempt: &Attempt| {
-            let has_ended = self.has_ended(fence, attempt) || leaving.contains(&fence);
-            if has_ended { now } else { self.timeline.find_end(attempt, now).max(self.at.after(Millis(1))) }
+            if self.has_ended(fence, attempt) || leaving.contains(&fence) {
+                now
+            } else {
+                self.timeline.find_end(attempt, now).max(self.at.after(Millis(1)))
+            }
         };
-        Some(self.timeline.build_node(view, node, &find_end)?.find_window(
-            &holds,
-            self.at,
-            self.at.after(time),
-        ))
+        let timeline = self.timeline.build_node(view, node, &find_end)?;
+        Some(timeline.find_window(&holds, self.at, self.at.after(time)))
     }
 }
 
@@ -179,31 +248,34 @@ pub(super) struct FutureScenario<'a> {
 impl<'a> FutureScenario<'a> {
     pub(super) fn new(scenario: PoolScenario<'a>) -> FutureScenario<'a> {
         let input = scenario.view.input;
-        let timed = input
+        let ends = input
             .state
             .attempts()
-            .map(|(fence, attempt)| (scenario.timeline.find_end(attempt, input.now), fence));
-        let ends = timed.filter(|(end, _)| *end != Millis::NEVER).collect();
-        FutureScenario { scenario: PoolScenario { keeps_promises: false, ..scenario }, ends }
+            .map(|(fence, attempt)| (scenario.timeline.find_end(attempt, input.now), fence))
+            .filter(|(end, _)| *end != Millis::NEVER)
+            .collect();
+        FutureScenario { scenario: scenario.ignore_promises(), ends }
     }
 
+    /// Returns the next time at which an attempt, or a start of this pass, gives its quota back.
     pub(super) fn find_next_end(&self) -> Option<Millis> {
+        let of_state = self.ends.first().map(|(end, _)| *end);
         let of_pass = self.scenario.constraints.and_then(|pool| pool.find_next_refund(self.scenario.at));
-        self.ends.first().map(|(end, _)| *end).into_iter().chain(of_pass).min()
+        [of_state, of_pass].into_iter().flatten().min()
     }
 
     pub(super) fn advance_to(&mut self, at: Millis) {
         let scenario = &mut self.scenario;
-        while let Some(&(_, fence)) = self.ends.first().filter(|(end, _)| *end <= at) {
+        let state = scenario.view.input.state;
+        while let Some(&(end, fence)) = self.ends.first()
+            && end <= at
+        {
             self.ends.pop_first();
-            scenario
-                .view
-                .input
-                .state
-                .attempt(fence)
-                .into_iter()
-                .for_each(|attempt| scenario.stop(fence, attempt));
+            if let Some(attempt) = must_exist(state.attempt(fence)) {
+                scenario.stop(fence, attempt);
+            }
         }
+
         if let Some(constraints) = scenario.constraints {
             constraints.refund_starts(&mut scenario.quota, scenario.at, at);
         }

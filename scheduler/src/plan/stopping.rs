@@ -168,7 +168,7 @@ impl StopStage<'_> {
                     for _ in usize::from(state.claim(id).is_some())..starts.min(MAX_RECALLS) {
                         match self.challenge(&base, &challenger, units, is_for_holders, plan) {
                             Some(ChallengeResult::Needs(decision)) => return Some(decision),
-                            Some(ChallengeResult::Fits(places)) if base.stops_end.is_some() => {
+                            Some(ChallengeResult::Fits(places)) if base.find_stops_end().is_some() => {
                                 base.start_reserved(id, run.need, &places);
                                 served.insert(id);
                             }
@@ -231,9 +231,9 @@ impl StopStage<'_> {
         let nodes = list_nodes(&base, challenger);
         // Placement has left these places to a reservation, and only a stop can create the claim that overrides it.
         if is_waiting
-            && base.stops_end.is_none()
+            && base.find_stops_end().is_none()
             && !base.overridden.is_empty()
-            && base.fit(who, demand, &nodes).is_some()
+            && base.fit(who, demand, &nodes).is_ok()
         {
             base.overridden.retain(|position| reservations[*position].run == id);
         }

@@ -56,7 +56,7 @@ impl LiveClaim<'_> {
         let PreemptionClaim { places, nodes, .. } = self.stored;
         if places.is_empty() {
             let nodes = Vec::from_iter(nodes.iter().map(|(node, _)| *node));
-            return scenario.fit(Eligibility::new(self.id, &demand), &demand, &nodes);
+            return scenario.fit(Eligibility::new(self.id, &demand), &demand, &nodes).ok();
         }
         scenario.fits_at(self.id, &demand, places).then(|| places.clone())
     }

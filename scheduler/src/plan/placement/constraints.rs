@@ -424,7 +424,7 @@ impl<'a> PoolConstraints<'a> {
 }
 
 /// Lists what a start in `places` is charged. Further members of a run that has started count as no further running run.
-fn list_charges<'a>(
+pub(crate) fn list_charges<'a>(
     state: &'a State,
     pool: &Pool,
     who: &Eligibility,
@@ -432,7 +432,11 @@ fn list_charges<'a>(
     places: &[Place],
 ) -> Vec<Holding<'a>> {
     let mut holdings = state.list_holdings_at(who.run, pool, need, places);
-    holdings.iter_mut().for_each(|holding| holding.running *= u64::from(!who.is_started));
+    if who.is_started {
+        for holding in &mut holdings {
+            holding.running = 0;
+        }
+    }
     holdings
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct Eligibility {
     /// A hash of the only GPU model that may be used, if the search is for GPUs of one model.
     model: Option<u64>,
     /// Whether GPUs that a process outside Tidegate uses are excluded.
-    pub(crate) avoids_foreign: bool,
+    avoids_foreign: bool,
     /// Whether the run must stay within the bookings that it holds, where it needs no quota.
     pub(crate) is_within_booking: bool,
     /// Whether the search is for further members of a run that already counts as running.
@@ -67,6 +67,20 @@ impl Eligibility {
     pub(crate) fn keep_to_bookings(self, state: &State) -> Eligibility {
         let lead = state.run(self.run).map_or(self.lead, |run| self.lead.min(run.crossing_lead()));
         Eligibility { is_within_booking: true, lead, ..self }
+    }
+
+    pub(crate) fn with_members(self, members: u32) -> Eligibility {
+        Eligibility { members, ..self }
+    }
+
+    /// Narrows the eligibility to the GPUs that no process outside Tidegate uses.
+    pub(crate) fn avoid_foreign_gpus(self) -> Eligibility {
+        Eligibility { avoids_foreign: true, ..self }
+    }
+
+    /// Returns the eligibility of further members of a run that has started.
+    pub(crate) fn for_further_members(self) -> Eligibility {
+        Eligibility { is_started: true, ..self }
     }
 
     /// Returns whether all GPUs of the run must be of one model.

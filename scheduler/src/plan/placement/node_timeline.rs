@@ -90,11 +90,9 @@ impl NodeAmount {
     }
 }
 
-/// The part of a reservation that lies on one node.
+/// Resources of one node that are kept for a period: a part of a reservation, or a start in a scenario.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hold {
-    /// The index of the reservation among those of the pass.
-    pub(crate) reservation: usize,
     pub(crate) from: Millis,
     /// The end of the hold, exclusive.
     pub(crate) to: Millis,

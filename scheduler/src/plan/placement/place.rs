@@ -356,7 +356,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         }
         let fit = |avoided: &BTreeSet<NodeId>| {
             let nodes = hosts.iter().map(|(node, _)| *node).filter(|node| !avoided.contains(node));
-            self.to_scenario().fit(who, demand, &Vec::from_iter(nodes))
+            self.to_scenario().fit(who, demand, &Vec::from_iter(nodes)).ok()
         };
         let elsewhere = self.find_avoided_nodes(run, &forbidden).and_then(|avoided| fit(&avoided));
         let places = elsewhere.or_else(|| fit(&forbidden))?;

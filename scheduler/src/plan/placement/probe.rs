@@ -60,8 +60,7 @@ pub(crate) fn can_start_in(
         {
             return false;
         }
-        let mut without_quota = probe.to_scenario();
-        without_quota.quota = RunQuotas::default();
+        let without_quota = probe.to_scenario().ignore_quota();
         probe.fits(&probe.to_scenario(), &demand, run)
             && (all == demand || probe.fits(&without_quota, &all, run))
     })
@@ -107,9 +106,7 @@ fn build_probe<'a>(
     let mut probe = Probe { view, nodes, excluded, constraints, timeline };
     for claim in list_claims(input.state, id) {
         // The ledger lacks the charge of a claim that this pass has released, so it cannot judge the claims.
-        let mut scenario = probe.to_scenario();
-        scenario.quota = RunQuotas::default();
-        let scenario = scenario.finish_stops();
+        let scenario = probe.to_scenario().ignore_quota().finish_stops();
         let places = claim.find_places(&scenario)?;
         let start = claim.find_start(input.state, input.now)?;
         probe.timeline.reserve_claim(claim, &places, input.now..start, false);
@@ -147,7 +144,7 @@ impl Probe<'_> {
 
     fn fits(&self, scenario: &PoolScenario<'_>, demand: &Demand, run: RunId) -> bool {
         let hosts = Vec::from_iter(self.nodes.hosts(&demand.need).into_iter().map(|(node, _)| node));
-        scenario.fit(Eligibility::new(run, demand), demand, &hosts).is_some()
+        scenario.fit(Eligibility::new(run, demand), demand, &hosts).is_ok()
     }
 
     /// Makes the reservations of the pool's own runs. Returns `None` if the capacity that they leave is uncertain: one

@@ -301,7 +301,7 @@ impl<'a> StartSearch<'a> {
         }
         let preferred = preferred.map(|start| Vec::from_iter(start.nodes.iter().map(|(node, _)| *node)));
         let mut choices = preferred.into_iter().chain([hosts.keys().collect()]);
-        let places = choices.find_map(|nodes| scenario.fit(who, demand, &nodes))?;
+        let places = choices.find_map(|nodes| scenario.fit(who, demand, &nodes).ok())?;
         Some(PlannedStart {
             at,
             nodes: count_by_node(&places),
@@ -380,7 +380,8 @@ impl<'a> StartSearch<'a> {
         let nodes = Vec::from_iter(start.nodes.iter().map(|(node, _)| *node));
         let places = empty
             .fit(who, demand, &nodes)
-            .or_else(|| empty.fit(who, demand, &self.view.list_ready_nodes()))?;
+            .or_else(|_| empty.fit(who, demand, &self.view.list_ready_nodes()))
+            .ok()?;
         let is_mixed = nodes.iter().any(|node| self.view.input.state.find_gpu_names(*node).is_mixed());
         let is_as_planned = !is_mixed && places.iter().all(|place| nodes.contains(&place.node));
         Some(if is_as_planned {

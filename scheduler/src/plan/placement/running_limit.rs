@@ -165,7 +165,7 @@ fn is_kept_out(view: PoolInPass<'_>, run: RunId, demand: &Demand) -> bool {
     let hosts = Vec::from_iter(nodes.hosts(&demand.need).into_iter().map(|(node, _)| node));
     PoolScenario::new(view, &timeline, view.input.silent, None)
         .fit(Eligibility::new(run, demand), demand, &hosts)
-        .is_none()
+        .is_err()
 }
 
 /// Returns `true` if a gang with `demand` fits on the pool's nodes, counting those already requested and the `growth`

@@ -89,12 +89,19 @@ impl Reservation {
     }
 }
 
+/// The part of a reservation that lies on one node.
+pub(crate) struct ReservedHold {
+    /// The position of the reservation among those of the pass.
+    pub(crate) reservation: usize,
+    pub(crate) hold: Hold,
+}
+
 /// The bookings of one pool, and the reservations and starts that a pass has made in it.
 #[derive(Default)]
 pub(crate) struct PoolTimeline {
     pub(crate) bookings: Vec<PlannedBooking>,
     reservations: Vec<Reservation>,
-    holds: NodeMap<Vec<Hold>>,
+    holds: NodeMap<Vec<ReservedHold>>,
     /// The elements with a known end that the pass has started, which are not in the state yet. The second part of the
     /// key only distinguishes entries on the same node.
     started: BTreeMap<(NodeId, usize), (Millis, NodeAmount)>,
@@ -145,8 +152,18 @@ impl PoolTimeline {
 
     /// Lists the holds on `node` that bind `run`.
     pub(crate) fn list_holds(&self, state: &State, node: NodeId, run: RunId) -> Vec<Hold> {
+        self.list_binding_holds(state, node, run).map(|reserved| reserved.hold).collect()
+    }
+
+    /// Lists the holds like [`PoolTimeline::list_holds`], each with its reservation.
+    pub(crate) fn list_binding_holds(
+        &self,
+        state: &State,
+        node: NodeId,
+        run: RunId,
+    ) -> impl Iterator<Item = &ReservedHold> {
         let holds = self.holds.get(node).into_iter().flatten();
-        holds.filter(|hold| self.reservations[hold.reservation].binds(state, run)).copied().collect()
+        holds.filter(move |reserved| self.reservations[reserved.reservation].binds(state, run))
     }
 
     /// Lists the nodes of the reservation at `position`.
@@ -192,12 +209,16 @@ impl PoolTimeline {
     /// Adds a reservation with the amount that it holds on each node, where `None` means the whole node.
     pub(crate) fn add(&mut self, reservation: Reservation, amounts: Vec<(NodeId, Option<NodeAmount>)>) {
         let Reservation { from, to, .. } = reservation;
-        for (node, amount) in amounts {
-            let amount = amount.filter(|_| !mutants::is(Mutant::ReserveWholeNodes));
-            let hold = Hold { reservation: self.reservations.len(), from, to, amount };
+        let position = self.reservations.len();
+        self.reservations.push(reservation);
+
+        for (node, mut amount) in amounts {
+            if mutants::is(Mutant::ReserveWholeNodes) {
+                amount = None;
+            }
+            let hold = ReservedHold { reservation: position, hold: Hold { from, to, amount } };
             self.holds.entry(node).get_or_insert_default().push(hold);
         }
-        self.reservations.push(reservation);
     }
 
     /// Returns the timeline of a node, or `None` if the node is not ready.
@@ -298,7 +319,8 @@ impl PoolTimeline {
 
     /// Returns whether a run that starts at `now` and takes `time` overlaps a reservation on `node`.
     pub(crate) fn is_restricted(&self, node: NodeId, now: Millis, time: Millis) -> bool {
-        self.holds.get(node).into_iter().flatten().any(|hold| hold.overlaps(now, now.after(time)))
+        let mut holds = self.holds.get(node).into_iter().flatten();
+        holds.any(|reserved| reserved.hold.overlaps(now, now.after(time)))
     }
 
     /// Computes where the run `who` may be placed if it starts now and takes `time`, excluding the nodes in `barred`.

@@ -121,7 +121,7 @@ impl<'a> StopProblem<'a> {
             self.could_recall(victim, scenario.at)
                 || self.could_recall(victim, scenario.at.after(scenario.delay))
         });
-        let mut places = scenario.fit(who, &self.challenger.demand, nodes)?;
+        let mut places = scenario.fit(who, &self.challenger.demand, nodes).ok()?;
         if depth == SimulationDepth::Complete {
             places = self.use_recalls(&scenario, who, &concessions, nodes, places)?;
         }
@@ -156,7 +156,7 @@ impl<'a> StopProblem<'a> {
             let is_freed = |node: &NodeId| unit.list_attempts().any(|member| member.node == *node);
             let unbooked = places.iter().map(|place| place.node).rfind(is_freed)?;
             nodes.to_mut().retain(|node| *node != unbooked);
-            places = scenario.fit(who, &self.challenger.demand, &nodes)?;
+            places = scenario.fit(who, &self.challenger.demand, &nodes).ok()?;
         }
         Some(places)
     }
@@ -190,7 +190,7 @@ impl<'a> StopProblem<'a> {
         let nodes = view.list_ready_nodes();
         let place = |(unit, size): (&StopUnit<'_>, usize)| {
             let demand = Demand { members: size as u32, ..unit.run.demand() };
-            let places = scenario.fit(Eligibility::new(unit.id, &demand), &demand, &nodes)?;
+            let places = scenario.fit(Eligibility::new(unit.id, &demand), &demand, &nodes).ok()?;
             scenario.start(unit.id, demand.need, &places);
             Some((unit.id, places))
         };

@@ -177,10 +177,11 @@ impl PoolPlacement<'_, '_> {
             - size;
         let fit = |members| {
             let demand = Demand { members, ..demand };
-            let found =
-                started.fit(further, &demand, &near).or_else(|| started.fit(further, &demand, &nodes))?;
-            let mut unbound = unstarted.clone();
-            unbound.keeps_promises = false;
+            let found = started
+                .fit(further, &demand, &near)
+                .or_else(|_| started.fit(further, &demand, &nodes))
+                .ok()?;
+            let unbound = unstarted.clone().ignore_promises();
             unbound.has_quota_at(&who, &demand, &[places, &found].concat()).then_some(found)
         };
         // Usually only capacity limits the run. Otherwise, bisect for what quota allows.

@@ -97,7 +97,7 @@ impl PoolPlacement<'_, '_> {
             .find_opening(view, node, demand.time, who)
             .filter(|window| window.count_fitting(&demand.need) > 0)?;
         if is_intricate {
-            window = window.keep_gpus(self.to_scenario().fit(*who, demand, &[node])?[0].devices);
+            window = window.keep_gpus(self.to_scenario().fit(*who, demand, &[node]).ok()?[0].devices);
         }
         self.timeline.choose_devices(view, who, demand, Place { node, devices: preferred }, &window)
     }

@@ -86,7 +86,7 @@ impl PoolPlacement<'_, '_> {
         };
         let nodes = claim.stored.nodes.iter().map(|(node, _)| *node).filter(|node| !is_shared(node));
         let demand = claim.run.demand();
-        self.to_scenario().fit(Eligibility::new(claim.id, &demand), &demand, &Vec::from_iter(nodes))
+        self.to_scenario().fit(Eligibility::new(claim.id, &demand), &demand, &Vec::from_iter(nodes)).ok()
     }
 
     /// Returns the present scenario without the stopping attempts whose places are reserved for their own restart. They would
@@ -131,7 +131,7 @@ impl PoolPlacement<'_, '_> {
         let scenario = self.to_scenario().finish_stops();
         // Attempts on other nodes may be stopping to free quota.
         let places = claim.find_places(&scenario)?;
-        let from = claim.find_start(state, now).or(scenario.stops_end)?;
+        let from = claim.find_start(state, now).or(scenario.find_stops_end())?;
         let holding = state.find_holding(
             claim.id,
             self.pool,

@@ -91,7 +91,7 @@ impl PoolPlacement<'_, '_> {
             .iter()
             .flat_map(|node| booking.list_intruders(state, *node))
             .for_each(|(fence, attempt)| cleared.stop(fence, attempt));
-        let is_recalled = cleared.fit(self.find_eligibility(run, demand), demand, &nodes).is_some();
+        let is_recalled = cleared.fit(self.find_eligibility(run, demand), demand, &nodes).is_ok();
         self.timeline.bookings[turn.booking].is_recalled |= is_recalled;
         let is_claimed =
             state.claim(run).is_some() && state.run(run).is_some_and(|run| run.startable() <= demand.members);

@@ -117,21 +117,21 @@ impl<'q> PoolPlacement<'_, 'q> {
                 .to_scenario()
                 .stop_all()
                 .fit(who.keep_to_bookings(self.input.state), demand, &nodes)
-                .is_some();
+                .is_ok();
         let mut vacant = self.to_scenario().vacate();
-        if fits_booking || vacant.fit(who, demand, &nodes).is_some() {
+        if fits_booking || vacant.fit(who, demand, &nodes).is_ok() {
             return false;
         }
         let has_quota = vacant.has_quota(&who, demand);
         vacant.quota = Default::default();
-        !has_quota || vacant.fit(who, demand, &nodes).is_some()
+        !has_quota || vacant.fit(who, demand, &nodes).is_ok()
     }
 
     /// Returns whether the pool has, or can get, nodes on which a run fits once they are empty.
     fn can_ever_fit(&self, run: RunId, demand: &Demand) -> bool {
         let empty = self.to_scenario().stop_all().vacate();
         self.growth > 0
-            || empty.fit(Eligibility::new(run, demand), demand, &self.view().list_ready_nodes()).is_some()
+            || empty.fit(Eligibility::new(run, demand), demand, &self.view().list_ready_nodes()).is_ok()
     }
 
     /// Keeps the quota that the run `id` needs for its earliest start. If that start is unknown and the run has waited
