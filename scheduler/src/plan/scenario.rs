@@ -140,6 +140,13 @@ impl<'a> PoolScenario<'a> {
         }
     }
 
+    /// Ends each of `members` like [`PoolScenario::stop`].
+    pub(super) fn stop_members(&mut self, members: &[(Fence, &Attempt)]) {
+        for &(fence, attempt) in members {
+            self.stop(fence, attempt);
+        }
+    }
+
     pub(super) fn has_ended(&self, fence: Fence, attempt: &Attempt) -> bool {
         match self.ended {
             EndedAttempts::All => true,

@@ -14,6 +14,7 @@ use std::cmp::Reverse;
 
 /// A calculator for the shares in one pool. A share is current and recent usage of the dominant resource, divided by a
 /// weight.
+#[derive(Clone)]
 pub(crate) struct PoolShares<'a> {
     input: &'a PlanInput<'a>,
     pool: &'a Pool,

@@ -3,6 +3,7 @@
 use super::victims::StopUnit;
 use crate::ids::Fence;
 use crate::mutants::{self, Mutant};
+use crate::plan::assertions::must_exist;
 use crate::run_quota::QuotaScope;
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -12,6 +13,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The account of one team in one scope.
 type TeamAccount<'a> = (&'a QuotaScope, &'a str);
+
+/// How far stops may take a team below its guarantee.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Overshoot {
+    Forbidden,
+    /// A run cannot be stopped in part, so an owner that reclaims may take one victim too many. No other run may, or
+    /// the victim's team would reclaim from it at once.
+    ByOneVictim,
+}
+
+/// What one attempt holds in the account that owns its resources.
+struct OwnedUse<'a> {
+    account: TeamAccount<'a>,
+    amount: u64,
+    /// The guarantee of the attempt's team.
+    nominal: u64,
+    /// What all attempts of that team hold.
+    used: u64,
+}
 
 /// What stops take from one account.
 #[derive(Clone, Copy, Default)]
@@ -61,14 +81,14 @@ impl<'a> TeamLosses<'a> {
         }
     }
 
-    /// Returns whether every team keeps its guarantee.
-    ///
-    /// A run cannot be stopped in part, so an owner that reclaims `may_overshoot` by one victim. No other run may, or
-    /// the victim's team would reclaim from it at once.
-    pub(super) fn are_permitted(&self, may_overshoot: bool) -> bool {
+    /// Returns whether every team keeps its guarantee, apart from `overshoot`.
+    pub(super) fn are_permitted(&self, overshoot: Overshoot) -> bool {
         self.0.values().all(|loss| {
             let borrowed = loss.borrowed.saturating_sub(loss.recalled);
-            loss.amount <= borrowed || (may_overshoot && loss.amount < borrowed + loss.largest)
+            match overshoot {
+                Overshoot::Forbidden => loss.amount <= borrowed,
+                Overshoot::ByOneVictim => loss.amount <= borrowed || loss.amount < borrowed + loss.largest,
+            }
         })
     }
 }
@@ -95,32 +115,51 @@ impl<'a> Guarantees<'a> {
     pub(super) fn new(state: &'a State, pool: &Pool) -> Guarantees<'a> {
         let has_owners = state.run_quota().has_owners(&pool.settings);
         let mut stopping = BTreeMap::new();
-        for (_, attempt) in state.attempts().take_while(|_| has_owners) {
-            if attempt.stopping.is_some() {
+        if has_owners {
+            for (_, attempt) in state.attempts().filter(|(_, attempt)| attempt.stopping.is_some()) {
                 add_holding(state, &mut stopping, attempt);
             }
         }
         Guarantees { state, has_owners, stopping, uncovered: OnceCell::new() }
     }
 
-    /// Returns the account that owns the resources of `attempt`, with the attempt's amount, and the team's guarantee and use.
-    fn find_account(&self, attempt: &Attempt) -> Option<(TeamAccount<'a>, [u64; 3])> {
-        let (subject, holding) = self.has_owners.then(|| self.state.find_charge(attempt))??;
+    /// Returns what `attempt` holds of resources that have owners, or `None` if it holds none.
+    fn find_owned_use(&self, attempt: &Attempt) -> Option<OwnedUse<'a>> {
+        if !self.has_owners {
+            return None;
+        }
+        let (subject, holding) = must_exist(self.state.find_charge(attempt))?;
         let meter = self.state.run_quota().find_owning_meter(subject.pool, &holding)?;
-        let amount @ 1.. = meter.measure(&subject, &[holding]) else { return None };
-        let nominal = if mutants::is(Mutant::PreemptOwners) { 0 } else { meter.nominal(subject.team) };
-        Some(((meter.scope(), subject.team), [amount, nominal, meter.used_by_team(subject.team)]))
+        let amount = meter.measure(&subject, &[holding]);
+        if amount == 0 {
+            return None;
+        }
+
+        let mut nominal = meter.nominal(subject.team);
+        if mutants::is(Mutant::PreemptOwners) {
+            nominal = 0;
+        }
+        Some(OwnedUse {
+            account: (meter.scope(), subject.team),
+            amount,
+            nominal,
+            used: meter.used_by_team(subject.team),
+        })
     }
 
     /// Returns what the team of `unit` loses if only its first `kept` members go on.
     pub(super) fn find_losses(&self, unit: &StopUnit<'_>, kept: usize) -> TeamLosses<'a> {
         let mut losses = TeamLosses::default();
         let step = unit.run.elastic().map_or(1, |elastic| elastic.settings.step.into());
-        for (account, [amount, nominal, used]) in
-            unit.list_attempts().skip(kept).filter_map(|member| self.find_account(member))
-        {
+
+        for member in unit.list_attempts().skip(kept) {
+            let Some(OwnedUse { account, amount, nominal, used }) = self.find_owned_use(member) else {
+                continue;
+            };
             let loss = losses.0.entry(account).or_default();
             loss.amount += amount;
+
+            // A unit stops as a whole, but shrinks step by step.
             loss.largest = if kept == 0 { loss.amount } else { loss.amount.min(amount * step) };
             loss.borrowed = used.saturating_sub(nominal + self.stopping.get(&account).copied().unwrap_or(0));
         }
@@ -129,21 +168,27 @@ impl<'a> Guarantees<'a> {
 
     /// Returns whether `unit` holds owned GPUs beyond its team's guarantee, where `preemptible: false` has no effect.
     pub(super) fn is_uncovered(&self, unit: &StopUnit<'_>) -> bool {
-        let list = || {
-            let mut sums = BTreeMap::new();
-            let mut uncovered = BTreeSet::new();
-            for (fence, attempt) in self.state.attempts().filter(|(_, attempt)| attempt.stopping.is_none()) {
-                add_holding(self.state, &mut sums, attempt);
-                if let Some((account, [_, nominal, _])) = self.find_account(attempt)
-                    && account.0.unit.is_gpus()
-                    && sums[&account] > nominal
-                {
-                    uncovered.insert(fence);
-                }
+        if !self.has_owners {
+            return false;
+        }
+        let uncovered = self.uncovered.get_or_init(|| self.list_uncovered());
+        unit.members.iter().any(|(fence, _)| uncovered.contains(fence))
+    }
+
+    /// Adds up each team's attempts from the oldest on, and lists those with which it exceeds its guarantee of GPUs.
+    fn list_uncovered(&self) -> BTreeSet<Fence> {
+        let mut sums = BTreeMap::new();
+        let mut uncovered = BTreeSet::new();
+        for (fence, attempt) in self.state.attempts().filter(|(_, attempt)| attempt.stopping.is_none()) {
+            add_holding(self.state, &mut sums, attempt);
+            if let Some(OwnedUse { account: account @ (scope, _), nominal, .. }) =
+                self.find_owned_use(attempt)
+                && scope.unit.is_gpus()
+                && sums[&account] > nominal
+            {
+                uncovered.insert(fence);
             }
-            uncovered
-        };
-        self.has_owners
-            && unit.members.iter().any(|(fence, _)| self.uncovered.get_or_init(list).contains(fence))
+        }
+        uncovered
     }
 }

@@ -47,6 +47,21 @@ pub(super) enum SimulationDepth {
     Complete,
 }
 
+/// A stopped unit that has to start again at once.
+#[derive(Clone, Copy)]
+struct RestartingUnit<'a> {
+    unit: &'a StopUnit<'a>,
+    /// The number of members with which it restarts.
+    size: usize,
+}
+
+impl RestartingUnit<'_> {
+    /// A unit that keeps its size restarts in order to leave its place. Any other unit shrinks.
+    fn is_move(&self) -> bool {
+        self.size == self.unit.members.len()
+    }
+}
+
 pub(super) fn sum_costs(concessions: &[&Concession<'_>]) -> StopCost {
     concessions.iter().fold(StopCost::default(), |sum, concession| sum.plus(concession.cost))
 }
@@ -54,90 +69,113 @@ pub(super) fn sum_costs(concessions: &[&Concession<'_>]) -> StopCost {
 impl PoolScenario<'_> {
     /// Returns the places of the first `size` members of a stopped unit, if it may restart there. It has held them so
     /// far, so only claims go before it.
-    fn find_restart_in_place(&mut self, unit: &StopUnit<'_>, size: usize) -> Option<Vec<Place>> {
-        let reservations = self.timeline.reservations().iter().enumerate();
-        let others = reservations
-            .filter(|(_, other)| other.kind != ReservationKind::Claim)
-            .map(|(position, _)| position);
-        let all = others.chain(self.overridden.iter().copied()).collect();
-        let own = std::mem::replace(&mut self.overridden, all);
-        let places =
-            Some(unit.list_places(size)).filter(|places| self.fits_at(unit.id, &unit.run.demand(), places));
-        self.overridden = own;
-        places
+    fn find_restart_in_place(&self, RestartingUnit { unit, size }: RestartingUnit<'_>) -> Option<Vec<Place>> {
+        let mut unreserved = self.clone();
+        unreserved.override_reservations(&|other| other.kind != ReservationKind::Claim);
+
+        let places = unit.list_places(size);
+        unreserved.fits_at(unit.id, &unit.run.demand(), &places).then_some(places)
     }
 }
 
 impl<'a> StopProblem<'a> {
-    /// Returns the decision that results from `concessions`, with the challenger on some of `nodes`.
+    /// Returns the decision that results from `concessions`, with the challenger on some of `nodes`. Returns `None` if a
+    /// check of `depth` fails.
     pub(super) fn simulate(
         &self,
         concessions: Vec<&'a Concession<'a>>,
         nodes: &[NodeId],
         depth: SimulationDepth,
     ) -> Option<StopDecision<'a>> {
-        let mut scenario = self.base.clone();
-        let input = self.base.view.input;
-        let mut losses = TeamLosses::default();
-        let mut slots = 0;
-        let mut restarting = Vec::new();
+        let Challenger { id, run, demand, .. } = *self.challenger;
+        if !self.is_within_limits(&concessions) {
+            return None;
+        }
+        let mut scenario = self.concede(&concessions, depth);
+
+        // Units that shrink restart in their old places if they can. All other restarts get what the challenger leaves.
+        let mut restarts = Vec::new();
+        let mut displaced = Vec::new();
         for concession in &concessions {
+            let Conceded::Unit { unit, restart_size: size @ 1.. } = concession.what else { continue };
+            let restart = RestartingUnit { unit, size };
+            if !restart.is_move()
+                && let Some(places) = scenario.find_restart_in_place(restart)
+            {
+                scenario.start(unit.id, unit.run.need, &places);
+                restarts.push((unit.id, places));
+            } else {
+                displaced.push(restart);
+            }
+        }
+
+        // Place the challenger. It must not borrow booked resources that one of its victims would recall.
+        let mut who = self.who;
+        let mut victims = concessions.iter().filter_map(|concession| concession.find_run());
+        if who.may_cross && victims.any(|victim| self.could_recall(victim, &scenario)) {
+            who.may_cross = false;
+        }
+        let places = scenario.fit(who, &demand, nodes).ok()?;
+        if depth == SimulationDepth::Room {
+            return Some(StopDecision { concessions, places, restarts });
+        }
+
+        let places = self.use_recalls(&scenario, who, &concessions, nodes, places)?;
+        if displaced.is_empty() {
+            return Some(StopDecision { concessions, places, restarts });
+        }
+
+        // Find new places for the displaced units, beside the challenger.
+        let mut with_challenger = scenario.clone();
+        with_challenger.start(id, run.need, &places);
+        for (unit, new_places) in self.rehouse(with_challenger, displaced)? {
+            scenario.start(unit.id, unit.run.need, &new_places);
+            restarts.push((unit.id, new_places));
+        }
+
+        // The claims of restarts are served first. The order matters, since an owner needs no lent quota but uses it up.
+        if !scenario.fits_at(id, &demand, &places) {
+            return None;
+        }
+        Some(StopDecision { concessions, places, restarts })
+    }
+
+    /// Returns whether `concessions` free enough slots of the workspace, and leave the other teams their guarantees.
+    fn is_within_limits(&self, concessions: &[&'a Concession<'a>]) -> bool {
+        let mut losses = TeamLosses::default();
+        let mut freed_slots = 0;
+        for concession in concessions {
             losses.add(&concession.losses);
+
+            // Only borrowed members free a slot for good.
+            if let Conceded::Unit { unit, restart_size } = concession.what {
+                let kept = restart_size.max(unit.run.submitted_count() as usize);
+                freed_slots += unit.members.len().saturating_sub(kept);
+            }
+        }
+        freed_slots >= self.missing_slots && losses.are_permitted(self.challenger.find_max_overshoot())
+    }
+
+    /// Returns the pool after `concessions`, before any run has started again.
+    fn concede(&self, concessions: &[&Concession<'_>], depth: SimulationDepth) -> PoolScenario<'a> {
+        let input = self.base.view.input;
+        let mut scenario = self.base.clone();
+        for concession in concessions {
             match concession.what {
-                Conceded::Unit(unit, size) => {
-                    unit.members.iter().for_each(|(fence, attempt)| scenario.stop(*fence, attempt));
+                Conceded::Unit { unit, .. } => {
+                    scenario.stop_members(&unit.members);
                     if depth == SimulationDepth::Complete && scenario.at == input.now {
                         scenario.delay = scenario.delay.max(unit.run.grace);
                     }
-                    restarting.extend((size > 0).then_some((unit, size)));
-                    slots += unit.members.len().saturating_sub(size.max(unit.run.submitted_count() as usize));
                 }
                 Conceded::Claim(position) => {
+                    let claimant = scenario.timeline.reservations()[position].run;
                     scenario.overridden.insert(position);
-                    input.state.refund_claim(
-                        &mut scenario.quota,
-                        scenario.timeline.reservations()[position].run,
-                        input.moment(),
-                    );
+                    input.state.refund_claim(&mut scenario.quota, claimant, input.moment());
                 }
             }
         }
-        if slots < self.missing_slots || !losses.are_permitted(self.challenger.is_owner) {
-            return None;
-        }
-        let mut restarts = Vec::new();
-        let mut moving = Vec::new();
-        for (unit, size) in restarting {
-            match (size < unit.members.len()).then(|| scenario.find_restart_in_place(unit, size)).flatten() {
-                Some(places) => {
-                    scenario.start(unit.id, unit.run.need, &places);
-                    restarts.push((unit.id, places));
-                }
-                None => moving.push((unit, size)),
-            }
-        }
-        let mut who = self.who;
-        who.may_cross &= !concessions.iter().filter_map(|one| one.find_run()).any(|victim| {
-            self.could_recall(victim, scenario.at)
-                || self.could_recall(victim, scenario.at.after(scenario.delay))
-        });
-        let mut places = scenario.fit(who, &self.challenger.demand, nodes).ok()?;
-        if depth == SimulationDepth::Complete {
-            places = self.use_recalls(&scenario, who, &concessions, nodes, places)?;
-        }
-        if depth == SimulationDepth::Complete && !moving.is_empty() {
-            let mut served = scenario.clone();
-            scenario.start(self.challenger.id, self.challenger.run.need, &places);
-            for (id, places) in self.rehouse(scenario, moving)? {
-                served.start(id, input.state.run(id)?.need, &places);
-                restarts.push((id, places));
-            }
-            // The claims of restarts are served first. The order matters, since an owner needs no lent quota but uses it up.
-            if !served.fits_at(self.challenger.id, &self.challenger.demand, &places) {
-                return None;
-            }
-        }
-        Some(StopDecision { concessions, places, restarts })
+        scenario
     }
 
     /// Returns `places` if they use every recall among `concessions`, or else other places on `nodes` that do.
@@ -152,9 +190,10 @@ impl<'a> StopProblem<'a> {
         let mut nodes = Cow::Borrowed(nodes);
         while let Some(idle) = concessions.iter().find(|one| self.challenger.is_idle_recall(one, &places)) {
             // Packing has preferred a node that the recalled gang frees too, but on which nothing is booked.
-            let Conceded::Unit(unit, _) = idle.what else { return None };
+            let Conceded::Unit { unit, .. } = idle.what else { return None };
             let is_freed = |node: &NodeId| unit.list_attempts().any(|member| member.node == *node);
             let unbooked = places.iter().map(|place| place.node).rfind(is_freed)?;
+
             nodes.to_mut().retain(|node| *node != unbooked);
             places = scenario.fit(who, &self.challenger.demand, &nodes).ok()?;
         }
@@ -163,62 +202,65 @@ impl<'a> StopProblem<'a> {
 
     /// Returns whether `victim` holds a booking that the challenger could only borrow. It would recall its GPUs at once,
     /// and the two would stop each other in turn.
-    fn could_recall(&self, victim: RunId, at: Millis) -> bool {
-        let state = self.base.view.input.state;
-        self.base
-            .timeline
-            .list_own_bookings(state, victim, at)
-            .any(|booking| !state.is_booking_holder(self.challenger.id, &booking.stored.booking))
+    fn could_recall(&self, victim: RunId, scenario: &PoolScenario<'_>) -> bool {
+        let state = scenario.view.input.state;
+        [scenario.at, scenario.at.after(scenario.delay)].into_iter().any(|start| {
+            let mut bookings = scenario.timeline.list_own_bookings(state, victim, start);
+            bookings.any(|booking| !state.is_booking_holder(self.challenger.id, &booking.stored.booking))
+        })
     }
 
-    /// Finds new places for units that restart elsewhere, the largest first.
+    /// Finds new places for the `displaced` units, the largest first. Returns `None` if one of them finds none, or if the
+    /// moves lose more than the challenger gains.
     fn rehouse(
         &self,
         mut scenario: PoolScenario<'_>,
-        mut moving: Vec<(&StopUnit<'_>, usize)>,
-    ) -> Option<Vec<(RunId, Vec<Place>)>> {
+        mut displaced: Vec<RestartingUnit<'a>>,
+    ) -> Option<Vec<(&'a StopUnit<'a>, Vec<Place>)>> {
         let view = scenario.view;
-        let reservations = scenario.timeline.reservations();
-        let moved = moving.iter().filter(|(unit, size)| *size == unit.members.len()).map(|(unit, _)| *unit);
+        let moved = displaced.iter().filter(|restart| restart.is_move()).map(|restart| restart.unit);
         if !self.is_worth_moving(&Vec::from_iter(moved)) {
             return None;
         }
+
+        // The challenger may delay the reservations of later runs, but its victims may not.
+        let reservations = scenario.timeline.reservations();
         scenario.overridden.retain(|at| {
             reservations[*at].run == self.challenger.id || reservations[*at].kind == ReservationKind::Claim
         });
-        moving.compact_sort_by_key(|(unit, _)| std::cmp::Reverse(unit.measure_size(view.pool)));
+
+        displaced.compact_sort_by_key(|restart| std::cmp::Reverse(restart.unit.measure_size(view.pool)));
         let nodes = view.list_ready_nodes();
-        let place = |(unit, size): (&StopUnit<'_>, usize)| {
+        let mut rehoused = Vec::new();
+        for RestartingUnit { unit, size } in displaced {
             let demand = Demand { members: size as u32, ..unit.run.demand() };
             let places = scenario.fit(Eligibility::new(unit.id, &demand), &demand, &nodes).ok()?;
             scenario.start(unit.id, demand.need, &places);
-            Some((unit.id, places))
-        };
-        moving.into_iter().map(place).collect()
+            rehoused.push((unit, places));
+        }
+        Some(rehoused)
     }
 
     /// Returns whether the challenger gains more work than the `moved` units lose.
     fn is_worth_moving(&self, moved: &[&StopUnit<'_>]) -> bool {
         let pool = self.base.view.pool;
         let now = self.base.view.input.now;
-        let lose = |unit: &&StopUnit<'_>| {
-            unit.measure_loss(pool, now) + measure_work(pool, unit.measure_size(pool), RESTART_TIME)
-        };
-        // Assume that an attempt without a known end is halfway done.
+
+        // Without the moves, the challenger waits for its reservation, or else for the end of the units in its way. An
+        // attempt without a known end is assumed to be halfway done.
         let find_rest = |unit: &&StopUnit<'_>| match unit.first().until {
             until if until > now && until != Millis::NEVER => until.since(now),
             _ => now.since(unit.first().placed),
         };
-        let reserved = self
-            .base
-            .timeline
-            .reservations()
-            .iter()
-            .find(|own| own.run == self.challenger.id && own.from > now);
-        moved.iter().map(find_rest).max().is_none_or(|rest| {
-            let wait = reserved.map_or(rest, |own| own.from.since(now));
-            measure_work(pool, self.challenger.measure_size(), wait) > moved.iter().map(lose).sum()
-        })
+        let Some(rest) = moved.iter().map(find_rest).max() else { return true };
+        let mut reservations = self.base.timeline.reservations().iter();
+        let reserved = reservations.find(|own| own.run == self.challenger.id && own.from > now);
+        let wait = reserved.map_or(rest, |own| own.from.since(now));
+
+        let measure_loss = |unit: &&StopUnit<'_>| {
+            unit.measure_loss(pool, now) + measure_work(pool, unit.measure_size(pool), RESTART_TIME)
+        };
+        measure_work(pool, self.challenger.measure_size(), wait) > moved.iter().map(measure_loss).sum()
     }
 }
 
@@ -238,19 +280,25 @@ impl StopDecision<'_> {
     pub(super) fn into_rearrangement(self, problem: &StopProblem<'_>, plan: &mut Plan) -> Rearrangement {
         let id = problem.challenger.id;
         let mut stops = Vec::new();
-        let mut claims = self.restarts;
         for concession in self.concessions {
             match concession.what {
-                Conceded::Unit(unit, _) => stops.push(unit.plan_stop(concession.rule.clone())),
-                Conceded::Claim(at) => plan
-                    .commands
-                    .push(PlanCommand::ReleaseClaim { run: problem.base.timeline.reservations()[at].run }),
+                Conceded::Unit { unit, .. } => stops.push(unit.plan_stop(concession.rule.clone())),
+                Conceded::Claim(position) => {
+                    let run = problem.base.timeline.reservations()[position].run;
+                    plan.commands.push(PlanCommand::ReleaseClaim { run });
+                }
             }
         }
-        // A run has only one claim. The booking keeps what is recalled for the further elements of an array.
-        if problem.base.view.input.state.claim(id).is_none() && !mutants::is(Mutant::ForgetClaim) {
-            claims.push((id, self.places));
+
+        let mut decision = Rearrangement { by: Some(id), stops, claims: self.restarts };
+        if mutants::is(Mutant::ForgetClaim) {
+            return decision;
         }
-        Rearrangement { by: Some(id), stops, claims }
+
+        // A run has only one claim. The booking keeps what is recalled for the further elements of an array.
+        if problem.base.view.input.state.claim(id).is_none() {
+            decision.claims.push((id, self.places));
+        }
+        decision
     }
 }

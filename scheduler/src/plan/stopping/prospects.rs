@@ -1,12 +1,13 @@
 //! Asks the solver which runs would give way to a waiting run, for explanations.
 
+use super::challenge::list_nodes;
 use super::challengers::list_units;
 use super::guarantees::Guarantees;
-use super::list_nodes;
 use super::outcome::StopProblem;
 use super::rights::{Challenger, StopOutlook};
 use crate::command::StopRule;
 use crate::ids::RunId;
+use crate::plan::assertions::must_exist;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::scenario::PoolScenario;
 use crate::time::Millis;
@@ -27,21 +28,34 @@ pub(crate) fn list_prospective_stops(
     outlook: StopOutlook,
 ) -> Option<Vec<ProspectiveStop>> {
     let state = base.view.input.state;
+    let run = must_exist(state.run(id))?;
     let guarantees = Guarantees::new(state, base.view.pool);
     let units = list_units(base.view);
-    [true, false].into_iter().find_map(|is_owner| {
-        let mut challenger = Challenger::new(base, &guarantees, id, state.run(id)?);
-        (challenger.is_owner, challenger.outlook) = (is_owner, outlook);
-        let nodes = Some(list_nodes(base, &challenger)).filter(|nodes| !nodes.is_empty())?;
-        let mut concessions = Vec::new();
-        units.iter().for_each(|unit| challenger.add_concessions(unit, &mut concessions));
+
+    // As in a pass, the run first tries the rights of an owner.
+    for is_owner in [true, false] {
+        let mut challenger = Challenger::new(base, &guarantees, id, run);
+        challenger.is_owner = is_owner;
+        challenger.outlook = outlook;
+        let nodes = list_nodes(base, &challenger);
+        if nodes.is_empty() {
+            continue;
+        }
+
+        let concessions = challenger.list_concessions(&units);
         let who = Eligibility::new(id, &challenger.demand);
         let problem =
             StopProblem { base: base.clone(), challenger: &challenger, who, nodes: &nodes, missing_slots: 0 };
-        let chosen = problem.solve(&concessions)?.concessions;
-        let alike = concessions.iter().filter(|one| chosen.iter().any(|other| other.rule == one.rule));
-        alike
-            .map(|one| Some(ProspectiveStop { run: one.find_run()?, rule: one.rule.clone(), from: one.from }))
-            .collect()
-    })
+        let Ok(decision) = problem.solve(&concessions) else { continue };
+
+        let mut stops = Vec::new();
+        for concession in &concessions {
+            if decision.concessions.iter().any(|chosen| chosen.rule == concession.rule) {
+                let run = must_exist(concession.find_run())?;
+                stops.push(ProspectiveStop { run, rule: concession.rule.clone(), from: concession.from });
+            }
+        }
+        return Some(stops);
+    }
+    None
 }

@@ -1,15 +1,15 @@
 //! Decides who may stop whom, and at what cost. This is the table of ranks in `docs/design/placement.md`.
 
-use super::guarantees::{Guarantees, TeamLosses};
-use super::victims::{StopCost, StopSeverity, StopUnit, cooldown_ends};
+use super::guarantees::{Guarantees, Overshoot, TeamLosses};
+use super::victims::{StopCost, StopRank, StopSeverity, StopUnit, cooldown_ends};
 use super::yielding::is_interruptible;
 use crate::access::principal;
 use crate::command::{Place, QueueOrder, StopRule};
 use crate::demand::Demand;
 use crate::ids::{Fence, RunId};
-use crate::index::PoolNodes;
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
+use crate::plan::assertions::must_exist;
 use crate::plan::growth::has_just_saved;
 use crate::plan::placement::timeline::{PoolInPass, ReservationKind};
 use crate::plan::queue::shares::PoolShares;
@@ -31,7 +31,10 @@ const MAX_YIELD_WASTE: Millis = Millis::seconds(12 * 3600);
 /// Waiting raises a run's band, and so its position in the queue, but gives it no right to stop others. Once the run
 /// has started, the raised band protects it. Otherwise it would be stopped and come first again, in a loop.
 pub(crate) fn find_challenging_band(run: &Run) -> Band {
-    if mutants::is(Mutant::PreemptByAge) { run.band } else { Band::of(run.priority) }
+    if mutants::is(Mutant::PreemptByAge) {
+        return run.band;
+    }
+    Band::of(run.priority)
 }
 
 /// Which obstacles to a stop are disregarded. Explanations look further than the planner does.
@@ -47,8 +50,8 @@ pub(crate) enum StopOutlook {
 /// What a concession takes away.
 #[derive(Clone, Copy)]
 pub(super) enum Conceded<'a> {
-    /// A unit stops, and restarts at once with this number of members. With 0 it goes back to the queue.
-    Unit(&'a StopUnit<'a>, usize),
+    /// A unit stops, and restarts at once with `restart_size` members. With none it goes back to the queue.
+    Unit { unit: &'a StopUnit<'a>, restart_size: usize },
     /// The claim at this position among the reservations ends.
     Claim(usize),
 }
@@ -67,11 +70,20 @@ pub(super) struct Concession<'a> {
 impl Concession<'_> {
     /// Returns the run that is stopped, if one is.
     pub(super) fn find_run(&self) -> Option<RunId> {
-        if let Conceded::Unit(unit, _) = self.what { Some(unit.id) } else { None }
+        match self.what {
+            Conceded::Unit { unit, .. } => Some(unit.id),
+            Conceded::Claim(_) => None,
+        }
+    }
+
+    /// Returns whether a booking takes its resources back.
+    pub(super) fn is_recall(&self) -> bool {
+        matches!(self.rule, StopRule::Booking(_))
     }
 }
 
 /// A waiting run that may take resources from others.
+#[derive(Clone)]
 pub(super) struct Challenger<'a> {
     view: PoolInPass<'a>,
     guarantees: &'a Guarantees<'a>,
@@ -86,6 +98,28 @@ pub(super) struct Challenger<'a> {
     intruders: BTreeMap<Fence, &'a str>,
 }
 
+/// Lists the attempts that use booked resources which the run `id` could use, each with the name of the booking.
+fn list_intruders<'a>(scenario: &PoolScenario<'a>, id: RunId, run: &Run) -> BTreeMap<Fence, &'a str> {
+    let state = scenario.view.input.state;
+    let needs_gpus = !matches!(run.need, Need::Part(Resources { gpu_milli: 0, .. }));
+
+    let mut intruders = BTreeMap::new();
+    for booking in scenario.timeline.list_own_bookings(state, id, scenario.at) {
+        if !state.is_covered_by(id, &booking.stored.booking) {
+            continue;
+        }
+        for (&node, part) in &booking.parts {
+            let is_usable = part.is_whole || (needs_gpus && part.overlaps(state.find_usable_gpus(node, id)));
+            if is_usable && state.fulfils(node, id) && scenario.view.nodes.find_ready(node).is_some() {
+                for (fence, _) in booking.list_intruders(state, node) {
+                    intruders.insert(fence, booking.stored.booking.name.as_str());
+                }
+            }
+        }
+    }
+    intruders
+}
+
 impl<'a> Challenger<'a> {
     pub(super) fn new(
         scenario: &PoolScenario<'a>,
@@ -94,39 +128,32 @@ impl<'a> Challenger<'a> {
         run: &'a Run,
     ) -> Challenger<'a> {
         let view = scenario.view;
-        let state = scenario.view.input.state;
-        let needs_gpus = !matches!(run.need, Need::Part(Resources { gpu_milli: 0, .. }));
-        let mut intruders = BTreeMap::new();
-        let own = scenario.timeline.list_own_bookings(state, id, scenario.at);
-        for booking in own.filter(|booking| state.is_covered_by(id, &booking.stored.booking)) {
-            for (node, part) in &booking.parts {
-                let is_usable =
-                    part.is_whole || (needs_gpus && part.overlaps(state.find_usable_gpus(*node, id)));
-                if is_usable && state.fulfils(*node, id) && view.nodes.find_ready(*node).is_some() {
-                    let found = booking.list_intruders(state, *node).into_iter();
-                    intruders.extend(found.map(|(fence, _)| (fence, booking.stored.booking.name.as_str())));
-                }
-            }
-        }
-        let shares = PoolShares::new(view.input, view.pool);
-        let demand = run.demand();
         Challenger {
             view,
             guarantees,
-            shares,
+            shares: PoolShares::new(view.input, view.pool),
             id,
             run,
-            demand,
+            demand: run.demand(),
             is_owner: false,
             outlook: StopOutlook::Now,
-            intruders,
+            intruders: list_intruders(scenario, id, run),
         }
     }
 
     /// Limits the run to the rights of an owner. A booking recalls resources for waiting runs, but not for growth.
-    pub(super) fn keep_to_guarantee(&mut self) {
-        self.is_owner = true;
-        self.intruders.clear();
+    pub(super) fn keep_to_guarantee(self) -> Challenger<'a> {
+        Challenger { is_owner: true, intruders: BTreeMap::new(), ..self }
+    }
+
+    /// Returns the same challenger with another number of members.
+    pub(super) fn with_members(&self, members: u32) -> Challenger<'a> {
+        Challenger { demand: Demand { members, ..self.demand }, ..self.clone() }
+    }
+
+    /// Returns how far the challenger may take another team below its guarantee, as a last resort.
+    pub(super) fn find_max_overshoot(&self) -> Overshoot {
+        if self.is_owner { Overshoot::ByOneVictim } else { Overshoot::Forbidden }
     }
 
     /// Returns the size of the run, in millionths of a node.
@@ -139,90 +166,137 @@ impl<'a> Challenger<'a> {
         self.view.input.state.charged_team(run) != self.view.input.state.charged_team(self.id)
     }
 
-    /// Adds every way in which `unit` may give way, now or later, to `found`.
-    pub(super) fn add_concessions(&self, unit: &'a StopUnit<'a>, found: &mut Vec<Concession<'a>>) {
-        let PoolInPass { input, pool, .. } = self.view;
-        let first = unit.first();
-        if unit.id == self.id {
-            return;
-        }
-        let mut add = |severity, rule: StopRule, size, from| {
-            let losses = self.find_losses(unit, severity, size);
-            let is_override =
-                first.tries.is_exhausted() || (unit.run.is_protected() && severity != StopSeverity::Preempt);
-            let cost = StopCost::new(
-                (severity, is_override, unit.run.band),
-                unit.measure_loss(pool, input.now),
-                first.placed,
-            );
-            let has_guarantees = !losses.is_empty();
-            if losses.are_permitted(self.is_owner) {
-                found.push(Concession { what: Conceded::Unit(unit, size), rule, cost, from, losses });
+    /// Lists every way in which `units` may give way, now or later.
+    pub(super) fn list_concessions(
+        &self,
+        units: impl IntoIterator<Item = &'a StopUnit<'a>>,
+    ) -> Vec<Concession<'a>> {
+        let mut concessions = Vec::new();
+        for unit in units {
+            if unit.id != self.id {
+                self.add_concessions(unit, &mut concessions);
             }
-            has_guarantees
-        };
-        let booked = unit.count_booked(input.state, input.moment());
+        }
+        concessions.retain(|concession| concession.losses.are_permitted(self.find_max_overshoot()));
+        concessions
+    }
+
+    /// Adds the ways in which `unit` may give way to `found`, whether or not its team would keep its guarantee.
+    fn add_concessions(&self, unit: &'a StopUnit<'a>, found: &mut Vec<Concession<'a>>) {
+        let PoolInPass { input, pool, .. } = self.view;
         let recall = unit.members.iter().find_map(|(fence, _)| self.intruders.get(fence));
+
         // A holder's run that has any booked GPU would recall it at once, so the two runs would stop each other in turn.
         let uses_booking = self.uses_own_booking(unit);
-        let preemption = self.find_preemption_rule(unit).filter(|_| !uses_booking);
-        let mature = first.placed.after(pool.settings.policy.min_run_time);
+        let preemption = if uses_booking { None } else { self.find_preemption_rule(unit) };
+
+        // Only a recall stops an attempt before its `min_run_time`. Preemptions and moves also wait for the pool's cooldown.
+        let mature = unit.first().placed.after(pool.settings.policy.min_run_time);
         let rested = if self.outlook == StopOutlook::Now { mature.max(cooldown_ends(pool)) } else { mature };
-        for size in self.list_shrunk_sizes(unit, booked) {
+
+        // An elastic run shrinks. It waits for a checkpoint unless the challenger could stop it altogether.
+        for size in self.list_shrunk_sizes(unit) {
             let is_urgent = recall.is_some() || preemption.is_some();
             let from = if is_urgent { mature } else { mature.max(self.find_shrink_time(unit)) };
+            let shrink = self.build_concession(unit, StopRule::Shrink, size, from);
+
             // The run takes back what is left when it restarts, so a larger size matters only for a guarantee.
-            if !add(StopSeverity::Shrink, StopRule::Shrink, size, from) {
+            let touches_guarantee = !shrink.losses.is_empty();
+            found.push(shrink);
+            if !touches_guarantee {
                 break;
             }
         }
+
+        // A borrower of booked resources is recalled. Only its members outside the booking leave a use for other rules.
         if let Some(booking) = recall {
-            add(StopSeverity::Recall, StopRule::Booking((*booking).to_owned()), 0, input.now);
-            // The members outside the booking can be taken by the ordinary rules.
+            found.push(self.build_concession(unit, StopRule::Booking((*booking).to_owned()), 0, input.now));
             if unit.members.iter().all(|(fence, _)| self.intruders.contains_key(fence)) {
                 return;
             }
         }
+
         if let Some(rule) = preemption {
-            add(StopSeverity::Preempt, rule, 0, rested);
+            found.push(self.build_concession(unit, rule, 0, rested));
         }
+
+        // A run that can resume from a checkpoint yields or moves, if the pool's options allow that.
         let Some(options) = input.state.pool_options.get(&self.view.id) else { return };
-        let is_resumable = (options.yield_after.is_some() || options.defragments)
-            && !uses_booking
-            && self.may_interrupt(unit);
-        if let Some(due) = options
-            .yield_after
-            .filter(|_| is_resumable)
-            .and_then(|turn| self.find_yield_time(unit, turn, mature))
-        {
-            add(StopSeverity::Yield, StopRule::Yield, 0, due);
+        let is_enabled = options.yield_after.is_some() || options.defragments;
+        if !is_enabled || uses_booking || !self.may_interrupt(unit) {
+            return;
         }
-        // A run has only one claim, so arrays and gangs stay where they are.
-        if is_resumable
-            && options.defragments
-            && unit.run.elements.count() == 1
-            && !unit.run.elements.is_held()
+        if let Some(turn) = options.yield_after
+            && let Some(due) = self.find_yield_time(unit, turn, mature)
         {
-            let elsewhere =
-                |nodes: &PoolNodes| nodes.last_host(&unit.run.need, 1, &BTreeSet::from([first.node]));
-            if self.view.nodes.pool(self.view.id).and_then(elsewhere).is_some() {
-                add(StopSeverity::Move, StopRule::Move, 1, rested);
-            }
+            found.push(self.build_concession(unit, StopRule::Yield, 0, due));
+        }
+        if options.defragments && self.could_move(unit) {
+            found.push(self.build_concession(unit, StopRule::Move, 1, rested));
         }
     }
 
-    fn find_losses(&self, unit: &StopUnit<'_>, severity: StopSeverity, size: usize) -> TeamLosses<'a> {
-        match severity {
-            _ if severity == StopSeverity::Move || !self.is_of_other_team(unit.id) => TeamLosses::default(),
-            StopSeverity::Recall => self.guarantees.find_losses(unit, size).into_recalled(),
-            _ => self.guarantees.find_losses(unit, size),
+    /// Returns the concession by which `unit` stops under `rule` from the time `from`, with its cost.
+    fn build_concession(
+        &self,
+        unit: &'a StopUnit<'a>,
+        rule: StopRule,
+        restart_size: usize,
+        from: Millis,
+    ) -> Concession<'a> {
+        let severity = match rule {
+            StopRule::Shrink => StopSeverity::Shrink,
+            StopRule::Booking(_) => StopSeverity::Recall,
+            StopRule::Yield => StopSeverity::Yield,
+            StopRule::Move => StopSeverity::Move,
+            _ => StopSeverity::Preempt,
+        };
+
+        // A protected run is preempted only where its protection has no effect.
+        let overrides_protection = unit.first().tries.is_exhausted()
+            || (unit.run.is_protected() && severity != StopSeverity::Preempt);
+        let rank = StopRank { severity, overrides_protection, band: unit.run.band };
+        let lost = unit.measure_loss(self.view.pool, self.view.input.now);
+
+        Concession {
+            what: Conceded::Unit { unit, restart_size },
+            rule,
+            cost: StopCost::new(rank, lost, unit.first().placed),
+            from,
+            losses: self.find_losses(unit, severity, restart_size),
         }
+    }
+
+    /// Returns whether another node has room for `unit`. A run has only one claim, so arrays and gangs stay where they are.
+    fn could_move(&self, unit: &StopUnit<'_>) -> bool {
+        if unit.run.elements.count() != 1 || unit.run.elements.is_held() {
+            return false;
+        }
+        let own_node = BTreeSet::from([unit.first().node]);
+        self.view
+            .nodes
+            .pool(self.view.id)
+            .is_some_and(|nodes| nodes.last_host(&unit.run.need, 1, &own_node).is_some())
+    }
+
+    /// Returns what a stop takes from the guarantees of another team. A run that moves keeps what it holds.
+    fn find_losses(
+        &self,
+        unit: &StopUnit<'_>,
+        severity: StopSeverity,
+        restart_size: usize,
+    ) -> TeamLosses<'a> {
+        if severity == StopSeverity::Move || !self.is_of_other_team(unit.id) {
+            return TeamLosses::default();
+        }
+        let losses = self.guarantees.find_losses(unit, restart_size);
+        if severity == StopSeverity::Recall { losses.into_recalled() } else { losses }
     }
 
     /// Returns whether `concession` recalls booked resources that the challenger leaves unused in `places`. A booking gives
     /// no right to the rest of a gang's resources.
     pub(super) fn is_idle_recall(&self, concession: &Concession<'_>, places: &[Place]) -> bool {
-        let (StopRule::Booking(_), Conceded::Unit(unit, _)) = (&concession.rule, concession.what) else {
+        let (StopRule::Booking(_), Conceded::Unit { unit, .. }) = (&concession.rule, concession.what) else {
             return false;
         };
         !unit.members.iter().any(|(fence, member)| {
@@ -256,72 +330,88 @@ impl<'a> Challenger<'a> {
         let reclaims = self.is_owner
             && self.is_of_other_team(unit.id)
             && !self.guarantees.find_losses(unit, 0).is_empty();
-        let rule = if reclaims {
-            StopRule::Guarantee
-        } else {
-            self.find_policy_rule(unit)
-                .filter(|_| !unit.first().tries.is_exhausted() && !self.would_forfeit_guarantee(unit))?
-        };
-        let is_exposed = !unit.run.is_protected() || self.outlook == StopOutlook::Unprotected;
-        (is_exposed || self.guarantees.is_uncovered(unit)).then_some(rule)
+        let rule = if reclaims { StopRule::Guarantee } else { self.find_policy_rule(unit)? };
+
+        // The limit on preemptions of one run holds against the pool's policy, but not against an owner.
+        if !reclaims && (unit.first().tries.is_exhausted() || self.would_forfeit_guarantee(unit)) {
+            return None;
+        }
+
+        let is_protected = unit.run.is_protected()
+            && self.outlook != StopOutlook::Unprotected
+            && !self.guarantees.is_uncovered(unit);
+        if is_protected { None } else { Some(rule) }
     }
 
     /// Returns whether the guarantee of the challenger's own team covers `unit`, but would not cover any of the challenger.
     /// Another team could then preempt the challenger, and `unit` would reclaim from that team, in a cycle.
     fn would_forfeit_guarantee(&self, unit: &StopUnit<'_>) -> bool {
         let PoolInPass { input, pool, .. } = self.view;
-        let node = Some(unit.first().node);
-        let uses_owned = || {
-            let subject = input.state.find_subject(self.id, pool);
-            let holding = input.state.find_holding(self.id, pool, self.demand.need, 1, node);
-            let meter = input.state.run_quota().find_owning_meter(subject.pool, &holding);
-            meter.is_some_and(|meter| meter.measure(&subject, &[holding]) > 0)
-        };
-        !self.guarantees.find_losses(unit, 0).are_permitted(false)
-            && !self.is_of_other_team(unit.id)
-            && !uses_owned()
+        let is_covered = !self.guarantees.find_losses(unit, 0).are_permitted(Overshoot::Forbidden);
+        if !is_covered || self.is_of_other_team(unit.id) {
+            return false;
+        }
+
+        let subject = input.state.find_subject(self.id, pool);
+        let holding = input.state.find_holding(self.id, pool, self.demand.need, 1, Some(unit.first().node));
+        let meter = input.state.run_quota().find_owning_meter(subject.pool, &holding);
+        meter.is_none_or(|meter| meter.measure(&subject, &[holding]) == 0)
     }
 
     /// Applies the pool's `preemption`. A higher band always wins. In the same band a unit stays, unless its team would
     /// keep at least the share that the challenger's team reaches.
     fn find_policy_rule(&self, unit: &StopUnit<'_>) -> Option<StopRule> {
-        let band = find_challenging_band(self.run);
-        let [team, own_team] = [unit.run.team(), self.run.team()];
-        match self.view.pool.settings.policy.preemption {
-            Preemption::None => None,
-            _ if unit.run.band < band || mutants::is(Mutant::PreemptEquals) => Some(StopRule::Priority),
-            Preemption::Shares if unit.run.band == band && team != own_team => {
-                let left = self.shares.find_team_share(team, -(unit.measure_size(self.view.pool) as i64));
-                (left >= self.shares.find_team_share(own_team, self.measure_size() as i64))
-                    .then_some(StopRule::FairShare)
-            }
-            Preemption::Bands | Preemption::Shares => None,
+        let preemption = self.view.pool.settings.policy.preemption;
+        if preemption == Preemption::None {
+            return None;
         }
+        if mutants::is(Mutant::PreemptEquals) {
+            return Some(StopRule::Priority);
+        }
+
+        let band = find_challenging_band(self.run);
+        if unit.run.band < band {
+            return Some(StopRule::Priority);
+        }
+
+        if preemption != Preemption::Shares || unit.run.band != band || unit.run.team() == self.run.team() {
+            return None;
+        }
+        let left = self.shares.find_team_share(unit.run.team(), -(unit.measure_size(self.view.pool) as i64));
+        let reached = self.shares.find_team_share(self.run.team(), self.measure_size() as i64);
+        (left >= reached).then_some(StopRule::FairShare)
     }
 
-    /// Lists the sizes to which `unit` may shrink, the smallest first. Its first `booked` members go only to a holder.
-    fn list_shrunk_sizes(&self, unit: &StopUnit<'_>, booked: usize) -> Vec<usize> {
+    /// Lists the sizes to which `unit` may shrink, the smallest first.
+    fn list_shrunk_sizes(&self, unit: &StopUnit<'_>) -> Vec<usize> {
         let input = self.view.input;
-        let state = self.view.input.state;
+        let state = input.state;
+        let Some(elastic) = unit.run.elastic() else { return Vec::new() };
+
         // Unfinished children may be running in the members' places.
-        let is_steady = || {
-            unit.members.len() == unit.run.elements.count() as usize
-                && state.trees.open_children(unit.id) == 0
-        };
-        let Some(elastic) = unit.run.elastic().filter(|_| is_steady()) else {
+        let is_complete = unit.members.len() == unit.run.elements.count() as usize;
+        if !is_complete || state.trees.open_children(unit.id) > 0 {
             return Vec::new();
-        };
-        let is_shared = unit.members[..booked].last().is_some_and(|(_, member)| {
-            state.is_within_booking(self.id, member.node, member.devices, input.wall)
-        });
+        }
+
         // A run restarts above its minimum only if it has a resize left with which to return those members.
+        let step = elastic.settings.step.max(1) as usize;
+        let mut sizes = Vec::from_iter((elastic.min as usize..unit.members.len()).step_by(step));
         let may_borrow = elastic.count_recent_resizes(input.now) + 1 < agreed::RESIZES_PER_HOUR
             && state.version() >= version::REARRANGEMENTS;
-        let sizes = (elastic.min as usize..unit.members.len()).step_by(elastic.settings.step.max(1) as usize);
+        if !may_borrow {
+            sizes.truncate(1);
+        }
+
+        // The members within the run's own booking go only to another holder of that booking.
+        let booked = unit.count_booked(state, input.moment());
+        let shares_booking = unit.members[..booked].last().is_some_and(|(_, member)| {
+            state.is_within_booking(self.id, member.node, member.devices, input.wall)
+        });
+        if !shares_booking {
+            sizes.retain(|size| *size >= booked);
+        }
         sizes
-            .take(if may_borrow { usize::MAX } else { 1 })
-            .filter(|size| is_shared || *size >= booked)
-            .collect()
     }
 
     /// An elastic run that saves checkpoints shrinks at its next one, or after a bounded wait. Others shrink at once.
@@ -337,13 +427,16 @@ impl<'a> Challenger<'a> {
         let now = self.view.input.now;
         let first = unit.first();
         let due = first.placed.after(turn).max(mature).max(now);
+
         let will_save = match self.outlook {
             StopOutlook::Now => unit.is_fresh(turn, now),
             StopOutlook::Later | StopOutlook::Unprotected => !(now..=due).contains(&first.stated_end()),
         };
         let has_had_more = unit.find_yielding_level(turn, due)? > self.run.service().find_waiting_level(now);
-        (will_save && has_had_more && self.may_take_turn_from(unit) && self.is_worth_yield(unit))
-            .then_some(due)
+
+        let may_yield =
+            will_save && has_had_more && self.may_take_turn_from(unit) && self.is_worth_yield(unit);
+        may_yield.then_some(due)
     }
 
     /// A run that never saves cannot give the turn back, so the rest of the unit's resources may be idle until it ends.
@@ -357,26 +450,33 @@ impl<'a> Challenger<'a> {
             || idle <= u128::from(size) * u128::from(MAX_YIELD_WASTE.0)
     }
 
+    /// Returns whether bands and shares let the challenger take the turn of `unit`.
+    ///
     /// Between teams or people, the challenger's share must not end up larger than the other's is now, so splitting
     /// work into short runs gains no share.
     fn may_take_turn_from(&self, unit: &StopUnit<'_>) -> bool {
+        if unit.run.band > self.run.band {
+            return false;
+        }
+        if Band::of(unit.run.priority) < find_challenging_band(self.run) {
+            return true;
+        }
+        if mutants::is(Mutant::YieldBeyondShare) {
+            return true;
+        }
+
         let shares = &self.shares;
-        let part = self.measure_size() as i64;
-        let [team, own_team] = [unit.run.team(), self.run.team()];
-        let [user, own_user] =
-            [unit.id, self.id].map(|run| principal::user_of(self.view.input.state.owner(run)));
+        let size = self.measure_size() as i64;
+        let team = unit.run.team();
+        let own_team = self.run.team();
+        let user = principal::user_of(self.view.input.state.owner(unit.id));
+        let own_user = principal::user_of(self.view.input.state.owner(self.id));
         match self.view.pool.settings.order {
-            _ if unit.run.band > self.run.band => false,
-            _ if Band::of(unit.run.priority) < find_challenging_band(self.run)
-                || mutants::is(Mutant::YieldBeyondShare) =>
-            {
-                true
-            }
             QueueOrder::Fair | QueueOrder::People if team != own_team => {
-                shares.find_team_share(team, 0) >= shares.find_team_share(own_team, part)
+                shares.find_team_share(team, 0) >= shares.find_team_share(own_team, size)
             }
             QueueOrder::People if user != own_user => {
-                shares.find_personal_share(team, user, 0) >= shares.find_personal_share(team, own_user, part)
+                shares.find_personal_share(team, user, 0) >= shares.find_personal_share(team, own_user, size)
             }
             QueueOrder::Strict | QueueOrder::Fair | QueueOrder::People => true,
         }
@@ -384,13 +484,15 @@ impl<'a> Challenger<'a> {
 
     /// Returns whether the challenger goes before the waiting run `other`, wherever the two stand in the queue.
     pub(super) fn outranks(&self, other: RunId, is_other_owner: bool) -> bool {
-        let Some(run) = self.view.input.state.run(other) else { return true };
-        let may_preempt = self.is_owner || self.view.pool.settings.policy.preemption != Preemption::None;
-        match (self.is_of_other_team(other), is_other_owner) {
-            (true, true) => false,
-            (true, false) if self.is_owner => true,
-            _ => may_preempt && find_challenging_band(run) < find_challenging_band(self.run),
+        let Some(run) = must_exist(self.view.input.state.run(other)) else { return true };
+
+        // Between teams, a guarantee decides before any band.
+        if self.is_of_other_team(other) && (is_other_owner || self.is_owner) {
+            return !is_other_owner;
         }
+
+        let may_preempt = self.is_owner || self.view.pool.settings.policy.preemption != Preemption::None;
+        may_preempt && find_challenging_band(run) < find_challenging_band(self.run)
     }
 
     /// Returns the concession by which the challenger takes over the claim at `position`, if it may.
@@ -403,12 +505,22 @@ impl<'a> Challenger<'a> {
         position: usize,
     ) -> Option<Concession<'a>> {
         let input = self.view.input;
-        let state = self.view.input.state;
+        let state = input.state;
         let reservation = &scenario.timeline.reservations()[position];
-        let other = Some(reservation.run)
-            .filter(|other| reservation.kind == ReservationKind::Claim && *other != self.id)?;
-        let claim = state.claim(other)?;
-        let run = state.run(other)?;
+        let other = reservation.run;
+        if reservation.kind != ReservationKind::Claim || other == self.id {
+            return None;
+        }
+        let claim = must_exist(state.claim(other))?;
+        let run = must_exist(state.run(other))?;
+
+        // Within one millisecond, the ids tell which run was submitted first.
+        let is_newcomer = (self.run.queued, self.id) > (claim.since, other);
+        if !is_newcomer {
+            return None;
+        }
+
+        // A holder keeps its claim on booked resources, and takes them from any other run. Elsewhere the rank decides.
         let is_booked_for = |run| {
             claim
                 .places
@@ -417,12 +529,15 @@ impl<'a> Challenger<'a> {
         };
         let is_protected = run.is_protected() && (claim.is_restart || run.startable() == 0);
         let wins = is_booked_for(self.id) || (!is_protected && self.outranks(other, reservation.is_owner));
-        // Within one millisecond, the ids tell which run was submitted first.
-        let is_newcomer = (self.run.queued, self.id) > (claim.since, other);
-        (wins && !is_booked_for(other) && is_newcomer).then(|| Concession {
+        if !wins || is_booked_for(other) {
+            return None;
+        }
+
+        let rank = StopRank { severity: StopSeverity::Withdraw, overrides_protection: false, band: run.band };
+        Some(Concession {
             what: Conceded::Claim(position),
             rule: StopRule::Priority,
-            cost: StopCost::new((StopSeverity::Withdraw, false, run.band), 0, claim.since),
+            cost: StopCost::new(rank, 0, claim.since),
             from: input.now,
             losses: TeamLosses::default(),
         })

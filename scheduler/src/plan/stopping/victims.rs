@@ -3,6 +3,7 @@
 use crate::command::Place;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::index::PoolNodes;
+use crate::plan::assertions::must_exist;
 use crate::policy::Band;
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -45,11 +46,21 @@ pub(super) enum StopSeverity {
     Move,
 }
 
+/// How grave a stop is, with fields ordered from the most to the least important.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StopRank {
+    pub(super) severity: StopSeverity,
+    pub(super) overrides_protection: bool,
+    /// The band of the run that gives way.
+    pub(super) band: Band,
+}
+
 /// The cost of one or more stops. The smaller value is cheaper.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StopCost {
-    /// For the gravest of the stops: its severity, whether it overrides a protection, and the band of its run.
-    pub(super) rank: Option<(StopSeverity, bool, Band)>,
+    /// The rank of the gravest of the stops, or `None` if there are none.
+    rank: Option<StopRank>,
+    /// The work since the last checkpoints.
     pub(super) lost: u64,
     stops: u32,
     /// The start of the oldest unit, reversed so that the newest unit is the cheapest.
@@ -57,7 +68,7 @@ pub(super) struct StopCost {
 }
 
 impl StopCost {
-    pub(super) fn new(rank: (StopSeverity, bool, Band), lost: u64, placed: Millis) -> StopCost {
+    pub(super) fn new(rank: StopRank, lost: u64, placed: Millis) -> StopCost {
         StopCost { rank: Some(rank), lost, stops: 1, placed: Some(Reverse(placed)) }
     }
 
@@ -74,15 +85,26 @@ impl StopCost {
 impl<'a> StopUnit<'a> {
     /// Returns the unit of an attempt, or `None` if that attempt is stopping.
     pub(crate) fn find(state: &'a State, fence: Fence) -> Option<StopUnit<'a>> {
-        let find = |fence| Some((fence, state.attempt(fence).filter(|attempt| attempt.stopping.is_none())?));
-        let member @ (_, attempt) = find(fence)?;
+        let find_member = |fence| {
+            let attempt = must_exist(state.attempt(fence))?;
+            attempt.stopping.is_none().then_some((fence, attempt))
+        };
+        let member @ (_, attempt) = find_member(fence)?;
         let id = attempt.slot.run;
-        let run = state.run(attempt.slot.run)?;
+        let run = must_exist(state.run(id))?;
+
         let members = match run.gang() {
-            Some(_) => run.elements.placed().filter_map(|(_, fence)| find(fence)).collect(),
+            Some(_) => run.elements.placed().filter_map(|(_, fence)| find_member(fence)).collect(),
             None => vec![member],
         };
+        debug_assert!(!members.is_empty(), "{fence} is not among the placed members of {id}");
         Some(StopUnit { id, run, members })
+    }
+
+    /// Returns the unit of the gang `id`, or `None` if it is not running, or its first member is stopping.
+    pub(crate) fn find_gang(state: &'a State, id: RunId) -> Option<StopUnit<'a>> {
+        let (_, first) = must_exist(state.run(id))?.elements.placed().next()?;
+        StopUnit::find(state, first)
     }
 
     /// Lists the units of `attempts`, each once.
@@ -93,18 +115,25 @@ impl<'a> StopUnit<'a> {
         let mut units = Vec::new();
         let mut gangs = BTreeSet::new();
         for (fence, attempt) in attempts {
-            if !gangs.contains(&attempt.slot.run)
-                && let Some(unit) = StopUnit::find(state, fence)
-            {
-                gangs.extend(unit.run.gang().map(|_| unit.id));
-                units.push(unit);
+            if gangs.contains(&attempt.slot.run) {
+                continue;
             }
+            let Some(unit) = StopUnit::find(state, fence) else { continue };
+            if unit.run.gang().is_some() {
+                gangs.insert(unit.id);
+            }
+            units.push(unit);
         }
         units
     }
 
     pub(crate) fn first(&self) -> &'a Attempt {
         self.members[0].1
+    }
+
+    /// Returns the fencing number of the first member, which identifies the unit.
+    pub(crate) fn first_fence(&self) -> Fence {
+        self.members[0].0
     }
 
     pub(crate) fn list_attempts(&self) -> impl Iterator<Item = &'a Attempt> + Clone {
@@ -155,16 +184,23 @@ pub(super) fn measure_work(pool: &Pool, size: u64, time: Millis) -> u64 {
 
 /// Returns the work that is lost if `node` is reclaimed, or `None` if one of its attempts is protected or stopping.
 pub(crate) fn measure_node_loss(state: &State, node: NodeId, now: Now) -> Option<u64> {
-    let pool = state.pool(state.node(node)?.pool)?;
-    let units = StopUnit::group(state, &mut state.attempts_on(node));
-    let is_stoppable = |unit: &StopUnit<'_>| {
-        unit.first().placed.after(pool.settings.policy.min_run_time) <= now.time
+    let pool = must_exist(state.node(node).and_then(|node| state.pool(node.pool)))?;
+    if state.attempts_on(node).any(|(_, attempt)| attempt.stopping.is_some()) {
+        return None;
+    }
+
+    let mut lost = 0;
+    for unit in StopUnit::group(state, &mut state.attempts_on(node)) {
+        let is_stoppable = unit.first().placed.after(pool.settings.policy.min_run_time) <= now.time
             && !unit.run.is_protected()
             && !unit.first().tries.is_exhausted()
-            && unit.count_booked(state, now) == 0
-    };
-    (state.attempts_on(node).all(|(_, attempt)| attempt.stopping.is_none()) && units.iter().all(is_stoppable))
-        .then(|| units.iter().map(|unit| unit.measure_loss(pool, now.time)).sum())
+            && unit.count_booked(state, now) == 0;
+        if !is_stoppable {
+            return None;
+        }
+        lost += unit.measure_loss(pool, now.time);
+    }
+    Some(lost)
 }
 
 /// Returns the next time after `now` at which an attempt in `pool` reaches its `min_run_time`, before which it is not
@@ -175,7 +211,10 @@ pub(crate) fn next_stoppable_at(
     nodes: &PoolNodes,
     now: Millis,
 ) -> Option<Millis> {
-    let min = Some(pool.settings.policy.min_run_time).filter(|min| min.0 > 0)?;
+    let min = pool.settings.policy.min_run_time;
+    if min.0 == 0 {
+        return None;
+    }
     let attempts = nodes.free().take(NODES_CONSIDERED).flat_map(|(_, node)| state.attempts_on(node));
     attempts.map(|(_, attempt)| attempt.placed.after(min)).filter(|at| *at > now).min()
 }

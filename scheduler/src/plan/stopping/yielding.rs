@@ -29,8 +29,13 @@ pub(super) fn is_interruptible(state: &State, id: RunId) -> bool {
 /// Returns whether `attempt` has had its turn of `share`, and has just saved a checkpoint.
 pub(super) fn is_fresh(attempt: &Attempt, share: Millis, now: Millis) -> bool {
     let Some(saved) = attempt.find_last_save() else { return false };
-    now.since(attempt.placed) >= share
-        && (now.since(saved) <= find_fresh_time(share) || mutants::is(Mutant::YieldAnyTime))
+    if now.since(attempt.placed) < share {
+        return false;
+    }
+    if mutants::is(Mutant::YieldAnyTime) {
+        return true;
+    }
+    now.since(saved) <= find_fresh_time(share)
 }
 
 impl StopUnit<'_> {
@@ -45,7 +50,10 @@ impl StopUnit<'_> {
 
     /// Returns the service level of the run at the time `at`, or `None` if it has waited too long to yield again.
     pub(super) fn find_yielding_level(&self, share: Millis, at: Millis) -> Option<u8> {
-        let service = Some(self.run.service()).filter(|service| !service.is_set_back(at))?;
+        let service = self.run.service();
+        if service.is_set_back(at) {
+            return None;
+        }
         Some(find_service_level(service.served.after(at.since(self.first().placed)), share))
     }
 }
