@@ -7,6 +7,7 @@ use super::timeline::{PoolTimeline, Reservation, predict_end};
 use crate::command::Place;
 use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scenario::PoolScenario;
 use crate::plan::stopping::rights::find_challenging_band;
@@ -39,14 +40,14 @@ pub(crate) fn release_unused(input: &PlanInput<'_>, plan: &mut Plan) {
 
 /// Lists the claims in `pool` in the order in which they are served: restarts first, then by band and age.
 pub(crate) fn list_claims(state: &State, pool: PoolId) -> Vec<LiveClaim<'_>> {
-    let ranked = state.claims().filter(|(_, claim)| claim.pool == pool).filter_map(|(id, claim)| {
-        let run = find_waiting_run(state, id, claim)?;
-        Some((
-            (!claim.is_restart, Reverse(find_challenging_band(run)), claim.since, id),
-            LiveClaim { id, run, stored: claim },
-        ))
-    });
-    ranked.collect::<BTreeMap<_, _>>().into_values().collect()
+    let mut ranked = BTreeMap::new();
+    for (id, claim) in state.claims().filter(|(_, claim)| claim.pool == pool) {
+        if let Some(run) = find_waiting_run(state, id, claim) {
+            let rank = (!claim.is_restart, Reverse(find_challenging_band(run)), claim.since, id);
+            ranked.insert(rank, LiveClaim { id, run, stored: claim });
+        }
+    }
+    ranked.into_values().collect()
 }
 
 impl LiveClaim<'_> {
@@ -64,18 +65,15 @@ impl LiveClaim<'_> {
     /// Returns the time by which the attempts on the claimed nodes have stopped, or `None` if none is stopping. A run
     /// that moves also waits for itself.
     pub(crate) fn find_start(&self, state: &State, now: Millis) -> Option<Millis> {
-        let on_nodes = self
-            .stored
-            .nodes
-            .iter()
-            .flat_map(|(node, _)| state.attempts_on(*node))
-            .map(|(_, attempt)| attempt);
-        let own = self.run.elements.placed().filter(|_| self.run.startable() == 0);
-        let attempts = on_nodes.chain(own.filter_map(|(_, fence)| state.attempt(fence)));
-        attempts
-            .filter(|attempt| attempt.stopping.is_some())
-            .map(|attempt| predict_end(attempt.until, now))
-            .max()
+        let on_nodes = self.stored.nodes.iter().flat_map(|(node, _)| state.attempts_on(*node));
+        let mut attempts = Vec::from_iter(on_nodes.map(|(_, attempt)| attempt));
+        if self.run.startable() == 0 {
+            attempts
+                .extend(self.run.elements.placed().filter_map(|(_, fence)| must_exist(state.attempt(fence))));
+        }
+
+        let stopping = attempts.into_iter().filter(|attempt| attempt.stopping.is_some());
+        stopping.map(|attempt| predict_end(attempt.until, now)).max()
     }
 }
 

@@ -12,6 +12,7 @@ use crate::demand::Demand;
 use crate::ids::Fence;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::mutants::{self, Mutant};
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::PlanInput;
 use crate::plan::scaling::node_count::{count_fits_on, elements_on};
 use crate::policy::Backfill;
@@ -78,26 +79,28 @@ impl<'a> PoolConstraints<'a> {
         quota: &RunQuotas,
     ) -> Option<PoolConstraints<'a>> {
         let state = input.state;
-        let pool = input.state.pool(id)?;
-        let share_of_gpu =
-            state.find_run_rules(id, None).find_share_of_gpu().filter(|_| !mutants::is(Mutant::StrandGpus));
+        let pool = state.pool(id)?;
+        let mut share_of_gpu = state.find_run_rules(id, None).find_share_of_gpu();
+        if mutants::is(Mutant::StrandGpus) {
+            share_of_gpu = None;
+        }
+
         if share_of_gpu.is_none() && !quota.covers(&pool.settings) {
             return None;
         }
+
         let mut units = quota.list_meters(&pool.settings).map(|meter| &meter.scope().unit);
         let has_models =
             state.machines().has_pool(id) && units.any(|unit| matches!(unit, QuotaUnit::GpusOfModel(_)));
-        let kinds = OnceCell::new();
-        let spare = OnceCell::new();
         Some(PoolConstraints {
             input,
             id,
             pool,
             quota: quota.clone(),
             has_models,
-            kinds,
+            kinds: OnceCell::new(),
             share_of_gpu,
-            spare,
+            spare: OnceCell::new(),
             spare_taken: BTreeMap::new(),
             started: Vec::new(),
             promises: Vec::new(),
@@ -127,21 +130,37 @@ impl<'a> PoolConstraints<'a> {
     /// Returns whether `run` can hold `holdings` for `time`, without taking the quota that is kept for an earlier
     /// run. Without backfill, it may not pass such a run at all.
     pub(crate) fn keeps_promises(&self, run: RunId, time: Millis, holdings: &[Holding<'_>]) -> bool {
+        self.promises.iter().all(|promise| self.keeps_promise(promise, run, time, holdings))
+    }
+
+    fn keeps_promise(
+        &self,
+        promise: &QuotaPromise<'_>,
+        run: RunId,
+        time: Millis,
+        holdings: &[Holding<'_>],
+    ) -> bool {
         let now = self.input.moment();
-        self.promises.iter().all(|promise| {
-            let subject = self.find_subject(run);
-            let waiting = self.find_subject(promise.run);
-            if promise.run == run || (subject.user != waiting.user && !promise.is_first) {
-                return true;
-            }
-            let mut ledger = promise.ledger.clone();
-            ledger.charge(&subject, holdings, now);
-            let list_obstacles = |ledger: &RunQuotas| ledger.list_obstacles(&waiting, &promise.holdings, now);
-            self.pool.settings.policy.backfill != Backfill::None
-                && (now.time.after(time) <= promise.from
-                    || ledger.count_allowed(&waiting, &promise.holdings, now) > 0
-                    || list_obstacles(&ledger) == list_obstacles(&promise.ledger))
-        })
+        let subject = self.find_subject(run);
+        let waiting = self.find_subject(promise.run);
+
+        let is_bound = promise.run != run && (promise.is_first || subject.user == waiting.user);
+        if !is_bound {
+            return true;
+        }
+        if self.pool.settings.policy.backfill == Backfill::None {
+            return false;
+        }
+        if now.time.after(time) <= promise.from {
+            return true;
+        }
+
+        // The two runs overlap. That is harmless if the waiting run can still start, or is no worse off than before.
+        let mut ledger = promise.ledger.clone();
+        ledger.charge(&subject, holdings, now);
+        let list_obstacles = |ledger: &RunQuotas| ledger.list_obstacles(&waiting, &promise.holdings, now);
+        ledger.count_allowed(&waiting, &promise.holdings, now) > 0
+            || list_obstacles(&ledger) == list_obstacles(&promise.ledger)
     }
 
     /// Returns the first end of a start of this pass after the time `after`.
@@ -153,7 +172,10 @@ impl<'a> PoolConstraints<'a> {
     pub(crate) fn refund_starts(&self, quota: &mut RunQuotas, after: Millis, until: Millis) {
         let state = self.input.state;
         for charge in self.started.iter().filter(|charge| after < charge.end && charge.end <= until) {
-            let Some(pool) = state.run(charge.who.run).and_then(|run| state.pool(run.pool)) else { continue };
+            let Some(pool) = must_exist(state.run(charge.who.run).and_then(|run| state.pool(run.pool)))
+            else {
+                continue;
+            };
             let holdings = list_charges(state, pool, &charge.who, charge.need, &charge.places);
             quota.refund(&state.find_subject(charge.who.run, pool), &holdings, self.input.moment());
         }
@@ -170,20 +192,23 @@ impl<'a> PoolConstraints<'a> {
     /// Returns the groups of nodes on which `need` is charged differently, or `None` if it is charged the same on all
     /// nodes.
     fn find_kinds(&self, need: Need) -> Option<&[Vec<NodeId>]> {
-        let group = || {
-            let state = self.input.state;
-            let mut kinds: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
-            for (id, node) in state.nodes().filter(|(_, node)| node.pool == self.id && node.is_ready()) {
-                let names = state.find_gpu_names(id);
-                kinds
-                    .entry((node.size, names.to_kind(), names.is_mixed().then_some(id)))
-                    .or_default()
-                    .push(id);
-            }
-            kinds.into_values().collect()
-        };
         let varies = self.has_models || (need == Need::WholeNode && self.pool.is_unequal());
-        varies.then(|| self.kinds.get_or_init(group).as_slice())
+        if !varies {
+            return None;
+        }
+        Some(self.kinds.get_or_init(|| self.group_nodes()))
+    }
+
+    /// Groups the ready nodes by size and GPU model. A node with several models is a group of its own.
+    fn group_nodes(&self) -> Vec<Vec<NodeId>> {
+        let state = self.input.state;
+        let mut kinds: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
+        for (id, node) in state.nodes().filter(|(_, node)| node.pool == self.id && node.is_ready()) {
+            let names = state.find_gpu_names(id);
+            let kind = (node.size, names.to_kind(), names.is_mixed().then_some(id));
+            kinds.entry(kind).or_default().push(id);
+        }
+        kinds.into_values().collect()
     }
 
     /// Returns whether a node is large enough for a run, and has the labels that it requires.
@@ -204,12 +229,14 @@ impl<'a> PoolConstraints<'a> {
     pub(crate) fn count_allowed(&self, run: RunId, demand: &Demand) -> u64 {
         let subject = self.find_subject(run);
         let now = self.input.moment();
-        let anywhere = self.quota.count_allowed(
-            &subject,
-            &[self.find_holding(run, demand.need, demand.members, None)],
-            now,
-        );
-        let Some(kinds) = self.find_kinds(demand.need).filter(|_| anywhere > 0) else { return anywhere };
+        let holding = self.find_holding(run, demand.need, demand.members, None);
+        let anywhere = self.quota.count_allowed(&subject, &[holding], now);
+        if anywhere == 0 {
+            return 0;
+        }
+
+        // If the charge depends on the node, add up the members that quota allows on each kind of node.
+        let Some(kinds) = self.find_kinds(demand.need) else { return anywhere };
         let count_members = |node| {
             let member = Holding { running: 0, ..self.find_holding(run, demand.need, 1, Some(node)) };
             self.quota.count_allowed(&subject, &[member], now)
@@ -264,15 +291,23 @@ impl<'a> PoolConstraints<'a> {
 
     /// Returns the nodes on which not even one element of a run may start, although it may on others.
     pub(crate) fn find_forbidden(&self, run: RunId, need: Need) -> BTreeSet<NodeId> {
-        let is_exhausted = |nodes: &&Vec<NodeId>| {
+        let mut forbidden = BTreeSet::new();
+
+        // The quota for a kind of node may be used up.
+        for nodes in self.find_kinds(need).unwrap_or_default() {
             let holding = self.find_holding(run, need, 1, nodes.first().copied());
-            self.quota.count_allowed(&self.find_subject(run), &[holding], self.input.moment()) == 0
-        };
-        let exhausted = self.find_kinds(need).into_iter().flatten().filter(is_exhausted).flatten();
-        let spare = self.find_spare(need).into_iter().flatten();
-        let needed_by_gpus =
-            spare.filter(|(_, spare)| spare.count_fits(&to_part(need)) == 0).map(|(node, _)| node);
-        exhausted.chain(needed_by_gpus).copied().collect()
+            if self.quota.count_allowed(&self.find_subject(run), &[holding], self.input.moment()) == 0 {
+                forbidden.extend(nodes);
+            }
+        }
+
+        // A node's GPUs may need all the CPUs or memory that are left.
+        for (node, spare) in self.find_spare(need).into_iter().flatten() {
+            if spare.count_fits(&to_part(need)) == 0 {
+                forbidden.insert(*node);
+            }
+        }
+        forbidden
     }
 
     /// Returns whether the constraints allow `run` to start the given number of elements on each of `nodes`.
@@ -293,8 +328,11 @@ impl<'a> PoolConstraints<'a> {
         let subject = self.find_subject(run);
         let now = self.input.moment();
         let mut quota = self.quota.clone();
+
         hosts.retain_mut(|(node, members)| {
             *members = self.count_spare_fits(*node, need).min(*members);
+
+            // Quota can limit the members of one host only if it depends on the node.
             if self.find_kinds(need).is_some() {
                 let member = Holding { running: 0, ..self.find_holding(run, need, 1, Some(*node)) };
                 let allowed = quota.count_allowed(&subject, &[member], now);
@@ -319,16 +357,17 @@ impl<'a> PoolConstraints<'a> {
         let now = self.input.moment();
         let end = self.input.now.after(demand.time);
         let holdings = list_charges(self.input.state, self.pool, who, demand.need, places);
+
         self.quota.charge(&subject, &holdings, now);
+
+        // The start also counts in the ledger of each promise into whose time it lasts.
         for promise in self.promises.iter_mut().filter(|promise| end > promise.from) {
             promise.ledger.charge(&subject, &holdings, now);
         }
-        self.started.extend((end != Millis::NEVER).then(|| TimedCharge {
-            end,
-            who: *who,
-            need: demand.need,
-            places: places.to_vec(),
-        }));
+
+        if end != Millis::NEVER {
+            self.started.push(TimedCharge { end, who: *who, need: demand.need, places: places.to_vec() });
+        }
         self.take_spare(demand.need, places);
     }
 
@@ -367,16 +406,20 @@ impl<'a> PoolConstraints<'a> {
         started: &mut dyn Iterator<Item = Need>,
         is_gone: &dyn Fn(Fence, &Attempt) -> bool,
     ) -> u32 {
-        let mut count = || {
-            self.find_spare(need)?.get(&node)?;
-            let mut spare = self.measure_spare(node, &self.share_of_gpu?, is_gone)?;
-            self.spare_taken.get(&node).into_iter().flatten().for_each(|part| spare.take(part));
-            for other in started.filter(|other| self.find_share_of_gpu(*other).is_some()) {
-                spare.take(&to_part(other));
-            }
-            Some(spare.count_fits(&to_part(need)))
-        };
-        count().unwrap_or(u32::MAX)
+        let Some(share) = self.find_share_of_gpu(need) else { return u32::MAX };
+        if !self.find_spare(need).is_some_and(|spare| spare.contains_key(&node)) {
+            return u32::MAX;
+        }
+        let Some(mut spare) = self.measure_spare(node, &share, is_gone) else { return u32::MAX };
+
+        // Subtract the starts of the pass, and then those of the caller.
+        for part in self.spare_taken.get(&node).into_iter().flatten() {
+            spare.take(part);
+        }
+        for other in started.filter(|other| self.find_share_of_gpu(*other).is_some()) {
+            spare.take(&to_part(other));
+        }
+        spare.count_fits(&to_part(need))
     }
 
     fn measure_spare(
@@ -386,11 +429,12 @@ impl<'a> PoolConstraints<'a> {
         is_gone: &dyn Fn(Fence, &Attempt) -> bool,
     ) -> Option<SpareCapacity> {
         let state = self.input.state;
-        let held = state
-            .attempts_on(node)
-            .filter(|(fence, attempt)| needs_spare(&attempt.granted(), share) && !is_gone(*fence, attempt));
-        let mut spare = SpareCapacity::new(state.node(node)?.capacity(self.pool), *share);
-        held.for_each(|(_, attempt)| spare.take(&attempt.resources));
+        let mut spare = SpareCapacity::new(must_exist(state.node(node))?.capacity(self.pool), *share);
+        for (fence, attempt) in state.attempts_on(node) {
+            if needs_spare(&attempt.granted(), share) && !is_gone(fence, attempt) {
+                spare.take(&attempt.resources);
+            }
+        }
         Some(spare)
     }
 

@@ -10,7 +10,7 @@ use crate::command::Place;
 use crate::demand::Demand;
 use crate::gpus::Devices;
 use crate::ids::{FNV_OFFSET, NodeId, RunId, fnv1a};
-use crate::index::PoolNodes;
+use crate::plan::assertions::must_exist;
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::bookings::BookedPart;
@@ -93,15 +93,19 @@ impl Eligibility {
     /// Lists the alternative eligibilities under which the run can be placed: one for each GPU model of the pool if the
     /// run must use a single model, and otherwise just `self`.
     pub(crate) fn list_alternatives(self, view: PoolInPass<'_>) -> Vec<Eligibility> {
-        let nodes = view.nodes.pool(view.id).into_iter().flat_map(PoolNodes::free).map(|(_, node)| node);
-        let by_model =
-            self.is_uniform(view.input.state).then(|| self.split_by_model(view.input.state, nodes));
-        by_model.filter(|by_model| by_model.len() > 1).unwrap_or_else(|| vec![self])
+        if !self.is_uniform(view.input.state) {
+            return vec![self];
+        }
+        let by_model = self.split_by_model(view.input.state, view.list_ready_nodes().into_iter());
+        if by_model.len() > 1 { by_model } else { vec![self] }
     }
 
     /// Narrows the eligibility to the GPU model of `place`, if all GPUs of the run must be of one model.
     pub(crate) fn keep_to_model_of(self, state: &State, place: Place) -> Eligibility {
-        let device = place.devices.iter().next().filter(|_| self.is_uniform(state));
+        if !self.is_uniform(state) {
+            return self;
+        }
+        let device = place.devices.iter().next();
         Eligibility { model: device.map(|device| hash_model(state, place.node, device)), ..self }
     }
 
@@ -111,14 +115,19 @@ impl Eligibility {
         state: &State,
         nodes: impl Iterator<Item = NodeId>,
     ) -> Vec<Eligibility> {
+        if !self.needs_gpus {
+            return Vec::new();
+        }
+
         let mut models = BTreeSet::new();
-        for node in nodes.filter(|_| self.needs_gpus) {
+        for node in nodes {
             let count = if state.find_gpu_names(node).is_mixed() { state.gpu_records(node).len() } else { 1 };
             models.extend((0..count).map(|device| hash_model(state, node, device)));
         }
         models.into_iter().map(|model| Eligibility { model: Some(model), ..self }).collect()
     }
 
+    /// Returns the GPUs among `present` that work and that suit the run.
     fn select_gpus(&self, state: &State, node: NodeId, present: Devices) -> Devices {
         let mut devices = present.difference(state.find_blocked_gpus(node));
         if self.has_requirement {
@@ -148,11 +157,17 @@ impl PoolTimeline {
     ) -> Window {
         let state = view.input.state;
         let mut window = window;
+
+        // Take out what is booked for others.
         for booking in &self.bookings {
-            if let Some(part) = booking.parts.get(&node).filter(|_| booking.excludes(state, who, start)) {
+            if let Some(part) = booking.parts.get(&node)
+                && booking.excludes(state, who, start)
+            {
                 window = withhold(state, node, window, part);
             }
         }
+
+        // A run that must stay within its bookings keeps only their part of the node.
         if who.is_within_booking {
             window = match self.find_own_gpus(state, node, who.run, start) {
                 Devices::ALL => window,
@@ -160,6 +175,7 @@ impl PoolTimeline {
                 _ => window.close(),
             };
         }
+
         if who.has_requirement && state.holds_one_member(node, who.run) {
             window = window.keep_one_place();
         }
@@ -168,13 +184,17 @@ impl PoolTimeline {
 
     /// Returns the GPUs of `node` that are booked for `run` at the time `at`, or [`Devices::ALL`] if the whole node is.
     pub(crate) fn find_own_gpus(&self, state: &State, node: NodeId, run: RunId, at: Millis) -> Devices {
-        let parts = self.list_own_bookings(state, run, at).filter_map(|booking| booking.parts.get(&node));
-        // Earlier machine versions do not let one element span two bookings.
-        let parts =
-            parts.take(if state.version() >= crate::version::REARRANGEMENTS { usize::MAX } else { 1 });
-        parts
-            .map(|part| if part.is_whole { Devices::ALL } else { part.devices })
-            .fold(Devices::NONE, Devices::union)
+        let mut own = Devices::NONE;
+        for booking in self.list_own_bookings(state, run, at) {
+            let Some(part) = booking.parts.get(&node) else { continue };
+            own = own.union(list_booked_gpus(part));
+
+            // Earlier machine versions do not let one element span two bookings.
+            if state.version() < crate::version::REARRANGEMENTS {
+                break;
+            }
+        }
+        own
     }
 
     /// Returns the booked GPUs of `node` that the run `who` could only borrow: if it started on them now, it would have
@@ -186,17 +206,28 @@ impl PoolTimeline {
         who: &Eligibility,
     ) -> Devices {
         let state = view.input.state;
-        let Some(run) = state.run(who.run).filter(|_| who.may_cross && !self.bookings.is_empty()) else {
+        if !who.may_cross || self.bookings.is_empty() {
             return Devices::NONE;
-        };
+        }
+        let Some(run) = must_exist(state.run(who.run)) else { return Devices::NONE };
+
+        // The run borrows from each booking that would exclude it if it could not be stopped.
         let unwilling = Eligibility { lead: run.assumed_time(), may_cross: false, ..*who };
-        let crossed =
-            self.bookings.iter().filter(|booking| booking.excludes(state, &unwilling, view.input.now));
-        let parts = crossed.filter_map(|booking| booking.parts.get(&node));
-        parts
-            .map(|part| if part.is_whole { Devices::ALL } else { part.devices })
-            .fold(Devices::NONE, Devices::union)
+        let mut borrowed = Devices::NONE;
+        for booking in &self.bookings {
+            if let Some(part) = booking.parts.get(&node)
+                && booking.excludes(state, &unwilling, view.input.now)
+            {
+                borrowed = borrowed.union(list_booked_gpus(part));
+            }
+        }
+        borrowed
     }
+}
+
+/// Returns the GPUs of `part`, or [`Devices::ALL`] if it is the whole node.
+fn list_booked_gpus(part: &BookedPart) -> Devices {
+    if part.is_whole { Devices::ALL } else { part.devices }
 }
 
 /// Removes the booked `part` from `window`. The CPUs and memory that attempts, reservations or another booking already
@@ -205,6 +236,8 @@ fn withhold(state: &State, node: NodeId, window: Window, part: &BookedPart) -> W
     if part.is_whole {
         return window.close();
     }
+
+    // Count the booked GPUs that are idle or that an attempt uses, and add up what those attempts hold.
     let booked = part.devices.intersection(window.gpus());
     let idle = window.list_gpus_with(1000);
     let mut counted = booked.intersection(idle);
@@ -212,9 +245,12 @@ fn withhold(state: &State, node: NodeId, window: Window, part: &BookedPart) -> W
     for (_, attempt) in state.attempts_on(node) {
         let busy = attempt.devices.intersection(booked).difference(idle);
         if !busy.is_empty() {
-            (counted, held) = (counted.union(busy), held.plus(&attempt.resources));
+            counted = counted.union(busy);
+            held = held.plus(&attempt.resources);
         }
     }
+
+    // Keep the share of the part's CPUs and memory that belongs to these GPUs, as far as no attempt holds it.
     let share = |amount: u64| amount * counted.count() as u64 / part.devices.count().max(1) as u64;
     let kept = Resources {
         vcpu: (share(part.resources.vcpu.into()) as u32).saturating_sub(held.vcpu),

@@ -82,10 +82,17 @@ pub(crate) fn choose_among(
     if all < demand.members.into() {
         return None;
     }
+
+    let mut topology = demand.topology;
+    if mutants::is(Mutant::ScatterGang) {
+        topology = Topology::Any;
+    }
+
+    // Divide the members among the domains, and then each domain's share among its nodes.
     let domains = by_domain(state, hosts);
-    let topology = if mutants::is(Mutant::ScatterGang) { Topology::Any } else { demand.topology };
     let capacities: Vec<u32> = domains.iter().map(|hosts| members_that_fit(hosts)).collect();
     let shares = share_out(&capacities, demand.members, topology)?;
+
     let mut chosen = Vec::with_capacity(demand.members as usize);
     for (mut hosts, mut share) in domains.into_iter().zip(shares) {
         // Use the fullest nodes first. The sort is stable, so equal nodes keep their order.
@@ -94,15 +101,18 @@ pub(crate) fn choose_among(
             // Use machines with more GPUs only when the smaller machines are full.
             hosts.sort_by_cached_key(|(node, _)| state.node(*node).map(|node| node.gpus.free().len()));
         }
+
         let begins = chosen.len();
         for (node, times) in hosts {
             let taken = times.min(share);
             chosen.extend(std::iter::repeat_n(node, taken as usize));
             share -= taken;
         }
+
         // Assign ranks in order of node ID, so that neighbouring ranks stay neighbours when the gang restarts.
         chosen[begins..].sort_unstable();
     }
+
     debug_assert_eq!(chosen.len(), demand.members as usize, "every member needs a node");
     Some(chosen)
 }

@@ -46,11 +46,13 @@ impl PoolTimeline {
         let node = preferred.node;
         let resources = view.find_resources(&demand.need, preferred.node);
         let fitting = window.choose_devices(&resources, preferred.devices)?;
+
         let rater = GpuRater {
             records: view.input.state.gpu_records(node),
             borrowed: self.find_borrowed_gpus(view, node, who),
             scarcities: self.find_scarcity(view, who).map_or(&[], |scarcity| scarcity.list_rates(node)),
         };
+
         let (_, milli_per_gpu) = resources.gpus()?.parts();
         // A run that shares a GPU keeps the GPU that packing chose, unless that GPU has a drawback.
         let is_settled = resources.gpu_milli < 1000 && rater.rate(fitting) == Drawbacks::default();
@@ -76,23 +78,25 @@ impl GpuRater<'_> {
 
     pub(crate) fn rate(&self, devices: Devices) -> Drawbacks {
         let records = self.list_records(devices);
-        let first = records.clone().next().map(|record| &record.model);
-        let wants_links = devices.count() > 1 && self.records.iter().any(|record| !record.links.is_empty());
-        let is_foreign =
-            |record: &&GpuRecord| record.foreign_use.is_some() && !mutants::is(Mutant::TakeForeignGpuFirst);
+        let first_model = records.clone().next().map(|record| &record.model);
+
+        let mut foreign = records.clone().filter(|record| record.foreign_use.is_some()).count();
+        if mutants::is(Mutant::TakeForeignGpuFirst) {
+            foreign = 0;
+        }
+
+        let mut unlinked = 0;
+        if devices.count() > 1 && self.records.iter().any(|record| !record.links.is_empty()) {
+            unlinked = records.clone().filter(|record| record.links.intersection(devices).is_empty()).count();
+        }
+
+        let scarcities = devices.iter().filter_map(|device| self.scarcities.get(device));
         Drawbacks {
-            foreign: records.clone().filter(is_foreign).count(),
+            foreign,
             is_borrowed: self.borrowed == Devices::ALL || !self.borrowed.intersection(devices).is_empty(),
-            has_several_models: records.clone().any(|record| Some(&record.model) != first),
-            scarcity: devices
-                .iter()
-                .filter_map(|device| self.scarcities.get(device))
-                .copied()
-                .max()
-                .unwrap_or(0),
-            unlinked: records
-                .filter(|record| wants_links && record.links.intersection(devices).is_empty())
-                .count(),
+            has_several_models: records.clone().any(|record| Some(&record.model) != first_model),
+            unlinked,
+            scarcity: scarcities.copied().max().unwrap_or(0),
         }
     }
 
@@ -113,9 +117,11 @@ impl GpuRater<'_> {
             let cut = self.count_links(devices, free.difference(devices));
             (self.rate(devices), Reverse(inside), cut)
         };
+
         if count == 0 || measure_cost(preferred) == (Drawbacks::default(), Reverse(0), 0) {
             return preferred;
         }
+
         let grow = |mut devices: Devices| {
             while devices.count() < count {
                 let larger =
@@ -124,6 +130,7 @@ impl GpuRater<'_> {
             }
             Some(devices)
         };
+
         let grown = free.iter().filter_map(Devices::one).filter_map(grow);
         [preferred].into_iter().chain(grown).min_by_key(|devices| measure_cost(*devices)).unwrap_or(preferred)
     }

@@ -71,21 +71,27 @@ impl NodeAmount {
     fn plus(mut self, other: &NodeAmount) -> NodeAmount {
         self.cpu += other.cpu;
         self.memory_mib += other.memory_mib;
-        self.gpus.iter_mut().zip(other.gpus).for_each(|(own, other)| *own = own.saturating_add(other));
+        for (own, other) in self.gpus.iter_mut().zip(other.gpus) {
+            *own = own.saturating_add(other);
+        }
         self
     }
 
     fn saturating_sub(mut self, other: &NodeAmount) -> NodeAmount {
         self.cpu = self.cpu.saturating_sub(other.cpu);
         self.memory_mib = self.memory_mib.saturating_sub(other.memory_mib);
-        self.gpus.iter_mut().zip(other.gpus).for_each(|(own, other)| *own = own.saturating_sub(other));
+        for (own, other) in self.gpus.iter_mut().zip(other.gpus) {
+            *own = own.saturating_sub(other);
+        }
         self
     }
 
     fn min(mut self, other: &NodeAmount) -> NodeAmount {
         self.cpu = self.cpu.min(other.cpu);
         self.memory_mib = self.memory_mib.min(other.memory_mib);
-        self.gpus.iter_mut().zip(other.gpus).for_each(|(own, other)| *own = other.min(*own));
+        for (own, other) in self.gpus.iter_mut().zip(other.gpus) {
+            *own = other.min(*own);
+        }
         self
     }
 }
@@ -155,7 +161,9 @@ impl Window {
     pub(crate) fn keep_gpus(mut self, devices: Devices) -> Window {
         for device in self.gpus.difference(devices).iter() {
             self.is_empty = false;
-            self.free.iter_mut().for_each(|free| free.gpus[device] = 0);
+            if let Some(free) = &mut self.free {
+                free.gpus[device] = 0;
+            }
         }
         Window { gpus: self.gpus.intersection(devices), ..self }
     }
@@ -181,14 +189,12 @@ impl Window {
 
     /// Returns the number of elements of `need` that fit in the window at the same time.
     pub(crate) fn count_fitting(&self, need: &Need) -> u32 {
-        match need {
-            Need::WholeNode => self.is_empty.into(),
-            Need::Part(part) => self
-                .free
-                .zip(packing::task_shape(part))
-                .map_or(0, |(free, shape)| free.to_free().times(&shape))
-                .min(if self.is_for_one { 1 } else { u32::MAX }),
-        }
+        let Need::Part(part) = need else { return self.is_empty.into() };
+        let Some(free) = self.free else { return 0 };
+        let Some(shape) = packing::task_shape(part) else { return 0 };
+
+        let count = free.to_free().times(&shape);
+        if self.is_for_one { count.min(1) } else { count }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -274,14 +280,17 @@ impl NodeTimeline {
         if overlapping().any(|hold| hold.amount.is_none()) {
             return Window { free: None, is_empty: false, gpus: self.list_gpus(), is_for_one: false };
         }
+
         let free_at = |time: Millis| {
             let unreserved = self.find_step(time).map_or(self.free_now, |(_, free)| *free);
             let active = holds.iter().filter(|hold| hold.is_active_at(time));
             active.flat_map(|hold| &hold.amount).fold(unreserved, NodeAmount::saturating_sub)
         };
+
         // Running attempts can only free resources, so the free amount shrinks only when a hold begins.
         let begins = overlapping().map(|hold| hold.from).filter(|begin| *begin > from);
         let free = begins.fold(free_at(from), |free, begin| free.min(&free_at(begin)));
+
         let is_vacated = !self.has_unknown_end && self.steps.last().is_none_or(|(end, _)| *end <= from);
         Window {
             free: Some(free),
@@ -309,10 +318,13 @@ impl NodeTimeline {
         if window.count_fitting(need) > 0 {
             return 0;
         }
+
+        // The element would take the emptiest GPUs.
         let wanted = need.on(&self.size);
         let (count, each) = wanted.gpus().map_or((0, 0), |need| need.parts());
         let mut gpus = free.gpus;
         gpus.sort_unstable();
+
         let missing = Resources {
             vcpu: u64::from(wanted.vcpu).saturating_sub(free.cpu) as u32,
             memory_mib: wanted.memory_mib.saturating_sub(free.memory_mib),
@@ -328,14 +340,17 @@ impl NodeTimeline {
     pub(crate) fn choose_amount(&self, window: &Window, need: &Need, members: u32) -> Option<NodeAmount> {
         let Need::Part(part) = need else { return None };
         let (count, each) = part.gpus()?.parts();
+
         let mut free = window.free.unwrap_or_default();
         let mut reserved = NodeAmount::default();
         for _ in 0..members {
+            // GPUs with room come first, the busiest now ahead. Then come the emptiest of the others.
             let mut devices: Vec<usize> = window.gpus.iter().collect();
             devices.sort_unstable_by_key(|&device| match free.gpus[device] {
                 left if left >= each => (Reverse(each), self.free_now.gpus[device], 0, device),
                 left => (Reverse(left), 0, reserved.gpus[device], device),
             });
+
             let amount = NodeAmount::from_placement(part, devices.into_iter().take(count).collect());
             free = free.saturating_sub(&amount);
             reserved = reserved.plus(&amount);

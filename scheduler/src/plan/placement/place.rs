@@ -185,15 +185,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         // Bypass the cache within a booking, where the openings also depend on whether the run needs GPUs.
         if who.is_within_booking || !self.openings.contains_key(&key) {
             let without = self.without_labels(who.run, demand);
-            self.openings.insert(
-                key.clone(),
-                Rc::new(self.timeline.find_openings(
-                    self.view(),
-                    (demand.time, key.needs_cpus),
-                    who,
-                    without,
-                )),
-            );
+            let openings = self.timeline.find_openings(self.view(), who, demand.time, without);
+            self.openings.insert(key.clone(), Rc::new(openings));
         }
         key
     }

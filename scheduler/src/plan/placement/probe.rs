@@ -10,6 +10,7 @@ use super::timeline::{PoolInPass, PoolTimeline};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{PoolNodes, Queue};
+use crate::plan::assertions::must_exist;
 use crate::plan::bookings;
 use crate::plan::pass::PlanInput;
 use crate::plan::queue::queue_walk::QueueWalk;
@@ -33,37 +34,40 @@ pub(crate) fn can_start_in(
     growth: &Growth<'_>,
 ) -> bool {
     let state = input.state;
-    let Some(found) = state.run(run) else { return false };
-    let demand = found.demand();
-    let is_limited =
-        state.workspace_of(found.workspace).is_some_and(|workspace| workspace.room() < demand.members);
-    // It is unknown which nodes the runs moved earlier in this pass will get, so only runs with the same demand and the
-    // same bookings may follow them.
-    let moved = || growth.moved.iter().filter(|(_, to)| *to == pool).map(|(run, _)| *run);
-    let earlier = || moved().filter_map(|run| state.run(run));
-    let has_other_bookings = |other| {
-        let mut bookings = state.list_pool_bookings(pool).map(|stored| &stored.booking);
-        bookings
-            .any(|booking| state.is_booking_holder(other, booking) != state.is_booking_holder(run, booking))
-    };
-    if is_limited || earlier().any(|other| other.demand() != demand) || moved().any(has_other_bookings) {
+    let Some(waiting) = must_exist(state.run(run)) else { return false };
+    let demand = waiting.demand();
+    if state.workspace_of(waiting.workspace).is_some_and(|workspace| workspace.room() < demand.members) {
         return false;
     }
-    // The run may be ahead of them in that pool, with all its elements.
-    let own = if earlier().next().is_some() { found.startable() } else { demand.members };
-    let members = earlier().fold(own, |sum, other| sum.saturating_add(other.startable()));
-    let all = Demand { members, ..demand };
-    build_probe(input, pool, &all, pools, &growth.quota).is_some_and(|probe| {
-        // The ledger is already charged with the earlier runs, but not with what depends on their places.
-        if !growth.moved.is_empty()
-            && probe.constraints.as_ref().is_some_and(|pool| pool.is_intricate(demand.need))
-        {
+
+    // It is unknown which nodes the runs moved earlier in this pass will get, so only runs with the same demand and the
+    // same bookings may follow them.
+    let mut earlier = Vec::new();
+    for &(id, _) in growth.moved.iter().filter(|(_, to)| *to == pool) {
+        let Some(other) = must_exist(state.run(id)) else { continue };
+        let has_same_bookings = state.list_pool_bookings(pool).all(|stored| {
+            state.is_booking_holder(id, &stored.booking) == state.is_booking_holder(run, &stored.booking)
+        });
+        if other.demand() != demand || !has_same_bookings {
             return false;
         }
-        let without_quota = probe.to_scenario().ignore_quota();
-        probe.fits(&probe.to_scenario(), &demand, run)
-            && (all == demand || probe.fits(&without_quota, &all, run))
-    })
+        earlier.push(other);
+    }
+
+    // The pool needs room for them too. The run may be ahead of them there, with all its elements.
+    let own = if earlier.is_empty() { demand.members } else { waiting.startable() };
+    let members = earlier.iter().fold(own, |sum, other| sum.saturating_add(other.startable()));
+    let together = Demand { members, ..demand };
+    let Some(probe) = build_probe(input, pool, &together, pools, &growth.quota) else { return false };
+
+    // The ledger is already charged with the earlier runs, but not with what depends on their places.
+    let is_intricate = probe.constraints.as_ref().is_some_and(|pool| pool.is_intricate(demand.need));
+    if is_intricate && !growth.moved.is_empty() {
+        return false;
+    }
+
+    probe.fits(&probe.to_scenario(), &demand, run)
+        && (together == demand || probe.fits(&probe.to_scenario().ignore_quota(), &together, run))
 }
 
 /// Returns whether [`can_start_in`] can hold for any run that demands at least `min`. `first` is a run that requires the
@@ -81,7 +85,8 @@ pub(crate) fn may_start_in(
         .is_some_and(|probe| probe.fits(&probe.to_scenario(), &min, first))
 }
 
-/// Returns `None` if `demand` surely does not start in the pool `id`.
+/// Models the pool `id` with the bookings, claims and reservations that its own pass would have. Returns `None` if
+/// `demand` surely does not start there, or if it is uncertain what the pool's own runs leave.
 fn build_probe<'a>(
     input: &'a PlanInput<'a>,
     id: PoolId,
@@ -89,29 +94,38 @@ fn build_probe<'a>(
     pools: PoolsView<'a>,
     quota: &RunQuotas,
 ) -> Option<Probe<'a>> {
-    let pool = input.state.pool(id)?;
+    let pool = must_exist(input.state.pool(id))?;
     let nodes = pools.nodes.pool(id)?;
+    let queue = pools.queues.get(&id);
+
     // Return early if the pool is simply full, which is common and cheap to check.
     nodes.last_host(&demand.need, demand.members.into(), input.silent)?;
-    let view = PoolInPass { input, id, pool, nodes: pools.nodes };
-    let excluded = find_excluded_nodes(input, pool, Some(nodes));
-    let constraints = PoolConstraints::find(input, id, quota);
+
+    // Only the pool's own pass knows what a waiting holder needs, so assume that it needs everything.
     let mut timeline = PoolTimeline::new(bookings::list_planned(input, id));
-    let queue = pools.queues.get(&id);
     for booking in &mut timeline.bookings {
-        // Only the pool's own pass knows what a waiting holder needs, so assume that it needs everything.
         let mut firsts = queue.into_iter().flat_map(Queue::demands).map(|(_, root)| root.bounds.first.run());
         booking.is_recalled |= firsts.any(|run| input.state.is_booking_holder(run, &booking.stored.booking));
     }
-    let mut probe = Probe { view, nodes, excluded, constraints, timeline };
+    let mut probe = Probe {
+        view: PoolInPass { input, id, pool, nodes: pools.nodes },
+        nodes,
+        excluded: find_excluded_nodes(input, pool, Some(nodes)),
+        constraints: PoolConstraints::find(input, id, quota),
+        timeline,
+    };
+
+    // Reserve the claims. The ledger lacks the charge of a claim that this pass has released, so it cannot judge them.
     for claim in list_claims(input.state, id) {
-        // The ledger lacks the charge of a claim that this pass has released, so it cannot judge the claims.
-        let scenario = probe.to_scenario().ignore_quota().finish_stops();
-        let places = claim.find_places(&scenario)?;
+        let places = claim.find_places(&probe.to_scenario().ignore_quota().finish_stops())?;
         let start = claim.find_start(input.state, input.now)?;
         probe.timeline.reserve_claim(claim, &places, input.now..start, false);
     }
-    queue.map_or(Some(()), |queue| probe.reserve_for_queue(queue)).map(|()| probe)
+
+    if let Some(queue) = queue {
+        probe.reserve_for_queue(queue)?;
+    }
+    Some(probe)
 }
 
 /// A pool's timeline with the reservations that its own pass would make.
@@ -151,38 +165,51 @@ impl Probe<'_> {
     /// of them is about to start, no run may overtake them, or there are too many to check.
     fn reserve_for_queue(&mut self, queue: &Queue) -> Option<()> {
         let view @ PoolInPass { input, pool, .. } = self.view;
-        let backfill = Some(pool.settings.policy.backfill).filter(|backfill| *backfill != Backfill::None)?;
+        let backfill = pool.settings.policy.backfill;
+        if backfill == Backfill::None {
+            return None;
+        }
 
         let mut walk =
             QueueWalk::new(input, pool, queue.demands().map(|(lane, root)| (lane, root.bounds.first, root)));
-        let mut tries = 0..MAX_DEMANDS;
+        let mut tried = 0;
         while let Some((lane, first, demands)) = walk.next() {
             let run = first.run();
             let demand = &demands.bounds.min;
-            if self
-                .constraints
-                .as_ref()
-                .is_some_and(|constraints| constraints.count_allowed(run, demand) == 0)
-                && !self.timeline.is_holder(input.state, run, input.now)
-            {
+
+            // Skip the runs that take nothing: those at a limit, and those that neither fit nor get a reservation.
+            let is_limited =
+                self.constraints.as_ref().is_some_and(|pool| pool.count_allowed(run, demand) == 0);
+            if is_limited && !self.timeline.is_holder(input.state, run, input.now) {
                 continue;
             }
             let fits = self.fits(&self.to_scenario(), &Demand { topology: Topology::Any, ..*demand }, run);
             if !fits && !self.timeline.takes_reservations(backfill) {
                 continue;
             }
+
+            // Descend to a single demand.
             if let Some(sides) = demands.sides() {
                 for side in sides {
                     walk.push(lane, side.bounds.first, side);
                 }
                 continue;
             }
-            tries.next().filter(|_| !fits)?;
+            if fits || tried == MAX_DEMANDS {
+                return None;
+            }
+            tried += 1;
+
             let is_owner = self.constraints.as_ref().is_some_and(|pool| pool.is_guaranteed(run, demand));
             let is_overdue = is_owner || demands.bounds.queued.after(input.limits.patience) <= input.now;
-            let who = Eligibility::new(run, demand);
             let without = &self.find_unusable(demand, run);
-            let request = ReservationRequest { demand, who, without, growth: None, scenario: None };
+            let request = ReservationRequest {
+                demand,
+                who: Eligibility::new(run, demand),
+                without,
+                growth: None,
+                scenario: None,
+            };
             if let Some(start) = StartSearch::new(&self.timeline, view, request).find_start(is_overdue) {
                 self.timeline.reserve(view, demand, &start, ReservationKind::Queue, is_owner);
             }

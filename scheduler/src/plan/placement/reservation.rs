@@ -13,15 +13,17 @@ use super::timeline::{PoolInPass, PoolTimeline, Reservation};
 use crate::command::{Place, count_by_node};
 use crate::demand::Demand;
 use crate::gpus::Devices;
-use crate::ids::NodeId;
+use crate::ids::{NodeId, RunId};
 use crate::index::PoolNodes;
 use crate::mutants::{self, Mutant};
+use crate::plan::assertions::must_exist;
 use crate::plan::scaling::node_count::{count_fits_on, elements_per_node};
 use crate::plan::scenario::{FutureScenario, PoolScenario};
 use crate::policy::{Backfill, Topology};
 use crate::resources::{Need, Resources};
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// The maximum number of runs that get a reservation.
 const MAX_RESERVATIONS: usize = 64;
@@ -61,6 +63,9 @@ pub(crate) struct PlannedStart {
 }
 
 impl PlannedStart {
+    pub(crate) fn list_nodes(&self) -> Vec<NodeId> {
+        self.nodes.iter().map(|(node, _)| *node).collect()
+    }
     /// Returns whether the start has no time, although no attempt without a known end is in its way.
     pub(crate) fn is_out_of_reach(&self) -> bool {
         self.at == Millis::NEVER && self.uncertain == 0
@@ -102,54 +107,86 @@ impl PoolTimeline {
         is_owner: bool,
     ) {
         let state = view.input.state;
+        let now = view.input.now;
         let run = start.who.run;
-        let from = if start.at == Millis::NEVER { view.input.now } else { start.at };
-        let to = start.at.after(demand.time);
-        let on_nodes = start.nodes.iter().filter(|_| start.places.is_empty()).filter_map(|&(id, members)| {
-            // Only the choice of GPUs depends on the node's timeline.
-            if let Need::Part(part @ Resources { gpu_milli: 0, .. }) = &demand.need {
-                return Some((id, Some(NodeAmount::without_gpus(part, members))));
-            }
-            let node = self.load_node(view, id)?;
-            let window = node.find_window(&self.list_holds(state, id, run), start.horizon, to);
-            Some((
-                id,
-                node.choose_amount(&self.restrict(view, id, window, &start.who, from), &demand.need, members),
-            ))
-        });
-        let in_places =
-            start.places.iter().map(|place| (place.node, NodeAmount::from_need(&demand.need, place.devices)));
-        let amounts = on_nodes.chain(in_places).filter_map(|(id, amount)| {
-            let endless = (start.at == Millis::NEVER)
-                .then(|| state.attempts_on(id))
-                .into_iter()
-                .flatten()
-                .filter(|(_, attempt)| attempt.until == Millis::NEVER);
-            let amount = amount.map(|amount| {
-                endless
-                    .fold(amount, |amount, (_, attempt)| amount.count_on(&attempt.resources, attempt.devices))
-            });
-            match (kind == ReservationKind::Booked)
-                .then(|| self.find_own_gpus(state, id, run, view.input.now))
-            {
-                None | Some(Devices::ALL) => Some((id, amount)),
-                Some(Devices::NONE) => None,
-                Some(own) => {
-                    let whole =
-                        || NodeAmount::from_placement(&view.find_resources(&demand.need, id), Devices::ALL);
-                    Some((id, Some(amount.unwrap_or_else(whole).keep_gpus(own))))
+        let is_collecting = start.at == Millis::NEVER;
+        let from = if is_collecting { now } else { start.at };
+        let mut to = start.at.after(demand.time);
+        let mut amounts = self.choose_amounts(view, demand, start, from..to);
+
+        // An attempt without a known end that holds a reserved GPU will hand over its CPUs and memory too.
+        if is_collecting {
+            for (node, amount) in &mut amounts {
+                for (_, attempt) in
+                    state.attempts_on(*node).filter(|(_, attempt)| attempt.until == Millis::NEVER)
+                {
+                    *amount = amount.map(|amount| amount.count_on(&attempt.resources, attempt.devices));
                 }
             }
-        });
-        // A run collects booked resources only until its bookings end.
-        let periods =
-            self.list_own_bookings(state, run, view.input.now).map(|booking| booking.periods[0].end);
-        let is_collecting = kind == ReservationKind::Booked && start.at == Millis::NEVER;
-        let to = periods.filter(|_| is_collecting).max().unwrap_or(to);
-        self.add(
-            Reservation { run, kind, is_owner, from, to, future_nodes: start.future_nodes },
-            amounts.collect(),
-        );
+        }
+
+        // A holder reserves only booked resources, and collects them only until its bookings end.
+        if kind == ReservationKind::Booked {
+            amounts = self.keep_booked(view, run, &demand.need, amounts);
+            let ends = self.list_own_bookings(state, run, now).map(|booking| booking.periods[0].end);
+            if is_collecting && let Some(last_end) = ends.max() {
+                to = last_end;
+            }
+        }
+
+        self.add(Reservation { run, kind, is_owner, from, to, future_nodes: start.future_nodes }, amounts);
+    }
+
+    /// Chooses what to reserve on each node of `start` during `period`. An amount of `None` is the whole node.
+    fn choose_amounts(
+        &self,
+        view: PoolInPass<'_>,
+        demand: &Demand,
+        start: &PlannedStart,
+        period: Range<Millis>,
+    ) -> Vec<(NodeId, Option<NodeAmount>)> {
+        if !start.places.is_empty() {
+            let to_amount = |place: &Place| (place.node, NodeAmount::from_need(&demand.need, place.devices));
+            return start.places.iter().map(to_amount).collect();
+        }
+
+        // Only the choice of GPUs depends on a node's timeline.
+        if let Need::Part(part @ Resources { gpu_milli: 0, .. }) = &demand.need {
+            let to_amount = |&(node, members)| (node, Some(NodeAmount::without_gpus(part, members)));
+            return start.nodes.iter().map(to_amount).collect();
+        }
+
+        let mut amounts = Vec::with_capacity(start.nodes.len());
+        for &(id, members) in &start.nodes {
+            let Some(node) = must_exist(self.load_node(view, id)) else { continue };
+            let holds = self.list_holds(view.input.state, id, start.who.run);
+            let window = node.find_window(&holds, start.horizon, period.end);
+            let window = self.restrict(view, id, window, &start.who, period.start);
+            amounts.push((id, node.choose_amount(&window, &demand.need, members)));
+        }
+        amounts
+    }
+
+    /// Returns the part of `amounts` that is booked for `run`.
+    fn keep_booked(
+        &self,
+        view: PoolInPass<'_>,
+        run: RunId,
+        need: &Need,
+        amounts: Vec<(NodeId, Option<NodeAmount>)>,
+    ) -> Vec<(NodeId, Option<NodeAmount>)> {
+        let mut booked = Vec::new();
+        for (node, amount) in amounts {
+            match self.find_own_gpus(view.input.state, node, run, view.input.now) {
+                Devices::NONE => {}
+                Devices::ALL => booked.push((node, amount)),
+                own => {
+                    let whole = || NodeAmount::from_placement(&view.find_resources(need, node), Devices::ALL);
+                    booked.push((node, Some(amount.unwrap_or_else(whole).keep_gpus(own))));
+                }
+            }
+        }
+        booked
     }
 }
 
@@ -169,21 +206,21 @@ impl<'a> StartSearch<'a> {
         view: PoolInPass<'a>,
         request: ReservationRequest<'a>,
     ) -> Self {
+        let mut search = StartSearch { timeline, view, request, new_nodes: Vec::new() };
+        let Some(growth) = request.growth else { return search };
         let now = view.input.now;
         let boot = view.pool.usual_boot_time();
-        let mut search = StartSearch { timeline, view, request, new_nodes: Vec::new() };
-        if let Some(growth) = request.growth {
-            let coming = view.nodes.pool(view.id).into_iter().flat_map(PoolNodes::coming);
-            search.new_nodes.extend(coming.map(|(since, _)| since.after(boot).max(now)));
-            if growth > 0 {
-                // Add only as many new nodes as the reservations and this run need. More would not help, because all
-                // arrive at the same time.
-                let reserved: usize = timeline.reservations().iter().map(|other| other.future_nodes).sum();
-                let needed = request.demand.members.div_ceil(search.count_per_new_node()) as usize;
-                search
-                    .new_nodes
-                    .extend(std::iter::repeat_n(now.after(boot), (reserved + needed).min(growth as usize)));
-            }
+
+        let coming = view.nodes.pool(view.id).into_iter().flat_map(PoolNodes::coming);
+        search.new_nodes.extend(coming.map(|(since, _)| since.after(boot).max(now)));
+
+        // Add only as many new nodes as the reservations and this run need. More would not help, because all arrive at the same
+        // time.
+        if growth > 0 {
+            let reserved: usize = timeline.reservations().iter().map(|other| other.future_nodes).sum();
+            let needed = request.demand.members.div_ceil(search.count_per_new_node()) as usize;
+            let count = (reserved + needed).min(growth as usize);
+            search.new_nodes.extend(std::iter::repeat_n(now.after(boot), count));
         }
         search
     }
@@ -204,9 +241,10 @@ impl<'a> StartSearch<'a> {
     /// ever.
     pub(crate) fn find_start(&self, is_overdue: bool) -> Option<PlannedStart> {
         let known = self.find_best(&StartSearch::find_known);
-        known.or_else(|| {
-            is_overdue.then(|| self.find_best(&|search| search.find_unknown(AFTER_KNOWN_ENDS))).flatten()
-        })
+        if known.is_some() || !is_overdue {
+            return known;
+        }
+        self.find_best(&|search| search.find_unknown(AFTER_KNOWN_ENDS))
     }
 
     /// Returns a start that does not rely on any attempt ending as expected, so that no wrong prediction can delay it
@@ -235,73 +273,87 @@ impl<'a> StartSearch<'a> {
         let ReservationRequest { demand, without, .. } = self.request;
         let mut ends =
             self.timeline.list_ends(self.view).filter(|(_, node)| !without.contains(node)).peekable();
-        let releases = self.timeline.reservations().iter().map(|other| other.to);
-        let periods = self.timeline.bookings.iter().flat_map(|booking| &booking.periods);
-        let bookings = periods.flat_map(|period| [period.start, period.end]);
-        let other_times: BTreeSet<Millis> = releases
-            .chain(bookings)
-            .chain(self.new_nodes.iter().copied())
-            .filter(|time| *time != Millis::NEVER)
-            .collect();
+        let other_times = self.list_other_times();
         let mut future = self.request.scenario.cloned().map(FutureScenario::new);
         if ends.peek().is_none() && other_times.is_empty() && future.is_none() {
             return None;
         }
-        // These counts ignore reservations, so they are an upper bound that only grows over time.
-        let hosts = self.view.nodes.pool(self.view.id).map(|nodes| nodes.hosts(&demand.need));
+
+        // Count the members that fit now. The counts ignore reservations, so they are an upper bound that only grows over time.
         let mut counts = NodeMap::default();
         let mut total = 0;
+        let hosts = self.view.nodes.pool(self.view.id).map(|nodes| nodes.hosts(&demand.need));
         for (node, count) in hosts.into_iter().flatten().filter(|(node, _)| !without.contains(node)) {
             *counts.entry(node) = Some(count);
             total += u64::from(count);
         }
+
         let per_new_node = u64::from(self.count_per_new_node());
         let mut at = self.view.input.now;
         loop {
+            // Let the attempts end that are due by then.
             while let Some((_, node)) = ends.next_if(|(end, _)| *end <= at) {
-                if let count @ 1.. = self.count_unreserved(node, at) {
-                    total =
-                        total + u64::from(count) - u64::from(counts.entry(node).replace(count).unwrap_or(0));
+                let count = self.count_unreserved(node, at);
+                if count > 0 {
+                    let before = counts.entry(node).replace(count).unwrap_or(0);
+                    total = total + u64::from(count) - u64::from(before);
                 }
             }
-            future.iter_mut().for_each(|future| future.advance_to(at));
+            if let Some(future) = &mut future {
+                future.advance_to(at);
+            }
+
+            // Try a start only once the bound allows it.
             let new_nodes = self.new_nodes.partition_point(|ready| *ready <= at) as u64;
-            if total + new_nodes * per_new_node >= demand.members.into()
-                && let Some(start) = match &future {
+            if total + new_nodes * per_new_node >= demand.members.into() {
+                let start = match &future {
                     Some(future) => self.try_start_in(&future.scenario, &counts),
                     None => self.try_start(at, counts.keys()),
+                };
+                if start.is_some() {
+                    return start;
                 }
-            {
-                return Some(start);
             }
-            let next_other = other_times.range(at.after(Millis(1))..).next();
+
+            // Go on to the next time at which anything changes, or give up if there is none.
+            let next_end = ends.peek().map(|(end, _)| *end);
+            let next_other = other_times.range(at.after(Millis(1))..).next().copied();
             let next_refund = future.as_ref().and_then(FutureScenario::find_next_end);
-            at = ends
-                .peek()
-                .map(|(end, _)| end)
-                .into_iter()
-                .chain(next_other)
-                .copied()
-                .chain(next_refund)
-                .min()?;
+            at = [next_end, next_other, next_refund].into_iter().flatten().min()?;
         }
+    }
+
+    /// Lists the times at which a reservation ends, a booking begins or ends, or a new node is ready.
+    fn list_other_times(&self) -> BTreeSet<Millis> {
+        let mut times = BTreeSet::from_iter(self.new_nodes.iter().copied());
+        times.extend(self.timeline.reservations().iter().map(|other| other.to));
+        for period in self.timeline.bookings.iter().flat_map(|booking| &booking.periods) {
+            times.extend([period.start, period.end]);
+        }
+        times.remove(&Millis::NEVER);
+        times
     }
 
     /// Returns a start on `hosts` that `scenario` allows, on the nodes that [`StartSearch::try_start`] prefers if possible.
     fn try_start_in(&self, scenario: &PoolScenario<'_>, hosts: &NodeMap<u32>) -> Option<PlannedStart> {
         let ReservationRequest { demand, who, .. } = self.request;
         let at = scenario.at;
+
+        // Without quota, only a holder can start, within its bookings.
         let has_quota = scenario.has_quota(&who, demand);
         if !has_quota && !self.timeline.is_holder(self.view.input.state, who.run, at) {
             return None;
         }
+
+        // A scenario has no future nodes, so it cannot check a start that needs them.
         let preferred = self.try_start(at, hosts.keys());
         if has_quota && preferred.as_ref().is_some_and(|start| start.future_nodes > 0) {
             return preferred;
         }
-        let preferred = preferred.map(|start| Vec::from_iter(start.nodes.iter().map(|(node, _)| *node)));
-        let mut choices = preferred.into_iter().chain([hosts.keys().collect()]);
-        let places = choices.find_map(|nodes| scenario.fit(who, demand, &nodes).ok())?;
+
+        let places = preferred
+            .and_then(|start| scenario.fit(who, demand, &start.list_nodes()).ok())
+            .or_else(|| scenario.fit(who, demand, &Vec::from_iter(hosts.keys())).ok())?;
         Some(PlannedStart {
             at,
             nodes: count_by_node(&places),
@@ -322,7 +374,10 @@ impl<'a> StartSearch<'a> {
         let need = &self.request.demand.need;
         // The index knows when a node's last attempt ends, which avoids building the timelines of most nodes.
         let is_busy = || self.view.nodes.find_ready(node).is_none_or(|(_, clears)| clears > at);
-        if (*need == Need::WholeNode || mutants::is(Mutant::ReserveEmptyNodes)) && is_busy() {
+        if *need == Need::WholeNode && is_busy() {
+            return 0;
+        }
+        if mutants::is(Mutant::ReserveEmptyNodes) && is_busy() {
             return 0;
         }
         let timeline = self.timeline.load_node(self.view, node);
@@ -333,72 +388,103 @@ impl<'a> StartSearch<'a> {
     /// become free last are taken first, which leaves the others to backfill for longer.
     fn try_start(&self, at: Millis, nodes: impl Iterator<Item = NodeId>) -> Option<PlannedStart> {
         let demand = self.request.demand;
-        let hosts = nodes.filter_map(|id| {
-            let node = self.timeline.load_node(self.view, id)?;
-            let window =
-                self.restrict(id, node.find_window(&self.list_holds(id), at, at.after(demand.time)), at);
+        let mut hosts = Vec::new();
+        for id in nodes {
+            let Some(node) = self.timeline.load_node(self.view, id) else { continue };
+            let window = node.find_window(&self.list_holds(id), at, at.after(demand.time));
+            let window = self.restrict(id, window, at);
+            if mutants::is(Mutant::ReserveEmptyNodes) && !window.is_empty() {
+                continue;
+            }
+
             let count = window.count_fitting(&demand.need);
-            let is_skipped = count == 0 || (mutants::is(Mutant::ReserveEmptyNodes) && !window.is_empty());
-            (!is_skipped).then(|| (node.find_last_end(at), id, count))
-        });
-        let mut hosts = Vec::from_iter(hosts);
+            if count > 0 {
+                hosts.push((node.find_last_end(at), id, count));
+            }
+        }
+
         hosts.sort_unstable();
-        let hosts =
-            hosts.into_iter().rev().map(|(_, node, count)| HostCapacity { node, known: count, max: count });
-        self.assign(at, hosts.collect())
+        let latest_first = hosts.into_iter().rev();
+        self.assign(
+            at,
+            latest_first.map(|(_, node, count)| HostCapacity { node, known: count, max: count }).collect(),
+        )
     }
 
     /// Chooses nodes for a run that waits for attempts without a known end, preferring the nodes with the smallest
     /// shortfall. Only the ends up to `horizon` count. Returns `None` if the pool has too few nodes that are large
     /// enough.
     fn find_unknown(&self, horizon: Millis) -> Option<PlannedStart> {
-        let ReservationRequest { demand, without, .. } = self.request;
-        let now = self.view.input.now;
-        let nodes = self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing);
-        let nodes = nodes.map(|(_, node)| node).filter(|node| !without.contains(node));
-        let nodes = nodes.map(|node| (node, self.count_usable_when_empty(node))).filter(|(_, max)| *max > 0);
-        // A gang that needs a single domain may find one anywhere in the pool, so consider all nodes.
-        let considered = match demand.topology {
-            Topology::Required => usize::MAX,
-            Topology::Any | Topology::Preferred => demand.members as usize + SPARE_NODES_CONSIDERED,
-        };
-        let hosts = nodes.take(considered).filter_map(|(id, max)| {
-            let node = self.timeline.load_node(self.view, id)?;
-            let holds = &self.list_holds(id);
-            let window = self.restrict(id, node.find_window(holds, horizon, Millis::NEVER), now);
-            let opening = self.restrict(id, node.find_opening(holds, now, Millis::NEVER), now);
-            let shortfall = [window, opening].map(|window| node.measure_shortfall(&window, &demand.need));
-            Some(((shortfall, id), HostCapacity { node: id, known: window.count_fitting(&demand.need), max }))
-        });
-        let start = self.assign(Millis::NEVER, hosts.collect::<BTreeMap<_, _>>().into_values().collect())?;
-        let Some(scenario) = self.request.scenario.filter(|_| start.future_nodes == 0) else {
-            return Some(PlannedStart { horizon, ..start });
-        };
+        let ReservationRequest { demand, who, scenario, .. } = self.request;
+        let start = self.assign(Millis::NEVER, self.list_closest_hosts(horizon))?;
+        let start = PlannedStart { horizon, ..start };
+
+        // A scenario has no future nodes, so it cannot check a start that needs them.
+        let Some(scenario) = scenario else { return Some(start) };
+        if start.future_nodes > 0 {
+            return Some(start);
+        }
+
         // Collecting resources is futile if quota would not allow the run on them even once they are free.
-        let who = self.request.who;
         let empty = scenario.clone().stop_all();
-        let nodes = Vec::from_iter(start.nodes.iter().map(|(node, _)| *node));
+        let nodes = start.list_nodes();
         let places = empty
             .fit(who, demand, &nodes)
             .or_else(|_| empty.fit(who, demand, &self.view.list_ready_nodes()))
             .ok()?;
+
+        // Reserve exactly these places if they lie on other nodes, or if the GPUs of a node differ.
         let is_mixed = nodes.iter().any(|node| self.view.input.state.find_gpu_names(*node).is_mixed());
-        let is_as_planned = !is_mixed && places.iter().all(|place| nodes.contains(&place.node));
-        Some(if is_as_planned {
-            PlannedStart { horizon, ..start }
-        } else {
-            PlannedStart { horizon, nodes: count_by_node(&places), places, ..start }
-        })
+        if is_mixed || places.iter().any(|place| !nodes.contains(&place.node)) {
+            return Some(PlannedStart { nodes: count_by_node(&places), places, ..start });
+        }
+        Some(start)
+    }
+
+    /// Lists the nodes that could take a member once they are empty. Those that lack the least at `horizon` come first, and
+    /// then those that lack the least now.
+    fn list_closest_hosts(&self, horizon: Millis) -> Vec<HostCapacity> {
+        let ReservationRequest { demand, without, .. } = self.request;
+        let now = self.view.input.now;
+        let enough_hosts = demand.members as usize + SPARE_NODES_CONSIDERED;
+
+        let mut hosts = BTreeMap::new();
+        for (_, id) in self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing) {
+            // A gang that needs a single domain may find one anywhere in the pool, so it considers all nodes.
+            if hosts.len() == enough_hosts && demand.topology != Topology::Required {
+                break;
+            }
+            if without.contains(&id) {
+                continue;
+            }
+            let max = self.count_usable_when_empty(id);
+            if max == 0 {
+                continue;
+            }
+
+            let Some(node) = must_exist(self.timeline.load_node(self.view, id)) else { continue };
+            let holds = self.list_holds(id);
+            let later = self.restrict(id, node.find_window(&holds, horizon, Millis::NEVER), now);
+            let at_once = self.restrict(id, node.find_opening(&holds, now, Millis::NEVER), now);
+            let shortfalls = [later, at_once].map(|window| node.measure_shortfall(&window, &demand.need));
+            hosts.insert(
+                (shortfalls, id),
+                HostCapacity { node: id, known: later.count_fitting(&demand.need), max },
+            );
+        }
+        hosts.into_values().collect()
     }
 
     /// Returns the number of members that fit on an empty node like [`StartSearch::count_when_empty`], but counts only
     /// the part of the node that the run may use now.
     fn count_usable_when_empty(&self, id: NodeId) -> u32 {
-        let empty = self.timeline.load_node(self.view, id).map(|node| node.find_empty_window());
-        let restricted = empty.map(|window| self.restrict(id, window, self.view.input.now));
-        match restricted.filter(|_| restricted != empty) {
-            Some(window) => window.count_fitting(&self.request.demand.need),
-            None => self.count_when_empty(id),
+        let Some(node) = must_exist(self.timeline.load_node(self.view, id)) else { return 0 };
+        let empty = node.find_empty_window();
+        let usable = self.restrict(id, empty, self.view.input.now);
+        if usable == empty {
+            self.count_when_empty(id)
+        } else {
+            usable.count_fitting(&self.request.demand.need)
         }
     }
 
@@ -416,15 +502,19 @@ impl<'a> StartSearch<'a> {
 
     /// Distributes the members over hosts, which are in order of preference, and over new nodes.
     fn assign(&self, at: Millis, hosts: Vec<HostCapacity>) -> Option<PlannedStart> {
+        // The new nodes that are ready by then are available, unless another reservation needs them at the same time.
         let from = at.min(AFTER_KNOWN_ENDS);
         let to = at.after(self.request.demand.time);
         let overlapping =
             self.timeline.reservations().iter().filter(|other| other.from < to && from < other.to);
         let taken: usize = overlapping.map(|other| other.future_nodes).sum();
         let new_nodes = self.new_nodes.partition_point(|ready| *ready <= at).saturating_sub(taken);
+
         if self.request.demand.topology != Topology::Required || hosts.is_empty() {
             return self.fill(at, &hosts, new_nodes);
         }
+
+        // A gang that needs a single domain takes the one with the most certain start.
         let mut domains: BTreeMap<&str, Vec<HostCapacity>> = BTreeMap::new();
         for host in hosts {
             let domain = self.view.input.state.node(host.node).map_or("", |node| &node.domain);
@@ -444,24 +534,30 @@ impl<'a> StartSearch<'a> {
             counts.push(host.known.min(missing));
             missing = missing.saturating_sub(host.known);
         }
+
         let per_new_node = self.count_per_new_node();
         let future_nodes = (missing.div_ceil(per_new_node) as usize).min(new_nodes);
         missing = missing.saturating_sub(per_new_node.saturating_mul(future_nodes as u32));
+
+        // The remaining members wait for attempts without a known end.
         let uncertain = missing;
         for (host, count) in hosts.iter().zip(&mut counts) {
             let more = host.max.saturating_sub(*count).min(missing);
             *count += more;
             missing -= more;
         }
+        if missing > 0 {
+            return None;
+        }
+
         let nodes = hosts.iter().map(|host| host.node).zip(counts).filter(|(_, count)| *count > 0);
-        let who = self.request.who;
-        (missing == 0).then(|| PlannedStart {
+        Some(PlannedStart {
             at,
             nodes: nodes.collect(),
             future_nodes,
             places: Vec::new(),
             uncertain,
-            who,
+            who: self.request.who,
             horizon: at,
         })
     }

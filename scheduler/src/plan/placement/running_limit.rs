@@ -10,6 +10,7 @@ use super::timeline::{PoolInPass, PoolTimeline};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId, WorkspaceId};
 use crate::index::{DemandBounds, Index, PoolNodes};
+use crate::plan::assertions::must_exist;
 use crate::plan::bookings;
 use crate::plan::pass::PlanInput;
 use crate::plan::scaling::node_count::elements_per_node;
@@ -63,7 +64,9 @@ impl RunningLimit {
     /// Subtracts `placed` elements of `run` from the limit, and ends the reservation if `run` is the gang.
     pub(crate) fn take(&mut self, run: RunId, placed: u32) {
         self.all -= placed;
-        self.gang = self.gang.filter(|gang| gang.run != run || placed == 0);
+        if placed > 0 && self.gang.is_some_and(|gang| gang.run == run) {
+            self.gang = None;
+        }
     }
 }
 
@@ -85,11 +88,14 @@ impl RunningLimits {
             let Some(limits) = state.workspace_of(workspace) else {
                 return RunningLimit { all: 0, gang: None };
             };
+
             // A workspace that is at its limit has no spare slots to reserve.
-            let max_running = limits.limits.max_running.filter(|_| limits.room() > 0);
-            let gang = max_running.and_then(|max_running| {
-                find_gang_to_reserve(input, index, growth, workspace, max_running, released)
-            });
+            let mut gang = None;
+            if let Some(max_running) = limits.limits.max_running
+                && limits.room() > 0
+            {
+                gang = find_gang_to_reserve(input, index, growth, workspace, max_running, released);
+            }
             RunningLimit { all: limits.room(), gang }
         })
     }
@@ -125,6 +131,7 @@ fn find_gang_to_reserve(
     for (id, pool) in state.pools().filter(|(_, pool)| pool.workspace == workspace) {
         let Some(queue) = index.queue(id) else { continue };
         queue.search(|_, demands| {
+            // Skip a branch whose runs are no gangs within the limit, have not waited long, or come after the best so far.
             let DemandBounds { min, first, queued, .. } = demands.bounds;
             let is_behind = |found: WaitingGang| (first.band(), queued) > (found.band, found.queued);
             if !(2..=max_running).contains(&min.members)
@@ -133,14 +140,20 @@ fn find_gang_to_reserve(
             {
                 return false;
             }
+
             // Ignore the topology when testing a whole branch: even if the free nodes are too far apart for its
             // smallest gang, a larger gang may fit on new nodes.
             let demand = if demands.is_item() { min } else { Demand { topology: Topology::Any, ..min } };
             let fits =
                 fits_pool(input, pool, index.pool_nodes(id), &demand, growth.nodes(id, pool), released);
-            if fits
-                && demands.is_item()
-                && let Some(run) = state.run(first.run()).filter(|run| run.gang_at() <= input.now)
+            if !fits {
+                return false;
+            }
+
+            // Only the limit may be in the gang's way, and not its retry delay, its quota, its requirements or a booking.
+            if demands.is_item()
+                && let Some(run) = must_exist(state.run(first.run()))
+                && run.gang_at() <= input.now
                 && state.allows_start_after(first.run(), None, &|_| false)
                 && !is_kept_out(PoolInPass { input, id, pool, nodes: index.nodes() }, first.run(), &min)
             {
@@ -148,7 +161,7 @@ fn find_gang_to_reserve(
                     WaitingGang { band: Reverse(run.band), queued, run: first.run(), members: min.members };
                 found = Some(found.map_or(gang, |found| found.min(gang)));
             }
-            fits
+            true
         });
     }
     found
@@ -157,10 +170,10 @@ fn find_gang_to_reserve(
 /// Returns whether the gang `run` is kept from the free capacity of a pool of machines by its own requirements or by a
 /// booking.
 fn is_kept_out(view: PoolInPass<'_>, run: RunId, demand: &Demand) -> bool {
-    let state = view.input.state;
-    let Some(nodes) = view.nodes.pool(view.id).filter(|_| state.machines().has_pool(view.id)) else {
+    if !view.input.state.machines().has_pool(view.id) {
         return false;
-    };
+    }
+    let Some(nodes) = view.nodes.pool(view.id) else { return false };
     let timeline = PoolTimeline::new(bookings::list_planned(view.input, view.id));
     let hosts = Vec::from_iter(nodes.hosts(&demand.need).into_iter().map(|(node, _)| node));
     PoolScenario::new(view, &timeline, view.input.silent, None)
@@ -182,12 +195,14 @@ fn fits_pool(
     excluded.extend(released);
     let capacity =
         nodes.map_or(0, |nodes| gang::members_that_fit(&gang::hosts(nodes, &demand.need, &excluded)));
+
     if capacity >= demand.members {
         // The existing nodes suffice if they are close enough together. Do not count on new nodes, whose domain is
         // unknown.
         return demand.topology != Topology::Required
             || nodes.is_some_and(|nodes| gang::choose(input.state, nodes, demand, &excluded).is_some());
     }
+
     let new = nodes.map_or(0, |nodes| nodes.coming().len() as u64) + growth;
     u64::from(capacity) + new * u64::from(elements_per_node(pool.capacity(), &demand.need))
         >= demand.members.into()

@@ -13,16 +13,26 @@ pub(crate) struct ModelScarcity(BTreeMap<NodeId, Vec<usize>>);
 impl ModelScarcity {
     /// Returns `None` if no model is scarcer than another.
     pub(super) fn measure(view: PoolInPass<'_>) -> Option<ModelScarcity> {
-        let state = Some(view.input.state).filter(|state| state.machines().has_pool(view.id))?;
+        let state = view.input.state;
+        if !state.machines().has_pool(view.id) {
+            return None;
+        }
         let list_nodes = || {
             let nodes = state.nodes().filter(|(_, node)| node.pool == view.id && node.is_up());
             nodes.map(|(id, node)| (id, state.find_gpu_names(id), 0..node.gpus.free().len()))
         };
+
+        // Count the pool's GPUs of each model.
         let mut counts = BTreeMap::new();
         for (_, names, devices) in list_nodes() {
-            devices.for_each(|device| *counts.entry(names.find_model(device)).or_insert(0) += 1);
+            for device in devices {
+                *counts.entry(names.find_model(device)).or_insert(0) += 1;
+            }
         }
-        let max = counts.values().max().filter(|max| counts.values().any(|count| count < *max))?;
+        let max = counts.values().max()?;
+        if counts.values().all(|count| count == max) {
+            return None;
+        }
         let rated = list_nodes().map(|(id, names, devices)| {
             (id, devices.map(|device| max - counts[&names.find_model(device)]).collect())
         });

@@ -14,6 +14,7 @@ use crate::ids::{Fence, NodeId, PoolId, RunId};
 use crate::index::{Nodes, PoolNodes};
 use crate::machine::GPU_LABEL;
 use crate::mutants::{self, Mutant};
+use crate::plan::assertions::must_exist;
 use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::PlanInput;
 use crate::resources::Need;
@@ -44,8 +45,12 @@ impl PoolInPass<'_> {
 
     /// Returns the resources that an element with `need` takes on `node`.
     pub(crate) fn find_resources(&self, need: &Need, node: NodeId) -> Resources {
-        let own = self.pool.is_unequal().then(|| self.input.state.node(node)?.size).flatten();
-        need.on(own.as_ref().unwrap_or(self.pool.capacity()))
+        if self.pool.is_unequal()
+            && let Some(size) = self.input.state.node(node).and_then(|node| node.size)
+        {
+            return need.on(&size);
+        }
+        need.on(self.pool.capacity())
     }
 }
 
@@ -127,22 +132,30 @@ impl PoolTimeline {
         &self.reservations
     }
 
-    /// Sets whether the rest of the pass plans with stated times instead of predicted ones.
-    pub(crate) fn set_stated_times(&mut self, view: PoolInPass<'_>, is_stated: bool) {
+    /// Plans the rest of the pass with stated times instead of predicted ones.
+    pub(crate) fn use_stated_times(&mut self, view: PoolInPass<'_>) {
+        let attempts =
+            view.list_ready_nodes().into_iter().flat_map(|node| view.input.state.attempts_on(node));
+        let ends =
+            attempts.map(|(_, attempt)| (predict_end(attempt.stated_end(), view.input.now), attempt.node));
+        self.stated_ends = Some(ends.filter(|(end, _)| *end != Millis::NEVER).collect());
         self.cache.take();
-        self.stated_ends = is_stated.then(|| {
-            let attempts =
-                view.list_ready_nodes().into_iter().flat_map(|node| view.input.state.attempts_on(node));
-            let ends = attempts
-                .map(|(_, attempt)| (predict_end(attempt.stated_end(), view.input.now), attempt.node));
-            ends.filter(|(end, _)| *end != Millis::NEVER).collect()
-        });
+    }
+
+    /// Plans the rest of the pass with predicted times again.
+    pub(crate) fn use_predicted_times(&mut self) {
+        self.stated_ends = None;
+        self.cache.take();
     }
 
     /// Returns `demand` with the time for which the pass plans `run`.
     pub(crate) fn adjust_time(&self, state: &State, run: RunId, demand: Demand) -> Demand {
-        let run = self.stated_ends.as_ref().and_then(|_| state.run(run));
-        run.map_or(demand, |run| Demand { time: crate::demand::rounded(run.find_stated_time()), ..demand })
+        if self.stated_ends.is_some()
+            && let Some(run) = must_exist(state.run(run))
+        {
+            return Demand { time: crate::demand::rounded(run.find_stated_time()), ..demand };
+        }
+        demand
     }
 
     /// Returns the time at which the pass expects `attempt` to end.
@@ -191,10 +204,13 @@ impl PoolTimeline {
 
     /// Returns the scarcity of the pool's GPU models, or `None` if it does not matter to the run `who`.
     pub(crate) fn find_scarcity(&self, view: PoolInPass<'_>, who: &Eligibility) -> Option<&ModelScarcity> {
-        let names_model =
-            who.has_requirement && view.input.state.settings(who.run)?.require.contains_key(GPU_LABEL);
-        (who.needs_gpus && !names_model)
-            .then(|| self.scarcity.get_or_init(|| ModelScarcity::measure(view)).as_ref())?
+        if !who.needs_gpus {
+            return None;
+        }
+        if who.has_requirement && view.input.state.settings(who.run)?.require.contains_key(GPU_LABEL) {
+            return None;
+        }
+        self.scarcity.get_or_init(|| ModelScarcity::measure(view)).as_ref()
     }
 
     /// Records an element that the pass has started. The index already counts its resources as taken.
@@ -241,13 +257,14 @@ impl PoolTimeline {
     ) -> Option<NodeTimeline> {
         let state = view.input.state;
         let (free, clears) = view.nodes.find_ready(id)?;
-        let node = state.node(id)?;
+        let node = must_exist(state.node(id))?;
+
         // The index is ahead of the state if this pass has started a run without a known end.
         let mut has_unknown_end = clears == Millis::NEVER && node.clears != Millis::NEVER;
         let mut ends: Vec<_> = self.started.range((id, 0)..(id, usize::MAX)).map(|(_, end)| *end).collect();
-        for (fence, attempt) in
-            node.attempts.iter().filter_map(|fence| Some((*fence, state.attempt(*fence)?)))
-        {
+
+        for &fence in &node.attempts {
+            let Some(attempt) = must_exist(state.attempt(fence)) else { continue };
             match find_end(fence, attempt) {
                 Millis::NEVER => has_unknown_end = true,
                 end => ends.push((end, NodeAmount::from_placement(&attempt.resources, attempt.devices))),
@@ -262,11 +279,16 @@ impl PoolTimeline {
         view: PoolInPass<'a>,
     ) -> impl Iterator<Item = (Millis, NodeId)> + 'a {
         let now = view.input.now;
-        let overdue = view.nodes.list_ends(view.id, Millis(0)..now).rev();
-        let overdue = overdue.map(move |(until, node)| (predict_end(until, now), node));
-        let due = view.nodes.list_ends(view.id, now..Millis::NEVER);
-        let predicted = merge(overdue, due).take_while(|_| self.stated_ends.is_none());
-        merge(predicted.chain(self.stated_ends.iter().flatten().copied()), self.started_ends.iter().copied())
+        let of_state: Box<dyn Iterator<Item = (Millis, NodeId)>> = match &self.stated_ends {
+            Some(stated) => Box::new(stated.iter().copied()),
+            None => {
+                // The later an attempt is, the later is its predicted end, so the overdue ones come in reverse.
+                let overdue = view.nodes.list_ends(view.id, Millis(0)..now).rev();
+                let overdue = overdue.map(move |(until, node)| (predict_end(until, now), node));
+                Box::new(merge(overdue, view.nodes.list_ends(view.id, now..Millis::NEVER)))
+            }
+        };
+        merge(of_state, self.started_ends.iter().copied())
     }
 
     /// Returns the resources of `node` that the run `who` can use without delaying a reservation, if it starts now and
@@ -292,11 +314,17 @@ impl PoolTimeline {
     ) -> Option<Window> {
         let now = view.input.now;
         let end = view.input.now.after(time);
-        if holds.iter().any(|hold| hold.overlaps(now, end)) && !mutants::is(Mutant::IgnorePromises) {
-            Some(self.load_node(view, node)?.find_opening(holds, now, end))
-        } else {
-            Some(Window::from_free(view.nodes.find_ready(node)?.0, view.nodes.is_idle(node)))
+        let mut is_held = holds.iter().any(|hold| hold.overlaps(now, end));
+        if mutants::is(Mutant::IgnorePromises) {
+            is_held = false;
         }
+
+        // Without a hold, the index knows all that matters.
+        if !is_held {
+            let (free, _) = view.nodes.find_ready(node)?;
+            return Some(Window::from_free(free, view.nodes.is_idle(node)));
+        }
+        Some(self.load_node(view, node)?.find_opening(holds, now, end))
     }
 
     /// Returns `hosts` with the number of members on each lowered to what the run `who` can use there now. Hosts that
@@ -308,13 +336,15 @@ impl PoolTimeline {
         demand: &Demand,
         hosts: &[(NodeId, u32)],
     ) -> Vec<(NodeId, u32)> {
-        let narrowed = hosts.iter().filter_map(|&(node, count)| {
-            Some((
-                node,
-                self.find_opening(view, node, demand.time, who)?.count_fitting(&demand.need).min(count),
-            ))
-        });
-        narrowed.filter(|(_, count)| *count > 0).collect()
+        let mut narrowed = Vec::new();
+        for &(node, max) in hosts {
+            let Some(window) = self.find_opening(view, node, demand.time, who) else { continue };
+            let count = window.count_fitting(&demand.need).min(max);
+            if count > 0 {
+                narrowed.push((node, count));
+            }
+        }
+        narrowed
     }
 
     /// Returns whether a run that starts at `now` and takes `time` overlaps a reservation on `node`.
@@ -327,33 +357,44 @@ impl PoolTimeline {
     pub(crate) fn find_openings(
         &self,
         view: PoolInPass<'_>,
-        (time, needs_cpus): (Millis, bool),
         who: &Eligibility,
+        time: Millis,
         mut barred: BTreeSet<NodeId>,
     ) -> Openings {
         let state = view.input.state;
         let now = view.input.now;
-        // Most nodes of a wide reservation are full, and the index rules those out by itself.
+
+        // List the nodes that are reserved during that time. Most nodes of a wide reservation are full, and the index rules
+        // those out by itself.
+        let needs_cpus = who.need.on(view.pool.capacity()).vcpu > 0;
         let has_room =
             |node| !needs_cpus || view.nodes.find_ready(node).is_some_and(|(free, _)| free.cpu > 0);
-        let reserved =
-            self.holds.keys().filter(|node| has_room(*node) && self.is_restricted(*node, now, time));
-        let excluding = self.bookings.iter().filter(|booking| booking.excludes(state, who, now));
-        let booked = excluding.flat_map(|booking| booking.parts.keys().copied());
-        // The index does not know GPU models, booking boundaries or which members need distinct machines, so check the
-        // affected nodes individually.
-        let ready = view.nodes.pool(view.id).filter(|_| who.has_requirement || who.is_within_booking);
-        let ready = ready.into_iter().flat_map(PoolNodes::free).map(|(_, node)| node);
-        let uneven = ready.filter(|node| {
-            who.is_within_booking
-                || state.find_gpu_names(*node).is_mixed()
-                || state.holds_one_member(*node, who.run)
-        });
+        let mut restricted = Vec::from_iter(
+            self.holds.keys().filter(|node| has_room(*node) && self.is_restricted(*node, now, time)),
+        );
+
+        // Add those that are booked for others.
+        for booking in self.bookings.iter().filter(|booking| booking.excludes(state, who, now)) {
+            restricted.extend(booking.parts.keys());
+        }
+
+        // The index does not know GPU models, booking boundaries or which members need distinct machines, so add the
+        // affected nodes too.
+        if who.is_within_booking {
+            restricted.extend(view.list_ready_nodes());
+        } else if who.has_requirement {
+            let is_uneven = |node: &NodeId| {
+                state.find_gpu_names(*node).is_mixed() || state.holds_one_member(*node, who.run)
+            };
+            restricted.extend(view.list_ready_nodes().into_iter().filter(is_uneven));
+        }
+
+        // Bar each of these nodes, and record what the run can still use of it.
         let mut limited = BTreeMap::new();
-        for node in reserved.chain(booked).chain(uneven) {
+        for node in restricted {
             if barred.insert(node)
-                && let Some(window) =
-                    self.find_opening(view, node, time, who).filter(|window| !window.is_closed())
+                && let Some(window) = self.find_opening(view, node, time, who)
+                && !window.is_closed()
             {
                 limited.insert(node, window);
             }

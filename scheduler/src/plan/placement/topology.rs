@@ -7,46 +7,35 @@ use std::cmp::Reverse;
 /// `None` if the members do not all fit, or not as near to each other as `topology` requires.
 pub(crate) fn share_out(capacities: &[u32], members: u32, topology: Topology) -> Option<Vec<u32>> {
     let all: u64 = capacities.iter().map(|capacity| u64::from(*capacity)).sum();
-    let smallest = |min: u32| {
-        let fitting = capacities.iter().enumerate().filter(|(_, capacity)| **capacity >= min);
-        fitting.min_by_key(|(_, capacity)| **capacity).map(|(at, _)| at)
-    };
-    let mut shares = vec![0; capacities.len()];
-    match topology {
-        _ if all < members.into() => None,
-        Topology::Any => {
-            // Fill the smallest domains first, to keep the large ones free.
-            let mut order: Vec<usize> = (0..capacities.len()).collect();
-            order.sort_by_key(|at| capacities[*at]);
-            fill(&mut shares, capacities, &order, members);
-            Some(shares)
-        }
-        Topology::Preferred | Topology::Required if smallest(members).is_some() => {
-            shares[smallest(members)?] = members;
-            Some(shares)
-        }
-        Topology::Required => None,
-        Topology::Preferred => {
-            // Use as few domains as possible: take the largest ones, then the smallest domain that holds all remaining
-            // members.
-            let mut order: Vec<usize> = (0..capacities.len()).collect();
-            order.sort_by_key(|at| Reverse(capacities[*at]));
-            let mut left = members;
-            for at in order {
-                let rest = capacities
-                    .iter()
-                    .enumerate()
-                    .filter(|(at, capacity)| shares[*at] == 0 && **capacity >= left);
-                if let Some((last, _)) = rest.min_by_key(|(_, capacity)| **capacity) {
-                    shares[last] = left;
-                    break;
-                }
-                shares[at] = capacities[at];
-                left -= capacities[at];
-            }
-            Some(shares)
-        }
+    if all < members.into() {
+        return None;
     }
+    let mut shares = vec![0; capacities.len()];
+    let mut order = Vec::from_iter(0..capacities.len());
+
+    // Without a preference, fill the smallest domains first, to keep the large ones free.
+    if topology == Topology::Any {
+        order.sort_by_key(|at| capacities[*at]);
+        fill(&mut shares, capacities, &order, members);
+        return Some(shares);
+    }
+
+    // Otherwise use as few domains as possible: the smallest one that holds all remaining members, or else the largest.
+    order.sort_by_key(|at| Reverse(capacities[*at]));
+    let mut left = members;
+    for largest in order {
+        let sufficient = (0..capacities.len()).filter(|at| shares[*at] == 0 && capacities[*at] >= left);
+        if let Some(last) = sufficient.min_by_key(|at| capacities[*at]) {
+            shares[last] = left;
+            break;
+        }
+        if topology == Topology::Required {
+            return None;
+        }
+        shares[largest] = capacities[largest];
+        left -= capacities[largest];
+    }
+    Some(shares)
 }
 
 fn fill(shares: &mut [u32], capacities: &[u32], order: &[usize], mut members: u32) {

@@ -9,6 +9,7 @@ use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::index::{Demands, Lane, NeedCounts, Queue, Rank};
 use crate::limits::agreed;
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::node_count::nodes_for_singles;
@@ -123,11 +124,14 @@ impl<'a> Unplaced<'a> {
     ) -> Unplaced<'a> {
         let state = input.state;
         self.limit = *limit;
+
+        // If no limit can exclude a gang, there is no need for a walk.
         self.first_gang = if limit.unreserved() >= agreed::MEMBERS && self.constraints.is_none() {
             self.gangs.first().map(|(_, rank, _)| rank.run())
         } else {
             self.walk_gangs(input, pool).next(|_| true).map(|gangs| gangs.first)
         };
+
         self.singles = match self.first_single {
             // No single run is short of a node: the waiting ones are all blocked by a limit.
             None if saw_whole_queue => 0,
@@ -172,18 +176,16 @@ impl<'a> Unplaced<'a> {
         max: u64,
     ) -> u64 {
         let elements = self.singles_within(state, limit);
-        let packed = match self.count_singles_within_quota() {
-            Some(allowed) => nodes_for_singles(
-                &allowed,
-                &NeedCounts::default(),
-                elements.min(allowed.elements()),
-                pool,
-                max,
-            ),
-            None => self
-                .queue
-                .map_or(0, |queue| nodes_for_singles(queue.singles(), &self.placed, elements, pool, max)),
+        let packed = match (self.count_singles_within_quota(), self.queue) {
+            (Some(allowed), _) => {
+                let elements = elements.min(allowed.elements());
+                nodes_for_singles(&allowed, &NeedCounts::default(), elements, pool, max)
+            }
+            (None, Some(queue)) => nodes_for_singles(queue.singles(), &self.placed, elements, pool, max),
+            (None, None) => 0,
         };
+
+        // A run that waits to be apart from others needs a node of its own, however well the rest packs.
         packed.max(self.apart.min(elements).min(max))
     }
 
@@ -196,18 +198,26 @@ impl<'a> Unplaced<'a> {
         self.queue?.search(|lane, demands| {
             let first = demands.bounds.first.run();
             let min = &demands.bounds.min;
-            let max =
-                if min.members == 1 && demands_left > 0 { constraints.count_allowed(first, min) } else { 0 };
-            if let Some(shape) = lane.shape(min).filter(|_| max > 0 && demands.is_item())
+            if min.members > 1 || demands_left == 0 {
+                return false;
+            }
+            let max = constraints.count_allowed(first, min);
+            if max == 0 {
+                return false;
+            }
+
+            // Charge each demand's elements, so that later demands cannot count on the same quota.
+            if demands.is_item()
                 && constraints.count_spare_fits_on_new_node(min.need) > 0
+                && let Some(shape) = must_exist(lane.shape(min))
             {
-                let count =
-                    max.min(shape.waiting() - self.placed_by_demand.get(&first).copied().unwrap_or(0));
+                let placed = self.placed_by_demand.get(&first).copied().unwrap_or(0);
+                let count = max.min(shape.waiting() - placed);
                 constraints.charge_future(first, min, count);
                 allowed.add(min.need, count as i64);
                 demands_left -= 1;
             }
-            max > 0
+            true
         });
         Some(allowed)
     }
@@ -259,6 +269,8 @@ impl GangWalk<'_> {
         loop {
             let (lane, rank, gangs) = self.walk.next()?;
             self.steps += 1;
+
+            // A branch that placement has skipped is descended now, down to a single demand.
             let mut gangs = match gangs {
                 BlockedGangs::Tried(gangs) => gangs,
                 BlockedGangs::Skipped(demands) => {
@@ -272,11 +284,13 @@ impl GangWalk<'_> {
                         }
                         continue;
                     }
-                    let count = lane.shape(&min)?.waiting() / u64::from(members);
+                    let count = must_exist(lane.shape(&min))?.waiting() / u64::from(members);
                     EqualGangs { first: rank.run(), need, members, count }
                 }
             };
-            let demand = self.state.run(gangs.first)?.demand();
+
+            // Return only gangs that quota and the workspace's limit allow, and each shape only once.
+            let demand = must_exist(self.state.run(gangs.first))?.demand();
             if let Some(constraints) = &self.constraints {
                 gangs.count = gangs.count.min(constraints.count_allowed(gangs.first, &demand));
             }

@@ -222,10 +222,10 @@ impl<'q> PoolPlacement<'_, 'q> {
             growth: None,
             scenario: None,
         };
-        self.timeline.set_stated_times(view, true);
+        self.timeline.use_stated_times(view);
         let has_start = StartSearch::new(&self.timeline, view, request).find_known().is_some();
         if !has_start {
-            self.timeline.set_stated_times(view, false);
+            self.timeline.use_predicted_times();
         }
         has_start
     }
