@@ -27,11 +27,13 @@ use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId, Slot};
 use crate::index::{Nodes, PoolNodes, Queue, TakenCapacity};
+use crate::job::NodeSpread;
 use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scenario::PoolScenario;
 use crate::state::pools::Pool;
 use crate::time::Millis;
+use borrowing::BorrowScope;
 use holders::HolderTurn;
 use own_order::OwnOrder;
 use skipping::KnownFits;
@@ -107,6 +109,18 @@ enum PlaceResult {
     Blocked(u32),
 }
 
+/// Where the next element of a run goes.
+enum ElementChoice {
+    /// The element fits in `place`. `is_suspect` tells whether the run has failed on that node before.
+    Place {
+        place: Place,
+        is_suspect: bool,
+    },
+    /// The element waits for a new node, to be apart from the other runs of its spread group.
+    NewNode,
+    NoRoom,
+}
+
 impl<'a, 'q> PoolPlacement<'a, 'q> {
     pub(crate) fn new(
         input: &'q PlanInput<'q>,
@@ -171,6 +185,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     fn load_openings(&mut self, who: &Eligibility, demand: &Demand) -> OpeningsKey {
         let state = self.input.state;
         let now = self.input.now;
+
         let exclusions =
             self.timeline.bookings.iter().map(|booking| booking.excludes(state, who, now)).collect();
         let exemptions =
@@ -182,6 +197,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             exclusions,
             exemptions: exemptions.map(|(position, _)| position).collect(),
         };
+
         // Bypass the cache within a booking, where the openings also depend on whether the run needs GPUs.
         if who.is_within_booking || !self.openings.contains_key(&key) {
             let without = self.without_labels(who.run, demand);
@@ -213,33 +229,45 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     pub(crate) fn place(mut self, elastic: &[RunId], plan: &mut Plan) -> Unplaced<'q> {
         self.unplaced.excluded.extend(&plan.over_quota);
         let state = self.input.state;
-        let first = plan.commands.len();
-        let mut is_queue_outdated = self.serve_claims(plan);
-        // An elastic run that started on its claim may borrow only what queued runs leave over, so walk the queue in
-        // this same pass.
+        let first_command = plan.commands.len();
+
+        // Claims go first. A start on one ends the pool's pass, unless the run is elastic: it may borrow only what queued runs
+        // leave over, which takes a walk over the queue in this same pass.
+        let has_claimant_started = self.serve_claims(plan);
         let is_elastic = |id: &RunId| state.run(*id).is_some_and(|run| run.elastic().is_some());
-        if !is_queue_outdated || self.started_claimants.iter().any(is_elastic) {
-            let has_holder_started = self.serve_holders(plan);
-            if !has_holder_started {
-                self.walk_queue(&|_| true, plan);
-            }
-            self.widen_starts(first, !has_holder_started, plan);
-            is_queue_outdated |= has_holder_started;
+        if has_claimant_started && !self.started_claimants.iter().any(is_elastic) {
+            return self.postpone(plan);
         }
-        if is_queue_outdated {
-            // The queue still lists the elements that have just started, so leave the remaining stages to the next
-            // pass.
-            plan.unfinished.insert(self.id);
-            return Unplaced { constraints: self.unplaced.constraints, ..Unplaced::default() };
+
+        // The holders of bookings are next. A start of theirs ends the pool's pass too.
+        if self.serve_holders(plan) {
+            self.widen_starts(first_command, BorrowScope::OwnBookings, plan);
+            return self.postpone(plan);
         }
+
+        self.walk_queue(&|_| true, plan);
+        self.widen_starts(first_command, BorrowScope::WholePool, plan);
+        if has_claimant_started {
+            return self.postpone(plan);
+        }
+
         self.pin_imminent_run(plan);
         self.plan_growth(elastic, plan);
         Unplaced { timeline: self.timeline, ..self.unplaced }
     }
 
+    /// Leaves the remaining stages to the next pass, because the queue still lists the elements that have just started.
+    fn postpone(self, plan: &mut Plan) -> Unplaced<'q> {
+        plan.unfinished.insert(self.id);
+        Unplaced { constraints: self.unplaced.constraints, ..Unplaced::default() }
+    }
+
     /// Returns the constraints on the runs that are being served. Within bookings, only personal ones have any.
     fn constraints(&self) -> Option<&PoolConstraints<'q>> {
-        self.unplaced.constraints.as_ref().filter(|_| self.holder_turn.is_none_or(|turn| turn.is_personal))
+        if self.holder_turn.is_some_and(|turn| !turn.is_personal) {
+            return None;
+        }
+        self.unplaced.constraints.as_ref()
     }
 
     fn is_guaranteed(&self, run: RunId, demand: &Demand) -> bool {
@@ -248,7 +276,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
 
     /// Lists the nodes that `run` may not use during the owners' round, because it would borrow quota there.
     fn list_borrowed_nodes(&self, run: RunId, demand: &Demand) -> impl Iterator<Item = NodeId> {
-        let constraints = self.constraints().filter(|_| self.is_owners_round);
+        let constraints = if self.is_owners_round { self.constraints() } else { None };
         constraints.into_iter().flat_map(move |constraints| constraints.list_borrowed_nodes(run, demand))
     }
 
@@ -260,7 +288,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         forbidden
     }
 
-    /// Places up to `max` elements of the group's current run.
+    /// Places up to `max` elements of `run`, which is the group's current run. A gang is placed as a whole.
     fn place_elements(
         &mut self,
         run: RunId,
@@ -268,50 +296,39 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         max: u32,
         plan: &mut Plan,
     ) -> PlaceResult {
-        let demand @ Demand { need, members, .. } =
-            self.timeline.adjust_time(self.input.state, run, group.demand);
-        if members > 1 {
-            let placed = self.place_gang(run, &demand, plan);
-            return placed.map_or(PlaceResult::Blocked(0), |()| PlaceResult::Placed(members));
+        let state = self.input.state;
+        let demand = self.timeline.adjust_time(state, run, group.demand);
+        if demand.members > 1 {
+            return self.place_gang(run, &demand, plan);
         }
+
         let budget = self.input.limits.placements_per_pass.saturating_sub(plan.commands.len());
         let max = max.min(group.remaining).min(u32::try_from(budget).unwrap_or(u32::MAX));
-        let spread = self.input.state.settings(run).and_then(|settings| settings.spread);
+        let spread = state.settings(run).and_then(|settings| settings.spread);
         let who = self.find_eligibility(run, &demand);
+
         for placed in 0..max {
-            let key = self.load_openings(&who, &demand);
-            let openings = Rc::clone(&self.openings[&key]);
-            let mut barred = openings.find_barred(&need);
-            let mut forbidden = self.find_forbidden(run, &demand);
-            if !forbidden.is_empty() {
-                barred.to_mut().append(&mut forbidden);
-            }
-            let avoided = self.find_avoided_nodes(run, &barred);
-            let crowded = match spread.map(|spread| self.spread_choice(run, spread, &need, &barred)) {
-                Some(SpreadChoice::NewNode) => {
+            let (place, is_suspect) = match self.choose_element_place(who, &demand, spread) {
+                ElementChoice::Place { place, is_suspect } => (place, is_suspect),
+                ElementChoice::NoRoom => return PlaceResult::Blocked(placed),
+                // The run does not count as blocked, because later runs with the same demand may use the capacity that it
+                // skips.
+                ElementChoice::NewNode => {
                     self.unplaced.first_single.get_or_insert(run);
                     self.unplaced.apart += 1;
-                    // Do not report the run as blocked, because later runs with the same demand may use the capacity
-                    // that it skips.
                     group.remaining = 0;
                     return PlaceResult::Placed(placed);
                 }
-                Some(SpreadChoice::Without(crowded)) => Some(crowded),
-                None => None,
             };
-            let mut choices = crowded.iter().chain(&avoided).chain([&*barred]);
-            let Some(place @ Place { node, devices }) =
-                choices.find_map(|without| self.choose_place(who, &demand, without))
-            else {
-                return PlaceResult::Blocked(placed);
-            };
-            let is_suspect = avoided.as_ref().is_some_and(|avoided| avoided.contains(&node));
-            let Some(element) = group.next_element(self.input.state, run, is_suspect) else {
+
+            let Some(element) = group.next_element(state, run, is_suspect) else {
                 return PlaceResult::Placed(placed);
             };
-            if self.take_places(&who, &demand, &[place]).is_none() {
+            if !self.take_places(&who, &demand, &[place]) {
                 return PlaceResult::Blocked(placed);
             }
+
+            let Place { node, devices } = place;
             if let Some(spread) = spread {
                 *self.spread.entry((spread.group, node)).or_default() += 1;
             }
@@ -320,41 +337,95 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         PlaceResult::Placed(max)
     }
 
-    /// Takes the capacity and the quota for an element of `demand` in each of `places`, for the rest of the pass.
-    fn take_places(&mut self, who: &Eligibility, demand: &Demand, places: &[Place]) -> Option<()> {
+    /// Chooses the place of one element that is no member of a gang.
+    fn choose_element_place(
+        &mut self,
+        who: Eligibility,
+        demand: &Demand,
+        spread: Option<NodeSpread>,
+    ) -> ElementChoice {
+        // Reservations, bookings, labels and constraints bar nodes outright.
+        let key = self.load_openings(&who, demand);
+        let openings = Rc::clone(&self.openings[&key]);
+        let mut barred = openings.find_barred(&demand.need);
+        let mut forbidden = self.find_forbidden(who.run, demand);
+        if !forbidden.is_empty() {
+            barred.to_mut().append(&mut forbidden);
+        }
+
+        // The run merely avoids the nodes that its spread group crowds, and those on which it has failed.
+        let avoided = self.find_avoided_nodes(who.run, &barred);
+        let crowded = match spread.map(|spread| self.spread_choice(who.run, spread, &demand.need, &barred)) {
+            Some(SpreadChoice::NewNode) => return ElementChoice::NewNode,
+            Some(SpreadChoice::Without(crowded)) => Some(crowded),
+            None => None,
+        };
+
+        for without in [crowded.as_ref(), avoided.as_ref(), Some(&*barred)].into_iter().flatten() {
+            if let Some(place) = self.choose_place(who, demand, without) {
+                let is_suspect = avoided.as_ref().is_some_and(|avoided| avoided.contains(&place.node));
+                return ElementChoice::Place { place, is_suspect };
+            }
+        }
+        ElementChoice::NoRoom
+    }
+
+    /// Takes the capacity and the quota for an element of `demand` in each of `places`, for the rest of the pass. Returns
+    /// `false` if the index lacks that capacity, which cannot happen.
+    fn take_places(&mut self, who: &Eligibility, demand: &Demand, places: &[Place]) -> bool {
+        let until = self.input.now.after(demand.time);
         for &Place { node, devices } in places {
             let resources = self.view().find_resources(&demand.need, node);
-            let until = self.input.now.after(demand.time);
-            self.taken.push(self.nodes.take_capacity(node, &resources, devices, until)?);
+            let taken = self.nodes.take_capacity(node, &resources, devices, until);
+            debug_assert!(taken.is_some(), "{node} lacks the capacity that was chosen for {}", who.run);
+            let Some(taken) = taken else { return false };
+
+            self.taken.push(taken);
             self.timeline.record_start(node, || NodeAmount::from_placement(&resources, devices), until);
             self.openings.retain(|_, openings| !openings.limited.contains_key(&node));
         }
+
         for booking in &mut self.timeline.bookings {
             booking.record_start(self.input.state, who.run, places);
         }
-        self.unplaced.constraints.iter_mut().for_each(|constraints| constraints.charge(who, demand, places));
-        Some(())
+        if let Some(constraints) = &mut self.unplaced.constraints {
+            constraints.charge(who, demand, places);
+        }
+        true
     }
 
     /// Places all members of a gang, or none.
-    fn place_gang(&mut self, run: RunId, demand: &Demand, plan: &mut Plan) -> Option<()> {
+    fn place_gang(&mut self, run: RunId, demand: &Demand, plan: &mut Plan) -> PlaceResult {
         let who = self.find_eligibility(run, demand);
+        let Some(places) = self.choose_gang_places(who, demand) else { return PlaceResult::Blocked(0) };
+        if !self.take_places(&who, demand, &places) {
+            return PlaceResult::Blocked(0);
+        }
+
+        plan.commands.push(PlanCommand::StartGang { run, places });
+        PlaceResult::Placed(demand.members)
+    }
+
+    fn choose_gang_places(&mut self, who: Eligibility, demand: &Demand) -> Option<Vec<Place>> {
+        // The index proposes the hosts, and rules most gangs out without a scenario.
         let key = self.load_openings(&who, demand);
-        let mut hosts =
-            self.openings[&key].limit_hosts(&demand.need, self.nodes.pool(self.id)?.hosts(&demand.need));
-        let forbidden = self.find_forbidden(run, demand);
+        let hosts = self.nodes.pool(self.id)?.hosts(&demand.need);
+        let mut hosts = self.openings[&key].limit_hosts(&demand.need, hosts);
+        let forbidden = self.find_forbidden(who.run, demand);
         hosts.retain(|(node, _)| !forbidden.contains(node));
         if gang::members_that_fit(&hosts) < demand.members {
             return None;
         }
-        let fit = |avoided: &BTreeSet<NodeId>| {
+
+        let fit_without = |avoided: &BTreeSet<NodeId>| {
             let nodes = hosts.iter().map(|(node, _)| *node).filter(|node| !avoided.contains(node));
             self.to_scenario().fit(who, demand, &Vec::from_iter(nodes)).ok()
         };
-        let elsewhere = self.find_avoided_nodes(run, &forbidden).and_then(|avoided| fit(&avoided));
-        let places = elsewhere.or_else(|| fit(&forbidden))?;
-        self.take_places(&who, demand, &places)?;
-        plan.commands.push(PlanCommand::StartGang { run, places });
-        Some(())
+        if let Some(avoided) = self.find_avoided_nodes(who.run, &forbidden)
+            && let Some(places) = fit_without(&avoided)
+        {
+            return Some(places);
+        }
+        fit_without(&forbidden)
     }
 }

@@ -4,7 +4,8 @@ use super::{PoolPlacement, RunGroup};
 use crate::command::{PlanCommand, QueueOrder};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
-use crate::index::{PoolNodes, Rank};
+use crate::index::Rank;
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::gang;
 use crate::plan::placement::reservation::{PlannedStart, ReservationRequest, StartSearch};
@@ -38,27 +39,27 @@ impl<'q> PoolPlacement<'_, 'q> {
         if let Some(turn) = self.holder_turn {
             return self.record_blocked_holder(turn, run, &group.demand, plan);
         }
+
         self.unplaced.has_blocked = true;
-        if self.input.state.run(run).is_some_and(|run| run.elastic().is_some()) {
+        if must_exist(self.input.state.run(run)).is_some_and(|run| run.elastic().is_some()) {
             self.first_blocked_elastic.get_or_insert(run);
         }
+
         let mut without = self.without_labels(run, &group.demand);
         without.append(&mut self.find_forbidden(run, &group.demand));
         let is_scattered = self.is_scattered(&group.demand, &without);
-        let nodes = self.nodes.pool(self.id);
-        if is_scattered
-            || (group.demand.topology == Topology::Required && nodes.is_some_and(PoolNodes::is_changing))
+
+        // Keep the nodes that are close together while the pool is changing, because new nodes may land near them.
+        if group.demand.topology == Topology::Required
+            && let Some(nodes) = self.nodes.pool(self.id)
+            && (is_scattered || nodes.is_changing())
         {
-            // Keep the nodes that are close together while the pool is changing, because new nodes may land near them.
-            let nearest = nodes.map(|nodes| gang::nearest(self.input.state, nodes, &need, &without));
-            self.unplaced.kept.extend(nearest.into_iter().flatten());
+            self.unplaced.kept.extend(gang::nearest(self.input.state, nodes, &need, &without));
         }
+
+        // Tell the later stages which nodes the run lacks.
         if is_scattered {
-            let shortfall = nodes.map_or(0, |nodes| {
-                gang::count_missing_nearby(self.input.state, nodes, &group.demand, &without)
-            });
-            let shortfall = u64::from(shortfall.div_ceil(elements_per_node(self.pool.capacity(), &need)));
-            self.unplaced.scattered.get_or_insert(ScatteredGang { run, members, shortfall });
+            self.record_scattered(run, &group.demand, &without);
         } else if members > 1 {
             let gangs = EqualGangs { first: run, need, members, count: group.count };
             self.unplaced.gangs.push((group.lane, rank, BlockedGangs::Tried(gangs)));
@@ -66,14 +67,24 @@ impl<'q> PoolPlacement<'_, 'q> {
         if members == 1 {
             self.unplaced.first_single.get_or_insert(run);
         }
+
+        // If the run's claim already covers its whole demand, the next run gets the reservation.
         let backfill = self.pool.settings.policy.backfill;
         if self.has_reservation(run, ReservationKind::Claim) && (members > 1 || group.remaining == 1) {
-            // The run's claim already covers its whole demand, so the next run gets the reservation.
             return backfill != Backfill::None;
         }
-        self.timeline.takes_reservations(backfill)
-            && !self.has_reservation(run, ReservationKind::Queue)
-            && self.reserve(run, group, is_scattered, &without, plan)
+        if !self.timeline.takes_reservations(backfill) || self.has_reservation(run, ReservationKind::Queue) {
+            return false;
+        }
+        self.reserve(run, group, is_scattered, without, plan)
+    }
+
+    /// Records the first gang whose free nodes are too far apart, with the number of new nodes that may help it.
+    fn record_scattered(&mut self, run: RunId, demand: &Demand, without: &BTreeSet<NodeId>) {
+        let Some(nodes) = must_exist(self.nodes.pool(self.id)) else { return };
+        let missing = gang::count_missing_nearby(self.input.state, nodes, demand, without);
+        let shortfall = missing.div_ceil(elements_per_node(self.pool.capacity(), &demand.need)).into();
+        self.unplaced.scattered.get_or_insert(ScatteredGang { run, members: demand.members, shortfall });
     }
 
     pub(super) fn has_reservation(&self, run: RunId, kind: ReservationKind) -> bool {
@@ -88,81 +99,104 @@ impl<'q> PoolPlacement<'_, 'q> {
             .any(|booking| self.input.state.is_booking_holder(run, &booking.stored.booking))
     }
 
-    /// Lets the first run keep its turn if its reservation is about to begin. A run that needs a single GPU is not
-    /// pinned: it loses only one turn, while a wide run would have to wait until all its GPUs are free together again.
+    /// Lets the first run keep its turn if its reservation is about to begin, and ends a pin that is no longer due.
     pub(super) fn pin_imminent_run(&self, plan: &mut Plan) {
         let state = self.input.state;
-        let now = self.input.now;
         if state.version() < crate::version::REARRANGEMENTS || plan.unfinished.contains(&self.id) {
             return;
         }
-        let first = self.timeline.reservations().iter().find(|first| first.kind == ReservationKind::Queue);
-        let is_wide = |id| {
-            state
-                .run(id)
-                .is_some_and(|run| run.members() > 1 || run.need.on(self.pool.capacity()).gpu_milli > 1000)
-        };
-        let first = first.filter(|first| {
-            self.pool.settings.order != QueueOrder::Strict
-                && (first.future_nodes == 0 || !state.has_failed(self.pool))
-                && is_wide(first.run)
-        });
-        let start = first.and_then(|first| {
-            plan.kept
-                .iter()
-                .rfind(|kept| kept.run == first.run && kept.from != Millis::NEVER && !kept.nodes.is_empty())
-        });
-        let due = start.map(|start| (start.run, start.from.since(IMMINENT)));
-        due.into_iter().filter(|(_, at)| *at > now).for_each(|(_, at)| plan.look_again_at(at));
-        let run = due.filter(|(_, at)| *at <= now).map(|(run, _)| run);
-        // A more urgent run or an owner goes first anyway, and must not cost the pinned run its turn within its own band.
-        let pinned = state
-            .pinned_run(self.id)
-            .and_then(|id| state.run(id))
-            .filter(|run| run.pool == self.id && run.startable() > 0);
-        let is_passed = pinned.is_some_and(|pinned| {
-            self.timeline.reservations().iter().any(|other| {
-                (other.is_owner && Some(other.run) != state.pinned_run(self.id))
-                    || state.run(other.run).is_some_and(|other| other.band > pinned.band)
-            })
-        });
-        if run != state.pinned_run(self.id) && (run.is_some() || !is_passed) {
-            plan.commands.push(PlanCommand::Pin { pool: self.id, run });
+
+        let mut imminent = None;
+        if let Some((run, start)) = self.find_run_to_pin(plan) {
+            let due = start.since(IMMINENT);
+            if due <= self.input.now {
+                imminent = Some(run);
+            } else {
+                plan.look_again_at(due);
+            }
         }
+
+        // A more urgent run or an owner goes first anyway, and must not cost the pinned run its turn within its own band.
+        let is_unchanged = imminent == state.pinned_run(self.id);
+        if is_unchanged || (imminent.is_none() && self.is_pinned_run_passed()) {
+            return;
+        }
+        plan.commands.push(PlanCommand::Pin { pool: self.id, run: imminent });
     }
 
-    /// Reserves resources for a run that does not fit. Returns whether the next run of its group is to be checked too.
+    /// Returns the run with the first reservation and its start, if a change of shares could cost it that start.
+    fn find_run_to_pin(&self, plan: &Plan) -> Option<(RunId, Millis)> {
+        let state = self.input.state;
+        if self.pool.settings.order == QueueOrder::Strict {
+            return None;
+        }
+        let first = self.timeline.reservations().iter().find(|first| first.kind == ReservationKind::Queue)?;
+        if first.future_nodes > 0 && state.has_failed(self.pool) {
+            return None;
+        }
+
+        // A run that needs a single GPU loses only one turn, while a wide run would have to wait until all its GPUs are
+        // free together again.
+        let run = must_exist(state.run(first.run))?;
+        let is_wide = run.members() > 1 || run.need.on(self.pool.capacity()).gpu_milli > 1000;
+        if !is_wide {
+            return None;
+        }
+
+        let is_known_start = |kept: &&ReservedNodes| {
+            kept.run == first.run && kept.from != Millis::NEVER && !kept.nodes.is_empty()
+        };
+        plan.kept.iter().rfind(is_known_start).map(|kept| (kept.run, kept.from))
+    }
+
+    /// Returns whether the pinned run still waits, and an owner or a run of a higher band has a reservation.
+    fn is_pinned_run_passed(&self) -> bool {
+        let state = self.input.state;
+        let Some(id) = state.pinned_run(self.id) else { return false };
+        let Some(pinned) = state.run(id).filter(|run| run.pool == self.id && run.startable() > 0) else {
+            return false;
+        };
+        self.timeline.reservations().iter().any(|other| {
+            (other.is_owner && other.run != id)
+                || state.run(other.run).is_some_and(|other| other.band > pinned.band)
+        })
+    }
+
+    /// Reserves resources outside the nodes in `without` for a run that does not fit. Returns whether the next run of its
+    /// group is to be checked too.
     fn reserve(
         &mut self,
         run: RunId,
         group: &RunGroup<'q>,
         is_scattered: bool,
-        without: &BTreeSet<NodeId>,
+        mut without: BTreeSet<NodeId>,
         plan: &mut Plan,
     ) -> bool {
         let demand = &group.demand;
-        let waits = self.input.state.run(run).map_or(Millis::default(), |run| run.queued);
-        let reserve_at = waits.after(self.input.limits.patience);
-        let is_stated = self.drop_predictions(run, demand, without, waits);
-        let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
+        let Some(queued) = must_exist(self.input.state.run(run)).map(|run| run.queued) else { return false };
+        let reserve_at = queued.after(self.input.limits.patience);
+        let is_stated = self.drop_predictions(run, demand, &without, queued);
+
+        // Only a scenario can tell when a booking or an intricate quota allows the start. It also finds out whether quota
+        // will allow a node that it forbids now.
+        let mut scenario = None;
+        if self.holds_booking(run) || self.constraints().is_some_and(|pool| pool.is_intricate(demand.need)) {
+            without = self.without_labels(run, demand);
+            without.extend(self.list_borrowed_nodes(run, demand));
+            scenario = Some(self.to_scenario());
+        }
+
+        // Find the earliest start. If predictions have misled the run for too long, prefer one that does not rely on them.
         let who = self.find_eligibility(run, demand);
-        let is_intricate =
-            self.holds_booking(run) || self.constraints().is_some_and(|pool| pool.is_intricate(demand.need));
-        let scenario = is_intricate.then(|| self.to_scenario());
-        // Quota may allow a node later that it forbids now, which the scenario finds out.
-        let suitable = is_intricate
-            .then(|| &self.without_labels(run, demand) | &self.list_borrowed_nodes(run, demand).collect());
-        let scenario = scenario.as_ref();
-        let without = suitable.as_ref().unwrap_or(without);
         let start = self.list_offers(is_scattered).into_iter().find_map(|growth| {
-            let search = StartSearch::new(
-                &self.timeline,
-                view,
-                ReservationRequest { demand, who, without, growth, scenario },
-            );
+            let request =
+                ReservationRequest { demand, who, without: &without, growth, scenario: scenario.as_ref() };
+            let search = StartSearch::new(&self.timeline, self.view(), request);
             let start = search.find_start(self.is_overdue(reserve_at))?;
-            let is_misled = !is_stated && self.has_lost_trust(waits, &start);
-            is_misled.then(|| search.find_start_without_ends()).flatten().or(Some(start))
+            if !is_stated && self.has_lost_trust(queued, &start) {
+                return Some(search.find_start_without_ends().unwrap_or(start));
+            }
+            Some(start)
         });
         let Some(start) = start else {
             if reserve_at > self.input.now {
@@ -170,34 +204,52 @@ impl<'q> PoolPlacement<'_, 'q> {
             }
             return false;
         };
-        if !is_intricate
-            && self
-                .constraints()
-                .is_some_and(|constraints| !constraints.admits(run, demand.need, &start.nodes))
+
+        // If quota does not allow a gang all these places together, reserving them would only block other runs. Still keep
+        // its usable nodes while more nodes boot.
+        if scenario.is_none()
+            && self.constraints().is_some_and(|pool| !pool.admits(run, demand.need, &start.nodes))
         {
-            // Quota does not allow the gang all these places together, so reserving them would only block other runs.
-            // Still keep its usable nodes while more nodes boot.
-            let nodes = self.nodes.pool(self.id).filter(|nodes| nodes.is_changing());
-            let hosts = nodes.into_iter().flat_map(|nodes| gang::hosts(nodes, &demand.need, without));
-            self.unplaced.kept.extend(hosts.map(|(node, _)| node));
+            if let Some(nodes) = self.nodes.pool(self.id)
+                && nodes.is_changing()
+            {
+                let hosts = gang::hosts(nodes, &demand.need, &without);
+                self.unplaced.kept.extend(hosts.into_iter().map(|(node, _)| node));
+            }
             return false;
         }
-        self.timeline.reserve(view, demand, &start, ReservationKind::Queue, self.is_owners_round);
+
+        // Conservative backfill keeps reserving for later runs until a reservation fails.
+        self.record_reservation(run, group, start, is_scattered, plan);
+        self.timeline.takes_reservations(self.pool.settings.policy.backfill)
+    }
+
+    /// Enters the reservation for `start` into the timeline and the plan, and keeps its idle nodes from being released.
+    fn record_reservation(
+        &mut self,
+        run: RunId,
+        group: &RunGroup<'q>,
+        start: PlannedStart,
+        is_scattered: bool,
+        plan: &mut Plan,
+    ) {
+        let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
+        self.timeline.reserve(view, &group.demand, &start, ReservationKind::Queue, self.is_owners_round);
         self.openings.clear();
-        let nodes: Vec<NodeId> = start.nodes.iter().map(|(node, _)| *node).collect();
+
         // If the free nodes are too far apart, keep them only for an imminent start. Replacements may otherwise arrive
         // before the busy nodes are free.
+        let nodes = start.list_nodes();
         let soon = self.input.now.after(self.pool.settings.idle_time_before_scale_down);
         if !is_scattered || start.at <= soon {
             // Busy nodes are not released anyway, and they are most of a wide reservation.
             self.unplaced.kept.extend(nodes.iter().filter(|node| self.nodes.is_idle(**node)));
         }
+
         plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
         if start.at != Millis::NEVER {
             self.note_waiting(group.lane, run, Some(start));
         }
-        // Conservative backfill keeps reserving for later runs until a reservation fails.
-        self.timeline.takes_reservations(self.pool.settings.policy.backfill)
     }
 
     /// Plans the rest of the pass with stated times if the first run, which was queued at `queued`, has waited long and
@@ -214,6 +266,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         {
             return false;
         }
+
         let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
         let request = ReservationRequest {
             demand,
@@ -222,6 +275,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             growth: None,
             scenario: None,
         };
+
         self.timeline.use_stated_times(view);
         let has_start = StartSearch::new(&self.timeline, view, request).find_known().is_some();
         if !has_start {
@@ -255,6 +309,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         if self.pool.settings.policy.backfill != Backfill::Predicted || waited < *TRUSTED_WAIT.start() {
             return false;
         }
+
         let attempts = start.nodes.iter().flat_map(|(node, _)| state.attempts_on(*node));
         let times = attempts.filter_map(|(_, attempt)| Some(state.run(attempt.slot.run)?.expected_time()));
         let longest = times.filter(|time| *time != Millis::NEVER).max().unwrap_or_default();

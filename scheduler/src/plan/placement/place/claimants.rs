@@ -3,28 +3,38 @@
 use super::PoolPlacement;
 use crate::command::Place;
 use crate::command::PlanCommand;
-use crate::ids::{NodeId, RunId, Slot};
+use crate::ids::{Fence, NodeId, RunId, Slot};
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::claims::{LiveClaim, list_claims};
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::scenario::PoolScenario;
+use crate::state::State;
+use crate::state::runs::Attempt;
+
+/// Lists the stopping attempts that hold any GPU of `place`.
+fn list_stopping_at(state: &State, place: Place) -> impl Iterator<Item = (Fence, &Attempt)> {
+    state.attempts_on(place.node).filter(move |(_, attempt)| {
+        attempt.stopping.is_some() && !attempt.devices.intersection(place.devices).is_empty()
+    })
+}
 
 impl PoolPlacement<'_, '_> {
     /// Processes each claim in the pool by starting its run, reserving its resources or releasing it. Returns whether
     /// any run has started.
     pub(super) fn serve_claims(&mut self, plan: &mut Plan) -> bool {
         let state = self.input.state;
-        let now = self.input.moment();
         let claims = list_claims(state, self.id);
+
         // Each claim needs its quota only after those before it, as when they were made.
         if let Some(constraints) = &mut self.unplaced.constraints {
-            claims.iter().for_each(|claim| state.refund_claim(&mut constraints.quota, claim.id, now));
+            for claim in &claims {
+                state.refund_claim(&mut constraints.quota, claim.id, self.input.moment());
+            }
         }
+
         for claim in claims {
-            let is_due = claim.run.startable() > 0 && !self.is_waiting_for_restart(claim.id);
-            let find = || self.find_free_places(claim).or_else(|| self.find_substitute_places(claim));
-            let places = is_due.then(find).flatten();
-            let served = match places.filter(|places| places.len() as u32 <= self.limit.of(state, claim.id)) {
+            let served = match self.find_start_places(claim) {
                 Some(places) => self.start_claimant(claim, places, plan),
                 None => self.keep_claim(claim, plan),
             };
@@ -35,6 +45,16 @@ impl PoolPlacement<'_, '_> {
         !self.started_claimants.is_empty()
     }
 
+    /// Returns the places in which the run of `claim` starts in this pass, or `None` if it has to wait.
+    fn find_start_places(&self, claim: LiveClaim<'_>) -> Option<Vec<Place>> {
+        if claim.run.startable() == 0 || self.is_waiting_for_restart(claim.id) {
+            return None;
+        }
+        let places = self.find_free_places(claim).or_else(|| self.find_substitute_places(claim))?;
+        let is_within_limit = places.len() as u32 <= self.limit.of(self.input.state, claim.id);
+        is_within_limit.then_some(places)
+    }
+
     /// Returns the places of a claim if its run can start there now.
     ///
     /// An earlier claim that waits for the GPUs of a stopping attempt gets that attempt's CPUs and memory too, so it need
@@ -42,27 +62,25 @@ impl PoolPlacement<'_, '_> {
     fn find_free_places(&self, claim: LiveClaim<'_>) -> Option<Vec<Place>> {
         let state = self.input.state;
         let mut present = self.count_restarts_once();
-        claim.find_places(&present).or_else(|| {
-            let mut handed_over = present.clone();
-            for (position, kept) in self.timeline.reservations().iter().enumerate() {
-                let Some(earlier) = state.claim(kept.run).filter(|earlier| !earlier.is_restart) else {
-                    continue;
-                };
-                for place in &earlier.places {
-                    for (fence, attempt) in state.attempts_on(place.node) {
-                        if attempt.stopping.is_some()
-                            && !attempt.devices.intersection(place.devices).is_empty()
-                        {
-                            handed_over.stop(fence, attempt);
-                        }
-                    }
+        if let Some(places) = claim.find_places(&present) {
+            return Some(places);
+        }
+
+        // End the stopping attempts whose GPUs earlier claims wait for, and lift the reservations of those claims.
+        let mut handed_over = present.clone();
+        for (position, kept) in self.timeline.reservations().iter().enumerate() {
+            let Some(earlier) = state.claim(kept.run).filter(|earlier| !earlier.is_restart) else { continue };
+            for place in &earlier.places {
+                for (fence, attempt) in list_stopping_at(state, *place) {
+                    handed_over.stop(fence, attempt);
                 }
-                present.overridden.insert(position);
             }
-            claim
-                .find_places(&handed_over)
-                .filter(|places| present.fits_at(claim.id, &claim.run.demand(), places))
-        })
+            present.overridden.insert(position);
+        }
+
+        // The run must leave enough to the earlier claims after that handover, and must fit now without them.
+        let places = claim.find_places(&handed_over)?;
+        present.fits_at(claim.id, &claim.run.demand(), &places).then_some(places)
     }
 
     /// Returns other free places on the claimed nodes, if a claimed GPU is held beyond a grace period. Such an attempt may
@@ -70,16 +88,12 @@ impl PoolPlacement<'_, '_> {
     fn find_substitute_places(&self, claim: LiveClaim<'_>) -> Option<Vec<Place>> {
         let state = self.input.state;
         let now = self.input.now;
-        let is_overdue = |place: &Place| {
-            state.attempts_on(place.node).any(|(_, attempt)| {
-                attempt.stopping.is_some()
-                    && attempt.until < now
-                    && !attempt.devices.intersection(place.devices).is_empty()
-            })
-        };
+        let is_overdue =
+            |place: &Place| list_stopping_at(state, *place).any(|(_, attempt)| attempt.until < now);
         if claim.stored.is_restart || !claim.stored.places.iter().any(is_overdue) {
             return None;
         }
+
         let is_shared = |node: &NodeId| {
             let mut others = state.claims().filter(|(run, _)| *run != claim.id);
             others.any(|(_, other)| other.nodes.iter().any(|(claimed, _)| claimed == node))
@@ -95,13 +109,17 @@ impl PoolPlacement<'_, '_> {
         let state = self.input.state;
         let mut scenario = self.to_scenario();
         for kept in self.timeline.reservations() {
-            let Some((claim, run)) = state.claim(kept.run).zip(state.run(kept.run)) else { continue };
-            let own = run.elements.placed().filter_map(|(_, fence)| Some((fence, state.attempt(fence)?)));
+            let Some(claim) = state.claim(kept.run).filter(|claim| claim.is_restart) else { continue };
+            let Some(run) = must_exist(state.run(kept.run)) else { continue };
+
+            // Each claimed place stands for at most one attempt.
             let mut places = claim.places.clone();
-            for (fence, attempt) in own.filter(|(_, attempt)| claim.is_restart && attempt.stopping.is_some())
-            {
+            for (_, fence) in run.elements.placed() {
+                let Some(attempt) = must_exist(state.attempt(fence)) else { continue };
                 let held = Place { node: attempt.node, devices: attempt.devices };
-                if let Some(at) = places.iter().position(|place| *place == held) {
+                if attempt.stopping.is_some()
+                    && let Some(at) = places.iter().position(|place| *place == held)
+                {
                     places.swap_remove(at);
                     scenario.stop(fence, attempt);
                 }
@@ -115,12 +133,15 @@ impl PoolPlacement<'_, '_> {
     pub(super) fn is_waiting_for_restart(&self, run: RunId) -> bool {
         let state = self.input.state;
         let Some(own) = state.claim(run).filter(|own| !own.is_restart) else { return false };
-        let is_stopping = |other: &LiveClaim<'_>| {
+        let Some(constraints) = &self.unplaced.constraints else { return false };
+        let Some(waiting) = state.run(run) else { return false };
+        if constraints.count_allowed(run, &waiting.demand()) > 0 {
+            return false;
+        }
+
+        // The claims of one decision have the same time.
+        list_claims(state, self.id).iter().any(|other| {
             other.stored.is_restart && other.stored.since == own.since && other.run.startable() == 0
-        };
-        self.unplaced.constraints.as_ref().zip(state.run(run)).is_some_and(|(constraints, found)| {
-            constraints.count_allowed(run, &found.demand()) == 0
-                && list_claims(state, self.id).iter().any(is_stopping)
         })
     }
 
@@ -128,26 +149,26 @@ impl PoolPlacement<'_, '_> {
     fn keep_claim(&mut self, claim: LiveClaim<'_>, plan: &mut Plan) -> Option<()> {
         let state = self.input.state;
         let now = self.input.now;
+
+        // The start may also wait for attempts on other nodes, which are stopping to free quota.
         let scenario = self.to_scenario().finish_stops();
-        // Attempts on other nodes may be stopping to free quota.
         let places = claim.find_places(&scenario)?;
         let from = claim.find_start(state, now).or(scenario.find_stops_end())?;
-        let holding = state.find_holding(
-            claim.id,
-            self.pool,
-            claim.run.need,
-            places.len() as u32,
-            Some(places[0].node),
-        );
+
+        let members = places.len() as u32;
+        let holding = state.find_holding(claim.id, self.pool, claim.run.need, members, Some(places[0].node));
         let is_owner = scenario.quota.count_guaranteed(&state.find_subject(claim.id, self.pool), holding) > 0;
         self.timeline.reserve_claim(claim, &places, now..from, is_owner);
-        if let Some((constraints, (subject, holdings))) =
-            self.unplaced.constraints.as_mut().zip(state.find_claim_charge(claim.id))
+
+        // Keep the run's quota, and the slots of its workspace that it has given up to restart.
+        if let Some(constraints) = &mut self.unplaced.constraints
+            && let Some((subject, holdings)) = must_exist(state.find_claim_charge(claim.id))
         {
             constraints.quota.charge(&subject, &holdings, self.input.moment());
             constraints.take_spare(claim.run.need, &places);
         }
         self.limit.take(claim.id, state.count_paused_members(claim.id).min(self.limit.all()));
+
         let nodes = Vec::from_iter(claim.stored.nodes.iter().map(|(node, _)| *node));
         self.unplaced.kept.extend(&nodes);
         plan.kept.push(ReservedNodes { pool: self.id, run: claim.id, from, nodes });
@@ -155,12 +176,17 @@ impl PoolPlacement<'_, '_> {
         Some(())
     }
 
+    /// Starts the run of `claim` in `places`. Returns `None` if that fails.
     fn start_claimant(&mut self, claim: LiveClaim<'_>, places: Vec<Place>, plan: &mut Plan) -> Option<()> {
         let run = claim.id;
         let demand = claim.run.demand();
-        let slot = Slot { run, element: claim.run.elements.next_waiting()? };
-        self.take_places(&Eligibility::new(run, &demand), &demand, &places)?;
+        let slot = Slot { run, element: must_exist(claim.run.elements.next_waiting())? };
+
+        if !self.take_places(&Eligibility::new(run, &demand), &demand, &places) {
+            return None;
+        }
         self.limit.take(run, places.len() as u32);
+
         plan.commands.push(match claim.run.gang() {
             Some(_) => PlanCommand::StartGang { run, places },
             None => PlanCommand::Start { slot, node: places[0].node, devices: places[0].devices },

@@ -11,6 +11,7 @@ use crate::command::Place;
 use crate::demand::Demand;
 use crate::ids::RunId;
 use crate::index::Lane;
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::Plan;
 use crate::plan::placement::constraints::QuotaPromise;
 use crate::plan::placement::eligibility::Eligibility;
@@ -32,21 +33,35 @@ pub(super) struct OwnOrder {
     promised: Option<RunId>,
 }
 
+/// The runs against which a waiting run's quota is kept.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PromiseScope {
+    /// The later runs of its user.
+    OwnRuns,
+    /// All later runs, because it has the pool's first reservation.
+    AllRuns,
+}
+
 impl<'q> PoolPlacement<'_, 'q> {
     /// Records a run that waits for quota, or for the reserved `start`.
     pub(super) fn note_waiting(&mut self, lane: &'q Lane, run: RunId, start: Option<PlannedStart>) {
-        if self.holder_turn.is_none() && self.constraints().is_some() && self.input.state.claim(run).is_none()
+        // A claim keeps its own quota, and a holder's run is met again in the walk over the whole queue.
+        if self.holder_turn.is_some() || self.constraints().is_none() || self.input.state.claim(run).is_some()
         {
-            let reservations = self.timeline.reservations().iter();
-            if reservations.filter(|other| other.kind == ReservationKind::Queue).count() == 1
-                && start.is_some()
-            {
-                self.first_start = start.map(|start| (run, start));
-                return;
+            return;
+        }
+
+        let reservations = self.timeline.reservations().iter();
+        let is_first = reservations.filter(|other| other.kind == ReservationKind::Queue).count() == 1;
+        match start {
+            Some(start) if is_first => self.first_start = Some((run, start)),
+            _ => {
+                let order = self.own_orders.entry(lane.user()).or_default();
+                if order.tries < MAX_TRIES {
+                    order.untried.push((run, start));
+                }
+                order.tries += 1;
             }
-            let order = self.own_orders.entry(lane.user()).or_default();
-            order.untried.extend((order.tries < MAX_TRIES).then_some((run, start)));
-            order.tries += 1;
         }
     }
 
@@ -60,19 +75,23 @@ impl<'q> PoolPlacement<'_, 'q> {
         plan: &mut Plan,
     ) -> bool {
         let Some(constraints) = self.constraints() else { return false };
-        let mut is_beyond = constraints.count_allowed(run, min) == 0;
-        if is_beyond {
+        if constraints.count_allowed(run, min) == 0 {
             self.note_waiting(lane, run, None);
-        } else {
-            self.make_promises(lane, run, min);
-            let own = self.own_orders.get(lane.user()).and_then(|order| order.promised);
-            if own.or(self.first_promised).is_some() {
-                is_beyond = !self.to_scenario().has_quota(&Eligibility::new(run, min), min);
-                plan.promised.extend(own.into_iter().chain(self.first_promised).filter(|_| is_beyond));
-            }
+            self.unplaced.has_limited = true;
+            return true;
         }
-        self.unplaced.has_limited |= is_beyond;
-        is_beyond
+
+        // The quota that is left may be kept for an earlier run of the same user, or for the pool's first run.
+        self.make_promises(lane, run, min);
+        let own = self.own_orders.get(lane.user()).and_then(|order| order.promised);
+        let has_promises = own.is_some() || self.first_promised.is_some();
+        if !has_promises || self.to_scenario().has_quota(&Eligibility::new(run, min), min) {
+            return false;
+        }
+
+        plan.promised.extend([own, self.first_promised].into_iter().flatten());
+        self.unplaced.has_limited = true;
+        true
     }
 
     /// Keeps the quota of the waiting runs that `run` could delay, if it may fit.
@@ -81,20 +100,24 @@ impl<'q> PoolPlacement<'_, 'q> {
         if !(has_untried || self.first_start.is_some()) || !self.may_fit(run, min) {
             return;
         }
+
         if let Some((first, start)) = self.first_start.take() {
-            self.first_promised = self.promise_quota(first, Some(start), true).map(|()| first);
+            self.first_promised =
+                self.promise_quota(first, Some(start), PromiseScope::AllRuns).then_some(first);
         }
-        if let Some(mut order) = self.own_orders.remove(lane.user()) {
-            let found = order
-                .untried
-                .drain(..)
-                .find_map(|(first, start)| self.promise_quota(first, start, false).map(|()| first));
-            order.promised = order.promised.or(found);
-            if order.promised.is_some() {
-                order.tries = MAX_TRIES;
+
+        // Of the user's own runs, only the first for which quota can be kept gets a promise.
+        let Some(mut order) = self.own_orders.remove(lane.user()) else { return };
+        for (waiting, start) in std::mem::take(&mut order.untried) {
+            if self.promise_quota(waiting, start, PromiseScope::OwnRuns) {
+                order.promised.get_or_insert(waiting);
+                break;
             }
-            self.own_orders.insert(lane.user(), order);
         }
+        if order.promised.is_some() {
+            order.tries = MAX_TRIES;
+        }
+        self.own_orders.insert(lane.user(), order);
     }
 
     /// Returns whether a run that did not fit waits for a quota that depends on its places, and records that.
@@ -110,21 +133,24 @@ impl<'q> PoolPlacement<'_, 'q> {
 
     /// Returns whether quota alone would keep a run waiting, even if all nodes were empty.
     pub(super) fn is_at_limit(&self, run: RunId, demand: &Demand) -> bool {
+        let state = self.input.state;
         let who = Eligibility::new(run, demand);
         let nodes = self.view().list_ready_nodes();
-        let fits_booking = self.timeline.is_holder(self.input.state, run, self.input.now)
-            && self
-                .to_scenario()
-                .stop_all()
-                .fit(who.keep_to_bookings(self.input.state), demand, &nodes)
-                .is_ok();
-        let mut vacant = self.to_scenario().vacate();
-        if fits_booking || vacant.fit(who, demand, &nodes).is_ok() {
+
+        // A holder's run that fits in its empty booking waits for room there.
+        if self.timeline.is_holder(state, run, self.input.now)
+            && self.to_scenario().stop_all().fit(who.keep_to_bookings(state), demand, &nodes).is_ok()
+        {
             return false;
         }
-        let has_quota = vacant.has_quota(&who, demand);
-        vacant.quota = Default::default();
-        !has_quota || vacant.fit(who, demand, &nodes).is_ok()
+
+        let vacant = self.to_scenario().vacate();
+        if vacant.fit(who, demand, &nodes).is_ok() {
+            return false;
+        }
+
+        // Quota is to blame if it forbids the run on any node, or if the run fits without it.
+        !vacant.has_quota(&who, demand) || vacant.ignore_quota().fit(who, demand, &nodes).is_ok()
     }
 
     /// Returns whether the pool has, or can get, nodes on which a run fits once they are empty.
@@ -134,64 +160,79 @@ impl<'q> PoolPlacement<'_, 'q> {
             || empty.fit(Eligibility::new(run, demand), demand, &self.view().list_ready_nodes()).is_ok()
     }
 
-    /// Keeps the quota that the run `id` needs for its earliest start. If that start is unknown and the run has waited
-    /// too long, the quota is kept as it becomes free.
-    fn promise_quota(&mut self, id: RunId, reserved: Option<PlannedStart>, is_first: bool) -> Option<()> {
+    /// Keeps the quota that the run `id` needs for its `reserved` start, or else for its earliest one. If that start is
+    /// unknown and the run has waited too long, the quota is kept as it becomes free. Returns whether any is kept.
+    fn promise_quota(&mut self, id: RunId, reserved: Option<PlannedStart>, scope: PromiseScope) -> bool {
         let input = self.input;
-        let pool = self.pool;
-        let state = self.input.state;
-        let run = state.run(id)?;
-        let view = PoolInPass { input, id: self.id, pool, nodes: self.nodes };
+        let state = input.state;
+        let Some(run) = must_exist(state.run(id)) else { return false };
         let demand = run.demand();
-        let scenario = self.to_scenario();
         let has_reservation = reserved.is_some();
-        let start = reserved.or_else(|| {
-            let who = Eligibility::new(id, &demand);
-            let without = &self.without_labels(id, &demand);
-            let request = ReservationRequest {
-                demand: &demand,
-                who,
-                without,
-                growth: Some(self.growth),
-                scenario: Some(&scenario),
-            };
-            StartSearch::new(&self.timeline, view, request).find_start(false)
-        });
-        let holdings = match start.as_ref().filter(|start| !start.places.is_empty()) {
-            Some(start) => state.list_holdings_at(id, pool, run.need, &start.places),
-            None => vec![state.find_holding(id, pool, run.need, demand.members, None)],
+        let start = reserved.or_else(|| self.find_start_with_quota(id, &demand));
+
+        // Find what the run will hold, and the ledger at its start.
+        let mut holdings = match &start {
+            Some(start) if !start.places.is_empty() => {
+                state.list_holdings_at(id, self.pool, run.need, &start.places)
+            }
+            _ => vec![state.find_holding(id, self.pool, run.need, demand.members, None)],
         };
         let from = start.as_ref().map_or(input.now, |start| start.at);
-        let mut future = FutureScenario::new(scenario);
+        let mut future = FutureScenario::new(self.to_scenario());
         future.advance_to(from);
         let ledger = future.scenario.quota;
-        let obstacles = ledger.list_obstacles(&state.find_subject(id, pool), &holdings, input.moment());
-        let can_pass = |obstacle: &QuotaObstacle| matches!(obstacle.cause, QuotaCause::Limit(limit) if obstacle.needed <= limit);
-        let is_overdue = run.queued.after(input.limits.patience) <= input.now;
-        if start.is_none()
-            && !(is_overdue && obstacles.iter().all(can_pass) && self.can_ever_fit(id, &demand))
-        {
-            return None;
+
+        // Without a start, keep quota only for a run that is overdue, and that can start once other runs have ended.
+        if start.is_none() {
+            let obstacles =
+                ledger.list_obstacles(&state.find_subject(id, self.pool), &holdings, input.moment());
+            let can_pass = |obstacle: &QuotaObstacle| matches!(obstacle.cause, QuotaCause::Limit(limit) if obstacle.needed <= limit);
+            let is_overdue = run.queued.after(input.limits.patience) <= input.now;
+            if !is_overdue || !obstacles.iter().all(can_pass) || !self.can_ever_fit(id, &demand) {
+                return false;
+            }
         }
+
         // A start within the run's own booking needs no quota.
-        let is_booked = start.as_ref().is_some_and(|start| {
-            let is_own = |place: &Place| {
-                place.devices.is_subset(self.timeline.find_own_gpus(state, place.node, id, from))
-            };
-            self.timeline.is_holder(state, id, from) && start.places.iter().all(is_own)
-        });
-        if let Some(start) = start.filter(|_| !has_reservation) {
-            self.timeline.reserve(view, &demand, &start, ReservationKind::Personal, self.is_owners_round);
+        let is_own =
+            |place: &Place| place.devices.is_subset(self.timeline.find_own_gpus(state, place.node, id, from));
+        if let Some(start) = &start
+            && self.timeline.is_holder(state, id, from)
+            && start.places.iter().all(is_own)
+        {
+            holdings.clear();
+        }
+
+        // The user's later runs must leave the places of the start too.
+        if let Some(start) = &start
+            && !has_reservation
+        {
+            let view = PoolInPass { input, id: self.id, pool: self.pool, nodes: self.nodes };
+            self.timeline.reserve(view, &demand, start, ReservationKind::Personal, self.is_owners_round);
             self.openings.clear();
         }
-        let holdings = if is_booked { Vec::new() } else { holdings };
-        self.unplaced.constraints.as_mut()?.add_promise(QuotaPromise {
+
+        let Some(constraints) = must_exist(self.unplaced.constraints.as_mut()) else { return false };
+        constraints.add_promise(QuotaPromise {
             run: id,
             holdings,
             from,
             ledger,
-            is_first,
+            is_first: scope == PromiseScope::AllRuns,
         });
-        Some(())
+        true
+    }
+
+    /// Returns the earliest known start at which the run `id` has both room and quota.
+    fn find_start_with_quota(&self, id: RunId, demand: &Demand) -> Option<PlannedStart> {
+        let scenario = self.to_scenario();
+        let request = ReservationRequest {
+            demand,
+            who: Eligibility::new(id, demand),
+            without: &self.without_labels(id, demand),
+            growth: Some(self.growth),
+            scenario: Some(&scenario),
+        };
+        StartSearch::new(&self.timeline, self.view(), request).find_start(false)
     }
 }

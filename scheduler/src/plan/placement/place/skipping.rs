@@ -11,7 +11,7 @@ use crate::ids::{NodeId, RunId};
 use crate::index::{DemandBounds, DemandClass};
 use crate::plan::pass::Plan;
 use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
-use crate::plan::placement::timeline::ReservationKind;
+use crate::plan::placement::timeline::{Reservation, ReservationKind};
 use crate::policy::{Backfill, Topology};
 use crate::resources::Resources;
 use crate::time::Millis;
@@ -67,35 +67,47 @@ impl PoolPlacement<'_, '_> {
 
     /// Returns `true` if any of `demands` may change the plan.
     pub(super) fn may_matter(&mut self, demands: &DemandBounds, plan: &mut Plan) -> bool {
-        if self.holder_turn.is_some() {
-            return true;
-        }
         let run = demands.first.run();
         let min = &demands.min;
+
+        // Nothing is skipped within a booking, without backfill, or before the first run that does not fit.
+        if self.holder_turn.is_some()
+            || self.pool.settings.policy.backfill == Backfill::None
+            || !self.unplaced.has_blocked
+        {
+            return true;
+        }
+
         // A reservation within a booking does not bind its own run, which may be anywhere in the branch.
         let has_booked_run = self.timeline.reservations().iter().any(|other| {
             other.kind == ReservationKind::Booked
                 && self.input.state.run(other.run).is_some_and(|run| is_at_least(&run.demand(), min))
         });
-        !self.unplaced.has_blocked
-            || self.pool.settings.policy.backfill == Backfill::None
-            || (has_booked_run && self.holds_booking(run))
-            || (min.members == 1 && self.unplaced.first_single.is_none())
-            || self.may_fit(run, min)
-            || self.may_keep_nodes(run, min)
-            || self.may_reserve(demands, plan)
+        if has_booked_run && self.holds_booking(run) {
+            return true;
+        }
+
+        // Scaling needs to know the first single run that lacks a node.
+        if min.members == 1 && self.unplaced.first_single.is_none() {
+            return true;
+        }
+
+        self.may_fit(run, min) || self.may_keep_nodes(run, min) || self.may_reserve(demands, plan)
     }
 
     /// Returns the form of `demand` under which a result is cached for the runs of all lanes. Returns `None` if `run`
     /// is the holder of a booking, or is bound by other reservations than most runs.
     fn generalize(&self, run: RunId, demand: &Demand) -> Option<Demand> {
-        let state = self.input.state;
-        let bookings = &self.timeline.bookings;
-        let mut reservations = self.timeline.reservations().iter();
-        let is_special =
-            reservations.any(|other| other.binds(state, run) == (other.kind == ReservationKind::Personal));
-        (!is_special && !self.holds_booking(run))
-            .then_some(Demand { lead: if bookings.is_empty() { Millis(0) } else { demand.lead }, ..*demand })
+        // Most runs are bound by all reservations but the personal ones.
+        let is_unusual = |other: &Reservation| {
+            other.binds(self.input.state, run) == (other.kind == ReservationKind::Personal)
+        };
+        if self.timeline.reservations().iter().any(is_unusual) || self.holds_booking(run) {
+            return None;
+        }
+
+        let lead = if self.timeline.bookings.is_empty() { Millis(0) } else { demand.lead };
+        Some(Demand { lead, ..*demand })
     }
 
     /// Returns `true` if there is capacity for all members of `demand`, ignoring topology, without delaying a
@@ -105,22 +117,34 @@ impl PoolPlacement<'_, '_> {
         if shared.is_some_and(|shared| self.known.too_large.covers(&shared)) {
             return false;
         }
+
         let key = self.load_openings(&self.find_eligibility(run, demand), demand);
         let Some(nodes) = self.nodes.pool(self.id) else { return false };
         let openings = &self.openings[&key];
+
+        // The last node that had capacity often has some for this demand too.
         let has_capacity =
             |host| !openings.barred.contains(&host) && nodes.has_capacity_on(host, &demand.need);
         if demand.members == 1 && self.known.host.is_some_and(has_capacity) {
             return true;
         }
+
+        // Count the members that fit on the nodes of which the run can use only a part.
         let limited: u64 = openings.list_limited_hosts(&demand.need).map(|(_, count)| u64::from(count)).sum();
-        let missing @ 1.. = u64::from(demand.members).saturating_sub(limited) else { return true };
-        let host = nodes.last_host(&demand.need, missing, &openings.barred);
-        self.known.host = host.or(self.known.host);
-        if let Some(shared) = shared.filter(|_| host.is_none()) {
+        let missing = u64::from(demand.members).saturating_sub(limited);
+        if missing == 0 {
+            return true;
+        }
+
+        // Ask the index for the remaining members, and cache its answer.
+        if let Some(host) = nodes.last_host(&demand.need, missing, &openings.barred) {
+            self.known.host = Some(host);
+            return true;
+        }
+        if let Some(shared) = shared {
             self.known.too_large.add(Demand { time: key.time, ..shared });
         }
-        host.is_some()
+        false
     }
 
     /// Returns `true` if a gang that must be in one domain may be scattered across domains, or may keep idle nodes
@@ -142,34 +166,38 @@ impl PoolPlacement<'_, '_> {
         if !self.timeline.takes_reservations(self.pool.settings.policy.backfill) {
             return false;
         }
+        let run = demands.first.run();
         let demand = Demand { topology: Topology::Any, ..demands.min };
         let reserve_at = demands.queued.after(self.input.limits.patience);
         let is_overdue = self.is_overdue(reserve_at);
-        let run = demands.first.run();
-        let shared = self.generalize(demands.first.run(), &demand);
-        let has_no_start = shared.is_some_and(|shared| self.known.without_start.covers(&shared));
-        if is_overdue || !has_no_start {
-            let who = self.find_eligibility(run, &demand);
-            let without = &self.without_labels(run, &demands.min);
-            let scenario = self.holds_booking(run).then(|| self.to_scenario());
-            let request = ReservationRequest {
-                demand: &demand,
-                who,
-                without,
-                growth: Some(self.growth),
-                scenario: scenario.as_ref(),
-            };
-            let search = StartSearch::new(&self.timeline, self.view(), request);
-            if is_overdue {
-                return search.has_enough_nodes();
-            }
-            if search.find_known().is_some() {
-                return true;
-            }
-            // A run's duration matters only for fitting between reservations. Without any, the result holds for every
-            // duration.
+
+        // Until it is overdue, a run needs a known start. It has none if a smaller demand had none.
+        let shared = self.generalize(run, &demand);
+        if !is_overdue && shared.is_some_and(|shared| self.known.without_start.covers(&shared)) {
+            plan.look_again_at(reserve_at);
+            return false;
+        }
+
+        let scenario = self.holds_booking(run).then(|| self.to_scenario());
+        let request = ReservationRequest {
+            demand: &demand,
+            who: self.find_eligibility(run, &demand),
+            without: &self.without_labels(run, &demands.min),
+            growth: Some(self.growth),
+            scenario: scenario.as_ref(),
+        };
+        let search = StartSearch::new(&self.timeline, self.view(), request);
+        if is_overdue {
+            return search.has_enough_nodes();
+        }
+        if search.find_known().is_some() {
+            return true;
+        }
+
+        // A run's duration matters only for fitting between reservations. Without any, the failure holds for every duration.
+        if let Some(shared) = shared {
             let time = if self.timeline.reservations().is_empty() { Millis(0) } else { demand.time };
-            shared.into_iter().for_each(|shared| self.known.without_start.add(Demand { time, ..shared }));
+            self.known.without_start.add(Demand { time, ..shared });
         }
         plan.look_again_at(reserve_at);
         false

@@ -28,10 +28,12 @@ impl PoolPlacement<'_, '_> {
         let hosts = self.nodes.pool(self.id).map(|nodes| nodes.hosts(need)).unwrap_or_default();
         let hosts = hosts.into_iter().map(|(node, _)| node).filter(|node| !barred.contains(node));
         let counts: Vec<_> = hosts.map(|node| (node, self.group_members_on(node, spread.group))).collect();
+
         let fewest = counts.iter().map(|(_, count)| *count).min().unwrap_or(0);
         if fewest > 0 && spread.grows_pool && self.expects_node_for(run) {
             return SpreadChoice::NewNode;
         }
+
         let crowded = counts.iter().filter(|(_, count)| *count > fewest).map(|(node, _)| node);
         SpreadChoice::Without(crowded.chain(barred).copied().collect())
     }

@@ -8,6 +8,7 @@ use super::{PlaceResult, PoolPlacement};
 use crate::demand::Demand;
 use crate::ids::RunId;
 use crate::index::{Demands, Lane, Rank, Ranked};
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::Plan;
 use crate::plan::placement::unplaced::BlockedGangs;
 use crate::plan::queue::queue_walk::QueueWalk;
@@ -53,13 +54,18 @@ impl<'q> PoolPlacement<'_, 'q> {
         let roots = self.queue.demands().filter(|(_, root)| is_served(root.bounds.first.run()));
         let roots = roots.map(|(lane, root)| (lane, root.bounds.first, WaitingPart::Demands(root)));
         let mut walk = QueueWalk::new(self.input, self.pool, roots);
-        self.is_owners_round = self.constraints().is_some_and(|constraints| constraints.has_owners());
+
+        let has_owners = self.constraints().is_some_and(|constraints| constraints.has_owners());
+        self.is_owners_round = has_owners;
         let flow = self.walk_round(&mut walk, plan);
-        if std::mem::take(&mut self.is_owners_round) && flow.is_continue() {
+        self.is_owners_round = false;
+
+        if has_owners && flow.is_continue() {
             walk.resume_deferred();
             // The second round is the last, so its result can be ignored.
             let _ = self.walk_round(&mut walk, plan);
         }
+
         // The step budget may have run out while the last run was being placed.
         if self.is_spent(plan) && self.unplaced.singles > 0 {
             plan.unfinished.insert(self.id);
@@ -80,6 +86,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             if self.limit.all() == 0 || self.holder_turn.is_some_and(|turn| !turn.may_go_on()) {
                 return ControlFlow::Break(());
             }
+
             let group = match part {
                 WaitingPart::Demands(demands) => self.find_first_group(lane, demands, walk, plan),
                 WaitingPart::Group(group) => Some(group),
@@ -87,6 +94,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             if let Some(group) = group {
                 self.take_turn(rank, group, walk, plan)?;
             }
+
             let backfill = self.pool.settings.policy.backfill;
             if backfill == Backfill::Predicted
                 && !walk.is_sorted()
@@ -112,40 +120,51 @@ impl<'q> PoolPlacement<'_, 'q> {
             plan.steps += 1;
             let first = demands.bounds.first;
             let min = &demands.bounds.min;
+
+            // Skip the branch if the workspace's limit allows none of its runs.
             if self.is_beyond_limit(&demands.bounds) {
                 plan.waits |= self.limit.unreserved() < self.limit.all();
                 return None;
             }
+
+            // Runs that can only borrow wait for the second round.
             if self.is_owners_round
                 && self.constraints().is_some_and(|pool| !pool.may_be_guaranteed(first.run(), min))
             {
                 walk.defer(lane, first, WaitingPart::Demands(demands));
                 return None;
             }
+
             if self.is_beyond_quota(lane, first.run(), min, plan) {
                 return None;
             }
+
+            // Gangs that cannot change this stage's result may still get new nodes later.
             if !self.may_matter(&demands.bounds, plan) {
                 if min.members > 1 {
                     self.unplaced.gangs.push((lane, first, BlockedGangs::Skipped(demands)));
                 }
                 return None;
             }
-            let Some([first, later]) = demands.in_order() else { break };
+
+            // Descend towards the first run, unless this is a single demand.
+            let Some([earlier, later]) = demands.in_order() else { break };
             walk.push(lane, later.bounds.first, WaitingPart::Demands(later));
             if walk.is_sorted() {
                 // The branch with the first run may not contain the shortest run, so put both branches back.
-                walk.push(lane, first.bounds.first, WaitingPart::Demands(first));
+                walk.push(lane, earlier.bounds.first, WaitingPart::Demands(earlier));
                 return None;
             }
-            demands = first;
+            demands = earlier;
         }
+
         let demand = demands.bounds.min;
-        let shape = lane.shape(&demand)?;
+        let shape = must_exist(lane.shape(&demand))?;
         let count = shape.waiting() / u64::from(demand.members);
         let mut group =
             Box::new(RunGroup { lane, demand, count, runs: shape.runs(), remaining: 0, elements: None });
-        group.next_run().map(|_| group)
+        must_exist(group.next_run())?;
+        Some(group)
     }
 
     /// Tries to start the current run of a group, and puts the group back if it has more to start.
@@ -160,12 +179,15 @@ impl<'q> PoolPlacement<'_, 'q> {
         let run = rank.run();
         let lane = group.lane;
         let demand = group.demand;
+
+        // A start on a claim was the run's turn.
         if self.started_claimants.remove(&run) {
             if let Some(next) = group.skip_start(self.input.state, rank) {
                 walk.push(lane, next, WaitingPart::Group(group));
             }
             return ControlFlow::Continue(());
         }
+
         let limit = self.limit.of(self.input.state, run);
         if demand.members > limit {
             // The workspace's limit blocks this run, but may allow a smaller or more urgent run. The part that is
@@ -173,6 +195,8 @@ impl<'q> PoolPlacement<'_, 'q> {
             plan.waits |= limit < self.limit.all();
             return ControlFlow::Continue(());
         }
+
+        // A run that has to borrow waits for the second round.
         if self.is_owners_round && !self.is_guaranteed(run, &demand) {
             walk.defer(lane, rank, WaitingPart::Group(group));
             return ControlFlow::Continue(());
@@ -180,41 +204,68 @@ impl<'q> PoolPlacement<'_, 'q> {
         if self.is_beyond_quota(lane, run, &demand, plan) {
             return ControlFlow::Continue(());
         }
+
         // Without shares or quota, the elements can be placed in one batch, because nothing needs rechecking between
         // them.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
         let is_gathering = self.is_gathering(run, plan);
+        let must_wait =
+            is_gathering || self.has_larger_claim(run, &demand) || self.is_waiting_for_restart(run);
         let result =
-            if is_gathering || self.has_larger_claim(run, &demand) || self.is_waiting_for_restart(run) {
-                PlaceResult::Blocked(0)
-            } else {
-                self.place_elements(run, &mut group, max, plan)
-            };
+            if must_wait { PlaceResult::Blocked(0) } else { self.place_elements(run, &mut group, max, plan) };
+
         let (PlaceResult::Placed(count) | PlaceResult::Blocked(count)) = result;
         self.count_placed(run, &mut group, count, walk);
-        let is_blocked = matches!(result, PlaceResult::Blocked(_));
-        if is_blocked && self.is_blocked_by_quota(lane, run, &demand) {
+        if let PlaceResult::Blocked(_) = result {
+            return self.end_blocked_turn(rank, group, is_gathering, walk, plan);
+        }
+
+        // The run gets another turn for its remaining elements. Otherwise the next run of the group does.
+        let next = if demand.members == 1 && group.remaining > 0 { Some(rank) } else { group.next_run() };
+        if let Some(next) = next {
+            walk.push(lane, next, WaitingPart::Group(group));
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Ends the turn of a run that cannot start, and puts its group back if the runs behind it still matter. Breaks if
+    /// no run may pass it. `is_gathering` tells whether the run is only waiting for booting nodes.
+    fn end_blocked_turn(
+        &mut self,
+        rank: Rank,
+        mut group: Box<RunGroup<'q>>,
+        is_gathering: bool,
+        walk: &mut PlacementWalk<'q>,
+        plan: &mut Plan,
+    ) -> ControlFlow<()> {
+        let run = rank.run();
+        let RunGroup { lane, demand, .. } = *group;
+
+        // A run that waits for quota holds up no other person.
+        if self.is_blocked_by_quota(lane, run, &demand) {
             return ControlFlow::Continue(());
         }
-        if is_blocked && self.list_borrowed_nodes(run, &demand).next().is_some() {
-            // The blocked run keeps its rights as an owner, and may still borrow other nodes in the borrowers' round.
+
+        // An owner keeps its rights, and may still borrow other nodes in the borrowers' round.
+        if self.list_borrowed_nodes(run, &demand).next().is_some() {
             self.record_blocked(rank, &group, plan);
             walk.defer(lane, rank, WaitingPart::Group(group));
             return ControlFlow::Continue(());
         }
-        if is_blocked && !self.record_blocked(rank, &group, plan) {
-            if self.pool.settings.policy.backfill == Backfill::None && self.holder_turn.is_none() {
-                self.close_queue(run, &demand);
-                return ControlFlow::Break(());
-            }
-            // If the run is only waiting for booting nodes, the runs behind it with the same demand may still fit.
-            if !(is_gathering && self.may_fit(run, &demand)) {
-                return ControlFlow::Continue(());
-            }
+
+        let checks_next_run = self.record_blocked(rank, &group, plan);
+        if !checks_next_run
+            && self.pool.settings.policy.backfill == Backfill::None
+            && self.holder_turn.is_none()
+        {
+            self.close_queue(run, &demand);
+            return ControlFlow::Break(());
         }
-        // Once all its elements are placed, a run needs neither another turn nor a reservation.
-        let again = !is_blocked && demand.members == 1 && group.remaining > 0;
-        if let Some(next) = if again { Some(rank) } else { group.next_run() } {
+
+        // Behind a run that only waits for booting nodes, runs with the same demand may still fit.
+        if (checks_next_run || (is_gathering && self.may_fit(run, &demand)))
+            && let Some(next) = group.next_run()
+        {
             walk.push(lane, next, WaitingPart::Group(group));
         }
         ControlFlow::Continue(())
@@ -247,6 +298,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         if count == 0 {
             return;
         }
+
         self.limit.take(run, count);
         walk.unpin(run);
         group.count -= u64::from(count / members);
