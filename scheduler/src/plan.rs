@@ -36,6 +36,7 @@ pub(crate) use moves::run_moves::find_dedicated_pools;
 pub use pass::PlanInput as Situation;
 pub use pass::{DrainMode, Plan, PlanInput, REPLAN_INTERVAL, ReservedNodes};
 pub(crate) use placement::constraints::PoolConstraints;
+use placement::constraints::TimedCharge;
 pub(crate) use placement::eligibility::Eligibility;
 use placement::place::{PoolPlacement, QueuedPool};
 use placement::running_limit::RunningLimits;
@@ -45,6 +46,7 @@ use placement::unplaced::Unplaced;
 pub(crate) use queue::queue_walk::QueueWalk;
 pub(crate) use queue::shares::PoolShares;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
+use scaling::node_request::NodeRequest;
 use scaling::pool_growth::{Growth, PoolsView};
 use scaling::scale::ScaledPool;
 pub(crate) use scenario::PoolScenario;
@@ -74,74 +76,115 @@ pub(crate) fn plan_ahead(
     index: &mut Index,
     dirty: &BTreeSet<PoolId>,
 ) -> (Plan, Vec<TakenCapacity>) {
-    let mut plan = Plan::default();
-    let mut taken = Vec::new();
-    let mut requests = Vec::new();
-    let mut started = Vec::new();
+    let mut pass = PlanningPass {
+        input,
+        plan: Plan::default(),
+        taken: Vec::new(),
+        requests: Vec::new(),
+        started: Vec::new(),
+        growth: Growth::of(input),
+    };
+    prepare_pass(input, index, &mut pass.plan);
+
+    let arrivals = moves::fallback::list_arrivals(input, index);
+    let pools = order_pools(input, dirty, &arrivals);
+    pass.growth.arrivals = arrivals;
     let mut limits = RunningLimits::default();
-    let mut growth = Growth::of(input);
-    prepare_pass(input, index, &mut plan);
-    let arrivals = &moves::fallback::list_arrivals(input, index);
-    growth.arrivals.clone_from(arrivals);
-    let empty_queue = Queue::default();
-    for id in &order_pools(input, dirty, arrivals) {
-        // A run that has moved is charged but holds no GPUs yet, which would hide what its team does not lend.
-        if !growth.moved.is_empty() && growth.quota.may_withhold() {
-            plan.unfinished.insert(*id);
-            continue;
-        }
-        let Some(pool) = input.state.pool(*id) else {
-            continue;
-        };
-        stopping::drain_deadlines::vacate(input, index.pool_nodes(*id), &mut plan);
-        let bookings = bookings::list_planned(input, *id);
-        bookings::enforce(input, &bookings, &mut plan);
-        if input.drain > DrainMode::No {
-            let view = PoolInPass { input, id: *id, pool, nodes: index.nodes() };
-            give_notices(view, None, &bookings, &mut plan);
-            scaling::scale::drain(input, index.pool_nodes(*id), &mut plan);
-            continue;
-        }
-        let limit = limits.of(input, index, &mut growth, pool.workspace, &plan.over_quota);
-        let elastic = &index.list_running_elastic(*id);
-        let (queues, nodes) = index.parts_mut();
-        let mut unplaced = Unplaced::default();
-        let taken_before = taken.len();
-        // Elastic runs may be able to grow even if the queue is empty.
-        let queue = queues.get(id).or((!elastic.is_empty()).then_some(&empty_queue));
-        if let Some(queue) = queue.filter(|_| !pool.deleting) {
-            queue::band_promotion::promote(input, queue, &mut plan);
-            let open = u32::try_from(growth.nodes(*id, pool)).unwrap_or(u32::MAX);
-            let constraints =
-                PoolConstraints::find(input, *id, &growth.quota).map(|pool| pool.after(&started));
-            let queued =
-                QueuedPool { id: *id, pool, queue, growth: open, constraints, bookings: bookings.clone() };
-            unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(elastic, &mut plan);
-            unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(id));
-            unplaced.hand_over_quota(input, pool, &mut growth.quota, &mut plan);
-            unplaced.constraints.iter().for_each(|pool| started.clone_from(&pool.started));
-            let pools = PoolsView { queues, nodes };
-            moves::fallback::fall_back(input, *id, pool, pools, &unplaced, &mut growth, &mut plan);
-        }
-        let view = PoolInPass { input, id: *id, pool, nodes };
-        let open = growth.nodes(*id, pool);
-        if !give_notices(view, queue, &bookings, &mut plan) && !plan.unfinished.contains(id) {
-            let has_started = taken.len() > taken_before;
-            let quota = &growth.quota;
-            let stage = StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota, arrivals };
-            stage.decide(&mut plan).pass_on(pool, &mut unplaced, &mut growth);
-        }
-        queue::overruns::record_overrun(view, &mut plan);
-        let scaled = ScaledPool { id: *id, pool, nodes, growth: open };
-        requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
-        // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing
-        // happens.
-        plan.waits |= !unplaced.is_empty() || unplaced.has_blocked;
+    for id in pools {
+        pass.plan_pool(id, index, &mut limits);
     }
+
+    let PlanningPass { mut plan, taken, requests, mut growth, .. } = pass;
     plan_across_pools(input, index, &mut growth, &mut plan);
     quota::grant::grant(input, index, requests, &mut plan);
     cluster::retention::retain(input, &mut plan);
     (plan, taken)
+}
+
+/// What a pass carries from one pool to the next.
+struct PlanningPass<'a> {
+    input: &'a PlanInput<'a>,
+    plan: Plan,
+    taken: Vec<TakenCapacity>,
+    /// The pools' requests for nodes, which are granted together at the end.
+    requests: Vec<NodeRequest>,
+    /// The starts so far that have a known end, at which they give their quota back.
+    started: Vec<TimedCharge>,
+    growth: Growth<'a>,
+}
+
+impl PlanningPass<'_> {
+    /// Runs the stages of the pool `id`: starts, moves, stops and scaling.
+    fn plan_pool(&mut self, id: PoolId, index: &mut Index, limits: &mut RunningLimits) {
+        let input = self.input;
+        let plan = &mut self.plan;
+        let growth = &mut self.growth;
+
+        // A run that has moved is charged but holds no GPUs yet, which would hide what its team does not lend.
+        if !growth.moved.is_empty() && growth.quota.may_withhold() {
+            plan.unfinished.insert(id);
+            return;
+        }
+        // A pool is also marked as changed when it is deleted.
+        let Some(pool) = input.state.pool(id) else { return };
+
+        // Deadlines and bookings hold even while the cluster is drained, but nothing starts then.
+        stopping::drain_deadlines::vacate(input, index.pool_nodes(id), plan);
+        let bookings = bookings::list_planned(input, id);
+        bookings::enforce(input, &bookings, plan);
+        if input.drain > DrainMode::No {
+            give_notices(PoolInPass { input, id, pool, nodes: index.nodes() }, None, &bookings, plan);
+            scaling::scale::drain(input, index.pool_nodes(id), plan);
+            return;
+        }
+
+        // Elastic runs may be able to grow even if the queue is empty.
+        let limit = limits.of(input, index, growth, pool.workspace, &plan.over_quota);
+        let elastic = &index.list_running_elastic(id);
+        let (queues, nodes) = index.parts_mut();
+        let empty_queue = Queue::default();
+        let queue = queues.get(&id).or((!elastic.is_empty()).then_some(&empty_queue));
+
+        // Start what fits, and move the rest to fallbacks if the pool can get no nodes for it.
+        let open = growth.nodes(id, pool);
+        let taken_before = self.taken.len();
+        let mut unplaced = Unplaced::default();
+        if let Some(queue) = queue
+            && !pool.deleting
+        {
+            queue::band_promotion::promote(input, queue, plan);
+            let constraints =
+                PoolConstraints::find(input, id, &growth.quota).map(|pool| pool.after(&self.started));
+            let new_nodes = u32::try_from(open).unwrap_or(u32::MAX);
+            let queued =
+                QueuedPool { id, pool, queue, growth: new_nodes, constraints, bookings: bookings.clone() };
+            unplaced = PoolPlacement::new(input, queued, nodes, &mut self.taken, limit).place(elastic, plan);
+            unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(&id));
+
+            unplaced.hand_over_quota(input, pool, &mut growth.quota, plan);
+            if let Some(constraints) = &unplaced.constraints {
+                self.started.clone_from(&constraints.started);
+            }
+            moves::fallback::fall_back(input, id, pool, PoolsView { queues, nodes }, &unplaced, growth, plan);
+        }
+
+        // Stop runs for a booking, or else for a waiting run. The latter needs the result of the whole queue.
+        let view = PoolInPass { input, id, pool, nodes };
+        let has_notices = give_notices(view, queue, &bookings, plan);
+        if !has_notices && !plan.unfinished.contains(&id) {
+            let has_started = self.taken.len() > taken_before;
+            let Growth { quota, arrivals, .. } = &*growth;
+            let stage = StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota, arrivals };
+            stage.decide(plan).pass_on(pool, &mut unplaced, growth);
+        }
+        queue::overruns::record_overrun(view, plan);
+
+        let scaled = ScaledPool { id, pool, nodes, growth: open };
+        self.requests.extend(scaling::scale::scale(input, scaled, &unplaced, plan));
+
+        // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing happens.
+        plan.waits |= !unplaced.is_empty() || unplaced.has_blocked;
+    }
 }
 
 /// Makes the decisions that need all pools' starts: moves for deadlines and back home, and the deletion of unused pools.

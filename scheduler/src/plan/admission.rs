@@ -35,6 +35,7 @@ pub fn choose_pool(state: &State, submit: &Submit, closed: &BTreeSet<String>) ->
             && !pool.deleting
             && !closed.contains(&pool.settings.name.to_ascii_lowercase())
     });
+
     let (id, pool) = match &submit.pool {
         Some(name) => open
             .find(|(_, pool)| pool.settings.name.eq_ignore_ascii_case(name))
@@ -47,6 +48,7 @@ pub fn choose_pool(state: &State, submit: &Submit, closed: &BTreeSet<String>) ->
             })
             .ok_or(Refusal::NoPool)?,
     };
+
     let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
     if let Some(shortfall) = no_room(state, id, submit.need, members, &BTreeMap::new()) {
         let reason = format!("{shortfall}; ask for less, or allow more");
@@ -66,11 +68,16 @@ pub fn no_room(
     members: u32,
     kept: &BTreeMap<NodeId, Resources>,
 ) -> Option<LackOfRoom> {
-    let pool =
-        state.pool(id).filter(|pool| pool.settings.policy.fallbacks.is_empty() && pool.can_hold(&need))?;
+    // A run in a pool with fallbacks may start elsewhere, and one that no node can hold is refused for that reason.
+    let pool = state.pool(id)?;
+    if !pool.settings.policy.fallbacks.is_empty() || !pool.can_hold(&need) {
+        return None;
+    }
     let size = pool.capacity();
     let max = pool.settings.max_instances;
     let need = need.on(size);
+
+    // Put as many members as possible beside the kept resources, and count the further nodes for the rest.
     let mut missing = u64::from(members);
     let mut nodes = 0;
     let mut kept_vcpu: BTreeMap<PoolId, u64> = BTreeMap::new();
@@ -86,11 +93,15 @@ pub fn no_room(
     if more == 0 {
         return None;
     }
+
+    // All these nodes must be within the pool's maximum.
     let nodes = nodes + more;
     let name = &pool.settings.name;
     if nodes > max.into() {
         return Some(LackOfRoom::Limit { pool: name.clone(), nodes, most: max });
     }
+
+    // The further nodes must be within each limit of the pool's account, beside the kept nodes that it also counts.
     let quota = state.quota();
     let account = pool.account();
     let vcpu = nodes * u64::from(size.vcpu);
@@ -104,6 +115,7 @@ pub fn no_room(
         let max = quota.allowance(key).and_then(|allowance| allowance.most());
         max.is_none_or(|max| max >= kept_in(key) + more_vcpu)
     });
+
     // A parent account's quota is at least the sum of its teams' quotas, so more may be available than its own
     // allowance shows.
     let is_short = !is_allowed && quota.available(&account, state.moment()) < more_vcpu as i64;

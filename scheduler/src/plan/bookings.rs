@@ -42,34 +42,14 @@ pub(crate) struct PlannedBooking {
 
 /// Lists the bookings of `pool` that have current or future windows, ordered by the start of the next window.
 pub(crate) fn list_planned(input: &PlanInput<'_>, pool: PoolId) -> Vec<PlannedBooking> {
-    let plan_booking = |stored: &Arc<StoredBooking>| {
-        let windows = stored.booking.list_windows_from(input.wall).iter().take(WINDOWS_PLANNED);
-        let periods: Vec<_> = windows
-            .map(|window| input.to_cluster_time(window.from)..input.to_cluster_time(window.until))
-            .collect();
-        let key = (periods.first()?.start, stored.booking.name.clone());
-        let parts = input.state.list_booked_parts(stored);
-        let stored = Arc::clone(stored);
-        let is_recalled = periods[0].contains(&input.now)
-            && parts.iter().any(|(node, part)| {
-                input.state.attempts_on(*node).any(|(_, attempt)| {
-                    attempt.stopping == Some(StopCause::Booked) && part.overlaps(attempt.devices)
-                })
-            });
-        Some((
-            key,
-            PlannedBooking {
-                stored,
-                periods,
-                parts,
-                is_recalled,
-                is_reassigned: false,
-                holdings: BTreeMap::new(),
-            },
-        ))
-    };
-    let sorted: BTreeMap<_, _> = input.state.list_pool_bookings(pool).filter_map(plan_booking).collect();
-    let mut bookings: Vec<PlannedBooking> = sorted.into_values().collect();
+    let mut sorted = BTreeMap::new();
+    for stored in input.state.list_pool_bookings(pool) {
+        if let Some(booking) = PlannedBooking::new(input, stored) {
+            sorted.insert((booking.periods[0].start, &stored.booking.name), booking);
+        }
+    }
+    let mut bookings = Vec::from_iter(sorted.into_values());
+
     assignment::assign_gpus(input, &mut bookings);
     for booking in bookings.iter_mut().filter(|booking| booking.stored.booking.gpus_per_user.is_some()) {
         booking.load_holdings(input);
@@ -91,23 +71,58 @@ pub(super) fn enforce(input: &PlanInput<'_>, bookings: &[PlannedBooking], plan: 
 }
 
 impl PlannedBooking {
+    /// Converts `stored` for a pass. Returns `None` if its last window has ended.
+    fn new(input: &PlanInput<'_>, stored: &Arc<StoredBooking>) -> Option<PlannedBooking> {
+        let windows = stored.booking.list_windows_from(input.wall).iter().take(WINDOWS_PLANNED);
+        let periods = Vec::from_iter(
+            windows.map(|window| input.to_cluster_time(window.from)..input.to_cluster_time(window.until)),
+        );
+        let is_active = periods.first()?.contains(&input.now);
+
+        // A recall is under way while a borrower is stopping for the booking.
+        let parts = input.state.list_booked_parts(stored);
+        let is_recalled = is_active
+            && parts.iter().any(|(node, part)| {
+                input.state.attempts_on(*node).any(|(_, attempt)| {
+                    attempt.stopping == Some(StopCause::Booked) && part.overlaps(attempt.devices)
+                })
+            });
+
+        Some(PlannedBooking {
+            stored: Arc::clone(stored),
+            periods,
+            parts,
+            is_recalled,
+            is_reassigned: false,
+            holdings: BTreeMap::new(),
+        })
+    }
     pub(crate) fn is_active(&self, at: Millis) -> bool {
         self.periods.iter().any(|period| period.contains(&at))
     }
 
     /// Returns `true` if the booking forbids the run `who` to start on the booked resources at `start`.
     pub(crate) fn excludes(&self, state: &State, who: &Eligibility, start: Millis) -> bool {
-        let booking = &self.stored.booking;
-        let is_excluded_by = |period: &Range<Millis>| {
-            if start < period.start {
-                start.after(who.lead) > period.start && !mutants::is(Mutant::CrossBookings)
-            } else if booking.is_maintenance() {
-                start < period.end && !mutants::is(Mutant::IgnoreMaintenance)
-            } else {
-                start < period.end && (self.is_recalled || !who.may_cross)
-            }
-        };
-        (self.periods.iter().any(is_excluded_by) && !state.is_booking_holder(who.run, booking))
+        let is_in_the_way = self.periods.iter().any(|period| self.is_in_the_way(period, who, start));
+        (is_in_the_way && !state.is_booking_holder(who.run, &self.stored.booking))
             || self.exceeds_user_limit(state, who, start)
+    }
+
+    /// Returns whether the window `period` keeps the run `who` from starting at `start`, unless it is a holder.
+    fn is_in_the_way(&self, period: &Range<Millis>, who: &Eligibility, start: Millis) -> bool {
+        // Before the window, the run must start far enough ahead.
+        if start < period.start {
+            if mutants::is(Mutant::CrossBookings) {
+                return false;
+            }
+            return start.after(who.lead) > period.start;
+        }
+
+        // During the window, only a run that may be stopped can borrow, and only from a holder that is not waiting.
+        let is_maintenance = self.stored.booking.is_maintenance();
+        if mutants::is(Mutant::IgnoreMaintenance) && is_maintenance {
+            return false;
+        }
+        start < period.end && (is_maintenance || self.is_recalled || !who.may_cross)
     }
 }

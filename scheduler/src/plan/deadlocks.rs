@@ -46,37 +46,49 @@ impl HeldCapacity {
 /// has ended.
 pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>) -> Option<Fence> {
     let mut stuck: BTreeMap<Fence, Vec<RunId>> = BTreeMap::new();
-    for (fence, run) in
-        waits.filter(|(fence, _)| state.attempt(*fence).is_some_and(|attempt| attempt.stopping.is_none()))
-    {
-        stuck.entry(fence).or_default().push(run);
+    for (fence, run) in waits {
+        if state.attempt(fence).is_some_and(|attempt| attempt.stopping.is_none()) {
+            stuck.entry(fence).or_default().push(run);
+        }
     }
+
     // An attempt that is not stuck will eventually free its resources, which may unblock other attempts, so repeat
     // until nothing changes.
     loop {
-        let held = HeldCapacity::of(state, stuck.keys().copied());
-        let mut has_capacity = BTreeMap::new();
-        let mut can_end = |id: &RunId| {
-            let Some(run) = state.run(*id).filter(|run| run.ended.is_none()) else { return true };
-            let counts = run.elements.counts();
-            // A pipeline between two steps, or a parent whose last child has just ended, makes progress without more
-            // resources.
-            if !run.has_pool() || (counts.waiting == 0 && counts.placed == 0) {
-                return true;
-            }
-            let demand = (run.pool, run.need, run.members());
-            let fits = || held.admits(state, run);
-            let has_quota = || state.allows_start_after(*id, None, &|fence| !stuck.contains_key(&fence));
-            run.elements.placed().any(|(_, fence)| !stuck.contains_key(&fence))
-                || (counts.waiting > 0 && *has_capacity.entry(demand).or_insert_with(fits) && has_quota())
-        };
-        let free = stuck.iter().filter(|(_, runs)| runs.iter().any(&mut can_end));
-        let free: Vec<Fence> = free.map(|(fence, _)| *fence).collect();
-        if free.is_empty() {
+        let unstuck = list_unstuck(state, &stuck);
+        if unstuck.is_empty() {
             return stuck.into_keys().next_back();
         }
-        for fence in &free {
+        for fence in &unstuck {
             stuck.remove(fence);
         }
     }
+}
+
+/// Lists the attempts in `stuck` that wait for a run which can end, even while all of them hold their resources.
+fn list_unstuck(state: &State, stuck: &BTreeMap<Fence, Vec<RunId>>) -> Vec<Fence> {
+    let held = HeldCapacity::of(state, stuck.keys().copied());
+    let mut has_capacity = BTreeMap::new();
+
+    let mut can_end = |id: &RunId| {
+        let Some(run) = state.run(*id).filter(|run| run.ended.is_none()) else { return true };
+        let counts = run.elements.counts();
+
+        // A pipeline between two steps, or a parent whose last child has just ended, makes progress without more
+        // resources.
+        if !run.has_pool() || (counts.waiting == 0 && counts.placed == 0) {
+            return true;
+        }
+        if run.elements.placed().any(|(_, fence)| !stuck.contains_key(&fence)) {
+            return true;
+        }
+
+        // Otherwise a waiting element must be able to start.
+        let demand = (run.pool, run.need, run.members());
+        counts.waiting > 0
+            && *has_capacity.entry(demand).or_insert_with(|| held.admits(state, run))
+            && state.allows_start_after(*id, None, &|fence| !stuck.contains_key(&fence))
+    };
+
+    stuck.iter().filter(|(_, runs)| runs.iter().any(&mut can_end)).map(|(fence, _)| *fence).collect()
 }

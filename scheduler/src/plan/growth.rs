@@ -72,64 +72,97 @@ pub fn find_gathering_time(pool: &Pool) -> Millis {
 /// Returns the obstacle if the run would not grow even into an empty pool.
 pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<GrowthChance, GrowthObstacle> {
     let run = state.run(id).ok_or(GrowthObstacle::NotRunning)?;
-    let (Some(elastic), Some(pool), Some(members)) =
-        (run.elastic(), state.pool(run.pool), state.list_steady_members(run))
-    else {
-        return Err(GrowthObstacle::NotRunning);
-    };
-    if run.elements.count() >= elastic.settings.max {
+    let elastic = run.elastic().ok_or(GrowthObstacle::NotRunning)?;
+    let pool = state.pool(run.pool).ok_or(GrowthObstacle::NotRunning)?;
+    let members = state.list_steady_members(run).ok_or(GrowthObstacle::NotRunning)?;
+    let size = run.elements.count();
+
+    if size >= elastic.settings.max {
         return Err(GrowthObstacle::AtMaximum);
-    } else if run.elements.is_held() {
+    }
+    if run.elements.is_held() {
         return Err(GrowthObstacle::Held);
-    } else if state.trees.open_children(id) > 0 {
+    }
+    if state.trees.open_children(id) > 0 {
         return Err(GrowthObstacle::HasChildren);
-    } else if let Some(until) = elastic.find_growth_pause(now) {
+    }
+    if let Some(until) = elastic.find_growth_pause(now) {
         return Err(GrowthObstacle::TooManyResizes { until });
     }
+
     let placed = members.first().map_or(now, |member| member.placed);
     let last_save = find_last_save(&members, elastic.save_interval.unwrap_or_default());
     let saved = last_save.unwrap_or(placed);
-    let lead = find_rental_lead(pool);
-    let size = run.elements.count();
     let horizon = find_horizon(run, elastic, now.since(placed), now.since(saved));
-    let due = elastic.save_interval.map(|interval| saved.after(interval));
+
     // Nodes that are rented together become ready one by one, so the start counts as a checkpoint while they arrive.
-    // Growing then loses all work since the start, and must pay off before the next checkpoint, when the run could grow
-    // anyway.
-    let gathered = placed.after(find_gathering_time(pool));
-    let find_early_size = |at: Millis| {
-        let horizon = due.map_or(horizon, |due| horizon.min(due.since(at)));
-        let is_starting = last_save.is_none() && at < gathered && !state.machines().has_pool(run.pool);
-        find_min_size(elastic, size, horizon, at.since(placed)).filter(|_| is_starting)
-    };
-    if let Some(min_size) = find_early_size(now) {
-        // Rent nodes now only if they boot in time for this chance to grow. Otherwise they would be idle until the next
-        // chance.
-        let boot = pool.usual_boot_time();
-        let waits_for_boots = find_early_size(now.after(boot)).is_some();
-        return Ok(GrowthChance {
-            min_size,
-            is_fresh: true,
-            waits_for_boots,
-            rent_from: if waits_for_boots { placed } else { due.map_or(gathered, |due| due.since(lead)) },
-            keep_from: placed,
-            expires: if waits_for_boots { gathered.since(boot) } else { gathered },
-        });
+    if last_save.is_none()
+        && !state.machines().has_pool(run.pool)
+        && let Some(chance) = find_early_chance(pool, elastic, size, horizon, placed, now)
+    {
+        return Ok(chance);
     }
-    let (interval, due) = elastic.save_interval.zip(due).ok_or(GrowthObstacle::NoCheckpoint)?;
+
+    // Otherwise the run grows at a checkpoint, as long as it saves regularly.
+    let interval = elastic.save_interval.ok_or(GrowthObstacle::NoCheckpoint)?;
+    let lead = find_rental_lead(pool);
+    let due = saved.after(interval);
     let expires = due.after(interval).after(lead);
     if now >= expires {
         return Err(GrowthObstacle::NoCheckpoint);
     }
-    let is_fresh = last_save.is_some() && now.since(saved) <= find_fresh_time(interval);
+
+    let mut is_fresh = last_save.is_some() && now.since(saved) <= find_fresh_time(interval);
     let lost = if is_fresh { now.since(saved) } else { Millis(0) };
+    if mutants::is(Mutant::GrowAnyTime) {
+        is_fresh = true;
+    }
+
     Ok(GrowthChance {
         min_size: find_min_size(elastic, size, horizon, lost).ok_or(GrowthObstacle::NotWorthRestart)?,
-        is_fresh: is_fresh || mutants::is(Mutant::GrowAnyTime),
+        is_fresh,
         waits_for_boots: interval <= lead,
         rent_from: due.since(lead),
         keep_from: due.since(lead.max(MAX_IDLE_WAIT)),
         expires,
+    })
+}
+
+/// Returns the chance of a run on rented nodes that started at `placed` and has not saved since.
+///
+/// Growing loses all work since the start. It must pay off within `horizon`, and before the next checkpoint, when the
+/// run could grow anyway.
+fn find_early_chance(
+    pool: &Pool,
+    elastic: &ElasticRun,
+    size: u32,
+    horizon: Millis,
+    placed: Millis,
+    now: Millis,
+) -> Option<GrowthChance> {
+    let gathered = placed.after(find_gathering_time(pool));
+    let due = elastic.save_interval.map(|interval| placed.after(interval));
+    let find_size_at = |at: Millis| {
+        if at >= gathered {
+            return None;
+        }
+        let horizon = due.map_or(horizon, |due| horizon.min(due.since(at)));
+        find_min_size(elastic, size, horizon, at.since(placed))
+    };
+    let min_size = find_size_at(now)?;
+
+    // Rent nodes now only if they boot in time for this chance to grow. Otherwise they would be idle until the next
+    // chance.
+    let boot = pool.usual_boot_time();
+    let waits_for_boots = find_size_at(now.after(boot)).is_some();
+    let next_rental = due.map_or(gathered, |due| due.since(find_rental_lead(pool)));
+    Some(GrowthChance {
+        min_size,
+        is_fresh: true,
+        waits_for_boots,
+        rent_from: if waits_for_boots { placed } else { next_rental },
+        keep_from: placed,
+        expires: if waits_for_boots { gathered.since(boot) } else { gathered },
     })
 }
 
@@ -169,7 +202,7 @@ fn find_min_size(elastic: &ElasticRun, size: u32, horizon: Millis, lost: Millis)
     let work_to_beat = u128::from(size) * u128::from(horizon.after(lost).0);
     let break_even = work_to_beat.checked_div(horizon.since(elastic.settings.restart_time).0.into())?;
     let larger = elastic.round_down(u32::try_from(break_even).ok()?.max(size))? + elastic.settings.step;
-    Some(larger).filter(|larger| *larger <= elastic.settings.max)
+    (larger <= elastic.settings.max).then_some(larger)
 }
 
 #[cfg(test)]

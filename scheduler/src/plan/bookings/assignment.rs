@@ -36,42 +36,60 @@ pub(super) fn assign_gpus(input: &PlanInput<'_>, bookings: &mut [PlannedBooking]
     for at in 0..bookings.len() {
         let stored = &bookings[at].stored;
         let BookedResources::Gpus { count, model } = &stored.booking.resources else { continue };
-        let taken = list_taken(input, bookings, at);
-        let find_available = |node: NodeId| {
-            let is_ready = input.state.node(node).is_some_and(Node::is_ready);
-            let working =
-                if is_ready { input.state.select_gpus(node, model.as_deref(), 0) } else { Devices::NONE };
-            let working = working.difference(input.state.find_blocked_gpus(node));
-            working.difference(taken.get(&node).copied().unwrap_or_default())
-        };
-        let keeps_failed = mutants::is(Mutant::KeepFailedBookedGpus);
-        let kept = stored.gpus.iter().flat_map(|(node, devices)| {
-            let devices = if keeps_failed { *devices } else { devices.intersection(find_available(*node)) };
-            devices.iter().map(|device| (*node, device))
-        });
-        let mut chosen: Vec<(NodeId, usize)> = kept.take(*count as usize).collect();
-        if chosen.len() < *count as usize {
-            let candidates =
-                rank_candidates(input, &bookings[at], &bookings[at + 1..], &chosen, &find_available);
-            let is_replacement = !stored.gpus.is_empty();
-            chosen.extend(candidates.into_iter().take(*count as usize - chosen.len()));
-            if is_replacement
-                && let Some(compact) = find_compact_choice(input, &bookings[at], &chosen, &find_available)
-            {
-                chosen = compact;
-            }
-        }
+
         let mut gpus: BTreeMap<NodeId, Devices> = BTreeMap::new();
-        for (node, device) in chosen {
+        for (node, device) in choose_gpus(input, bookings, at, *count as usize, model.as_deref()) {
             let devices = gpus.entry(node).or_default();
             *devices = devices.union(Devices::one(device).unwrap_or_default());
         }
+
         if gpus != stored.gpus {
             let stored = Arc::new(StoredBooking { gpus, ..StoredBooking::clone(stored) });
             let parts = input.state.list_booked_parts(&stored);
             bookings[at] = PlannedBooking { stored, parts, is_reassigned: true, ..bookings[at].clone() };
         }
     }
+}
+
+/// Chooses up to `count` GPUs of `model` for `bookings[at]`, each given by its node and its index there.
+fn choose_gpus(
+    input: &PlanInput<'_>,
+    bookings: &[PlannedBooking],
+    at: usize,
+    count: usize,
+    model: Option<&str>,
+) -> Vec<(NodeId, usize)> {
+    let booking = &bookings[at];
+    let taken = list_taken(input, bookings, at);
+    let find_available = |node: NodeId| {
+        if !input.state.node(node).is_some_and(Node::is_ready) {
+            return Devices::NONE;
+        }
+        let working = input.state.select_gpus(node, model, 0).difference(input.state.find_blocked_gpus(node));
+        working.difference(taken.get(&node).copied().unwrap_or_default())
+    };
+
+    // Keep the stored GPUs that are still available.
+    let mut chosen = Vec::new();
+    for (&node, &devices) in &booking.stored.gpus {
+        let mut kept = devices.intersection(find_available(node));
+        if mutants::is(Mutant::KeepFailedBookedGpus) {
+            kept = devices;
+        }
+        chosen.extend(kept.iter().map(|device| (node, device)));
+    }
+    chosen.truncate(count);
+    if chosen.len() == count {
+        return chosen;
+    }
+
+    // Add the best others. If they replace lost GPUs, a fresh choice may lie on fewer nodes than the patched one.
+    let candidates = rank_candidates(input, booking, &bookings[at + 1..], &chosen, &find_available);
+    chosen.extend(candidates.into_iter().take(count - chosen.len()));
+    if booking.stored.gpus.is_empty() {
+        return chosen;
+    }
+    find_compact_choice(input, booking, &chosen, &find_available).unwrap_or(chosen)
 }
 
 /// Returns as many GPUs as in `patched` on fewer nodes, if the booking can move there without disturbing a further run.
@@ -91,8 +109,13 @@ fn find_compact_choice(
                     && state.is_booking_holder(attempt.slot.run, &booking.stored.booking)
             })
         });
+    if is_used {
+        return None;
+    }
+
+    // Order the nodes by how many GPUs they can give without a further loss of work, and take GPUs in that order.
     let mut nodes = BTreeSet::new();
-    for (node, _) in state.nodes().filter(|(_, node)| node.pool == booking.stored.pool && !is_used) {
+    for (node, _) in state.nodes().filter(|(_, node)| node.pool == booking.stored.pool) {
         let is_free = |device: &usize| {
             patched.contains(&(node, *device))
                 || rate_device(input, booking, node, *device) <= Disturbance::Stops
@@ -104,6 +127,7 @@ fn find_compact_choice(
         .into_iter()
         .flat_map(|(_, node, devices)| devices.into_iter().map(move |device| (node, device)));
     let compact = Vec::from_iter(gpus.take(patched.len()));
+
     let count_nodes =
         |gpus: &[(NodeId, usize)]| BTreeSet::from_iter(gpus.iter().map(|(node, _)| *node)).len();
     (compact.len() == patched.len() && count_nodes(&compact) < count_nodes(patched)).then_some(compact)
@@ -118,7 +142,12 @@ fn list_taken(input: &PlanInput<'_>, bookings: &[PlannedBooking], at: usize) -> 
         let is_named = !matches!(booking.resources, BookedResources::Gpus { .. });
         // Ignore the elapsed part of this window, which may overlap another window that has already ended.
         let is_in_the_way = booking.overlaps(BookingWindow { from: window.from.max(input.wall), ..window });
-        for (node, part) in other.parts.iter().filter(|_| (is_named || position < at) && is_in_the_way) {
+        let has_precedence = is_named || position < at;
+        if !has_precedence || !is_in_the_way {
+            continue;
+        }
+
+        for (node, part) in &other.parts {
             let devices = taken.entry(*node).or_default();
             *devices = devices.union(part.devices);
         }
@@ -142,16 +171,21 @@ fn rank_candidates(
         let available = find_available(node).difference(own).iter();
         let rated: Vec<_> =
             available.map(|device| (rate_device(input, booking, node, device), device)).collect();
+
+        // Find the node's GPUs that a later booking has for the same time.
         let window = booking.stored.booking.list_windows_from(input.wall)[0];
         let of_later = later
             .iter()
             .filter(|other| other.stored.booking.overlaps(window))
             .filter_map(|other| other.stored.gpus.get(&node));
         let assigned = of_later.copied().fold(Devices::NONE, Devices::union);
+
         let undisturbed = rated
             .iter()
             .filter(|(cost, device)| *cost == Disturbance::None && !assigned.contains(*device))
             .count();
+
+        // Among equally cheap GPUs, prefer a node that the booking already uses, and then the one that offers the most.
         ranked.extend(rated.into_iter().map(|(cost, device)| {
             (cost, assigned.contains(device), own.is_empty(), Reverse(undisturbed), node, device)
         }));
@@ -159,11 +193,14 @@ fn rank_candidates(
     ranked.into_iter().map(|(.., node, device)| (node, device)).collect()
 }
 
+/// Returns what it would cost to book one GPU for the next window of `booking`.
 fn rate_device(input: &PlanInput<'_>, booking: &PlannedBooking, node: NodeId, device: usize) -> Disturbance {
     let state = input.state;
     if state.find_foreign_gpus(node).contains(device) {
         return Disturbance::Foreign;
     }
+
+    // The attempts of others are in the way, unless they end before the window.
     let start = booking.periods[0].start.max(input.now);
     let users = state.attempts_on(node).map(|(_, attempt)| attempt).filter(|attempt| {
         attempt.devices.contains(device)

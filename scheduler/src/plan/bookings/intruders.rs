@@ -22,11 +22,14 @@ impl PlannedBooking {
     pub(crate) fn list_intruders<'a>(&self, state: &'a State, node: NodeId) -> Vec<(Fence, &'a Attempt)> {
         let size = state.node(node).and_then(|node| Some(node.capacity(state.pool(node.pool)?)));
         let Some((size, part)) = size.zip(self.parts.get(&node)) else { return Vec::new() };
+
         let of_others = state.attempts_on(node).filter(|(_, attempt)| {
             attempt.stopping.is_none() && !state.is_booking_holder(attempt.slot.run, &self.stored.booking)
         });
         let (mut intruders, beside): (Vec<_>, Vec<_>) =
             of_others.partition(|(_, attempt)| part.overlaps(attempt.granted_devices()));
+
+        // Of the attempts beside the booked GPUs, the oldest that outlast the window's start stay as long as there is room.
         let order = |fence, attempt: &Attempt| (attempt.stated_end() > self.periods[0].start, Reverse(fence));
         let beside: BTreeMap<_, _> =
             beside.into_iter().map(|(fence, attempt)| (order(fence, attempt), attempt)).collect();

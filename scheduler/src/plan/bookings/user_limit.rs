@@ -38,7 +38,9 @@ impl PlannedBooking {
     /// Counts a start of this pass, which replaces the claim of its run.
     pub(crate) fn record_start(&mut self, state: &State, run: RunId, places: &[Place]) {
         if self.stored.booking.gpus_per_user.is_some() {
-            self.holdings.values_mut().for_each(|own| own.retain(|held| !held.is_claim || held.run != run));
+            for own in self.holdings.values_mut() {
+                own.retain(|held| !held.is_claim || held.run != run);
+            }
             self.add_holding(state, run, places, Millis::NEVER, false);
         }
     }
@@ -60,22 +62,26 @@ impl PlannedBooking {
     /// that starts before a window counts if it lasts into that window.
     pub(crate) fn exceeds_user_limit(&self, state: &State, who: &Eligibility, start: Millis) -> bool {
         let Some(max) = self.stored.booking.gpus_per_user else { return false };
-        let Some(run) = state.run(who.run).filter(|_| state.is_booking_holder(who.run, &self.stored.booking))
-        else {
+        if !state.is_booking_holder(who.run, &self.stored.booking) {
             return false;
-        };
+        }
+        let Some(run) = state.run(who.run) else { return false };
+
         // A holder's run is not stopped when the window begins, so it does not matter whether it may cross bookings.
         let end = start.after(if who.may_cross { run.assumed_time() } else { who.lead });
         let Some(period) = self.periods.iter().find(|period| start < period.end && period.start < end) else {
             return false;
         };
+
         let each = self.parts.values().map(|part| who.need.on(&part.resources).gpu_milli).max().unwrap_or(0);
+
         // A gang that starts again has given up its members.
         let is_replaced = |held: &BookedHolding| {
             held.run == who.run && (held.is_claim || (run.gang().is_some() && !who.is_started))
         };
         let own = self.holdings.get(principal::user_of(state.owner(who.run))).into_iter().flatten();
         let kept = own.filter(|held| held.until > start.max(period.start) && !is_replaced(held));
+
         let total = kept.map(|held| held.gpu_milli).sum::<u64>() + u64::from(each) * u64::from(who.members);
         each > 0 && total > u64::from(max) * 1000
     }

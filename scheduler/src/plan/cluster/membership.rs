@@ -58,37 +58,20 @@ pub fn is_settled(state: &State, members: &Members) -> bool {
 /// Returns the next step towards the desired membership, or `None` if there is nothing to do or the leader must wait.
 pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
     let members = view.members;
-    if members.is_joint() && mutants::is(Mutant::StayJoint) {
+    if mutants::is(Mutant::StayJoint) && members.is_joint() {
         return None;
     }
+
+    // A change that has begun ends first. A leader that is not a voter of the new configuration must not lead it.
     if members.is_joint() {
-        // A leader that is not a voter of the new configuration must not lead it.
-        return if members.voters.contains(&view.own.0) {
-            Some(MembershipStep::Change(MembershipChange::leave_joint()))
-        } else {
-            successor(state, view).map(MembershipStep::Transfer)
-        };
-    }
-    let mut steps = Vec::new();
-    for (id, controller) in state.controllers() {
-        let votes = members.voters.contains(&id.0);
-        let follows = members.learners.contains(&id.0);
-        match controller.wish {
-            DesiredRole::Voter if !votes && !follows => steps.push((id.0, Role::Learner)),
-            DesiredRole::Voter
-                if follows
-                    && !mutants::is(Mutant::NeverPromote)
-                    // Promote one voter at a time: two new voters could form a majority that lacks the files uploaded
-                    // since the last scan.
-                    && (view.survey.is_none() || steps.iter().all(|(_, role)| *role != Role::Voter))
-                    && delays_vote(state, view, id, controller).is_none() =>
-            {
-                steps.push((id.0, Role::Voter))
-            }
-            DesiredRole::Learner if !follows => steps.push((id.0, Role::Learner)),
-            DesiredRole::Voter | DesiredRole::Learner | DesiredRole::Leaving => {}
+        if members.voters.contains(&view.own.0) {
+            return Some(MembershipStep::Change(MembershipChange::leave_joint()));
         }
+        return successor(state, view).map(MembershipStep::Transfer);
     }
+
+    // Controllers get their roles, and then those that are leaving are removed.
+    let mut steps = list_role_changes(state, view);
     let mut gone = None;
     for id in list_leaving(state, view) {
         if !members.contains(id.0) {
@@ -97,6 +80,8 @@ pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
             steps.push((id.0, Role::Gone));
         }
     }
+
+    // A leader that would lose its vote hands over first.
     if steps.iter().any(|(id, role)| *id == view.own.0 && *role != Role::Voter) {
         if let Some(successor) = successor(state, view) {
             return Some(MembershipStep::Transfer(successor));
@@ -104,6 +89,7 @@ pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
         // Postpone the leader's own step but keep the other steps, one of which creates the voter that can take over.
         steps.retain(|(id, _)| *id != view.own.0);
     }
+
     // The remaining voters must be able to commit entries, including this change, so a removal waits until a majority
     // of them is reachable. Learners can be removed at any time.
     let removes_voter = |(id, role): &(u64, Role)| *role == Role::Gone && members.voters.contains(id);
@@ -114,11 +100,38 @@ pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
             steps.pop();
         }
     }
+
     if steps.is_empty() {
-        gone.map(MembershipStep::Forget)
-    } else {
-        Some(MembershipStep::Change(MembershipChange { steps }))
+        return gone.map(MembershipStep::Forget);
     }
+    Some(MembershipStep::Change(MembershipChange { steps }))
+}
+
+/// Lists the controllers that become learners or voters now.
+fn list_role_changes(state: &State, view: &LeaderView<'_>) -> Vec<(u64, Role)> {
+    let mut steps = Vec::new();
+    for (id, controller) in state.controllers() {
+        let votes = view.members.voters.contains(&id.0);
+        let follows = view.members.learners.contains(&id.0);
+        match controller.wish {
+            DesiredRole::Voter if follows => {
+                // Promote one voter at a time: two new voters could form a majority that lacks the files uploaded since
+                // the last scan.
+                let must_wait = view.survey.is_some() && steps.iter().any(|(_, role)| *role == Role::Voter);
+                if !must_wait && delays_vote(state, view, id, controller).is_none() {
+                    steps.push((id.0, Role::Voter));
+                }
+            }
+            DesiredRole::Voter if !votes => steps.push((id.0, Role::Learner)),
+            DesiredRole::Learner if !follows => steps.push((id.0, Role::Learner)),
+            DesiredRole::Voter | DesiredRole::Learner | DesiredRole::Leaving => {}
+        }
+    }
+
+    if mutants::is(Mutant::NeverPromote) {
+        steps.retain(|(_, role)| *role != Role::Voter);
+    }
+    steps
 }
 
 /// Lists the controllers that are to be removed. Unreachable ones come first, because each live voter that is removed
@@ -180,7 +193,12 @@ fn delays_removal(
     if let Some((successor, _)) = awaited {
         return Some(format!("c{}, which replaces it, does not vote yet", successor.0));
     }
-    let scan = view.survey.filter(|_| voters.contains(&id.0))?;
+
+    // The remaining conditions protect the files of a voter.
+    if !voters.contains(&id.0) {
+        return None;
+    }
+    let scan = view.survey?;
     // An unreachable voter is removed in the same change that promotes its successor, since an extra voter in between would
     // only raise the quorum.
     let is_swap = |other: u64| {
@@ -191,6 +209,7 @@ fn delays_removal(
     {
         return Some("another voter changes first".to_owned());
     }
+
     copies::delays_removal(scan, view.members, id, view.is_connected(id.0))
 }
 

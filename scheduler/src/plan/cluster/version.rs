@@ -6,5 +6,6 @@ use crate::state::State;
 /// `own` is the version that this controller supports.
 pub fn next(state: &State, own: u32) -> Option<u32> {
     let all = state.controllers().map(|(_, known)| known.card.supports).min()?;
-    Some(all.min(own)).filter(|to| *to > state.version())
+    let supported = all.min(own);
+    (supported > state.version()).then_some(supported)
 }

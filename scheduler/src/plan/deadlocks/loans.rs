@@ -25,17 +25,29 @@ pub fn offer(state: &State, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<
     let neighbours = state.attempts_on(state.attempt(lender)?.node).map(|(fence, _)| fence);
     let waits = |fence: &Fence| waiting.contains(fence) && !find_awaited(state, *fence).is_empty();
     let on_node: Vec<Fence> = neighbours.filter(waits).collect();
+
     let mut tried = BTreeSet::new();
-    find_awaited(state, lender).into_iter().find_map(|child| {
-        state.run(child).filter(|run| run.startable() > 0 && tried.insert((run.pool, run.demand())))?;
-        let mut offer = LoanOffer { lender, child, waiting: on_node.clone(), is_last_resort: false };
+    for child in find_awaited(state, lender) {
+        // Children with the same demand get the same answer.
+        let Some(run) = state.run(child).filter(|run| run.startable() > 0) else { continue };
+        if !tried.insert((run.pool, run.demand())) {
+            continue;
+        }
+
+        let offer = LoanOffer { lender, child, waiting: on_node.clone(), is_last_resort: false };
         if state.loan_for(&offer).is_some() {
             return Some(offer);
         }
-        offer.is_last_resort = true;
-        let is_needed = || is_at_limit(state, child, lender) || !has_other_place(state, child, waiting);
-        (state.loan_for(&offer).is_some() && is_needed()).then_some(offer)
-    })
+
+        // A loan of last resort is only for a child that cannot start in any other way.
+        let offer = LoanOffer { is_last_resort: true, ..offer };
+        if state.loan_for(&offer).is_some()
+            && (is_at_limit(state, child, lender) || !has_other_place(state, child, waiting))
+        {
+            return Some(offer);
+        }
+    }
+    None
 }
 
 /// Returns the children that `attempt` must give up because they are deadlocked: they, or their descendants, need
@@ -54,12 +66,15 @@ pub fn deadlocked_children(state: &State, attempt: Fence, waiting: &BTreeSet<Fen
     if blocked.is_empty() || !cannot_lend(&attempt) {
         return Vec::new();
     }
+
+    // Of all attempts that can lend nothing, only the newest in a deadlock gives up children.
     let suspects = waiting.iter().copied().filter(cannot_lend);
     let waits =
         suspects.flat_map(|fence| find_awaited(state, fence).into_iter().map(move |child| (fence, child)));
     if youngest_stuck(state, waits) != Some(attempt) {
         return Vec::new();
     }
+
     // Give up the direct child instead of the blocked descendant, because a sweep would just replace a cancelled trial.
     let parent_run = state.attempt(attempt).map(|attempt| attempt.slot.run);
     let child_above = |run: RunId| {
@@ -120,9 +135,12 @@ fn could_borrow(state: &State, lender: Fence, child: RunId, waiting: &BTreeSet<F
 /// Returns `true` if quota will allow `child` the GPUs that the waiting attempts on `node` cannot lend to it, because
 /// theirs are too small, of the wrong model, out of service or another user's.
 fn has_quota_for_unlent_gpus(state: &State, child: RunId, node: NodeId, waiting: &BTreeSet<Fence>) -> bool {
-    let need = state.need_on(child, node).and_then(|need| need.gpus());
-    let Some(need) = need.filter(|_| state.version() >= version::HELD_LIMITS) else { return true };
+    if state.version() < version::HELD_LIMITS {
+        return true;
+    }
+    let Some(need) = state.need_on(child, node).and_then(|need| need.gpus()) else { return true };
     let (count, each) = need.parts();
+
     let is_lent = |device: &usize| {
         let lenders = state.attempts_on(node).filter(|(fence, attempt)| {
             waiting.contains(fence)
@@ -131,6 +149,7 @@ fn has_quota_for_unlent_gpus(state: &State, child: RunId, node: NodeId, waiting:
         });
         lenders.map(|(_, attempt)| attempt.resources.gpu_milli).sum::<u32>() >= u32::from(each)
     };
+
     let missing = count.saturating_sub(state.find_usable_gpus(node, child).iter().filter(is_lent).count());
     let part = Resources { gpu_milli: missing as u32 * u32::from(each), ..Resources::default() };
     state.allows_holding_after(child, part, Place { node, devices: Devices::NONE }, &|fence| {

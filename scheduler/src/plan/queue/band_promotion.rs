@@ -16,6 +16,7 @@ pub(crate) fn promote(input: &PlanInput<'_>, queue: &Queue, plan: &mut Plan) {
             }
             return false;
         }
+
         if demands.is_item()
             && let Some(shape) = lane.shape(&demands.bounds.min)
         {
@@ -25,6 +26,7 @@ pub(crate) fn promote(input: &PlanInput<'_>, queue: &Queue, plan: &mut Plan) {
         }
         true
     });
+
     plan.steps += steps;
     if !due.is_empty() {
         plan.commands.push(PlanCommand::Promote { runs: due });

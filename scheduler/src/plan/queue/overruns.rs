@@ -14,8 +14,11 @@ pub(crate) fn record_overrun(view: PoolInPass<'_>, plan: &mut Plan) {
     if options.classes.values().chain([&options.rules]).all(|rules| rules.limits.time.is_none()) {
         return;
     }
+
     let nodes = BTreeSet::from_iter(view.nodes.list_ends(view.id, Millis(0)..now).map(|(_, node)| node));
     let mut attempts = nodes.into_iter().flat_map(|node| state.attempts_on(node));
     let found = attempts.find(|(_, attempt)| state.is_new_overrun(attempt, now));
-    plan.commands.extend(found.map(|(fence, _)| PlanCommand::RecordOverrun { fence }));
+    if let Some((fence, _)) = found {
+        plan.commands.push(PlanCommand::RecordOverrun { fence });
+    }
 }

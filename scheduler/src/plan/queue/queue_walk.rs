@@ -6,6 +6,7 @@ use crate::command::QueueOrder;
 use crate::ids::RunId;
 use crate::index::{Lane, Rank};
 use crate::mutants::{self, Mutant};
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::PlanInput;
 use crate::state::pools::Pool;
 use crate::state::quota::Ratio;
@@ -99,12 +100,15 @@ impl<'q, T> QueueWalk<'q, T> {
         let order = pool.settings.order;
         let mut people = Vec::<PersonTurns<'q, T>>::new();
         let mut teams = Vec::new();
+
+        // Sort the parts into teams and people, as far as the pool's order tells those apart.
         for (lane, rank, part) in parts {
             let previous = people.last().map(|person| person.lane);
             let is_new_team =
                 previous.is_none_or(|last| order != QueueOrder::Strict && last.team() != lane.team());
             let is_new_user =
                 previous.is_some_and(|last| order == QueueOrder::People && last.user() != lane.user());
+
             if is_new_team {
                 teams.push(TeamTurns { share: Ratio::NOTHING, first: None, people: BinaryHeap::new() });
             }
@@ -120,6 +124,7 @@ impl<'q, T> QueueWalk<'q, T> {
                 person.parts.push(QueuePart::new(lane, rank, part, None));
             }
         }
+
         let mut walk = QueueWalk {
             people,
             teams,
@@ -138,30 +143,46 @@ impl<'q, T> QueueWalk<'q, T> {
         walk
     }
 
+    /// Looks up the shares that will be compared: those of several teams, and those of several people in one team.
     fn load_shares(&mut self, shares: &PoolShares<'_>) {
-        let has_rival_teams = self.teams.len() > 1 && !mutants::is(Mutant::IgnoreShares);
+        let has_rival_teams = self.teams.len() > 1;
         for people in self.people.chunk_by_mut(|one, other| one.team == other.team) {
+            let name = people[0].lane.team();
+            let team = &mut self.teams[people[0].team];
             if has_rival_teams {
-                self.teams[people[0].team].share = shares.find_team_share(people[0].lane.team(), 0);
+                team.share = shares.find_team_share(name, 0);
             }
-            if people.len() > 1 {
-                self.teams[people[0].team].first =
-                    people.iter().filter_map(|person| Some(person.parts.peek()?.rank)).min();
+            if mutants::is(Mutant::IgnoreShares) {
+                team.share = Ratio::NOTHING;
             }
-            if people.len() > 1 && !mutants::is(Mutant::IgnorePeople) {
-                let find_first =
-                    |person: &PersonTurns<'q, T>| Some((person.lane.user(), person.parts.peek()?.rank.run()));
-                let waiting: Vec<_> = people.iter().filter_map(find_first).collect();
-                let found = shares.list_personal_shares(people[0].lane.team(), &waiting);
-                people.iter_mut().zip(found).for_each(|(person, share)| person.share = share);
+
+            if people.len() == 1 {
+                continue;
+            }
+            team.first = people.iter().filter_map(|person| Some(person.parts.peek()?.rank)).min();
+            if mutants::is(Mutant::IgnorePeople) {
+                continue;
+            }
+
+            let find_first =
+                |person: &PersonTurns<'q, T>| Some((person.lane.user(), person.parts.peek()?.rank.run()));
+            let waiting = Vec::from_iter(people.iter().filter_map(find_first));
+            debug_assert_eq!(waiting.len(), people.len(), "every person of a new walk has a part");
+            for (person, share) in people.iter_mut().zip(shares.list_personal_shares(name, &waiting)) {
+                person.share = share;
             }
         }
     }
 
     fn assign_turns(&mut self) {
-        if self.is_shared() {
-            (0..self.people.len()).for_each(|person| self.requeue_person(person));
-            (0..self.teams.len()).for_each(|team| self.requeue_team(team));
+        if !self.is_shared() {
+            return;
+        }
+        for person in 0..self.people.len() {
+            self.requeue_person(person);
+        }
+        for team in 0..self.teams.len() {
+            self.requeue_team(team);
         }
     }
 
@@ -192,9 +213,12 @@ impl<'q, T> QueueWalk<'q, T> {
             let parts = std::mem::take(&mut person.parts).into_iter();
             person.parts = parts.map(|old| QueuePart::new(old.lane, old.rank, old.part, Some(key))).collect();
         }
+
         self.current = None;
         self.order.clear();
-        self.teams.iter_mut().for_each(|team| team.people.clear());
+        for team in &mut self.teams {
+            team.people.clear();
+        }
         self.assign_turns();
     }
 
@@ -204,7 +228,9 @@ impl<'q, T> QueueWalk<'q, T> {
 
     /// Records a start of `run`. A pin holds for only one element of an array.
     pub(crate) fn unpin(&mut self, run: RunId) {
-        self.pinned = self.pinned.filter(|pinned| *pinned != run);
+        if self.pinned == Some(run) {
+            self.pinned = None;
+        }
     }
 
     /// Returns whether shares are compared, so that the order can change with each start.
@@ -236,7 +262,7 @@ impl<'q, T> QueueWalk<'q, T> {
 
     /// Adds a part of the lane that was served last.
     pub(crate) fn push(&mut self, lane: &'q Lane, rank: Rank, part: T) {
-        if let Some(person) = self.current {
+        if let Some(person) = must_exist(self.current) {
             self.people[person].parts.push(QueuePart::new(lane, rank, part, self.sort_key));
         }
     }
@@ -254,7 +280,9 @@ impl<'q, T> QueueWalk<'q, T> {
 
     /// Defers a part of the lane that was served last, until [`QueueWalk::resume_deferred`] is called.
     pub(crate) fn defer(&mut self, lane: &'q Lane, rank: Rank, part: T) {
-        self.deferred.extend(self.current.map(|person| (person, QueuePart::new(lane, rank, part, None))));
+        if let Some(person) = must_exist(self.current) {
+            self.deferred.push((person, QueuePart::new(lane, rank, part, None)));
+        }
     }
 
     /// Restarts a finished walk with the parts that were deferred.

@@ -70,6 +70,8 @@ impl<'a> PoolShares<'a> {
     pub(crate) fn list_personal_shares(&self, team: &str, people: &[(&str, RunId)]) -> Vec<Ratio> {
         let histories = self.pool.people.get(team);
         let capacity = self.pool.capacity();
+
+        // Look up each person's present use, and the past use for each unit of weight.
         let find_use = |(user, _): &(&str, RunId)| {
             let history = histories.and_then(|users| users.get(*user)).copied().unwrap_or_default();
             let past = history.average_milli(self.input.now).into();
@@ -80,12 +82,18 @@ impl<'a> PoolShares<'a> {
             over: uses.iter().map(|(_, past)| past.over).sum(),
             under: uses.iter().map(|(_, past)| past.under).sum(),
         };
-        let compute = |(&(present, past), (_, next)): (&(u64, Ratio), &(&str, RunId))| {
-            let next = (past > mean).then(|| self.input.state.run(*next)).flatten();
-            let advance = next.map_or(0, |run| run.need.on(capacity).dominant_part(capacity) * 7 / 8);
-            Ratio { over: u128::from(present + advance) * 1000 + past.over, ..past }
-        };
-        uses.iter().zip(people).map(compute).collect()
+
+        let mut shares = Vec::with_capacity(people.len());
+        for (&(present, past), &(_, next)) in uses.iter().zip(people) {
+            let mut advance = 0;
+            if past > mean
+                && let Some(run) = self.input.state.run(next)
+            {
+                advance = run.need.on(capacity).dominant_part(capacity) * 7 / 8;
+            }
+            shares.push(Ratio { over: u128::from(present + advance) * 1000 + past.over, ..past });
+        }
+        shares
     }
 
     /// Returns the weight of `team`, taken from the run quota or else from the quota on the pool's VMs. The default
