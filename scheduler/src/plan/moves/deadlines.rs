@@ -6,6 +6,7 @@ use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
 use crate::index::Index;
 use crate::mutants::{self, Mutant};
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::{Growth, PoolsView};
@@ -30,6 +31,7 @@ struct DeadlineRun<'a> {
     others: &'a [(PoolId, &'a Pool)],
 }
 
+/// Moves runs with a deadline between low-priority and dedicated pools, according to their progress.
 pub(crate) fn keep_deadlines<'a>(
     input: &PlanInput<'a>,
     index: &Index,
@@ -40,12 +42,14 @@ pub(crate) fn keep_deadlines<'a>(
     if runs_with_deadline.peek().is_none() {
         return;
     }
+
     let decided = plan.decided_runs();
     let mut others: DedicatedPools<'a> = BTreeMap::new();
     for id in runs_with_deadline.filter(|id| !decided.contains(id)) {
-        let Some(run) = input.state.run(id) else { continue };
+        let Some(run) = must_exist(input.state.run(id)) else { continue };
         let Some(pool) = input.state.pool(run.pool) else { continue };
         let others = others.entry(run.pool).or_insert_with(|| find_dedicated_pools(input.state, pool));
+
         match pool.settings.tier {
             Tier::LowPriority if run.startable() > 0 => {
                 wait_or_move(input, index, DeadlineRun { id, run, pool, others }, growth, plan);
@@ -97,8 +101,14 @@ fn wait_or_move(
     let Some(deadline) = move_time(others).and_then(|change| deadline(run, change)) else { return };
     let done = worked(run);
     let passed = input.now.since(run.queued);
-    if !deadline.is_behind(done, passed) || mutants::is(Mutant::MissDeadline) {
-        return plan.look_again_at(run.queued.after(deadline.behind_after(done)).after(Millis(1)));
+    let mut is_behind = deadline.is_behind(done, passed);
+    if mutants::is(Mutant::MissDeadline) {
+        is_behind = false;
+    }
+
+    if !is_behind {
+        plan.look_again_at(run.queued.after(deadline.behind_after(done)).after(Millis(1)));
+        return;
     }
     plan.waits = true;
     // Booting nodes may go to other runs, so a run with no slack before its deadline does not wait for them.
@@ -124,8 +134,10 @@ fn move_anywhere(
     growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) {
-    let cheaper = run.terms.as_ref().and_then(|settings| settings.cheaper);
-    let Some(cheaper) = cheaper.filter(|_| !is_coming(index, run, pool, growth)) else { return };
+    let Some(cheaper) = run.terms.as_ref().and_then(|settings| settings.cheaper) else { return };
+    if is_coming(index, run, pool, growth) {
+        return;
+    }
     plan.waits = true;
     let cheaper = input.state.pool(cheaper).map(|pool| (cheaper, pool));
     let others = others.iter().copied().filter(|(other, _)| *other != run.pool);
@@ -138,16 +150,19 @@ fn return_to_low_priority(input: &PlanInput<'_>, id: RunId, run: &Run, pool: &Po
     let Some(settings) = run.terms.as_deref() else { return };
     let first = run.elements.placed().next().and_then(|(_, fence)| input.state.attempt(fence));
     let Some(first) = first.filter(|first| first.stopping.is_none()) else { return };
+
     // Do not move back a run without checkpoints, which would restart from scratch, or a run that was evicted too
     // often.
     let was_evicted_too_often = settings.dedicated_after.is_some_and(|max| first.tries.evicted >= max);
     if !run.has_save() || run.is_protected() || was_evicted_too_often {
         return;
     }
+
     let cheaper = settings.cheaper.filter(|from| input.state.may_choose_pool(*from));
     let Some(cheaper) = cheaper.and_then(|from| input.state.pool(from)) else { return };
     let change = pool.usual_boot_time().max(cheaper.usual_boot_time());
     let Some(deadline) = deadline(run, change) else { return };
+
     // Only work up to the last checkpoint counts, because the move loses the rest.
     match deadline.ahead_in(settings.worked, input.now.since(run.queued)) {
         Some(Millis(0)) => plan.commands.push(PlanCommand::Postpone { run: id }),

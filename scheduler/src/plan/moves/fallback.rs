@@ -5,6 +5,7 @@ use super::routes::{FallbackRoute, Routes, fallback_delay};
 use super::run_moves::{MoveObstacle, find_dedicated_pools, find_obstacle, is_settled, may_take, move_run};
 use crate::ids::{PoolId, RunId};
 use crate::index::{Index, Queue, Rank, ShapeQueue};
+use crate::plan::assertions::must_exist;
 use crate::plan::bookings::list_planned;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::eligibility::Eligibility;
@@ -40,27 +41,38 @@ pub(crate) fn fall_back(
     plan: &mut Plan,
 ) {
     let Some(queue) = unplaced.queue else { return };
-    let evicted =
-        queue.evicted_too_often().filter(|_| pool.settings.tier == Tier::LowPriority).take(MOVES_PER_PASS);
-    for run in evicted {
-        // Changes in other pools do not mark this pool as dirty, so replan it periodically.
-        plan.waits = true;
-        move_run(input, run, &find_dedicated_pools(input.state, pool), pools, growth, plan);
+
+    // Runs that were evicted too often go to dedicated VMs. Changes in other pools do not mark this pool as dirty, so replan
+    // it periodically.
+    if pool.settings.tier == Tier::LowPriority {
+        for run in queue.evicted_too_often().take(MOVES_PER_PASS) {
+            plan.waits = true;
+            move_run(input, run, &find_dedicated_pools(input.state, pool), pools, growth, plan);
+        }
     }
-    if (!unplaced.is_empty() || unplaced.has_limited)
-        && !pool.settings.policy.fallbacks.is_empty()
-        && (unplaced.has_limited || unplaced.first_gang.is_some() || !gets_nodes(id, pool, pools, growth))
-    {
-        plan.waits = true;
-        let decided = plan.decided_runs();
-        let arrivals = Vec::from_iter(growth.arrivals.iter().copied().filter(|run| !decided.contains(run)));
-        list_charges(input, &arrivals, id)
-            .for_each(|(subject, holding)| growth.quota.charge(&subject, &[holding], input.moment()));
-        // Without backfill, new nodes help no run while the first one cannot start on them.
-        let is_stuck = unplaced.head.is_some_and(|(head, _)| !awaits_nodes(input, head, pools, growth));
-        Mover::new(input, pools, growth, plan).move_queue(id, pool, queue, is_stuck);
-        list_charges(input, &arrivals, id)
-            .for_each(|(subject, holding)| growth.quota.refund(&subject, &[holding], input.moment()));
+
+    // Single runs stay while the pool gets nodes. Those may not be enough for a gang, and do not help a run at a limit.
+    if pool.settings.policy.fallbacks.is_empty() || (unplaced.is_empty() && !unplaced.has_limited) {
+        return;
+    }
+    if !unplaced.has_limited && unplaced.first_gang.is_none() && gets_nodes(id, pool, pools, growth) {
+        return;
+    }
+    plan.waits = true;
+
+    // While the moves are chosen, keep the quota that recently moved runs will need in other pools.
+    let decided = plan.decided_runs();
+    let arrivals = Vec::from_iter(growth.arrivals.iter().copied().filter(|run| !decided.contains(run)));
+    for (subject, holding) in list_charges(input, &arrivals, id) {
+        growth.quota.charge(&subject, &[holding], input.moment());
+    }
+
+    // Without backfill, new nodes help no run while the first one cannot start on them.
+    let is_stuck = unplaced.head.is_some_and(|(head, _)| !awaits_nodes(input, head, pools, growth));
+    Mover::new(input, pools, growth, plan).move_queue(id, pool, queue, is_stuck);
+
+    for (subject, holding) in list_charges(input, &arrivals, id) {
+        growth.quota.refund(&subject, &[holding], input.moment());
     }
 }
 
@@ -87,18 +99,18 @@ pub(crate) fn move_guests(input: &PlanInput<'_>, index: &Index, growth: &mut Gro
     }
 }
 
-/// Lists the runs that have just moved to another pool, and have not started there yet.
+/// Lists the runs that have just moved to another pool, and have not started there yet. They matter only to run quotas.
 pub(crate) fn list_arrivals(input: &PlanInput<'_>, index: &Index) -> Vec<RunId> {
     let state = input.state;
-    let guests =
-        index.waiting_guests(input.now).take(if state.run_quota().is_empty() { 0 } else { GUESTS_PER_PASS });
-    guests
-        .filter(|id| {
-            state
-                .run(*id)
-                .is_some_and(|run| run.elements.counts().placed == 0 && !is_settled(input, *id, run))
-        })
-        .collect()
+    if state.run_quota().is_empty() {
+        return Vec::new();
+    }
+
+    let has_just_arrived = |id: &RunId| {
+        must_exist(state.run(*id))
+            .is_some_and(|run| run.elements.counts().placed == 0 && !is_settled(input, *id, run))
+    };
+    index.waiting_guests(input.now).take(GUESTS_PER_PASS).filter(has_just_arrived).collect()
 }
 
 /// Lists the quota that `arrivals` will need in pools other than `except`.
@@ -122,10 +134,11 @@ fn gets_nodes(id: PoolId, pool: &Pool, pools: PoolsView<'_>, growth: &mut Growth
 
 /// Returns `true` if new nodes of its present pool will let the run `id` start, which therefore does not move.
 fn awaits_nodes(input: &PlanInput<'_>, id: RunId, pools: PoolsView<'_>, growth: &mut Growth<'_>) -> bool {
-    let found = input.state.run(id).and_then(|run| Some((run, input.state.pool(run.pool)?)));
-    let Some((run, pool)) = found.filter(|(run, pool)| gets_nodes(run.pool, pool, pools, growth)) else {
+    let Some(run) = must_exist(input.state.run(id)) else { return false };
+    let Some(pool) = input.state.pool(run.pool) else { return false };
+    if !gets_nodes(run.pool, pool, pools, growth) {
         return false;
-    };
+    }
     let timeline = PoolTimeline::new(list_planned(input, run.pool));
     let demand = run.demand();
     let view = PoolInPass { input, id: run.pool, pool, nodes: pools.nodes };
@@ -183,16 +196,20 @@ impl<'a, 'g> Mover<'a, 'g> {
         let delay = fallback_delay(input.state, id);
         let roots = queue.demands().map(|(lane, root)| (lane, root.bounds.first, root));
         let mut walk = QueueWalk::new(input, pool, roots);
-        while let Some((lane, first, demands)) = walk.next().filter(|_| !self.is_spent()) {
+
+        while !self.is_spent()
+            && let Some((lane, first, demands)) = walk.next()
+        {
             self.plan.steps += 1;
             let min = &demands.bounds.min;
-            if !self.is_due(demands.bounds.queued.after(delay))
-                || !fallbacks
-                    .iter()
-                    .any(|to| may_take(input, (min, first.run()), *to, self.pools, self.growth))
-            {
+            if !self.is_due(demands.bounds.queued.after(delay)) {
                 continue;
             }
+            if !fallbacks.iter().any(|to| may_take(input, (min, first.run()), *to, self.pools, self.growth)) {
+                continue;
+            }
+
+            // Descend to a single demand, whose runs move unless new nodes of this pool will serve them.
             if let Some(sides) = demands.sides() {
                 for side in sides {
                     walk.push(lane, side.bounds.first, side);
@@ -205,6 +222,7 @@ impl<'a, 'g> Mover<'a, 'g> {
         }
     }
 
+    /// Moves the runs of one demand in queue order, from a pool that has this number of `fallbacks`.
     fn move_equal_runs(&mut self, shape: &ShapeQueue, fallbacks: usize) {
         let state = self.input.state;
         let mut tries = 0;
@@ -212,21 +230,29 @@ impl<'a, 'g> Mover<'a, 'g> {
             if tries == MOVES_PER_PASS || self.is_spent() {
                 return;
             }
-            let Some(run) = state.run(id).filter(|_| !self.decided.contains(&id)) else { continue };
+            if self.decided.contains(&id) {
+                continue;
+            }
+            let Some(run) = must_exist(state.run(id)) else { continue };
             tries += 1;
             self.tries_left -= 1;
+
+            // A run is never split between pools.
             if run.elements.counts().placed > 0 {
                 continue;
             }
             let targets = self.find_due_pools(id, run);
             if move_run(self.input, id, &targets, self.pools, self.growth, self.plan) {
                 self.moves_left -= 1;
-            } else if targets.len() >= fallbacks
+                continue;
+            }
+
+            // If this run could try every fallback, the remaining runs cannot move either: they have the same demand and
+            // quota, and no additional candidate pools.
+            let has_tried_all = targets.len() >= fallbacks
                 && state.home_pool(id).is_none()
-                && targets.iter().all(|(targets, _)| state.meets_limits_of(id, *targets))
-            {
-                // The remaining runs cannot move either: they have the same demand and quota, and no additional
-                // candidate pools.
+                && targets.iter().all(|(target, _)| state.meets_limits_of(id, *target));
+            if has_tried_all {
                 return;
             }
         }
@@ -237,6 +263,7 @@ impl<'a, 'g> Mover<'a, 'g> {
         let pools = self.pools;
         let state = input.state;
         self.plan.steps += 1;
+
         let is_limited =
             state.workspace_of(run.workspace).is_some_and(|workspace| workspace.room() < run.members());
         // An unfinished pass may not have tried to place the run.
@@ -244,6 +271,7 @@ impl<'a, 'g> Mover<'a, 'g> {
         if is_limited || is_untried || self.decided.contains(&id) || !is_settled(input, id, run) {
             return;
         }
+
         let mut to = self.find_due_pools(id, run);
         if awaits_nodes(input, id, pools, self.growth) {
             // A node is already on its way, so move the run only if it can start in its home pool.
@@ -288,6 +316,7 @@ pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: 
     if awaits_nodes(input, id, pools, &mut growth) {
         return found;
     }
+
     for FallbackRoute { to, due } in Routes::new(input).find(id, run) {
         let name = to.1.settings.name.clone();
         match find_obstacle(input, id, run, to, pools, &mut growth) {
@@ -296,9 +325,16 @@ pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: 
             None => {}
         }
     }
+
     // Do not report missing serverless pools: they are deleted while unused, and users do not manage them.
-    let names = pool.settings.policy.fallbacks.iter().filter(|_| !pool.is_serverless());
-    let missing = names.filter(|name| state.find_pool(pool.workspace, name).is_none());
-    found.blocked.extend(missing.map(|name| (MoveObstacle::Closed, name.clone())));
+    if !pool.is_serverless() {
+        let missing = pool
+            .settings
+            .policy
+            .fallbacks
+            .iter()
+            .filter(|name| state.find_pool(pool.workspace, name).is_none());
+        found.blocked.extend(missing.map(|name| (MoveObstacle::Closed, name.clone())));
+    }
     found
 }

@@ -51,12 +51,14 @@ impl<'a> Routes<'a> {
         if let Some(home) = state.home_pool(id) {
             routes.extend(state.pool(home).map(|pool| FallbackRoute { to: (home, pool), due: Millis(0) }));
             routes.extend(self.list_fallbacks(home, id, run));
+
             // The deadline and eviction rules chose the tier of such a run, so returning home must not change that
             // tier.
             let tier = state.pool(run.pool).map(|pool| pool.settings.tier);
             let keeps_tier = run.is_timed() || run.is_tired();
             routes.retain(|route| !keeps_tier || Some(route.to.1.settings.tier) == tier);
         }
+
         // If the home pool and the current pool share a fallback, keep the home pool's route and its delay.
         let further = self.list_fallbacks(run.pool, id, run);
         let known: Vec<PoolId> = routes.iter().map(|route| route.to.0).collect();
@@ -80,7 +82,10 @@ impl<'a> Routes<'a> {
 
 /// Returns the time that a run must wait before it may use the fallbacks of `pool`.
 pub(super) fn fallback_delay(state: &State, pool: PoolId) -> Millis {
-    if mutants::is(Mutant::FallBackEarly) { Millis(0) } else { state.pool_options(pool).fallback_after }
+    if mutants::is(Mutant::FallBackEarly) {
+        return Millis(0);
+    }
+    state.pool_options(pool).fallback_after
 }
 
 /// Returns the time at which the current wait of `run` started. A promotion resets `waits_since`, but must not restart

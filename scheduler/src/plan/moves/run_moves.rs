@@ -73,6 +73,7 @@ pub(crate) fn move_run(
     let Some(run) = input.state.run(id) else { return false };
     let found = to.iter().find(|to| find_obstacle(input, id, run, **to, pools, growth).is_none());
     let Some((to, pool)) = found else { return false };
+
     // Deduct spare nodes even if the run starts on free capacity, because that may include idle nodes.
     let spare = growth.spare(*to, pool, pools);
     *spare = spare.saturating_sub(count_nodes(pool, &run.demand()));
@@ -95,21 +96,30 @@ pub(super) fn find_obstacle(
     let state = input.state;
     let demand = run.demand();
     if run.elements.counts().placed > 0 {
-        Some(MoveObstacle::PartlyPlaced)
-    } else if !state.may_choose_pool(to) {
-        Some(MoveObstacle::Closed)
-    } else if !pool.can_hold(&demand.need) {
-        Some(MoveObstacle::TooSmall)
-    } else if demand.require != 0 && !state.machines().has_pool(to) && !state.matches_vms(to, id) {
-        Some(MoveObstacle::Labels)
-    } else if !state.meets_limits_of(id, to) {
-        Some(MoveObstacle::Limits)
-    } else {
-        let has_quota = has_quota_in(input, (&demand, id), to, growth);
-        let can_start = (has_quota && has_spare_nodes(input, (&demand, id), (to, pool), pools, growth))
-            || (is_settled(input, id, run) && can_start_in(input, to, id, pools, growth));
-        (!can_start).then_some(if has_quota { MoveObstacle::Full } else { MoveObstacle::Quota })
+        return Some(MoveObstacle::PartlyPlaced);
     }
+    if !state.may_choose_pool(to) {
+        return Some(MoveObstacle::Closed);
+    }
+    if !pool.can_hold(&demand.need) {
+        return Some(MoveObstacle::TooSmall);
+    }
+    if demand.require != 0 && !state.machines().has_pool(to) && !state.matches_vms(to, id) {
+        return Some(MoveObstacle::Labels);
+    }
+    if !state.meets_limits_of(id, to) {
+        return Some(MoveObstacle::Limits);
+    }
+
+    // The run can start on idle or new nodes, or else on free capacity. The latter may be booked for it and need no quota.
+    let has_quota = has_quota_in(input, (&demand, id), to, growth);
+    if has_quota && has_spare_nodes(input, (&demand, id), (to, pool), pools, growth) {
+        return None;
+    }
+    if is_settled(input, id, run) && can_start_in(input, to, id, pools, growth) {
+        return None;
+    }
+    Some(if has_quota { MoveObstacle::Full } else { MoveObstacle::Quota })
 }
 
 /// Returns `true` if the pool `to` may be able to take a run whose demand is at least `min`, and that requires the same
@@ -121,16 +131,16 @@ pub(super) fn may_take(
     pools: PoolsView<'_>,
     growth: &mut Growth<'_>,
 ) -> bool {
-    input.state.may_choose_pool(to)
-        && pool.can_hold(&min.need)
-        && if has_quota_in(input, (min, first), to, growth) {
-            has_spare_nodes(input, (min, first), (to, pool), pools, growth)
-                || may_start_in(input, to, min, first, pools, growth)
-        } else {
-            // A run needs no quota within its own booking.
-            input.state.list_pool_bookings(to).next().is_some()
-                && may_start_in(input, to, min, first, pools, growth)
-        }
+    if !input.state.may_choose_pool(to) || !pool.can_hold(&min.need) {
+        return false;
+    }
+    if has_quota_in(input, (min, first), to, growth) {
+        return has_spare_nodes(input, (min, first), (to, pool), pools, growth)
+            || may_start_in(input, to, min, first, pools, growth);
+    }
+
+    // A run needs no quota within its own booking.
+    input.state.list_pool_bookings(to).next().is_some() && may_start_in(input, to, min, first, pools, growth)
 }
 
 /// Returns whether quota would let a run start in a pool, after the starts and moves of this pass.
@@ -168,7 +178,11 @@ fn has_spare_nodes(
     // runs of its own to do so.
     let is_healthy =
         !state.has_failed(pool) || state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) <= input.now;
-    let needed = if mutants::is(Mutant::MoveToFullPool) { 0 } else { count_nodes(pool, demand) };
+
+    let mut needed = count_nodes(pool, demand);
+    if mutants::is(Mutant::MoveToFullPool) {
+        needed = 0;
+    }
     are_alike
         && is_healthy
         && needed <= *growth.spare(id, pool, pools)

@@ -101,6 +101,8 @@ impl FairShareDrain {
         {
             return false;
         }
+
+        // Search among the pools that compete for the same quota.
         let quota_group = quota_group(&projected.later, &request.account);
         let mut donors = match self.donors.remove(&quota_group) {
             Some(donors) => donors,
@@ -118,6 +120,7 @@ impl FairShareDrain {
         let is_enough = search.find_nodes(&mut donors, reserved_for, self.nodes_left);
         let taken = search.taken;
         let changed = search.changed;
+
         // A failed search that took nodes has modified the donor list, so do not cache that list.
         if is_enough || !changed {
             self.donors.insert(quota_group, donors);
@@ -126,6 +129,7 @@ impl FairShareDrain {
             self.failed.insert(request.pool, request.batch_vcpu());
             return false;
         }
+
         self.nodes_left -= taken.len();
         // Nodes that are already in a fair-share drain need no new command.
         let stays = |node: &NodeId| input.state.node(*node).is_some_and(|node| !node.gives_way());
@@ -143,22 +147,31 @@ fn find_donors(
     projected: &ProjectedQuota,
     plan: &mut Plan,
 ) -> BinaryHeap<DonorPool> {
+    // Count the serving nodes that this pass already takes from each pool.
     let mut gone: BTreeMap<PoolId, u32> = BTreeMap::new();
     for node in projected.gone.iter().filter_map(|node| input.state.node(*node)) {
         *gone.entry(node.pool).or_default() += u32::from(node.serves());
     }
+
     let mut donors = BinaryHeap::new();
     for (id, pool) in input.state.pools() {
         let is_in_group = pool.settings.region == *region
             && pool.settings.tier == *tier
             && family.as_ref().is_none_or(|family| *family == pool.settings.size.family);
-        let Some(nodes) = index.pool_nodes(id).filter(|_| is_in_group) else { continue };
+        if !is_in_group {
+            continue;
+        }
+        let Some(nodes) = index.pool_nodes(id) else { continue };
+
+        // A pool can spare its ready nodes above `min_instances`. A node whose drain takes too long counts as ready.
         let slow = projected.slow.get(&id).map_or(0, Vec::len) as u32;
         let serving = (nodes.serving() + slow).saturating_sub(gone.get(&id).copied().unwrap_or(0));
         let spare = serving.saturating_sub(pool.settings.min_instances).min(nodes.ready() as u32 + slow);
+
         // Idle nodes of a pool with queued runs are kept for those runs.
         let idle = if index.queue(id).is_none() { nodes.idle().len() as u32 } else { 0 };
         let idle = idle.min(serving.saturating_sub(min_nodes(pool, Some(nodes))));
+
         let cooldown_ends = cooldown_ends(pool);
         if cooldown_ends > input.now {
             plan.look_again_at(cooldown_ends);
@@ -209,6 +222,7 @@ impl<'a> DrainSearch<'a> {
             let Some(mut donor) = donors.pop() else { break };
             let Some(pool) = self.input.state.pool(donor.pool.0) else { continue };
             let account = pool.account();
+
             // Earlier grants and drains may have lowered the donor's share. If so, put the donor back with its current
             // share.
             let share = self.projected.held.share(&account, 0);
@@ -216,14 +230,19 @@ impl<'a> DrainSearch<'a> {
                 donors.push(DonorPool { share, ..donor });
                 continue;
             }
+
             // If a quota account cannot spare a node in one pool, it cannot spare one in its other pools either.
             let scope = self.refusal_scope(donor.pool.0, &account);
             let is_candidate = donor.pool.0 != self.request.pool
                 && (donor.idle > 0 || !refused.contains(&scope))
                 && (donor.idle > 0 || !reserved_for.contains(&account))
                 && takes_from(&mut self.projected.later, pool, &self.request.account, self.now);
-            let node = if is_candidate { self.spare_node(&donor, pool) } else { None };
-            match node {
+            if !is_candidate {
+                skipped.push(donor);
+                continue;
+            }
+
+            match self.spare_node(&donor, pool) {
                 Some(node) => {
                     self.take(node, pool);
                     donor.has = donor.has.saturating_sub(pool.capacity().vcpu.into());
@@ -235,16 +254,15 @@ impl<'a> DrainSearch<'a> {
                     }
                 }
                 // The donor has no idle nodes left, so try its busy nodes.
-                None if is_candidate && donor.idle > 0 => donors.push(DonorPool { idle: 0, ..donor }),
+                None if donor.idle > 0 => donors.push(DonorPool { idle: 0, ..donor }),
                 None => {
-                    if is_candidate {
-                        refused.insert(scope);
-                    }
+                    refused.insert(scope);
                     skipped.push(donor);
                 }
             }
         }
         donors.extend(skipped);
+
         let is_enough = self.has_quota();
         // Put back the nodes that are not needed: several small nodes may have been taken before a large node that
         // suffices alone.
@@ -299,10 +317,16 @@ impl<'a> DrainSearch<'a> {
             let mut idle = self.index.pool_nodes(donor.pool.0)?.idle().map(|(_, node)| node);
             return idle.find(|node| !self.projected.gone.contains(node));
         }
+
+        // Compare the shares as they would be without the busy node.
         let node = self.next_node(donor.pool.0)?;
         self.projected.count_drained(pool);
-        let leaves = self.leaves_enough(donor, pool) || mutants::is(Mutant::GiveAll);
+        let leaves = self.leaves_enough(donor, pool);
         self.projected.count_kept(pool);
+
+        if mutants::is(Mutant::GiveAll) {
+            return Some(node);
+        }
         leaves.then_some(node)
     }
 
@@ -312,12 +336,15 @@ impl<'a> DrainSearch<'a> {
         let account = pool.account();
         let needed = request.batch_vcpu();
         let vcpu = u64::from(pool.capacity().vcpu);
+
+        // Between two pools of one owner, their vCPUs are compared.
         if account.owner() == request.account.owner() {
             // Nodes whose drain is overdue may end up staying, so count them for the receiver, just as for a donor.
             let slow = self.projected.slow.get(&request.pool).into_iter().flatten();
             let stay = slow.filter(|node| !self.projected.gone.contains(node)).count() as u64;
             return donor.has.saturating_sub(vcpu) >= request.has + stay * request.vcpu + needed;
         }
+
         // Shares are compared between siblings: workspaces, or teams of one workspace.
         let part = |standing: Standing| {
             if account.workspace == request.account.workspace { standing.own } else { standing.workspace }

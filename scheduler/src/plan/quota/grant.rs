@@ -25,8 +25,12 @@ use taken_nodes::NodesTakenInPass;
 pub(crate) fn grant(input: &PlanInput<'_>, index: &Index, mut requests: Vec<NodeRequest>, plan: &mut Plan) {
     requests.retain(|request| request.nodes > 0);
     if mutants::is(Mutant::IgnoreQuota) {
-        return requests.iter().for_each(|request| request_nodes(plan, request, request.nodes));
+        for request in &requests {
+            request_nodes(plan, request, request.nodes);
+        }
+        return;
     }
+
     let now = input.moment();
     let mut grants = QuotaGrants {
         input,
@@ -43,6 +47,7 @@ pub(crate) fn grant(input: &PlanInput<'_>, index: &Index, mut requests: Vec<Node
     if let [single] = requests.as_mut_slice() {
         grants.grant_at_once(single, plan);
     }
+
     // Shares are compared per VM family, so a large share of one family does not delay grants in another.
     let mut groups: BTreeMap<QuotaGroup, Vec<NodeRequest>> = BTreeMap::new();
     for request in requests.into_iter().filter(|request| request.nodes > 0) {
@@ -51,6 +56,7 @@ pub(crate) fn grant(input: &PlanInput<'_>, index: &Index, mut requests: Vec<Node
             .or_default()
             .push(request);
     }
+
     for requests in groups.into_values() {
         let mut order = FairShareOrder::of(requests, &grants.quota, now);
         while let Some(next) = order.next(&grants.quota) {
@@ -61,6 +67,7 @@ pub(crate) fn grant(input: &PlanInput<'_>, index: &Index, mut requests: Vec<Node
             }
         }
     }
+
     grants.cancel_drains(plan);
 }
 
@@ -100,6 +107,7 @@ impl QuotaGrants<'_> {
         if self.refused.get(&requester).is_some_and(|batch| *batch <= request.batch) {
             return false;
         }
+
         let is_free = self.quota.room(&request.account, request.vcpu, self.now) >= request.batch;
         if is_free {
             request_nodes(plan, request, request.batch);
@@ -116,6 +124,7 @@ impl QuotaGrants<'_> {
             }
             return false;
         }
+
         // Nodes taken for this batch may free more quota than it needs, so refused requests get another chance.
         self.refused.clear();
         self.quota.grant(&request.account, request.batch_vcpu(), self.now);
@@ -132,6 +141,8 @@ impl QuotaGrants<'_> {
         if let Some(span) = self.quota.resets_in(&request.account, self.now) {
             plan.look_again_at(self.now.time.after(span));
         }
+
+        // The nodes that are leaving anyway may free enough.
         let input = self.input;
         let index = self.index;
         let projected =
@@ -140,13 +151,17 @@ impl QuotaGrants<'_> {
         if has_quota(&projected.soon) {
             return true;
         }
+
         if !request.may_take {
             return false;
         }
+
+        // Otherwise reclaim the account's own quota, count on the drains that are under way, or drain further nodes.
         let first = plan.commands.len();
         let is_enough = self.reclaim.reclaim_for(input, index, request, projected, plan)
             || has_quota(&projected.later)
             || self.drains.drain_for(input, index, request, projected, &self.reserved_for, plan);
+
         if self.taken.add(input, request, projected, plan, first) {
             self.drains.forget_donors();
         }

@@ -21,7 +21,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// cluster.
 pub(crate) fn enforce_caps(input: &PlanInput<'_>, index: &Index, plan: &mut Plan) {
     let state = input.state;
-    if !state.is_billing() || mutants::is(Mutant::RunPastCap) {
+    if mutants::is(Mutant::RunPastCap) {
+        return;
+    }
+    if !state.is_billing() {
         return;
     }
     for (pool, _) in state.pools() {
@@ -32,6 +35,7 @@ pub(crate) fn enforce_caps(input: &PlanInput<'_>, index: &Index, plan: &mut Plan
             plan.look_again_at(input.now.after(lasts));
             continue;
         }
+
         let ready = nodes.free().map(|(_, node)| node);
         let coming = nodes.coming().map(|(_, node)| node);
         let cordoned = nodes.cordoned().map(|(_, node)| node);
@@ -69,7 +73,10 @@ pub(crate) fn shed_unpaid(input: &PlanInput<'_>, index: &Index, plan: &mut Plan)
 /// released.
 pub(crate) fn shed(input: &PlanInput<'_>, plan: &mut Plan) {
     let state = input.state;
-    if input.drain != DrainMode::No || !state.quota().is_exceeded() || mutants::is(Mutant::KeepOverQuota) {
+    if mutants::is(Mutant::KeepOverQuota) {
+        return;
+    }
+    if input.drain != DrainMode::No || !state.quota().is_exceeded() {
         return;
     }
     let accounts: BTreeMap<PoolId, (Account, u64)> =
@@ -79,6 +86,8 @@ pub(crate) fn shed(input: &PlanInput<'_>, plan: &mut Plan) {
             quota.refund(account, node.stage(), *vcpu, input.moment());
         }
     };
+
+    // The nodes that are leaving count as gone, and the ready ones are candidates.
     let mut quota = state.quota().clone();
     let mut ready: Vec<(NodeId, &Node)> = Vec::new();
     for (id, node) in state.nodes().filter(|(id, _)| !state.is_own_machine(*id)) {
@@ -89,6 +98,8 @@ pub(crate) fn shed(input: &PlanInput<'_>, plan: &mut Plan) {
         }
     }
     ready.sort_by_key(|(id, node)| (node.clears, Reverse((node.free.vcpu, node.free.memory_mib)), *id));
+
+    // Shed in three rounds of accounts. A pool is spared for the round once its account exceeds nothing in it.
     for rank in 0..=2 {
         let mut spared = BTreeSet::new();
         for (id, node) in &ready {
@@ -100,6 +111,7 @@ pub(crate) fn shed(input: &PlanInput<'_>, plan: &mut Plan) {
                 spared.insert(node.pool);
                 continue;
             }
+
             refund(&mut quota, node);
             plan.over_quota.insert(*id);
             // Replan this pool, because a change in another pool can bring this node back within quota.

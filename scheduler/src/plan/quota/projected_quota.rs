@@ -57,6 +57,8 @@ impl ProjectedQuota {
     fn count_leaving(&mut self, input: &PlanInput<'_>, id: NodeId, plan: &mut Plan) {
         let Some(node) = input.state.node(id) else { return };
         let Some(pool) = input.state.pool(node.pool) else { return };
+
+        // Find the time until which the node is expected to go.
         let until = if node.serves() {
             Millis::NEVER
         } else if node.gives_way() && node.clears < Millis::NEVER {
@@ -67,10 +69,13 @@ impl ProjectedQuota {
         };
         let is_late = until <= self.now.time;
         let gives_way = node.gives_way() && !self.gone.contains(&id);
+
         let account = pool.account();
         let stage = node.stage();
         let vcpu = node.capacity(pool).vcpu.into();
         let refund = |quota: &mut Quota| quota.refund(&account, stage, vcpu, self.now);
+
+        // The surer the node's end is, the more projections count on it.
         if gives_way && is_late {
             self.slow.entry(node.pool).or_default().push(id);
             return;

@@ -59,11 +59,13 @@ impl QuotaReclaim {
         if projected.soon.owned(&request.account) == 0 {
             return false;
         }
+
         // Only a request within the account's own quota may reclaim.
         let standing = projected.soon.standing(&request.account, request.batch_vcpu(), now);
         let Some(claim) = standing.claim() else { return false };
         let (team_borrows, _) = standing.own;
         let claim = ReclaimScope { other_workspaces: claim == Claim::Region, siblings: !team_borrows };
+
         // Changes on other pools' nodes do not mark this pool as dirty, so replan it periodically.
         plan.waits = true;
         let known = self.candidates.remove(&request.pool).filter(|(scope, _)| *scope == claim);
@@ -71,11 +73,13 @@ impl QuotaReclaim {
             Some((_, candidates)) => candidates,
             None => reclaimable_nodes(input, index, request, claim, &mut projected.soon, plan),
         };
+
         // Taken nodes stay in the cached list, because a node that is later spared may be taken again.
         let left = candidates.iter().filter(|candidate| !projected.gone.contains(&candidate.node));
         let taken = choose_fewest(input, request, left, &mut projected.soon);
         self.candidates.insert(request.pool, (claim, candidates));
         let Some(taken) = taken else { return false };
+
         for candidate in taken {
             let is_new = projected.gone.insert(candidate.node);
             debug_assert!(is_new, "{} is taken twice in one pass", candidate.node);
@@ -91,6 +95,7 @@ impl QuotaReclaim {
     }
 }
 
+/// Lists the nodes of the borrowers in `claim` that may be reclaimed for `request` now, the cheapest first.
 fn reclaimable_nodes(
     input: &PlanInput<'_>,
     index: &Index,
@@ -110,11 +115,13 @@ fn reclaimable_nodes(
         if !takes_from(quota, pool, &request.account, now) {
             continue;
         }
+
         let cooldown_ends = cooldown_ends(pool);
         if cooldown_ends > input.now {
             plan.look_again_at(cooldown_ends);
             continue;
         }
+
         let gives_way = |node: &NodeId| input.state.node(*node).is_some_and(|node| node.gives_way());
         let free = pool_nodes.draining().filter(gives_way).chain(pool_nodes.free().map(|(_, node)| node));
         nodes.extend(free.take(NODES_CONSIDERED).filter_map(|node| candidate(input, id, node)));
@@ -122,6 +129,7 @@ fn reclaimable_nodes(
             plan.look_again_at(at);
         }
     }
+
     // Skip nodes on which this pass starts a run. They are no longer idle, and reclaiming them would lose that run.
     let starting = collect_starting_nodes(plan);
     nodes.retain(|candidate: &ReclaimCandidate| !starting.contains(&candidate.node));
@@ -155,6 +163,8 @@ fn choose_fewest<'a>(
         }
     };
     let has_quota = |quota: &Quota| quota.room(&request.account, request.batch_vcpu(), now) > 0;
+
+    // Take the cheapest nodes until quota is enough.
     let mut taken = Vec::new();
     for candidate in candidates.take(NODES_CONSIDERED) {
         if has_quota(quota) || taken.len() >= NODES_PER_BATCH {
@@ -166,6 +176,8 @@ fn choose_fewest<'a>(
             taken.push(*candidate);
         }
     }
+
+    // Spare each node that is not needed, the most expensive first.
     let mut at = taken.len();
     while at > 0 && has_quota(quota) {
         at -= 1;
@@ -176,6 +188,8 @@ fn choose_fewest<'a>(
             count(quota, &taken[at], Quota::refund);
         }
     }
+
+    // If all of them are not enough, leave the quota as it was.
     if !has_quota(quota) {
         for candidate in &taken {
             count(quota, candidate, Quota::charge);

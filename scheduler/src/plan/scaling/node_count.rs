@@ -46,12 +46,15 @@ fn nodes_for(singles: impl Iterator<Item = (Need, u64)>, capacity: &Resources, m
             }
             Need::Part(part) => part,
         };
+
+        // Fill the partly filled nodes first.
         // A node's remaining capacity sorts before its previous capacity, so the search never visits a node twice.
         let mut from = Bound::Included(*part);
         let has_capacity = |(free, _): &(&Resources, &u64)| free.fits(part) && times(free, part) > 0;
         while waiting > 0
             && let Some((&free, &count)) = open.range((from, Bound::Unbounded)).find(has_capacity)
         {
+            // `full` nodes get `each` elements, and at most one further node gets the rest.
             let each = times(&free, part).min(waiting);
             let used = waiting.div_ceil(each).min(count);
             let full = used.min(waiting / each);
@@ -62,6 +65,8 @@ fn nodes_for(singles: impl Iterator<Item = (Need, u64)>, capacity: &Resources, m
             waiting = waiting.saturating_sub(used * each);
             from = Bound::Excluded(free);
         }
+
+        // The remaining elements open new nodes.
         let each = u64::from(elements_per_node(capacity, &need)).min(waiting).max(1);
         let full = waiting / each;
         add(&mut open, free_after(capacity, part, each), full);
@@ -82,8 +87,12 @@ pub(crate) fn elements_per_node(capacity: &Resources, need: &Need) -> u32 {
 
 /// Returns the number of times that `need` fits on `node` when that node is empty. `None` means a new node of `pool`.
 pub(crate) fn count_fits_on(state: &State, pool: &Pool, node: Option<NodeId>, need: &Need) -> u64 {
-    let own = node.filter(|_| pool.is_unequal()).and_then(|node| state.node(node)?.size);
-    own.map_or_else(|| elements_per_node(pool.capacity(), need), |size| elements_on(&size, need)).into()
+    if pool.is_unequal()
+        && let Some(size) = node.and_then(|node| state.node(node)?.size)
+    {
+        return elements_on(&size, need).into();
+    }
+    elements_per_node(pool.capacity(), need).into()
 }
 
 /// Returns the number of times that `need` fits on an empty node of size `capacity`.

@@ -102,6 +102,7 @@ impl<'a> PoolsView<'a> {
         let nodes = self.nodes.pool(id);
         let idle = nodes.into_iter().flat_map(PoolNodes::idle);
         let state = input.state;
+
         // A node with a booking or a broken GPU suits only some runs, which a probe finds out.
         let is_whole = |node: NodeId| {
             let mut upcoming = state
@@ -111,6 +112,7 @@ impl<'a> PoolsView<'a> {
                 && upcoming.all(|stored| state.find_booked_part(stored, node).is_none())
         };
         let idle = idle.filter(|(_, node)| !input.silent.contains(node) && is_whole(*node)).count() as u64;
+
         let coming = nodes.map_or(0, |nodes| nodes.coming().len() as u64);
         let max = u64::from(nodes.map_or(0, PoolNodes::serving)) + open;
         let needed_nodes =

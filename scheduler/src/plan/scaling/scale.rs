@@ -8,6 +8,7 @@ use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::Nodes;
 use crate::index::PoolNodes;
 use crate::mutants::{self, Mutant};
+use crate::plan::assertions::must_exist;
 use crate::plan::pass::{DrainMode, Plan, PlanInput};
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::running_limit::RunningLimit;
@@ -51,35 +52,52 @@ pub(crate) fn scale(
     let Some(nodes) = nodes.pool(id) else {
         return plan_node_requests(input, scaled, 0, unplaced, plan);
     };
-    let state = input.state;
-    let release = |node, reason| PlanCommand::ReleaseNode { node, reason };
-    // A joined machine that is unreachable may come back, so keep it unless it was revoked.
-    let is_revoked = |node: &NodeId| state.machines().node(*node).is_some_and(|machine| machine.is_revoked);
-    let goes = |node: &NodeId| pool.deleting || !state.is_own_machine(*node) || is_revoked(node);
-    plan.commands.extend(nodes.unusable().filter(goes).map(|node| release(node, ReleaseReason::Unusable)));
-    if !pool.deleting {
-        let idle = nodes
-            .cordoned()
-            .filter(|(is_busy, node)| !is_busy && (is_revoked(node) || state.is_broken_vm(*node)));
-        plan.commands.extend(idle.map(|(_, node)| release(node, ReleaseReason::Unusable)));
-    }
-    if !mutants::is(Mutant::KeepDrained) {
-        plan.commands.extend(nodes.drained().map(|node| release(node, release_reason(state, node))));
-    }
-    if pool.deleting {
-        let idle = nodes.cordoned().filter(|(busy, _)| !busy).map(|(_, node)| node);
-        plan.commands.extend(idle.map(|node| release(node, ReleaseReason::PoolShrunk)));
-    }
+    release_retired(input, nodes, pool, plan);
     end_expired_quarantines(input, nodes, plan);
+
     // After an unfinished pass it is unknown which nodes will be idle.
     if plan.unfinished.contains(&id) {
         return Vec::new();
     }
+
     let released = release_idle(input, nodes, pool, unplaced, plan);
     if pool.deleting {
         return Vec::new();
     }
     plan_node_requests(input, scaled, released, unplaced, plan)
+}
+
+/// Releases the nodes that will take no run again: unusable, drained and some cordoned ones.
+fn release_retired(input: &PlanInput<'_>, nodes: &PoolNodes, pool: &Pool, plan: &mut Plan) {
+    let state = input.state;
+    let is_revoked = |node| state.machines().node(node).is_some_and(|machine| machine.is_revoked);
+    let idle_cordoned = || nodes.cordoned().filter(|(is_busy, _)| !is_busy).map(|(_, node)| node);
+    let mut release = |node, reason| plan.commands.push(PlanCommand::ReleaseNode { node, reason });
+
+    // A joined machine that is unreachable may come back, so keep it unless it was revoked.
+    for node in nodes.unusable() {
+        if pool.deleting || !state.is_own_machine(node) || is_revoked(node) {
+            release(node, ReleaseReason::Unusable);
+        }
+    }
+    if !pool.deleting {
+        for node in idle_cordoned().filter(|node| is_revoked(*node) || state.is_broken_vm(*node)) {
+            release(node, ReleaseReason::Unusable);
+        }
+    }
+
+    for node in nodes.drained() {
+        if mutants::is(Mutant::KeepDrained) {
+            break;
+        }
+        release(node, release_reason(state, node));
+    }
+
+    if pool.deleting {
+        for node in idle_cordoned() {
+            release(node, ReleaseReason::PoolShrunk);
+        }
+    }
 }
 
 /// Ends the quarantines that have expired.
@@ -113,6 +131,7 @@ pub(crate) fn drain(input: &PlanInput<'_>, nodes: Option<&PoolNodes>, plan: &mut
     let free = free.filter(|node| !input.state.is_own_machine(*node));
     let release = |node, reason| PlanCommand::ReleaseNode { node, reason };
     plan.commands.extend(free.map(|node| release(node, ReleaseReason::Drained)));
+
     if input.drain == DrainMode::Force {
         let idle: BTreeSet<_> = nodes.idle().map(|(_, node)| node).chain(nodes.drained()).collect();
         let up = nodes.free().map(|(_, node)| node).chain(nodes.draining()).chain(cordoned(true));
@@ -149,72 +168,124 @@ fn stop_deadline(input: &PlanInput<'_>, node: NodeId) -> Option<Millis> {
 pub(crate) fn min_nodes(pool: &Pool, nodes: Option<&PoolNodes>) -> u32 {
     let settings = &pool.settings;
     let busy = nodes.map_or(0, |nodes| nodes.ready() - nodes.idle().len()) as u32;
-    let headroom = match settings.policy.headroom {
-        _ if mutants::is(Mutant::SkipHeadroom) => 0,
-        0 => 0,
-        more => busy.saturating_add(more).min(settings.max_instances),
-    };
-    if pool.deleting { 0 } else { settings.min_instances.max(headroom) }
+    let mut headroom = settings.policy.headroom;
+    if mutants::is(Mutant::SkipHeadroom) {
+        headroom = 0;
+    }
+
+    if pool.deleting {
+        return 0;
+    }
+    if headroom == 0 {
+        return settings.min_instances;
+    }
+    settings.min_instances.max(busy.saturating_add(headroom).min(settings.max_instances))
 }
 
-/// Returns the requests for nodes that the pool makes in this pass.
+/// Returns the requests for nodes that the pool makes in this pass, in which it has `released` idle nodes.
 fn plan_node_requests(
     input: &PlanInput<'_>,
-    ScaledPool { id, pool, nodes, growth }: ScaledPool<'_>,
+    scaled: ScaledPool<'_>,
     released: u32,
     unplaced: &Unplaced<'_>,
     plan: &mut Plan,
 ) -> Vec<NodeRequest> {
-    let view = PoolInPass { input, id, pool, nodes };
-    let nodes = nodes.pool(id);
+    let ScaledPool { id, pool, growth, .. } = scaled;
+    let state = input.state;
+    let nodes = scaled.nodes.pool(id);
     let serving = nodes.map_or(0, PoolNodes::serving) - released;
-    let open = u64::from(pool.settings.max_instances.saturating_sub(pool.nodes));
-    let open = open.min(input.state.affordable(id, input.wall));
-    let below = u64::from(min_nodes(pool, nodes).saturating_sub(serving));
-    if open == 0
-        || input.state.pool_drain(id).is_some()
-        || (below == 0 && unplaced.is_empty() && unplaced.scattered.is_none() && unplaced.elastic_nodes == 0)
-        || (serving > 0 && mutants::is(Mutant::GrowFromNoneAlone))
-    {
+    if mutants::is(Mutant::GrowFromNoneAlone) && serving > 0 {
         return Vec::new();
     }
-    let retry_at = input.state.retry_at(pool);
+
+    // The pool must both need nodes and be allowed to request some now.
+    let below_min = u64::from(min_nodes(pool, nodes).saturating_sub(serving));
+    let needs_nodes =
+        below_min > 0 || !unplaced.is_empty() || unplaced.scattered.is_some() || unplaced.elastic_nodes > 0;
+    let open = u64::from(pool.settings.max_instances.saturating_sub(pool.nodes))
+        .min(state.affordable(id, input.wall));
+    if !needs_nodes || open == 0 || state.pool_drain(id).is_some() {
+        return Vec::new();
+    }
+    let retry_at = state.retry_at(pool);
     if retry_at > input.now {
         plan.look_again_at(retry_at);
         return Vec::new();
     }
+
     let coming = nodes.map_or(0, |nodes| nodes.coming().len() as u64);
-    let mut supply = NodeSupply { coming, open, growth, limit: unplaced.limit };
-    let batches = plan_gang_requests(view, unplaced, &mut supply, plan);
-    let extra = unplaced.scattered.map_or(0, |gang| count_extra_nodes(input, gang, &mut supply, plan));
-    // This excludes nodes that a gang requests beyond the current quota, because they may never arrive.
-    let requested = open - supply.open;
-    let NodeSupply { coming: spare, open, limit, growth: unclaimed } = supply;
-    let max = open.min(max_grantable(input.state, pool, growth)) + spare;
-    let needed = unplaced.nodes_for_singles(input.state, pool, &limit, max);
-    let singles = needed.saturating_sub(spare).max(below.saturating_sub(requested)).min(open);
-    // Elastic runs grow only into quota that is still free after the waiting runs are served.
-    let borrowed = unplaced.elastic_nodes.saturating_sub((spare + singles).saturating_sub(needed));
-    let extra = extra + borrowed.min(open.min(unclaimed.saturating_sub(extra)).saturating_sub(singles));
-    let account = pool.account();
-    let vcpu = u64::from(pool.capacity().vcpu);
+    let view = PoolInPass { input, id, pool, nodes: scaled.nodes };
+    let supply = NodeSupply { coming, open, growth, limit: unplaced.limit };
+    let wanted = count_wanted_nodes(view, unplaced, supply, below_min, plan);
+
     // Cordoned nodes still hold quota, so they count towards the pool's share, as they do towards its owner's.
+    let vcpu = u64::from(pool.capacity().vcpu);
     let cordoned = nodes.map_or(0, |nodes| nodes.cordoned().count() as u64);
     let has = vcpu * (u64::from(serving) + cordoned);
-    let refusals = input.state.scarce().of(pool).map_or(0, |(_, scarce)| scarce.refusals);
+
+    // A pool that keeps failing takes no nodes from other accounts for a while.
+    let refusals = state.scarce().of(pool).map_or(0, |(_, scarce)| scarce.refusals);
     let may_take =
         pool.boot_failures.max(refusals) < MAX_FAILURES || retry_at.after(FAILURE_COOLDOWN) <= input.now;
     let request =
-        |nodes, batch| NodeRequest { pool: id, account: account.clone(), vcpu, batch, nodes, has, may_take };
+        |nodes, batch| NodeRequest { pool: id, account: pool.account(), vcpu, batch, nodes, has, may_take };
+
     // After a failure, or with a new image, probe with a single node before requesting more.
-    if input.state.has_failed(pool) || input.state.rentals().pool(id).is_some_and(RentedPool::tries_image) {
-        let any = singles > 0 || extra > 0 || !batches.is_empty();
-        return if any && coming == 0 { vec![request(1, 1)] } else { Vec::new() };
+    if state.has_failed(pool) || state.rentals().pool(id).is_some_and(RentedPool::tries_image) {
+        let wants_any = wanted.singles > 0 || wanted.optional > 0 || !wanted.batches.is_empty();
+        return if wants_any && coming == 0 { vec![request(1, 1)] } else { Vec::new() };
     }
-    let batches = batches.into_iter().map(|batch| request(batch, batch));
-    let singles = (singles > 0).then(|| request(singles, 1));
-    let extra = (extra > 0).then(|| NodeRequest { may_take: false, ..request(extra, 1) });
-    batches.chain(singles).chain(extra).collect()
+
+    let mut requests = Vec::from_iter(wanted.batches.into_iter().map(|batch| request(batch, batch)));
+    if wanted.singles > 0 {
+        requests.push(request(wanted.singles, 1));
+    }
+    if wanted.optional > 0 {
+        requests.push(NodeRequest { may_take: false, ..request(wanted.optional, 1) });
+    }
+    requests
+}
+
+/// The new nodes that a pool wants.
+struct WantedNodes {
+    /// For each gang, the number of nodes that it needs together.
+    batches: Vec<u64>,
+    /// The number of nodes for other runs, and for the pool's minimum.
+    singles: u64,
+    /// The number of nodes for a scattered gang and for elastic runs. They come only from free quota.
+    optional: u64,
+}
+
+/// Divides `supply` among the gangs, the other runs and the elastic runs, in that order. The pool is `below_min` nodes
+/// short of its minimum.
+fn count_wanted_nodes(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    mut supply: NodeSupply,
+    below_min: u64,
+    plan: &mut Plan,
+) -> WantedNodes {
+    let PoolInPass { input, pool, .. } = view;
+    let open_at_first = supply.open;
+    let grantable = max_grantable(input.state, pool, supply.growth);
+
+    let batches = plan_gang_requests(view, unplaced, &mut supply, plan);
+    let for_scattered =
+        unplaced.scattered.map_or(0, |gang| count_extra_nodes(input, gang, &mut supply, plan));
+    // This excludes nodes that a gang requests beyond the current quota, because they may never arrive.
+    let for_gangs = open_at_first - supply.open;
+
+    // Single runs first get the nodes that are already coming.
+    let NodeSupply { coming, open, growth, limit } = supply;
+    let needed = unplaced.nodes_for_singles(input.state, pool, &limit, open.min(grantable) + coming);
+    let singles = needed.saturating_sub(coming).max(below_min.saturating_sub(for_gangs)).min(open);
+
+    // Elastic runs get the nodes that single runs leave over, and grow only into quota that is still free.
+    let left_over = (coming + singles).saturating_sub(needed);
+    let still_free = open.min(growth.saturating_sub(for_scattered)).saturating_sub(singles);
+    let for_elastic = unplaced.elastic_nodes.saturating_sub(left_over).min(still_free);
+
+    WantedNodes { batches, singles, optional: for_scattered + for_elastic }
 }
 
 /// Returns an upper bound on the number of nodes that one pass can grant to `pool`, even if all other pools lose
@@ -252,66 +323,97 @@ fn plan_gang_requests(
     let PoolInPass { input, pool, .. } = view;
     let nodes = view.nodes.pool(view.id);
     let booked = PoolTimeline::new(unplaced.timeline.bookings.clone());
-    let mut batches = Vec::new();
-    let mut used: u64 = 0;
     let mut gangs = unplaced.walk_gangs(input, pool);
+
+    let mut batches = Vec::new();
+    // The number of free places that earlier gangs will use.
+    let mut used: u64 = 0;
     // The sum and the minimum of the batches that exceed the current quota.
     let mut unmet = 0;
-    let mut smallest = u64::MAX;
+    let mut smallest_unmet = u64::MAX;
+
     while batches.len() < GANGS_PER_PASS {
-        let max = supply.open.saturating_sub(unmet).max(smallest - 1).min(supply.open);
+        // Find the next gangs for which the largest batch that is still allowed could be enough.
+        let max_batch = supply.open.saturating_sub(unmet).max(smallest_unmet - 1).min(supply.open);
         let is_in_reach = |Demand { need, members, .. }: &Demand| {
-            let new = (supply.coming + max) * u64::from(elements_per_node(pool.capacity(), need));
+            let new = (supply.coming + max_batch) * u64::from(elements_per_node(pool.capacity(), need));
             let missing = u64::from(*members).saturating_sub(new);
             let is_there = |nodes: &PoolNodes| nodes.last_host(need, missing + used, input.silent).is_some();
             *members <= supply.limit.all() && (missing == 0 || nodes.is_some_and(is_there))
         };
-        let Some(EqualGangs { first, need, members, count }) = &gangs.next(is_in_reach) else { break };
-        if !may_request(input, *first, plan) {
+        let Some(equal) = gangs.next(is_in_reach) else { break };
+        if !may_request(input, equal.first, plan) {
             continue;
         }
-        let mut hosts = nodes.map(|nodes| nodes.hosts(need)).unwrap_or_default();
-        if let Some(demand) = input.state.run(*first).filter(|_| !booked.bookings.is_empty()).map(Run::demand)
-        {
-            hosts = booked.narrow_hosts(view, &Eligibility::new(*first, &demand), &demand, &hosts);
-        }
-        let mut each = elements_per_node(pool.capacity(), need);
+
+        let mut per_node = u64::from(elements_per_node(pool.capacity(), &equal.need));
         if let Some(constraints) = &unplaced.constraints {
-            hosts = constraints.trim_hosts(*first, *need, hosts);
-            each = each.min(constraints.count_spare_fits_on_new_node(*need));
+            per_node = per_node.min(constraints.count_spare_fits_on_new_node(equal.need).into());
         }
-        let each @ 1.. = u64::from(each) else { continue };
-        hosts.retain(|(id, _)| !input.silent.contains(id) && !input.state.is_agent_too_old(*id, *first));
-        // Capacity that an earlier gang will use is not available to this gang.
-        let mut capacity = hosts.iter().map(|(_, times)| u64::from(*times)).sum::<u64>().saturating_sub(used);
-        let members = u64::from(*members);
-        for _ in 0..*count {
-            let missing = members.saturating_sub(capacity).div_ceil(each);
+        if per_node == 0 {
+            continue;
+        }
+
+        // Each of these gangs takes free places first, then nodes that are coming, and requests the rest.
+        let members = u64::from(equal.members);
+        let mut free = count_free_places(view, unplaced, &booked, equal).saturating_sub(used);
+        for _ in 0..equal.count {
+            let missing = members.saturating_sub(free).div_ceil(per_node);
             let taken = missing.min(supply.coming);
             let requested = missing - taken;
-            let limit = u64::from(supply.limit.of(input.state, *first));
-            if requested > supply.open.min(max) || batches.len() >= GANGS_PER_PASS || members > limit {
+            let is_allowed = requested <= supply.open.min(max_batch)
+                && equal.members <= supply.limit.of(input.state, equal.first);
+            if !is_allowed || batches.len() >= GANGS_PER_PASS {
                 break;
             }
             if requested > 0 {
                 batches.push(requested);
             }
+
+            // A batch beyond the current quota may be refused, so it takes nothing from later gangs.
             if requested > supply.growth {
                 unmet += requested;
-                smallest = smallest.min(requested);
+                smallest_unmet = smallest_unmet.min(requested);
                 break;
             }
-            used += members.min(capacity);
-            capacity = capacity.saturating_sub(members);
+
+            used += members.min(free);
+            free = free.saturating_sub(members);
             supply.coming -= taken;
             supply.open -= requested;
             supply.growth -= requested;
-            supply.limit.take(*first, members as u32);
-            gangs.charge(*first);
+            supply.limit.take(equal.first, equal.members);
+            gangs.charge(equal.first);
         }
     }
+
     plan.steps += gangs.steps;
     batches
+}
+
+/// Returns how many members of `gangs` can use the pool's free capacity. `booked` has the pool's bookings, but no
+/// reservations.
+fn count_free_places(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    booked: &PoolTimeline,
+    gangs: EqualGangs,
+) -> u64 {
+    let input = view.input;
+    let EqualGangs { first, need, .. } = gangs;
+    let mut hosts = view.nodes.pool(view.id).map(|nodes| nodes.hosts(&need)).unwrap_or_default();
+
+    if !booked.bookings.is_empty()
+        && let Some(demand) = must_exist(input.state.run(first)).map(Run::demand)
+    {
+        hosts = booked.narrow_hosts(view, &Eligibility::new(first, &demand), &demand, &hosts);
+    }
+    if let Some(constraints) = &unplaced.constraints {
+        hosts = constraints.trim_hosts(first, need, hosts);
+    }
+    hosts.retain(|(node, _)| !input.silent.contains(node) && !input.state.is_agent_too_old(*node, first));
+
+    hosts.iter().map(|(_, members)| u64::from(*members)).sum()
 }
 
 /// Returns the number of nodes that the pool requests for a gang whose free nodes are enough, but too far apart. A new
@@ -353,46 +455,50 @@ fn release_idle(
 ) -> u32 {
     let settings = &pool.settings;
     let min_nodes = min_nodes(pool, Some(nodes));
-    let mut serving = nodes.serving();
-    let before = serving;
-    let over_quota = std::mem::take(&mut plan.over_quota);
-    if !over_quota.is_empty() {
-        serving -= nodes.idle().filter(|(_, node)| over_quota.contains(node)).count() as u32;
+
+    // The idle nodes above a quota are released already.
+    let mut over_quota = BTreeSet::new();
+    if !plan.over_quota.is_empty() {
+        over_quota.extend(nodes.idle().map(|(_, node)| node).filter(|node| plan.over_quota.contains(node)));
     }
-    let coming = nodes.coming().filter(|_| pool.deleting);
-    // Nodes that are reserved for a waiting run do not count as idle, unless the pool has to shrink.
-    let shrinks = |serving| pool.deleting || serving > settings.max_instances;
-    let kept = |node: &NodeId| unplaced.kept.contains(node) || input.silent.contains(node);
+    let mut serving = nodes.serving() - over_quota.len() as u32;
+
     // Attribute a node's idle time to the first waiting gang, if that gang was queued for all of that time.
     let gang = unplaced.first_gang.or(unplaced.scattered.map(|gang| gang.run));
-    let gang = gang.and_then(|run| Some((run, input.state.run(run)?.queued)));
-    let held_for = |since| gang.filter(|(_, queued)| *queued <= since).map(|(run, _)| run);
-    for (since, node) in nodes.idle().filter(|(_, node)| !over_quota.contains(node)).chain(coming) {
+    let gang = gang.and_then(|run| Some((run, must_exist(input.state.run(run))?.queued)));
+    let find_reason = |idle_since| match gang {
+        Some((run, queued)) if queued <= idle_since => ReleaseReason::Incomplete { run },
+        _ => ReleaseReason::Idle,
+    };
+
+    // The nodes that have been idle longest go first. A pool that is being deleted also gives up those that are coming.
+    let unwanted = pool.deleting.then(|| nodes.coming());
+    let idle = nodes.idle().filter(|(_, node)| !over_quota.contains(node));
+    for (since, node) in idle.chain(unwanted.into_iter().flatten()) {
         if serving <= min_nodes {
             break;
         }
-        let shrunk = shrinks(serving);
-        if !shrunk && kept(&node) {
+
+        // A pool that has to shrink waits for no idle time, and keeps no node for a waiting run.
+        if pool.deleting || serving > settings.max_instances {
+            plan.commands.push(PlanCommand::ReleaseNode { node, reason: ReleaseReason::PoolShrunk });
+            serving -= 1;
             continue;
         }
-        let due = if mutants::is(Mutant::ReleaseEarly) {
-            since
-        } else {
-            since.after(settings.idle_time_before_scale_down)
-        };
-        let reason = if shrunk {
-            ReleaseReason::PoolShrunk
-        } else if due > input.now {
+        if unplaced.kept.contains(&node) || input.silent.contains(&node) {
+            continue;
+        }
+
+        let mut due = since.after(settings.idle_time_before_scale_down);
+        if mutants::is(Mutant::ReleaseEarly) {
+            due = since;
+        }
+        if due > input.now {
             plan.look_again_at(due);
             break;
-        } else if let Some(run) = held_for(since) {
-            ReleaseReason::Incomplete { run }
-        } else {
-            ReleaseReason::Idle
-        };
-        plan.commands.push(PlanCommand::ReleaseNode { node, reason });
+        }
+        plan.commands.push(PlanCommand::ReleaseNode { node, reason: find_reason(since) });
         serving -= 1;
     }
-    plan.over_quota = over_quota;
-    before - serving
+    nodes.serving() - serving
 }

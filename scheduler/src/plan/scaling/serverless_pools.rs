@@ -20,6 +20,7 @@ pub(crate) fn delete_unused(input: &PlanInput<'_>, plan: &mut Plan) {
     if state.version() < version::LAST_ENDS {
         return;
     }
+
     let unused = UNUSED.max(input.limits.retention);
     let empty = state.pools().filter(|(id, pool)| {
         let is_empty = pool.is_serverless() && !pool.deleting && last_use(pool, now) < now;
@@ -33,6 +34,7 @@ pub(crate) fn delete_unused(input: &PlanInput<'_>, plan: &mut Plan) {
             plan.look_again_at(due);
             continue;
         }
+
         let workspace = pool.settings.workspace.clone();
         let pool = pool.settings.name.clone();
         plan.requests.push(ClientCommand::DeletePool { workspace, pool, force: false });

@@ -50,6 +50,8 @@ impl NodesTakenInPass {
         if new.is_empty() {
             return false;
         }
+
+        // Spare the earlier nodes of each kind, the most expensive first, while the batch still fits.
         let kinds = self.0.entry(request.pool).or_default();
         let mut spared = Vec::new();
         for (kind, nodes) in kinds.iter_mut() {
@@ -64,6 +66,7 @@ impl NodesTakenInPass {
                 if !fits {
                     break;
                 }
+
                 if !kind.is_drained {
                     count(&mut projected.soon, pool, Quota::charge, now);
                 }
@@ -75,10 +78,12 @@ impl NodesTakenInPass {
                 spared.extend(nodes.pop());
             }
         }
+
         for (node, is_drained) in new {
             let Some(pool) = state.node(node).map(|node| node.pool) else { continue };
             kinds.entry(TakenNodeKind { is_drained, pool }).or_default().push(node);
         }
+
         if !spared.is_empty() {
             plan.commands
                 .retain(|command| taken_node(command).is_none_or(|(node, _)| !spared.contains(&node)));
