@@ -42,6 +42,7 @@ pub(super) fn check(key: &QuotaKey, allowance: Option<&Allowance>) -> Result<(),
     if let Some(team) = &key.team {
         check_name("team", team)?;
     }
+
     let Some(Allowance { nominal, borrowing_limit, lending_limit, weight, budget }) = allowance else {
         return Ok(());
     };
@@ -93,7 +94,8 @@ impl TreeKey {
     }
 }
 
-fn parts(key: &QuotaKey) -> (TreeKey, Scope) {
+/// Returns the tree of `key`, and the scope of its branch there.
+fn split_key(key: &QuotaKey) -> (TreeKey, Scope) {
     let tree = TreeKey { region: key.region.clone(), family: key.family.clone(), tier: key.tier };
     let scope = match (&key.workspace, &key.team) {
         (None, _) => Scope::Region,
@@ -148,51 +150,51 @@ pub struct Quota {
 
 impl Quota {
     pub(super) fn follow_clock_step(&mut self, before: Now, wall: WallMicros) {
-        self.trees.values_mut().for_each(|tree| Arc::make_mut(tree).follow_clock_step(before, wall));
+        for tree in self.trees.values_mut() {
+            Arc::make_mut(tree).follow_clock_step(before, wall);
+        }
+    }
+
+    fn find_branch(&self, key: &QuotaKey) -> Option<&tree::Branch> {
+        let (tree, scope) = split_key(key);
+        self.trees.get(&tree)?.branch(&scope)
     }
 
     /// Sets the allowance of `key`, or removes it if `allowance` is `None`.
     pub fn set(&mut self, key: &QuotaKey, allowance: Option<Allowance>, now: Now) {
-        let (tree, scope) = parts(key);
+        let (tree, scope) = split_key(key);
         Arc::make_mut(self.trees.entry(tree.clone()).or_default()).set(&scope, allowance, now);
         self.drop_if_empty(&tree, now);
     }
 
     /// Returns the allowance of `key`, if it has one.
     pub fn allowance(&self, key: &QuotaKey) -> Option<Allowance> {
-        let (tree, scope) = parts(key);
-        self.trees.get(&tree)?.branch(&scope)?.allowance
+        self.find_branch(key)?.allowance
     }
 
     /// Returns the usage that counts against `key`, including that of all accounts below it.
     pub fn usage(&self, key: &QuotaKey) -> Usage {
-        let (tree, scope) = parts(key);
-        self.trees
-            .get(&tree)
-            .and_then(|tree| tree.branch(&scope))
-            .map(|branch| branch.usage)
-            .unwrap_or_default()
+        self.find_branch(key).map(|branch| branch.usage).unwrap_or_default()
     }
 
     /// Returns the number of vCPUs that the account `key` borrows.
     pub fn borrowed(&self, key: &QuotaKey) -> u64 {
-        let (tree, scope) = parts(key);
-        let branch = self.trees.get(&tree).and_then(|tree| tree.branch(&scope));
-        branch.filter(|_| scope != Scope::Region).map_or(0, tree::Branch::borrowed)
+        // A region has nobody to borrow from.
+        if key.workspace.is_none() {
+            return 0;
+        }
+        self.find_branch(key).map_or(0, tree::Branch::borrowed)
     }
 
     /// Returns the decayed average of the vCPUs that the account `key` has borrowed, in thousandths. Usage counts half
     /// after each half-life.
     pub fn borrowed_lately_milli(&self, key: &QuotaKey, now: Now) -> u64 {
-        let (tree, scope) = parts(key);
-        let branch = self.trees.get(&tree).and_then(|tree| tree.branch(&scope));
-        branch.map_or(0, |branch| branch.history.average_milli(now.time))
+        self.find_branch(key).map_or(0, |branch| branch.history.average_milli(now.time))
     }
 
     /// Returns the budget of the account `key` and how much of it is used, or `None` if the account has no budget.
     pub fn spending(&self, key: &QuotaKey, now: Now) -> Option<Spending> {
-        let (tree, scope) = parts(key);
-        let branch = self.trees.get(&tree)?.branch(&scope)?;
+        let branch = self.find_branch(key)?;
         let budget = branch.allowance?.budget?;
         let used = branch.spent.used(&budget, now);
         Some(Spending { budget, used, resets_in: budget.period.remaining(now.wall) })
@@ -247,16 +249,18 @@ impl Quota {
     /// Returns `true` if `to` may get quota that `from` uses. If any account owns quota, `from` must borrow on each
     /// level below their common parent.
     pub fn may_go(&self, from: &Account, to: &Account) -> bool {
-        let of_workspace = Scope::Workspace(from.workspace.clone());
         let trees = TreeKey::list_for(from).filter_map(|key| self.trees.get(&key));
-        let mut owned = trees.filter(|tree| tree.has_owners()).peekable();
-        let borrows =
-            |tree: &QuotaTree, scope: &Scope| tree.branch(scope).is_some_and(|branch| branch.borrowed() > 0);
-        owned.peek().is_none()
-            || owned.any(|tree| {
-                let own = from.team.is_none() || borrows(tree, &Scope::from_account(from));
-                own && (from.workspace == to.workspace || borrows(tree, &of_workspace))
-            })
+        let mut with_owners = trees.filter(|tree| tree.has_owners()).peekable();
+        if with_owners.peek().is_none() {
+            return true;
+        }
+
+        with_owners.any(|tree| {
+            let borrows = |scope: Scope| tree.branch(&scope).is_some_and(|branch| branch.borrowed() > 0);
+            let may_leave_team = from.team.is_none() || borrows(Scope::from_account(from));
+            may_leave_team
+                && (from.workspace == to.workspace || borrows(Scope::Workspace(from.workspace.clone())))
+        })
     }
 
     /// Returns the number of vCPUs that `account` owns, and gets back when it needs them.
@@ -273,30 +277,34 @@ impl Quota {
 
     /// Returns all accounts whose quota blocks a grant of `vcpu` vCPUs to `account`, each with the reason.
     pub fn exhausted(&self, account: &Account, vcpu: u64, now: Now) -> Vec<Exhausted> {
-        let scope = Scope::from_account(account);
-        let of_tree = |key: TreeKey| {
-            let obstacles =
-                self.trees.get(&key).map(|tree| tree.obstacles(&scope, vcpu, now)).unwrap_or_default();
-            obstacles
-                .into_iter()
-                .map(move |(scope, obstacle)| (key.key(&scope), obstacle))
-                .collect::<Vec<_>>()
-        };
-        let to_exhausted = |(key, obstacle): (QuotaKey, GrantObstacle)| {
-            let amount = |amount: i64| amount.max(0) as u64;
-            let why = match obstacle {
-                GrantObstacle::Limit { limit, used } => {
-                    Why::Limit { limit: amount(limit), used: amount(used) }
+        let own_scope = Scope::from_account(account);
+        let mut exhausted = Vec::new();
+        for tree_key in TreeKey::list_for(account) {
+            let Some(tree) = self.trees.get(&tree_key) else { continue };
+            for (scope, obstacle) in tree.obstacles(&own_scope, vcpu, now) {
+                let key = tree_key.key(&scope);
+                if let Some(why) = self.explain_obstacle(&key, obstacle, now) {
+                    exhausted.push(Exhausted { key, why });
                 }
-                GrantObstacle::Lent { all, used } => Why::Lent { all: amount(all), used: amount(used) },
-                GrantObstacle::Budget => {
-                    let budget = self.allowance(&key)?.budget?;
-                    Why::Budget { budget, resets_in: budget.period.remaining(now.wall) }
-                }
-            };
-            Some(Exhausted { key, why })
-        };
-        TreeKey::list_for(account).flat_map(of_tree).filter_map(to_exhausted).collect()
+            }
+        }
+        exhausted
+    }
+
+    fn explain_obstacle(&self, key: &QuotaKey, obstacle: GrantObstacle, now: Now) -> Option<Why> {
+        let to_amount = |amount: i64| amount.max(0) as u64;
+        match obstacle {
+            GrantObstacle::Limit { limit, used } => {
+                Some(Why::Limit { limit: to_amount(limit), used: to_amount(used) })
+            }
+            GrantObstacle::Lent { all, used } => {
+                Some(Why::Lent { all: to_amount(all), used: to_amount(used) })
+            }
+            GrantObstacle::Budget => {
+                let budget = self.allowance(key)?.budget?;
+                Some(Why::Budget { budget, resets_in: budget.period.remaining(now.wall) })
+            }
+        }
     }
 
     /// Returns the time until `account` has a new budget on all levels, or `None` if no budget is used up.
@@ -319,24 +327,29 @@ impl Quota {
         self.compute_standing(account, vcpu, None)
     }
 
+    /// Returns the worst standing of `account` in its trees. Past usage counts if `lately` gives the present time.
     fn compute_standing(&self, account: &Account, vcpu: u64, lately: Option<Now>) -> Standing {
-        let scope = Scope::from_account(account);
-        let none = (false, Ratio::NOTHING);
         // Only trees with allowances have quota to share. If there are none, use the tree of the VM family.
-        let granted: Vec<TreeKey> = TreeKey::list_for(account)
-            .filter(|key| self.trees.get(key).is_some_and(|tree| tree.has_allowances()))
-            .collect();
-        let of_family = TreeKey::list_for(account).next().filter(|_| granted.is_empty());
-        let trees = granted.iter().chain(&of_family).filter_map(|key| self.trees.get(key));
-        let worse = |one: Level, other: Level| (one.0 || other.0, one.1.max(other.1));
-        trees.fold(Standing { workspace: none, own: none }, |worst, tree| {
+        let all_trees = TreeKey::list_for(account).filter_map(|key| self.trees.get(&key));
+        let mut trees = Vec::from_iter(all_trees.filter(|tree| tree.has_allowances()));
+        if trees.is_empty() {
+            trees.extend(TreeKey::list_for(account).next().and_then(|of_family| self.trees.get(&of_family)));
+        }
+
+        let scope = Scope::from_account(account);
+        let mut worst = Standing { workspace: (false, Ratio::NOTHING), own: (false, Ratio::NOTHING) };
+        for tree in trees {
+            // An account can borrow only where some account owns quota.
+            let choose_worse = |(has_borrowed, highest): Level, (borrows, share): Level| {
+                (has_borrowed || (borrows && tree.has_owners()), highest.max(share))
+            };
             let Standing { workspace, own } = tree.compute_standing(&scope, vcpu, lately);
-            let in_tree = |(borrows, share): Level| (borrows && tree.has_owners(), share);
-            Standing {
-                workspace: worse(worst.workspace, in_tree(workspace)),
-                own: worse(worst.own, in_tree(own)),
-            }
-        })
+            worst = Standing {
+                workspace: choose_worse(worst.workspace, workspace),
+                own: choose_worse(worst.own, own),
+            };
+        }
+        worst
     }
 
     /// Grants `vcpu` vCPUs to `account`, and counts them as reserved.

@@ -83,7 +83,9 @@ pub enum QuotaCause {
 
 impl RunQuotas {
     pub(super) fn follow_clock_step(&mut self, before: Now, wall: WallMicros) {
-        self.meters.iter_mut().for_each(|meter| Arc::make_mut(meter).follow_clock_step(before, wall));
+        for meter in &mut self.meters {
+            Arc::make_mut(meter).follow_clock_step(before, wall);
+        }
     }
 
     /// Returns whether no allowance is set.
@@ -169,7 +171,12 @@ impl RunQuotas {
         visit: &mut dyn FnMut(u64, u64),
     ) {
         for (at, meter) in self.meters.iter().enumerate() {
-            let needed @ 1.. = meter.measure(subject, holdings) else { continue };
+            let needed = meter.measure(subject, holdings);
+            if needed == 0 {
+                continue;
+            }
+
+            // A limit that the nodes cannot exceed is no bound.
             let ceiling = self.ceilings.get(at).copied().unwrap_or(u64::MAX);
             meter.visit_bounds(subject, now, &mut |bound| {
                 if !matches!(bound.cause, QuotaCause::Limit(limit) if limit >= ceiling) {
@@ -245,7 +252,8 @@ impl RunQuotas {
         now: Now,
     ) {
         for meter in self.meters.iter_mut().filter(|meter| meter.has_budget()) {
-            if let amount @ 1.. = meter.measure(subject, &[*holding]).saturating_mul(span.0) {
+            let amount = meter.measure(subject, &[*holding]).saturating_mul(span.0);
+            if amount > 0 {
                 Arc::make_mut(meter).spend(subject, amount, now);
             }
         }
@@ -253,14 +261,18 @@ impl RunQuotas {
 
     /// Records that `user` was deleted. The user's quotas stay in force for the runs that remain.
     pub(in crate::state) fn retire_user(&mut self, user: &str) {
-        self.meters.iter_mut().for_each(|meter| Arc::make_mut(meter).retire_user(user));
+        for meter in &mut self.meters {
+            Arc::make_mut(meter).retire_user(user);
+        }
     }
 
     /// Removes the allowances and the spending that a deleted user has left under the name `user`. Returns whether there
     /// were any, in which case the caller must recount the usage.
     pub(in crate::state) fn forget_user(&mut self, user: &str) -> bool {
         let mut has_changed = false;
-        self.meters.iter_mut().for_each(|meter| has_changed |= Arc::make_mut(meter).forget_user(user));
+        for meter in &mut self.meters {
+            has_changed |= Arc::make_mut(meter).forget_user(user);
+        }
         self.meters.retain(|meter| meter.has_allowances());
         has_changed
     }
@@ -272,12 +284,15 @@ impl RunQuotas {
 
     /// Sets the usage of all accounts to zero.
     pub(crate) fn clear_use(&mut self, now: Now) {
-        self.meters.iter_mut().for_each(|meter| Arc::make_mut(meter).clear_use(now));
+        for meter in &mut self.meters {
+            Arc::make_mut(meter).clear_use(now);
+        }
     }
 
     fn count(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], sign: i64, now: Now) {
         for meter in &mut self.meters {
-            if let amount @ 1.. = meter.measure(subject, holdings) {
+            let amount = meter.measure(subject, holdings);
+            if amount > 0 {
                 Arc::make_mut(meter).add(subject, sign * i64::try_from(amount).unwrap_or(i64::MAX), now);
             }
         }

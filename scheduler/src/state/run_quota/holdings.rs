@@ -28,6 +28,13 @@ pub(crate) struct QuotaSubject<'a> {
     pub(crate) is_session: bool,
 }
 
+impl QuotaSubject<'_> {
+    /// Returns a subject without a team, a user or a class, for measuring the resources of `pool`.
+    fn anonymous(pool: &Pool) -> QuotaSubject<'_> {
+        QuotaSubject { pool: &pool.settings, team: "", user: "", class: "", is_session: false }
+    }
+}
+
 /// The resources that a run holds, or would hold, on nodes of one kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Holding<'a> {
@@ -78,17 +85,17 @@ impl State {
         node: Option<NodeId>,
     ) -> Holding<'_> {
         let holding = self.find_unrestricted_holding(pool, need, members, node);
-        match node.filter(|_| holding.names.is_mixed()) {
-            Some(node) => {
-                let devices = self.find_matching_gpus(node, run);
-                let present =
-                    devices.intersection(Devices::first(self.gpu_records(node).len())).count() as u32;
-                let spare = present.saturating_sub(holding.resources.gpu_milli.div_ceil(1000));
-                let spare_devices = if self.version() >= version::REARRANGEMENTS { spare } else { 0 };
-                Holding { devices, spare_devices, ..holding }
-            }
-            None => holding,
+        let Some(node) = node else { return holding };
+        if !holding.names.is_mixed() {
+            return holding;
         }
+
+        // On a node with several models, the run can get only the GPUs that match its requirements, and needs only some of them.
+        let devices = self.find_matching_gpus(node, run);
+        let present = devices.intersection(Devices::first(self.gpu_records(node).len())).count() as u32;
+        let spare = present.saturating_sub(holding.resources.gpu_milli.div_ceil(1000));
+        let spare_devices = if self.version() >= version::REARRANGEMENTS { spare } else { 0 };
+        Holding { devices, spare_devices, ..holding }
     }
 
     /// Returns a holding like [`State::find_holding`], for a run that can use any GPU.
@@ -183,10 +190,11 @@ impl State {
         node: Option<NodeId>,
         ends: &dyn Fn(Fence) -> bool,
     ) -> bool {
-        let found = self.run(id).and_then(|run| Some((run, self.pool(run.pool)?)));
-        let Some((run, pool)) = found.filter(|(_, pool)| self.run_quota.covers(&pool.settings)) else {
+        let Some(run) = self.run(id) else { return true };
+        let Some(pool) = self.pool(run.pool) else { return true };
+        if !self.run_quota.covers(&pool.settings) {
             return true;
-        };
+        }
         let holding =
             Holding { spare_devices: 0, ..self.find_holding(id, pool, run.need, run.members(), node) };
         self.copy_quota_after(ends).count_allowed(&self.find_subject(id, pool), &[holding], self.moment()) > 0
@@ -201,13 +209,14 @@ impl State {
         place: Place,
         ends: &dyn Fn(Fence) -> bool,
     ) -> bool {
-        let pool = self.run(id).and_then(|run| self.pool(run.pool));
-        pool.filter(|pool| self.run_quota.covers(&pool.settings)).is_none_or(|pool| {
-            let holding =
-                Holding { running: 0, ..self.list_holdings_at(id, pool, Need::Part(part), &[place])[0] };
-            self.copy_quota_after(ends).count_allowed(&self.find_subject(id, pool), &[holding], self.moment())
-                > 0
-        })
+        let Some(pool) = self.run(id).and_then(|run| self.pool(run.pool)) else { return true };
+        if !self.run_quota.covers(&pool.settings) {
+            return true;
+        }
+
+        let holding =
+            Holding { running: 0, ..self.list_holdings_at(id, pool, Need::Part(part), &[place])[0] };
+        self.copy_quota_after(ends).count_allowed(&self.find_subject(id, pool), &[holding], self.moment()) > 0
     }
 
     fn copy_quota_after(&self, ends: &dyn Fn(Fence) -> bool) -> RunQuotas {
@@ -248,11 +257,14 @@ impl State {
             return quota;
         }
         quota.ceilings = quota.meters.iter().map(|meter| self.find_ceiling(meter)).collect();
+
+        // What a team withholds also depends on the GPUs that are out of service, and on its runs that are restarting.
         if quota.may_withhold() {
             for (id, node) in self.nodes().filter(|(_, node)| node.is_up()) {
                 let idle = node.gpus.free().iter().enumerate().filter(|(_, free)| **free == 1000);
                 self.count_outage(&mut quota, id, idle.map(|(device, _)| device).collect());
             }
+
             let is_stopping = |id| self.run(id).is_some_and(|run| run.elements.counts().placed > 0);
             for (id, _) in self.claims().filter(|(id, claim)| claim.is_restart && is_stopping(*id)) {
                 for meter in quota.meters.iter_mut().filter(|meter| meter.knows_capacity()) {
@@ -260,6 +272,7 @@ impl State {
                 }
             }
         }
+
         for (subject, holdings) in self.claims().filter_map(|(id, _)| self.find_claim_charge(id)) {
             quota.charge(&subject, &holdings, now);
         }
@@ -279,15 +292,22 @@ impl State {
             Some(sizes) => sizes.iter().map(|(size, nodes)| measure(size, *nodes)).sum(),
             None => measure(pool.capacity(), pool.settings.max_instances.max(pool.nodes)),
         });
-        Some(amounts.fold(0, u64::saturating_add)).filter(|ceiling| *ceiling > 0).unwrap_or(u64::MAX)
+
+        // The nodes set no ceiling on a unit that is not one of their resources.
+        let ceiling = amounts.fold(0, u64::saturating_add);
+        if ceiling == 0 { u64::MAX } else { ceiling }
     }
 
     /// Records which of the `idle` GPUs of a node are out of service, so that they do not count as left for an owner.
-    fn count_outage(&self, quota: &mut RunQuotas, id: NodeId, idle: Devices) -> Option<()> {
-        let node = self.node(id).filter(|node| node.is_up())?;
+    fn count_outage(&self, quota: &mut RunQuotas, id: NodeId, idle: Devices) {
+        let Some(node) = self.node(id).filter(|node| node.is_up()) else { return };
+        let Some(pool) = self.pool(node.pool) else { return };
         let devices = if node.is_ready() { idle.intersection(self.find_blocked_gpus(id)) } else { idle };
-        let pool = &self.pool(node.pool).filter(|_| !devices.is_empty())?.settings;
-        let subject = QuotaSubject { pool, team: "", user: "", class: "", is_session: false };
+        if devices.is_empty() {
+            return;
+        }
+
+        let subject = QuotaSubject::anonymous(pool);
         let resources = Resources { gpu_milli: devices.count() as u32 * 1000, ..Resources::default() };
         let holding =
             Holding { resources, elements: 1, names: self.find_gpu_names(id), devices, ..Holding::default() };
@@ -295,7 +315,6 @@ impl State {
             let amount = meter.measure(&subject, &[holding]);
             Arc::make_mut(meter).add_outage(amount);
         }
-        Some(())
     }
 
     /// Gives the quota of a running attempt back to a planner's ledger, as if the attempt had ended.
@@ -335,21 +354,27 @@ impl State {
     fn copy_quota(&self) -> RunQuotas {
         let mut quota = self.run_quota.clone();
         for meter in quota.meters.iter_mut().filter(|meter| meter.may_withhold()) {
-            let measure = |pool: &Pool, nodes, node| {
-                let subject =
-                    QuotaSubject { pool: &pool.settings, team: "", user: "", class: "", is_session: false };
-                meter.measure(&subject, &[self.find_unrestricted_holding(pool, Need::WholeNode, nodes, node)])
-            };
-            let of_vms = self.pools().filter(|(id, _)| !self.machines.has_pool(*id));
-            let of_vms =
-                of_vms.map(|(_, pool)| measure(pool, pool.settings.max_instances.max(pool.nodes), None));
-            let machines = self.nodes().filter(|(_, node)| node.is_up() && self.machines.has_pool(node.pool));
-            let of_machines =
-                machines.filter_map(|(id, node)| Some(measure(self.pool(node.pool)?, 1, Some(id))));
-            let capacity = of_vms.chain(of_machines).sum();
+            let capacity = self.measure_capacity(meter);
             Arc::make_mut(meter).set_capacity(capacity);
         }
         quota
+    }
+
+    /// Returns how much of `meter` the pools provide: all VMs that they may have, and the machines that are up.
+    fn measure_capacity(&self, meter: &Meter) -> u64 {
+        let measure = |pool: &Pool, nodes, node| {
+            let holding = self.find_unrestricted_holding(pool, Need::WholeNode, nodes, node);
+            meter.measure(&QuotaSubject::anonymous(pool), &[holding])
+        };
+
+        let mut capacity = 0;
+        for (_, pool) in self.pools().filter(|(id, _)| !self.machines.has_pool(*id)) {
+            capacity += measure(pool, pool.settings.max_instances.max(pool.nodes), None);
+        }
+        for (id, node) in self.nodes().filter(|(_, node)| node.is_up() && self.machines.has_pool(node.pool)) {
+            capacity += self.pool(node.pool).map_or(0, |pool| measure(pool, 1, Some(id)));
+        }
+        capacity
     }
 
     /// Charges the run quotas for an attempt that starts (`sign` 1), or refunds one that ends (`sign` -1).
@@ -373,7 +398,9 @@ impl State {
             return;
         }
         let mut quota = std::mem::take(&mut self.run_quota);
-        runs.for_each(|id| self.update_queued_charge(&mut quota, id));
+        for id in runs {
+            self.update_queued_charge(&mut quota, id);
+        }
         self.run_quota = quota;
     }
 
@@ -398,6 +425,8 @@ impl State {
             Some(charge) => quota.queued.insert(id, charge.clone()),
             None => quota.queued.remove(&id),
         };
+
+        // Refund the old charge, and make the new one.
         for (charge, sign) in [(before, -1), (charge, 1)] {
             if let Some(QueuedCharge { pool, team, count }) = &charge
                 && let Some(pool) = self.pool(*pool)
@@ -420,13 +449,15 @@ impl State {
         if quota.is_empty() {
             return quota;
         }
+
         quota.clear_use(now);
         for (subject, holding) in self.attempts().filter_map(|(_, attempt)| self.find_charge(attempt)) {
             quota.charge(&subject, &[holding], now);
         }
         if quota.counts_queued_runs() {
-            let open = self.runs.iter().filter(|(_, run)| run.ended.is_none());
-            open.for_each(|(id, _)| self.update_queued_charge(&mut quota, id));
+            for (id, _) in self.runs.iter().filter(|(_, run)| run.ended.is_none()) {
+                self.update_queued_charge(&mut quota, id);
+            }
         }
         quota
     }

@@ -192,6 +192,7 @@ impl Meter {
         ];
         for (level, account, inherited) in accounts {
             let used = account.used;
+
             // A limit on all runs that is at least the capacity is already enforced by the nodes. Applying it here
             // would hide a waiting owner as soon as borrowers fill the pool.
             let can_bind = |limit: &u64| {
@@ -206,6 +207,7 @@ impl Meter {
                     available: limit.saturating_sub(used),
                 });
             }
+
             if let Some(budget) = account.find_budget(inherited)
                 && account.spent.is_used_up(&Budget { vcpu_hours: budget.vcpu_hours * scale, ..budget }, now)
             {
@@ -213,6 +215,7 @@ impl Meter {
                 visit(UseBound { level, cause, used, available: 0 });
             }
         }
+
         if let Some(bound) = self.find_lending_bound(subject.team) {
             visit(bound);
         }
@@ -244,7 +247,12 @@ impl Meter {
         let kept: u64 = self.list_withheld(team).map(|(_, kept)| kept).sum();
         // A double charge moves an amount from `kept` to `used`, which must not lift the bound.
         let hidden = self.withheld_before_restarts.iter().filter(|(owner, _)| *owner != team);
-        let withheld @ 1.. = kept.max(hidden.map(|(_, kept)| kept).sum()) else { return None };
+        let withheld = kept.max(hidden.map(|(_, kept)| kept).sum());
+        if withheld == 0 {
+            return None;
+        }
+
+        // The team may take what is neither used nor withheld, and always the rest of its own guarantee.
         let used = self.everyone.used;
         let shared = self
             .find_binding_limit()
@@ -292,7 +300,9 @@ impl Meter {
     /// Records what `team` withholds, before the claim of one of its runs that is still stopping is charged.
     pub(super) fn note_restart(&mut self, team: &str) {
         let withheld = self.list_all_withheld().find(|(owner, _)| *owner == team).map(|(_, kept)| kept);
-        self.withheld_before_restarts.extend(withheld.map(|kept| (team.to_owned(), kept)));
+        if let Some(kept) = withheld {
+            self.withheld_before_restarts.insert(team.to_owned(), kept);
+        }
     }
 
     /// Returns whether a team may withhold a part of the capacity from others.
@@ -354,7 +364,9 @@ impl Meter {
     pub(super) fn clear_use(&mut self, now: Now) {
         self.everyone.set_used(0, None, now);
         for (accounts, inherited) in [(&mut self.teams, None), (&mut self.users, self.each_user.as_ref())] {
-            accounts.values_mut().for_each(|account| account.set_used(0, inherited, now));
+            for account in accounts.values_mut() {
+                account.set_used(0, inherited, now);
+            }
             accounts.retain(|_, account| *account != MeterAccount::default());
         }
     }
@@ -363,7 +375,7 @@ impl Meter {
     pub(super) fn set(&mut self, change: &RunQuotaChange, now: Now) {
         // Changing a budget's period resets its spending to zero, as it does for VM budgets.
         let period = |budget: Option<Budget>| budget.map(|budget| budget.period);
-        let inherited = self.each_user.filter(|_| matches!(change.key.holder, QuotaHolder::User(_)));
+        let inherited = if matches!(change.key.holder, QuotaHolder::User(_)) { self.each_user } else { None };
         let mut set = |account: &mut MeterAccount| {
             let before = period(account.find_budget(inherited.as_ref()));
             account.allowance = change.allowance;
@@ -371,6 +383,7 @@ impl Meter {
                 account.spent = BudgetUse::default();
             }
         };
+
         match &change.key.holder {
             QuotaHolder::Everyone => set(&mut self.everyone),
             QuotaHolder::Team(team) => update_account(&mut self.teams, team, &mut set),
@@ -384,14 +397,17 @@ impl Meter {
             QuotaHolder::EachUser => {
                 let before = std::mem::replace(&mut self.each_user, change.allowance);
                 let [before, after] = [before, change.allowance].map(|allowance| period(allowance?.budget));
-                let inheriting =
-                    self.users.values_mut().filter(|account| account.find_budget(None).is_none());
-                inheriting
-                    .filter(|_| before != after)
-                    .for_each(|account| account.spent = BudgetUse::default());
+                if before != after {
+                    for account in
+                        self.users.values_mut().filter(|account| account.find_budget(None).is_none())
+                    {
+                        account.spent = BudgetUse::default();
+                    }
+                }
             }
             _ => unreachable_variant(),
         }
+
         self.vm_sizes.extend(change.vm_sizes.iter().cloned());
         self.has_owners = self.teams.keys().any(|team| self.nominal(team) > 0);
         self.clear_use(now);
@@ -434,6 +450,7 @@ impl Meter {
                     resets_in: budget.period.remaining(now.wall),
                 }),
             };
+
         let mut accounts = vec![describe(QuotaHolder::Everyone, &self.everyone, None)];
         for (team, account) in &self.teams {
             accounts.push(describe(QuotaHolder::Team(team.to_string()), account, None));
