@@ -12,6 +12,7 @@ mod holders;
 mod own_order;
 mod skipping;
 mod spreading;
+mod start_check;
 mod turns;
 
 use super::constraints::PoolConstraints;
@@ -324,6 +325,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             let Some(element) = group.next_element(state, run, is_suspect) else {
                 return PlaceResult::Placed(placed);
             };
+            self.assert_start_fits(who, &demand, &[place]);
             if !self.take_places(&who, &demand, &[place]) {
                 return PlaceResult::Blocked(placed);
             }
@@ -398,6 +400,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     fn place_gang(&mut self, run: RunId, demand: &Demand, plan: &mut Plan) -> PlaceResult {
         let who = self.find_eligibility(run, demand);
         let Some(places) = self.choose_gang_places(who, demand) else { return PlaceResult::Blocked(0) };
+        self.assert_start_fits(who, demand, &places);
         if !self.take_places(&who, demand, &places) {
             return PlaceResult::Blocked(0);
         }

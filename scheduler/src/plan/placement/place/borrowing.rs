@@ -132,6 +132,7 @@ impl PoolPlacement<'_, '_> {
         let Some(further) = self.find_most_places(&start, parts, scope) else { return };
 
         let demand = run.demand();
+        self.assert_start_fits(further.who, &demand, &further.places);
         if self.take_places(&further.who, &demand, &further.places) {
             self.limit.take(id, further.places.len() as u32);
             places.extend(further.places);

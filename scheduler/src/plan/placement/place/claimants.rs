@@ -105,7 +105,7 @@ impl PoolPlacement<'_, '_> {
 
     /// Returns the present scenario without the stopping attempts whose places are reserved for their own restart. They would
     /// count twice, and a slow one would keep a claimant from the resources that are already free.
-    fn count_restarts_once(&self) -> PoolScenario<'_> {
+    pub(super) fn count_restarts_once(&self) -> PoolScenario<'_> {
         let state = self.input.state;
         let mut scenario = self.to_scenario();
         for kept in self.timeline.reservations() {
@@ -182,7 +182,9 @@ impl PoolPlacement<'_, '_> {
         let demand = claim.run.demand();
         let slot = Slot { run, element: must_exist(claim.run.elements.next_waiting())? };
 
-        if !self.take_places(&Eligibility::new(run, &demand), &demand, &places) {
+        let who = Eligibility::new(run, &demand);
+        self.assert_claimant_fits(who, &demand, &places);
+        if !self.take_places(&who, &demand, &places) {
             return None;
         }
         self.limit.take(run, places.len() as u32);
