@@ -84,6 +84,7 @@ impl PoolScenario<'_> {
         self.check_places_in_scope(&who, demand, places)
     }
 
+    /// Checks the places under exactly the eligibility `who`.
     fn check_places_in_scope(
         &self,
         who: &Eligibility,

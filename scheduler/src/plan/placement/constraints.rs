@@ -133,6 +133,7 @@ impl<'a> PoolConstraints<'a> {
         self.promises.iter().all(|promise| self.keeps_promise(promise, run, time, holdings))
     }
 
+    /// Returns whether `run` can hold `holdings` for `time` without breaking `promise`.
     fn keeps_promise(
         &self,
         promise: &QuotaPromise<'_>,

@@ -75,6 +75,7 @@ impl RunningLimit {
 pub(crate) struct RunningLimits(BTreeMap<WorkspaceId, RunningLimit>);
 
 impl RunningLimits {
+    /// Returns the limit of `workspace`, which is computed when the pass first meets it. The `released` nodes do not count.
     pub(crate) fn of(
         &mut self,
         input: &PlanInput<'_>,

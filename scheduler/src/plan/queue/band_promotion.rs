@@ -7,6 +7,7 @@ use crate::index::Queue;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::time::Millis;
 
+/// Promotes the runs of `queue` that are due, and schedules a pass for the next promotion.
 pub(crate) fn promote(input: &PlanInput<'_>, queue: &Queue, plan: &mut Plan) {
     let mut due = Vec::new();
     let steps = queue.search(|lane, demands| {

@@ -54,6 +54,7 @@ impl ProjectedQuota {
         projected
     }
 
+    /// Refunds a node that is on its way out in each projection that can count on its end.
     fn count_leaving(&mut self, input: &PlanInput<'_>, id: NodeId, plan: &mut Plan) {
         let Some(node) = input.state.node(id) else { return };
         let Some(pool) = input.state.pool(node.pool) else { return };

@@ -138,6 +138,7 @@ impl<'a> StopProblem<'a> {
 }
 
 impl<'a, 'p> Solver<'a, 'p> {
+    /// Sorts `concessions`, and finds out where each helps and where the challenger has room already.
     fn new(problem: &'p StopProblem<'a>, concessions: &'a [Concession<'a>]) -> Solver<'a, 'p> {
         let StopProblem { base, who, challenger, .. } = problem;
         let mut all = Vec::from_iter(concessions);
