@@ -53,6 +53,8 @@ pub(crate) struct PoolScenario<'a> {
     ended: EndedAttempts,
     /// The attempts that the scenario has stopped.
     stopped: BTreeSet<Fence>,
+    /// The nodes of the stopped attempts, and of those that count as ended because they are stopping.
+    freed_nodes: BTreeSet<NodeId>,
     /// The need of each element that starts on a node, and what it holds there.
     started: BTreeMap<NodeId, Vec<(Need, Hold)>>,
 }
@@ -77,6 +79,7 @@ impl<'a> PoolScenario<'a> {
             promised_quota: PromisedQuota::Kept,
             ended: EndedAttempts::None,
             stopped: BTreeSet::new(),
+            freed_nodes: BTreeSet::new(),
             started: BTreeMap::new(),
         }
     }
@@ -90,6 +93,7 @@ impl<'a> PoolScenario<'a> {
         let mut last_end = None;
         for (_, attempt) in input.state.attempts().filter(|(_, attempt)| attempt.stopping.is_some()) {
             input.state.refund_attempt(&mut self.quota, attempt, input.moment());
+            self.freed_nodes.insert(attempt.node);
             last_end = last_end.max(Some(predict_end(attempt.until, input.now)));
         }
         if let Some(last_end) = last_end {
@@ -136,6 +140,7 @@ impl<'a> PoolScenario<'a> {
     pub(super) fn stop(&mut self, fence: Fence, attempt: &Attempt) {
         if !self.has_ended(fence, attempt) {
             self.stopped.insert(fence);
+            self.freed_nodes.insert(attempt.node);
             self.view.input.state.refund_attempt(&mut self.quota, attempt, self.view.input.moment());
         }
     }
@@ -230,6 +235,14 @@ impl<'a> PoolScenario<'a> {
         let holds = self.list_holds(node, run);
         if self.is_present() && leaving.is_empty() {
             return self.timeline.find_free(view, node, &holds, time);
+        }
+
+        // Most nodes are as the pass has left them, and no attempt on them is due, so they need no timeline of their own.
+        if leaving.is_empty() && !self.freed_nodes.contains(&node) {
+            let timeline = self.timeline.load_node(view, node)?;
+            if timeline.find_last_end(self.at).is_none() {
+                return Some(timeline.find_window(&holds, self.at, self.at.after(time)));
+            }
         }
 
         // Only the attempts that the scenario has ended are gone at its start, even if others are due by then.

@@ -200,6 +200,10 @@ impl Quota {
         Some(Spending { budget, used, resets_in: budget.period.remaining(now.wall) })
     }
 
+    pub(crate) fn has_allowances(&self) -> bool {
+        self.trees.values().any(|tree| tree.has_allowances())
+    }
+
     pub(crate) fn has_budget(&self) -> bool {
         self.keys().any(|key| self.allowance(&key).is_some_and(|allowance| allowance.budget.is_some()))
     }

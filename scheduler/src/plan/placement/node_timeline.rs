@@ -57,6 +57,13 @@ impl NodeAmount {
         self.saturating_sub(&NodeAmount::from_placement(resources, Devices::NONE))
     }
 
+    /// Returns whether the amount has at least `resources` in total, however that is divided among its GPUs.
+    fn may_hold(&self, resources: &Resources) -> bool {
+        self.cpu >= u64::from(resources.vcpu)
+            && self.memory_mib >= resources.memory_mib
+            && self.gpus.iter().copied().map(u32::from).sum::<u32>() >= resources.gpu_milli
+    }
+
     fn from_free(free: &FreeCapacity) -> NodeAmount {
         let mut gpus = [0; Gpus::COUNT];
         gpus[..free.gpus.free().len()].copy_from_slice(free.gpus.free());
@@ -191,6 +198,12 @@ impl Window {
     pub(crate) fn count_fitting(&self, need: &Need) -> u32 {
         let Need::Part(part) = need else { return self.is_empty.into() };
         let Some(free) = self.free else { return 0 };
+
+        // Most nodes of a busy pool fail on their totals, which are much cheaper to compare than single GPUs.
+        if !free.may_hold(part) {
+            return 0;
+        }
+
         let Some(shape) = packing::task_shape(part) else { return 0 };
 
         let count = free.to_free().times(&shape);

@@ -448,7 +448,7 @@ impl<'a> StartSearch<'a> {
         let now = self.view.input.now;
         let enough_hosts = demand.members as usize + SPARE_NODES_CONSIDERED;
 
-        let mut hosts = BTreeMap::new();
+        let mut hosts = Vec::new();
         for (_, id) in self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing) {
             // A gang that needs a single domain may find one anywhere in the pool, so it considers all nodes.
             if hosts.len() == enough_hosts && demand.topology != Topology::Required {
@@ -467,12 +467,12 @@ impl<'a> StartSearch<'a> {
             let later = self.restrict(id, node.find_window(&holds, horizon, Millis::NEVER), now);
             let at_once = self.restrict(id, node.find_opening(&holds, now, Millis::NEVER), now);
             let shortfalls = [later, at_once].map(|window| node.measure_shortfall(&window, &demand.need));
-            hosts.insert(
-                (shortfalls, id),
-                HostCapacity { node: id, known: later.count_fitting(&demand.need), max },
-            );
+            hosts
+                .push((shortfalls, HostCapacity { node: id, known: later.count_fitting(&demand.need), max }));
         }
-        hosts.into_values().collect()
+
+        hosts.sort_unstable_by_key(|(shortfalls, host)| (*shortfalls, host.node));
+        hosts.into_iter().map(|(_, host)| host).collect()
     }
 
     /// Returns the number of members that fit on an empty node like [`StartSearch::count_when_empty`], but counts only

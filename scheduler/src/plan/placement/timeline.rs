@@ -261,7 +261,8 @@ impl PoolTimeline {
 
         // The index is ahead of the state if this pass has started a run without a known end.
         let mut has_unknown_end = clears == Millis::NEVER && node.clears != Millis::NEVER;
-        let mut ends: Vec<_> = self.started.range((id, 0)..(id, usize::MAX)).map(|(_, end)| *end).collect();
+        let mut ends = Vec::with_capacity(node.attempts.len());
+        ends.extend(self.started.range((id, 0)..(id, self.started.len())).map(|(_, end)| *end));
 
         for &fence in &node.attempts {
             let Some(attempt) = must_exist(state.attempt(fence)) else { continue };

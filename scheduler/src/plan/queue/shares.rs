@@ -99,15 +99,24 @@ impl<'a> PoolShares<'a> {
     /// Returns the weight of `team`, taken from the run quota or else from the quota on the pool's VMs. The default
     /// is 1.
     pub(crate) fn find_team_weight(&self, team: &str) -> u32 {
-        self.meters.iter().find_map(|meter| meter.find_team_weight(team)).unwrap_or_else(|| {
-            let Account { region, family, tier, workspace, .. } = self.pool.account();
-            let family = Some(family);
-            let workspace = Some(workspace);
-            let team = Some(team.to_owned());
-            let allowance =
-                self.input.state.quota().allowance(&QuotaKey { region, family, tier, workspace, team });
-            allowance.map_or(1, |allowance| allowance.weight)
-        })
+        if let Some(weight) = self.meters.iter().find_map(|meter| meter.find_team_weight(team)) {
+            return weight;
+        }
+
+        // A key is costly to build, and many clusters have no quota of VMs.
+        let quota = self.input.state.quota();
+        if !quota.has_allowances() {
+            return 1;
+        }
+        let Account { region, family, tier, workspace, .. } = self.pool.account();
+        let key = QuotaKey {
+            region,
+            family: Some(family),
+            tier,
+            workspace: Some(workspace),
+            team: Some(team.to_owned()),
+        };
+        quota.allowance(&key).map_or(1, |allowance| allowance.weight)
     }
 
     pub(crate) fn find_user_weight(&self, user: &str) -> u32 {
