@@ -149,7 +149,7 @@ test("a session comes first and can be extended, and its shell outlasts a reload
   await lab.runAs("ann", "tidegate submit --name desk -p lab --cpus 1 --time 2h -- tidegate inside session");
   await lab.waitFor("desk", "Running");
   const page = await lab.open("ann");
-  const sessions = page.getByRole("table", { name: "Your sessions" });
+  const sessions = page.getByRole("group", { name: "Your sessions" });
   await sessions.getByRole("row", { name: /^desk Running (2 h|1 h 5\d min)/ }).waitFor();
   await sessions.getByRole("button", { name: "Extend" }).click();
   await page.getByRole("button", { name: "Extend desk" }).click();

@@ -174,7 +174,10 @@ async fn cluster_clients_get_the_cluster_certificate_and_browsers_the_custom_one
 /// Returns whether a client that has imported `authority` accepts `server` under the name `host`.
 async fn is_accepted(server: SocketAddr, authority: &str, host: &'static str) -> bool {
     let client = WebClient::with_pem(Some(authority), None).unwrap();
-    let connect = move || client.connect(host, BlockingStream::connect(server).unwrap()).is_ok();
+    let connect = move || {
+        let connected = client.connect(host, BlockingStream::connect(server).unwrap());
+        connected.map(|stream| io::read_to_string(stream).unwrap()).is_ok()
+    };
     spawn_blocking(connect).await.unwrap()
 }
 
