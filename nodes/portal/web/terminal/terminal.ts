@@ -5,8 +5,8 @@ import { Terminal } from "@xterm/xterm";
 import { findTrouble, showBanner, sleep } from "./status";
 
 const CHUNK_BYTES = 32 << 10;
-/** Attaches to the session's shell `$1`. A machine with an earlier release can start only an ordinary shell. */
-const ATTACH = `tidegate inside shell --help >/dev/null 2>&1 && exec tidegate inside shell "$1"
+/** Attaches to the session's shell `$1`. An earlier release exits with 2 for that unknown command, and gets an ordinary shell. */
+const ATTACH = `tidegate inside shell --help >/dev/null 2>&1; [ $? = 2 ] || exec tidegate inside shell "$1"
 echo "tidegate: this machine has an earlier release, so this shell ends with its tab"
 cd "$TIDEGATE_CHECKPOINT_DIR"; exec "$(command -v "$SHELL" || command -v bash || echo sh)"`;
 /** The exit codes after SIGKILL, SIGTERM and the loss of the session. They mean a stop of the run, not the user's `exit`. */
