@@ -26,7 +26,7 @@ use super::{
     record,
 };
 use crate::{
-    attempts::Prepared,
+    attempts::{AttemptRecord, Prepared},
     checkpoint::CHECKPOINT_PATH,
     config::Capacity,
     environments::ChosenEnvironment,
@@ -113,10 +113,7 @@ impl Preparer {
         record.add_notes(self.base.gpus().describe_slices(assignment.devices));
         record.checkpoint_caveat = place.caveat;
         record.has_lent_directory = place.is_lent;
-        record.stall_ignores_output = job.spec.tidegate.stall_ignores_output == Some(true);
-        record.checkpoint_dir.clone_from(&job.spec.tidegate.checkpoint_dir);
-        record.has_code_files = job.code.is_some() || !job.spec.tidegate.input_paths.is_empty();
-        record.purpose = Some(crate::stalls::resolve_watched_purpose(&job.spec, assignment));
+        add_job_keys(&mut record, job, assignment);
         folder.write_record(&record).map_err(in_folder)?;
         tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })
@@ -260,6 +257,14 @@ impl Preparer {
             is_leased: assignment.is_leased,
         })
     }
+}
+
+/// Adds what a later agent must know of the job to an attempt's record.
+fn add_job_keys(record: &mut AttemptRecord, job: &JobPlan, assignment: &Assignment) {
+    record.stall_ignores_output = job.spec.tidegate.stall_ignores_output == Some(true);
+    record.checkpoint_dir.clone_from(&job.spec.tidegate.checkpoint_dir);
+    record.has_code_files = job.code.is_some() || !job.spec.tidegate.input_paths.is_empty();
+    record.purpose = Some(crate::stalls::resolve_watched_purpose(&job.spec, assignment));
 }
 
 /// Puts the job's preparation in front of its command.

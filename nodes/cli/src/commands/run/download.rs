@@ -234,7 +234,9 @@ impl RunDownloadArgs {
             let selected = of_each.select_for_element(list, element, &place, &mut names);
             found.extend(self.place_checkpoint(client, run, selected, &place, plan));
         }
-        if let Some(name) = self.output_name.as_ref().filter(|_| found.is_empty()) {
+        if let Some(name) = &self.output_name
+            && found.is_empty()
+        {
             return Err(CliError::Usage(explain_absence(client, run, name, names)?));
         }
         let needs_checkpoint = self.checkpoint && !self.all && !self.workdir;

@@ -47,16 +47,14 @@ pub(crate) async fn fill(
     // with MLflow.
     let is_default = ["artifacts", DEFAULT_OUTPUT].contains(&output);
     let known = stored.names().into_iter().rfind(|name| name.map_or(is_default, |name| name == output));
-    let attempts = match known {
-        None if output.split('@').next() == Some(WORKDIR_OUTPUT) => Some(WorkdirAttempts::All),
-        // Without `checkpoint_dir`, the files of that directory would be in the default output.
-        None | Some(None) if is_default && stored.has_checkpoint_dir() => Some(WorkdirAttempts::Last),
-        _ => None,
-    };
-    let attempts = attempts.filter(|_| !addressed.is_whole_array() && directory.is_empty());
+    let has_workdir = !addressed.is_whole_array() && directory.is_empty();
     let part = match known {
-        _ if let Some(attempts) = attempts => {
-            Box::pin(workdir_part(app, caller, &addressed, &stored, attempts, output, path)).await?
+        None if has_workdir && output.split('@').next() == Some(WORKDIR_OUTPUT) => {
+            Box::pin(workdir_part(app, caller, &addressed, &stored, output, path)).await?
+        }
+        // Without `checkpoint_dir`, the files of that directory would be in the default output.
+        None | Some(None) if has_workdir && is_default && stored.has_checkpoint_dir() => {
+            Box::pin(workdir_part(app, caller, &addressed, &stored, output, path)).await?
         }
         Some(known) => {
             addressed.check_whole()?;
@@ -68,7 +66,7 @@ pub(crate) async fn fill(
         None => None,
     };
     let Some((tree, is_file)) = part else {
-        let may_be_logged = is_default && !addressed.is_whole_array() && directory.is_empty();
+        let may_be_logged = is_default && has_workdir;
         if may_be_logged {
             let tracked = if element.is_some() { run_id.as_str() } else { given };
             match from_artifacts(app, caller, workspace, &format!("runs:/{tracked}/{path}"), model).await {
@@ -142,12 +140,12 @@ async fn workdir_part(
     caller: &Requester,
     addressed: &AddressedRun,
     stored: &RunOutputs,
-    attempts: WorkdirAttempts,
     output: &str,
     path: &str,
 ) -> ReconcileResult<Option<(FolderTree, bool)>> {
     let AddressedRun { run, element, .. } = addressed;
-    let save = split_save(output)?.1;
+    let (name, save) = split_save(output)?;
+    let attempts = if name == WORKDIR_OUTPUT { WorkdirAttempts::All } else { WorkdirAttempts::Last };
     // A save is whole, even while the instances are still running.
     if save.is_none() {
         addressed.check_whole()?;
