@@ -145,7 +145,7 @@ impl Story {
             Interruption::None | Interruption::AutomaticRetry if self.random.random_bool(0.3) => {
                 for sweep in [format!("original-{name}"), name.clone()] {
                     self.execute(&format!(
-                        "tidegate sweep -n {sweep} --minimize loss --retries 1 {rest} '{{1..1}}'"
+                        "tidegate sweep -n {sweep} --minimize loss --trials 1 --sampling grid --retries 1 {rest} '{{1,2}}'"
                     ))?;
                 }
                 ensure!(self.messages.contains("1 reused"), "{}", self.messages);

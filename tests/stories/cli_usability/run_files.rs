@@ -14,7 +14,7 @@ if [ -n "$(find out/saved -name step)" ]; then
 fi
 mkdir draft; echo $((step + 1)) > draft/step; realpath out/saved > draft/.place
 rm -rf out/saved; mv draft out/saved
-echo "from ${step:-0}" > "attempt-${step:-0}"; ln -s "$PWD/attempt-${step:-0}" latest
+echo "from ${step:-0}" > "attempt-${step:-0}"; ln -sf "$PWD/attempt-${step:-0}" latest
 test -n "$step"
 END
 "#;
@@ -135,7 +135,7 @@ echo $1 > $TIDEGATE_CHECKPOINT_DIR/shard-$NODE_RANK; touch attempt-$TIDEGATE_ATT
 [ $NODE_RANK = 1 ] || { tidegate metric loss=$1; test $TIDEGATE_ATTEMPT = 2; }
 END
         for name in first second; do
-          tidegate sweep -n $name --minimize loss --pool two --nodes 2 --retries 1 -- sh train.sh '{7..7}' >&2
+          tidegate sweep -n $name --minimize loss --pool two --nodes 2 --retries 1 --trials 1 --sampling grid -- sh train.sh '{7,8}' >&2
         done
         tidegate run delete first >&2; tidegate download second --workdir --out ../best >&2
         cd ../best; ls -d attempt-* checkpoint/* | xargs"#;

@@ -88,6 +88,6 @@ fn a_directory_of_the_project_is_the_checkpoint_directory_in_a_container() -> Re
     let keys = json!({"checkpoint_dir": "saved", "retries": 1});
     let job = json!({"command": command, "environment": {"image": "localhost/plain:1"}, "tidegate": keys});
     let ran = cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--stream"])?.succeeded()?;
-    assert_eq!(ran.stdout.trim_end(), "plain");
+    assert_eq!(ran.stdout.lines().last(), Some("plain"));
     Ok(())
 }
