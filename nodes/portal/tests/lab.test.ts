@@ -146,14 +146,14 @@ test("the files of a terminal outlast it, and an unused session stops", async ()
 });
 
 test("a session comes first and can be extended, and its shell outlasts a reload and a sign-out", async () => {
-  await lab.runAs("ann", "tidegate submit --name desk -p lab --cpus 1 --time 2h -- tidegate inside session");
-  await lab.waitFor("desk", "Running");
+  await lab.runAs("ann", "tidegate submit --name seat -p lab --cpus 1 --time 2h -- tidegate inside session");
+  await lab.waitFor("seat", "Running");
   const page = await lab.open("ann");
   const sessions = page.getByRole("group", { name: "Your sessions" });
-  await sessions.getByRole("row", { name: /^desk Running (2 h|1 h 5\d min)/ }).waitFor();
+  await sessions.getByRole("row", { name: /^seat Running (2 h|1 h 5\d min)/ }).waitFor();
   await sessions.getByRole("button", { name: "Extend" }).click();
-  await page.getByRole("button", { name: "Extend desk" }).click();
-  await sessions.getByRole("row", { name: /^desk Running (3 h|2 h 5\d min)/ }).waitFor();
+  await page.getByRole("button", { name: "Extend seat" }).click();
+  await sessions.getByRole("row", { name: /^seat Running (3 h|2 h 5\d min)/ }).waitFor();
   assert.deepEqual(await findViolations(page), []);
 
   const entered = page.context().waitForEvent("request", (request) => request.url().includes("/.tidegate/enter/"));
@@ -176,10 +176,10 @@ test("a session comes first and can be extended, and its shell outlasts a reload
   await terminal.getByText("you have signed out").waitFor();
   assert.equal((await terminal.reload())?.status(), 401);
 
-  const later = await openTool(await lab.open("ann", "/runs/desk"), "Open a terminal");
+  const later = await openTool(await lab.open("ann", "/runs/seat"), "Open a terminal");
   await enter(later, "echo third-$kept", "third-6");
   await enter(later, "exit 3", "The shell has ended: exit code 3");
-  await lab.sh("tidegate run cancel desk");
+  await lab.sh("tidegate run cancel seat");
 });
 
 test("the form and doctor name the setting without which machines install no packages", async () => {
