@@ -2,6 +2,7 @@
 //!
 //! A larger limit is advised only after the server has confirmed, in a dry run, that it would accept it.
 
+use crate::checkpoint::is_session;
 use crate::commands::run::show::time_limit;
 use crate::failures::fetch_failures;
 use crate::table::{count, size};
@@ -31,11 +32,17 @@ pub(crate) fn build_advice(client: &Client, run: &RunDetails) -> Vec<String> {
     });
 
     let mut advice = Vec::new();
+    // `run continue` does not take sessions.
+    let exceeded_memory = if is_session(run) { None } else { exceeded_memory };
     advice.extend(exceeded_memory.map(|mib| advise_on_memory(client, run, mib)));
     if attempts().any(|attempt| attempt.timed_out) {
         advice.extend(advise_on_time(client, run));
     }
 
+    if is_session(run) {
+        advice.extend(describe_session_files(client, run));
+        return advice;
+    }
     let element = failed.first().map(|first| first.element);
     if let Some(kept) = client.outputs(name, element).ok().and_then(|list| list.checkpoint) {
         let target = format!("{name}{}", client.workspace_option());
@@ -53,6 +60,21 @@ pub(crate) fn build_advice(client: &Client, run: &RunDetails) -> Vec<String> {
         ));
     }
     advice
+}
+
+/// Says where the files of an ended session are, and how to go on with them.
+fn describe_session_files(client: &Client, run: &RunDetails) -> Option<String> {
+    let name = &run.summary.name;
+    let again = format!("tidegate submit --like {name}{}", client.workspace_option());
+    if run.job["tidegate"]["home"] == true {
+        return Some(format!("its files are in the home, where `{again}` starts a new session"));
+    }
+    let kept = client.outputs(name, None).ok()?.checkpoint?;
+    Some(format!(
+        "its files are kept ({}, {}): `{again} --from-checkpoint {name}` starts a new session with them",
+        count(kept.files as usize, "file"),
+        size(kept.bytes)
+    ))
 }
 
 /// Returns the details of one element for each of the most common causes of failure.

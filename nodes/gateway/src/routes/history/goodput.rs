@@ -14,6 +14,7 @@ use division::TimeParts;
 use reader::GoodputReader;
 use std::collections::BTreeMap;
 use tidegate_api::{AttemptGoodput, GoodputReport, GroupGoodput, RunGoodput, format_wall};
+use tidegate_reconcile::runs::sessions;
 use tidegate_scheduler::access::principal;
 
 /// Returns a breakdown of a run's time into kept work, queueing, start-up, lost work, stalls and storing results.
@@ -27,6 +28,7 @@ pub(crate) async fn get_run_goodput(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
+    let is_session = run.settings.is_session && sessions::load_job(&app, run.id).await?.is_some();
     let reader = GoodputReader::new(&app).await?;
     let goodput = history_view::query(&app, move |history| {
         let mut sum = TimeParts::default();
@@ -48,7 +50,9 @@ pub(crate) async fn get_run_goodput(
             })?;
         }
         let instances = if run.gang.is_some() { run.count } else { 1 };
-        let advice = saving.compute_advice(history, &reader, &run, instances)?;
+        // A session makes no saves, so it needs no advice on them.
+        let advice =
+            if is_session { None } else { saving.compute_advice(history, &reader, &run, instances)? };
         let is_array = run.count > 1 && run.gang.is_none();
         let stalled_element =
             if is_array { stall_view::find_last_stalled(history, run.id, None)? } else { None };
