@@ -34,12 +34,13 @@ fn known(text: &str) -> BTreeSet<String> {
 }
 
 /// The client fills in these keys: from a `pyproject.toml` or a list of packages, from another run, and from the code's folder.
-const FILLED_IN: [(&str, &str); 5] = [
+const FILLED_IN: [(&str, &str); 6] = [
     ("environment", "project"),
     ("environment", "files"),
     ("tidegate", "checkpoints"),
     ("tidegate", "code_times"),
     ("tidegate", "omit_paths"),
+    ("tidegate", "whole_array"),
 ];
 
 /// Keys of `tidegate` that need a datastore, which the cluster of the examples has not. docs/reference/data.md shows them.
