@@ -22,7 +22,7 @@ pub(crate) const DESCRIPTION: &str = "A unique key of 1 to 255 visible ASCII cha
 /// The description of the header for requests that ignore it.
 pub(crate) const IGNORED: &str = "Accepted and ignored: the request does the same when it is sent again";
 /// The paths of requests that are idempotent by themselves, and so ignore the key.
-pub(crate) const IGNORED_BY: [&str; 33] = [
+pub(crate) const IGNORED_BY: [&str; 37] = [
     "/api/v1/providers/{name}/delete-vms",
     "/api/v1/authority/end-renewal",
     "/api/v1/authority/renew",
@@ -36,12 +36,16 @@ pub(crate) const IGNORED_BY: [&str; 33] = [
     "/api/v1/drain",
     "/api/v1/endpoints/{name}/keys",
     "/api/v1/folders",
+    "/api/v1/home",
+    "/api/v1/home/files",
+    "/api/v1/home:checkout",
     "/api/v1/job-numbers",
     "/api/v1/notifications",
     "/api/v1/policy/dry-run",
     "/api/v1/resume",
     "/api/v1/runs/{name}/browser-links",
     "/api/v1/runs/{name}/lend",
+    "/api/v1/session-code",
     "/api/v1/sessions",
     "/api/v1/sessions:code",
     "/api/v1/sessions:redeem",

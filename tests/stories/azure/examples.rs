@@ -88,6 +88,7 @@ const EXPECTED: &[ExampleJob] = &[
     completes("publish.yml", str::is_empty),
     completes("retries.yml", |text| text.ends_with("attempt 3\nsucceeded\n")),
     completes("services.yml", |text| text == "waiting for visitors\n"),
+    completes("session.yml", str::is_empty),
     completes("several-processes.yml", |text| text.contains("member 0 of 4 had 0, and all have 15.0\n")),
     ExampleJob {
         file: "timeout.yml",
