@@ -26,6 +26,7 @@ mod machine;
 mod many_agents;
 mod memory;
 mod peers;
+mod philly;
 mod pipelines;
 mod placements;
 mod python;
@@ -70,6 +71,7 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("policy_easy", reference_policy::measure),
     ("plan", cluster_simulations::measure),
     ("overload", cluster_simulations::overload),
+    ("philly_yields", philly::measure),
     ("quorum", quorum::measure),
     ("failover", failover::measure),
     ("pipeline_chain", pipelines::chain),
