@@ -431,3 +431,6 @@ impl PoolScenario<'_> {
         nodes.into_iter().map(|node| must_exist(allowed.get_mut(&node).and_then(Vec::pop))).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;
