@@ -36,7 +36,7 @@ const QUIET: Duration = Duration::from_secs(1);
 const BUSY_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a pass is this many times as long as the pass, up to `MAX_PAUSE`.
 const PAUSE_FACTOR: u32 = 10;
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// The occasion of a pass over a session's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
