@@ -9,7 +9,9 @@ export async function findTrouble(): Promise<Trouble | undefined> {
   try {
     const response = await fetch("/.tidegate/status", { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
     if (response.ok) return undefined;
-    return { text: (await response.json()).message, isFinal: response.status < 429 };
+    // A controller that is still starting responds in the form of the API.
+    const { message, detail } = await response.json();
+    return { text: message ?? `Tidegate: ${detail ?? response.statusText}`, isFinal: response.status < 429 };
   } catch {
     return { text: "Tidegate: the server is not responding. This tab reconnects by itself.", isFinal: false };
   }

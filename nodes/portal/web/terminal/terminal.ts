@@ -1,7 +1,7 @@
 // A shell in a run. This page is served at a notebook's origin, so it shares no code or storage with the portal.
 import "./terminal.css";
 import { FitAddon } from "@xterm/addon-fit";
-import { Terminal } from "@xterm/xterm";
+import { type IDisposable, Terminal } from "@xterm/xterm";
 import { findTrouble, showBanner, sleep } from "./status";
 
 const CHUNK_BYTES = 32 << 10;
@@ -38,18 +38,32 @@ terminal.parser.registerOscHandler(REPLAY_SEQUENCE, (phase) => {
 
 const measure = () => ({ rows: terminal.rows, columns: terminal.cols });
 
+/** The input that is not sent yet. It outlasts a connection, or the shell could get only the end of a line. */
+const pending: Uint8Array[] = [];
+let sendPending = () => {};
+
+function queueInput(bytes: Uint8Array) {
+  for (let at = 0; at < bytes.length; at += CHUNK_BYTES) pending.push(bytes.subarray(at, at + CHUNK_BYTES));
+  sendPending();
+}
+
+terminal.onData((text) => {
+  // The terminal answers the queries in replayed output, and the shell would take those answers for typing.
+  if (!(isReplaying && text.startsWith("\x1b"))) queueInput(new TextEncoder().encode(text));
+});
+terminal.onBinary((text) => queueInput(Uint8Array.from(text, (char) => char.charCodeAt(0))));
+
 /** Runs a command on this terminal, until it ends or the connection is lost. */
 function connect(command: string[]): Promise<Ending> {
   const socket = new WebSocket(`${location.origin.replace("http", "ws")}/shell`);
   socket.binaryType = "arraybuffer";
   const ending = { text: "The connection has closed", wasStarted: false, hasExited: false };
-  const pending: Uint8Array[] = [];
   /** The number of bytes that the node still accepts. It ends a shell that is sent more. */
   let credit = 0;
   let watchdog: number | undefined;
+  let resizing: IDisposable | undefined;
 
-  const sendInput = (bytes = new Uint8Array()) => {
-    for (let at = 0; at < bytes.length; at += CHUNK_BYTES) pending.push(bytes.subarray(at, at + CHUNK_BYTES));
+  sendPending = () => {
     while (pending[0] && pending[0].length <= credit) {
       credit -= pending[0].length;
       socket.send(pending[0]);
@@ -57,15 +71,9 @@ function connect(command: string[]): Promise<Ending> {
       if (isSession) watchdog ??= window.setTimeout(() => socket.dispatchEvent(new Event("close")), INPUT_TIMEOUT_MS);
     }
   };
-  // The terminal answers the queries in replayed output, and the shell would take those answers for typing.
-  const isStaleAnswer = (text: string) => isReplaying && text.startsWith("\x1b");
-  const listeners = [
-    terminal.onData((text) => isStaleAnswer(text) || sendInput(new TextEncoder().encode(text))),
-    terminal.onBinary((text) => sendInput(Uint8Array.from(text, (char) => char.charCodeAt(0)))),
-  ];
   socket.onopen = () => {
     socket.send(JSON.stringify({ start: { command, terminal: { name: "xterm-256color", size: measure() } } }));
-    listeners.push(terminal.onResize(() => socket.send(JSON.stringify({ resize: measure() }))));
+    resizing = terminal.onResize(() => socket.send(JSON.stringify({ resize: measure() })));
   };
   socket.onmessage = ({ data }) => {
     clearTimeout(watchdog);
@@ -85,12 +93,13 @@ function connect(command: string[]): Promise<Ending> {
       ending.hasExited = !STOP_CODES.includes(ended.exit_code);
     }
     if (failed) ending.text = `There is no shell: ${failed.detail}`;
-    sendInput();
+    sendPending();
   };
   return new Promise((resolve) => {
     socket.onclose = () => {
       clearTimeout(watchdog);
-      for (const listener of listeners) listener.dispose();
+      resizing?.dispose();
+      credit = 0;
       socket.onmessage = null;
       socket.close();
       resolve(ending);

@@ -48,8 +48,8 @@ const LAST_OUTPUT: Duration = Duration::from_millis(200);
 /// The amount of a shell's latest output that a terminal gets when it attaches.
 const SCROLLBACK_BYTES: usize = 1 << 20;
 /// The sequences around output that is shown again. The portal's terminal does not answer the queries in between,
-/// because the program that made them no longer waits. Other terminals ignore the sequences.
-const REPLAY_START: &[u8] = b"\x1b]8770;replay\x07";
+/// because the program that made them no longer waits. Other terminals only clear their screen.
+const REPLAY_START: &[u8] = b"\x1b[H\x1b[2J\x1b]8770;replay\x07";
 const REPLAY_END: &[u8] = b"\x1b]8770;live\x07";
 const SKIPPED: &[u8] = b"\r\n[tidegate: some output was skipped, because the connection is slow]\r\n";
 /// Starts the user's shell. `SHELL` may name a program that a container does not have.
