@@ -173,6 +173,7 @@ fn a_user_sees_nothing_outside_its_workspaces() {
         "/api/v1/quotas",
         "/api/v1/notifications",
         "/api/v1/portal",
+        "/api/v1/portal/certificate",
         "/api/v1/sign-in",
         "/api/v1/whoami",
     ];
