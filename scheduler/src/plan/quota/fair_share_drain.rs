@@ -168,7 +168,8 @@ fn find_donors(
         let serving = (nodes.serving() + slow).saturating_sub(gone.get(&id).copied().unwrap_or(0));
         let spare = serving.saturating_sub(pool.settings.min_instances).min(nodes.ready() as u32 + slow);
 
-        // Idle nodes of a pool with queued runs are kept for those runs.
+        // Idle nodes of a pool with queued runs are kept for those runs. Any other pool keeps as many as its `min_instances`
+        // and its headroom call for.
         let idle = if index.queue(id).is_none() { nodes.idle().len() as u32 } else { 0 };
         let idle = idle.min(serving.saturating_sub(min_nodes(pool, Some(nodes))));
 
@@ -177,6 +178,7 @@ fn find_donors(
             plan.look_again_at(cooldown_ends);
         } else if spare > 0 {
             let has = u64::from(pool.capacity().vcpu) * u64::from(serving);
+            // Donors are ranked by their owners' present shares, with no further vCPUs added.
             let share = projected.held.share(&pool.account(), 0);
             donors.push(DonorPool { idle, share, has, pool: Reverse(id), spare });
         }

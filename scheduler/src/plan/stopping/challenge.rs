@@ -69,8 +69,8 @@ impl StopStage<'_> {
         let mut scenario = base.clone();
         scenario.override_reservations(&|other| !self.must_honour(base, challenger, scope, other));
 
-        // If that is enough, placement has left these places to a reservation. Only a stop can create the claim that
-        // overrides it, so the challenger has to honour the reservations of others after all.
+        // If the challenger now fits without any stop, placement has left these places to a reservation. Only a stop can create
+        // the claim that overrides it, so the challenger has to honour the reservations of others after all.
         let is_waiting = challenger.run.startable() > 0;
         if is_waiting
             && scenario.find_stops_end().is_none()

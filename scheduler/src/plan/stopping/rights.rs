@@ -186,7 +186,8 @@ impl<'a> Challenger<'a> {
         let PoolInPass { input, pool, .. } = self.view;
         let recall = unit.members.iter().find_map(|(fence, _)| self.intruders.get(fence));
 
-        // A holder's run that has any booked GPU would recall it at once, so the two runs would stop each other in turn.
+        // A unit on GPUs of its own booking is not preempted: it would recall them at once, and the two would stop each other
+        // in turn.
         let uses_booking = self.uses_own_booking(unit);
         let preemption = if uses_booking { None } else { self.find_preemption_rule(unit) };
 

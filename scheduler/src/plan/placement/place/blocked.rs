@@ -32,7 +32,7 @@ const IMMINENT: Millis = Millis::seconds(120);
 
 impl<'q> PoolPlacement<'_, 'q> {
     /// Records a run that does not fit, and reserves resources for it if the backfill policy allows. Returns whether the
-    /// next run of its group is to be checked too.
+    /// next run of its group may get a reservation, as with conservative backfill or if a claim already covers this run.
     pub(super) fn record_blocked(&mut self, rank: Rank, group: &RunGroup<'q>, plan: &mut Plan) -> bool {
         let run = rank.run();
         let Demand { need, members, .. } = group.demand;
@@ -163,7 +163,7 @@ impl<'q> PoolPlacement<'_, 'q> {
     }
 
     /// Reserves resources outside the nodes in `without` for a run that does not fit. Returns whether the next run of its
-    /// group is to be checked too.
+    /// group may get a reservation too.
     fn reserve(
         &mut self,
         run: RunId,

@@ -82,7 +82,7 @@ impl PoolPlacement<'_, '_> {
         self.openings.clear();
     }
 
-    /// Handles a holder's run that does not fit in its bookings. Returns whether the next equal run is to be checked too.
+    /// Handles a holder's run that does not fit in its bookings. Returns whether the next equal run may get a reservation.
     pub(super) fn record_blocked_holder(
         &mut self,
         mut turn: HolderTurn,

@@ -253,8 +253,9 @@ impl<'q> PoolPlacement<'_, 'q> {
             return ControlFlow::Continue(());
         }
 
-        let checks_next_run = self.record_blocked(rank, &group, plan);
-        if !checks_next_run
+        // Without backfill, no further reservation follows in the pool's queue, and no run may pass this one.
+        let may_reserve_for_next = self.record_blocked(rank, &group, plan);
+        if !may_reserve_for_next
             && self.pool.settings.policy.backfill == Backfill::None
             && self.holder_turn.is_none()
         {
@@ -262,8 +263,9 @@ impl<'q> PoolPlacement<'_, 'q> {
             return ControlFlow::Break(());
         }
 
-        // Behind a run that only waits for booting nodes, runs with the same demand may still fit.
-        if (checks_next_run || (is_gathering && self.may_fit(run, &demand)))
+        // The next run with the same demand does not fit either, but it gets a turn if it could get a reservation. It may
+        // even fit if this run only waits for booting nodes.
+        if (may_reserve_for_next || (is_gathering && self.may_fit(run, &demand)))
             && let Some(next) = group.next_run()
         {
             walk.push(lane, next, WaitingPart::Group(group));
