@@ -1,6 +1,7 @@
 //! Requests a checkpoint from a run, freezes it and thaws it. `lease.rs` decides when.
 
 pub(crate) mod list;
+pub(crate) mod suspensions;
 
 use std::{
     fs, io,

@@ -62,7 +62,6 @@ mod spawn;
 mod start_error;
 mod stop_signals;
 pub mod strict_script;
-mod suspensions;
 pub mod terminate;
 #[cfg(test)]
 mod tests;

@@ -15,11 +15,13 @@ use tidegate_os::{clock::boot_us, env_vars, unix_user::RunUser};
 
 use super::{
     cgroup::Cgroup,
-    freezes::Freezes,
+    freezes::{
+        Freezes,
+        suspensions::{ClockCheck, Suspensions},
+    },
     log_limit::LogLimit,
     protocol::{Cause, StartRequest},
     reaper,
-    suspensions::{ClockCheck, Suspensions},
     terminate::{self, HelperDeadline, SignalOrder},
 };
 use crate::strict_script::{ScriptOutcome, ScriptState};

@@ -13,6 +13,7 @@ use tidegate_os::{clock::boot_us, env_vars};
 use super::{
     KeeperState,
     deadlines::{DeadlineKind, after},
+    freezes::suspensions::CHECK_EVERY_MS,
     journal::JournalRecord,
     ledger::cut_error,
     orphans,
@@ -24,7 +25,6 @@ use super::{
     spawn::SpawnCommand,
     start_error::CommandStartError,
     stop_signals,
-    suspensions::CHECK_EVERY_MS,
 };
 
 /// The interval for checking whether processes that a stopped command left behind are still running during its grace

@@ -172,6 +172,12 @@ impl SimulatedWorld {
         Some(format!("{paths} paths"))
     }
 
+    fn pause_all(&mut self, span: Micros) {
+        for id in self.controllers.keys().copied().collect::<Vec<u64>>() {
+            self.pause(id, span);
+        }
+    }
+
     fn slow(&mut self, number: u32, id: u64, times: u32) {
         let here = SimulatedHost::Controller(id);
         for there in self.all_hosts() {
@@ -263,9 +269,7 @@ impl SimulatedWorld {
                 Some("all controllers".into())
             }
             FaultKind::PauseAll => {
-                for id in self.controllers.keys().copied().collect::<Vec<u64>>() {
-                    self.pause(id, fault.span);
-                }
+                self.pause_all(fault.span);
                 Some("all controllers".into())
             }
             FaultKind::Pause | FaultKind::PauseLeader => {

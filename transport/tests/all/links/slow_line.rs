@@ -25,7 +25,7 @@ tidegate_transport::frame::impl_message!(LongRequest);
 
 /// What a relay does to the packets that pass through it.
 #[derive(Default)]
-struct Line {
+struct RelayFaults {
     /// Whether the controller's packets, and with them all acknowledgements, are dropped.
     is_one_way: AtomicBool,
     /// The bytes a second that the line carries to the controller, or 0 for no limit.
@@ -33,7 +33,7 @@ struct Line {
 }
 
 /// Opens a link through a relay, and returns the worker's end and the controller's end.
-async fn link_over(line: Arc<Line>, pair: &EndpointPair) -> (Link, Link) {
+async fn link_over(line: Arc<RelayFaults>, pair: &EndpointPair) -> (Link, Link) {
     let controller = pair.controller.local_addr().unwrap();
     let worker = pair.worker.local_addr().unwrap();
     let relay = UdpSocket::bind(any_port()).await.unwrap();
@@ -61,7 +61,7 @@ async fn link_over(line: Arc<Line>, pair: &EndpointPair) -> (Link, Link) {
 #[tokio::test]
 async fn a_message_is_sent_although_bulk_data_fills_the_send_window() {
     let pair = EndpointPair::with(Config::default(), Config { send_window: 64 << 10, ..Config::default() });
-    let line = Arc::new(Line::default());
+    let line = Arc::new(RelayFaults::default());
     let (worker, controller) = link_over(line.clone(), &pair).await;
     let mut stream = worker.open_bulk(&()).await.unwrap();
     let mut body = stream.send.start_body(1 << 20).await.unwrap();
@@ -79,7 +79,7 @@ async fn a_message_is_sent_although_bulk_data_fills_the_send_window() {
 async fn a_request_that_keeps_arriving_may_take_longer_than_the_timeout() {
     let config = Config { handshake_timeout: Duration::from_secs(2), ..Config::default() };
     let pair = EndpointPair::with(config, Config::default());
-    let line = Arc::new(Line::default());
+    let line = Arc::new(RelayFaults::default());
     let (worker, controller) = link_over(line.clone(), &pair).await;
     line.bytes_per_second.store(40_000, Ordering::Relaxed);
     let request = LongRequest("x".repeat(100_000));

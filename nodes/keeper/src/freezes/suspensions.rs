@@ -6,13 +6,13 @@
 use std::time::{Duration, SystemTime};
 
 /// The interval between two checks, in milliseconds.
-pub(super) const CHECK_EVERY_MS: u64 = 1000;
+pub(crate) const CHECK_EVERY_MS: u64 = 1000;
 /// The shortest delay of a check that counts as a pause, in milliseconds. A busy machine causes shorter ones.
 const MIN_PAUSE_MS: u64 = 3000;
 
 /// The periods in which a run's machine stood still.
 #[derive(Debug, Default)]
-pub(super) struct Suspensions {
+pub(crate) struct Suspensions {
     last_check: Option<ClockCheck>,
     /// The start of each period, and its length in milliseconds.
     spans: Vec<(SystemTime, u64)>,
@@ -20,21 +20,21 @@ pub(super) struct Suspensions {
 
 /// The clocks of a run at one check.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ClockCheck {
-    pub(super) wall: SystemTime,
-    pub(super) boot_ms: u64,
+pub(crate) struct ClockCheck {
+    pub(crate) wall: SystemTime,
+    pub(crate) boot_ms: u64,
     /// The time for which the run has been frozen so far.
-    pub(super) frozen_ms: u64,
+    pub(crate) frozen_ms: u64,
 }
 
 impl Suspensions {
     /// Returns `true` once the checks have begun.
-    pub(super) fn is_watched(&self) -> bool {
+    pub(crate) fn is_watched(&self) -> bool {
         self.last_check.is_some()
     }
 
     /// Records a check, and the pause that has delayed it, if any. Frozen time is left out, because it is excused already.
-    pub(super) fn check(&mut self, now: ClockCheck) {
+    pub(crate) fn check(&mut self, now: ClockCheck) {
         let Some(last) = self.last_check.replace(now) else { return };
         let gap_ms = now.boot_ms.saturating_sub(last.boot_ms);
         let pause_ms = gap_ms.saturating_sub(now.frozen_ms.saturating_sub(last.frozen_ms) + CHECK_EVERY_MS);
@@ -44,7 +44,7 @@ impl Suspensions {
     }
 
     /// Returns the total length, in milliseconds, of the pauses that started at or after `moment`.
-    pub(super) fn ms_since(&self, moment: SystemTime) -> u64 {
+    pub(crate) fn ms_since(&self, moment: SystemTime) -> u64 {
         self.spans.iter().filter(|(start, _)| *start >= moment).map(|(_, length)| length).sum()
     }
 }
