@@ -61,6 +61,11 @@ pub(crate) struct RunApi {
     readers: Mutex<HashMap<Fence, Arc<tokio::sync::Mutex<EventReader>>>>,
 }
 
+/// An error for a request that a controller has refused, with the controller's explanation.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct RefusedApiCall(String);
+
 /// The times at which an attempt last used the API. A time is 0 if there was no such call.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LastCalls {
@@ -122,10 +127,14 @@ impl RunApi {
         self.relay.repeat(fence, "GET", path).await.body
     }
 
-    /// Calls a route of the REST API that may be repeated. Returns the response, or the reason of a refusal.
-    pub(crate) async fn post_json(&self, fence: Fence, path: &str) -> Result<serde_json::Value, String> {
+    /// Calls a route of the REST API that may be repeated. Returns the body of the response.
+    pub(crate) async fn post_json(
+        &self,
+        fence: Fence,
+        path: &str,
+    ) -> Result<serde_json::Value, RefusedApiCall> {
         let response = self.relay.repeat(fence, "POST", path.to_owned()).await;
-        if response.status == 200 { Ok(response.body) } else { Err(response.message()) }
+        if response.status == 200 { Ok(response.body) } else { Err(RefusedApiCall(response.message())) }
     }
 
     pub(crate) fn last_calls(&self, fence: Fence) -> LastCalls {

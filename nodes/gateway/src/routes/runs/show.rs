@@ -19,7 +19,7 @@ use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs,
 use tidegate_reconcile::runs::{costs, divergence, sessions};
 use tidegate_reconcile::trees;
 use tidegate_scheduler::Core;
-use tidegate_scheduler::ids::{NodeId, RunId};
+use tidegate_scheduler::ids::{NodeId, RunId, Slot};
 use tidegate_scheduler::job::FOR_EVER;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{CommandJob, PipelinePlan};
@@ -55,15 +55,7 @@ pub(crate) async fn show(
     let attempts = history_view::load_attempts(&app, slot).await?;
     let mut details = details(&run, slot.element, job, &row, &attempts, position);
     add_stop_reasons(&app, run.id, &attempts, &mut details).await?;
-    let interruptions = live_view::load_interruptions(&app, slot).await?;
-    details.evictions = interruptions.evictions;
-    details.preemptions = interruptions.preemptions;
-    details.unconfirmed_yields = interruptions.unconfirmed_yields;
-    details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
-    // A session makes no saves, so the state does not know when it last stored its files.
-    if run.elements.running > 0 && parse_session(&body).is_some() {
-        details.checkpointed_at = sessions::find_last_copy(&app, slot).await?.and_then(Timestamp::of);
-    }
+    add_interruptions(&app, &run, slot, &body, &mut details).await?;
     // A damaged checkpoint must not hide the run. The list of saves reports the error.
     details.save_count = count_saves(&app, &run, slot.element).await.ok().flatten();
     details.cost = costs::load_for_run(&app, run.id).await?;
@@ -115,6 +107,26 @@ pub(crate) async fn show(
     let mut details = serde_json::to_value(details).map_err(crate::problem::internal)?;
     tidegate_spec::hide_passwords_in(&mut details);
     Ok(HttpResponse::Ok().json(details))
+}
+
+/// Adds how often an element was interrupted, and when it last stored its work. `body` is the run's job.
+async fn add_interruptions(
+    app: &App,
+    run: &LiveRun,
+    slot: Slot,
+    body: &[u8],
+    details: &mut RunDetails,
+) -> ApiResult<()> {
+    let interruptions = live_view::load_interruptions(app, slot).await?;
+    details.evictions = interruptions.evictions;
+    details.preemptions = interruptions.preemptions;
+    details.unconfirmed_yields = interruptions.unconfirmed_yields;
+    details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
+    // A session makes no saves, so the state does not know when it last stored its files.
+    if run.elements.running > 0 && parse_session(body).is_some() {
+        details.checkpointed_at = sessions::find_last_copy(app, slot).await?.and_then(Timestamp::of);
+    }
+    Ok(())
 }
 
 /// Adds the reason to each attempt that was told to stop, unless it has completed nevertheless.

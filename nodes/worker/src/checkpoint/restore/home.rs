@@ -23,8 +23,8 @@ impl FetchedCheckpoint {
         let request = preparer.api.post_json(assignment.fence, "/api/v1/home:checkout");
         let no_answer = |_| End::System { reason: "no controller has given the session its home".to_owned() };
         let answer = tokio::time::timeout(MAX_WAIT, request).await.map_err(no_answer)?;
-        let answer = answer
-            .map_err(|detail| End::CannotStart { reason: format!("cannot open the home: {detail}") })?;
+        let answer =
+            answer.map_err(|error| End::CannotStart { reason: format!("cannot open the home: {error}") })?;
         let Some(tree) = answer["tree"].as_str() else {
             self.ledger.record.is_session = false;
             self.uses_unix_home = true;
