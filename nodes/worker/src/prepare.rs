@@ -99,6 +99,7 @@ impl Preparer {
             || assignment.checkpoint.is_some()
             || assignment.gang.is_some()
             || job.spec.tidegate.data.is_some()
+            || job.spec.tidegate.checkpoint_dir.is_some()
             || job.spec.tidegate.checkpoint_hidden.is_some()
             || job.spec.runs_session_command()
             || job.spec.tidegate.keep_saves.is_some()
