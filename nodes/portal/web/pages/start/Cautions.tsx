@@ -1,5 +1,5 @@
 // What a user should know before starting work, beyond the forecast: a missing step of the set-up, and borrowed GPUs.
-import { count, type Paged, type Schema, useGet, user, Warnings, workspace } from "../../parts";
+import { type Paged, plural, type Schema, useGet, user, Warnings, workspace } from "../../parts";
 import { useNotebooks } from "./OpenLinks";
 
 type Pool = Schema<"PoolView">;
@@ -34,7 +34,7 @@ function describeBorrowing(gpus: number, pool: Pool, quotas: Schema<"RunQuotaVie
   const left = Math.max(0, ...unused);
   if (gpus <= left || guarantees.every((quota) => ownTeams.includes(quota.team ?? ""))) return [];
   return [
-    `This session would borrow GPUs, because you have ${count(left)} guaranteed ones left. If another team takes them back, the session restarts later with its saved files, but without its kernels and shells.`,
+    `This session would borrow GPUs, because your guarantee has ${plural(left, "GPU")} left. If another team takes them back, the session restarts later with its saved files, but without its kernels and shells.`,
   ];
 }
 
