@@ -33,7 +33,8 @@ pub(crate) struct RunSegments {
     /// The number of searches so far for each existing file, by inode.
     looks: BTreeMap<u64, u8>,
     own: BTreeSet<u64>,
-    /// The processes of the run that have segments with their id in the name. Nobody maps them while, for example, a batch waits in a queue.
+    /// The processes of the run that have segments with their id in the name. Nobody maps them while, for
+    /// example, a batch waits in a queue.
     makers: BTreeSet<i32>,
 }
 
@@ -103,7 +104,10 @@ impl RunSegments {
         let used = find_mapped_inodes(procfs::list_processes()?.into_iter().map(|process| process.pid), "")?;
         for entry in fs::read_dir(FOLDER)? {
             let entry = entry?;
-            let has_ended = |maker: i32| self.makers.contains(&maker) && procfs::process(maker).is_none();
+            // The orphans of a killed run may not have been reaped yet.
+            let has_ended = |maker: i32| {
+                self.makers.contains(&maker) && procfs::process(maker).is_none_or(|process| process.zombie)
+            };
             let is_own = self.own.contains(&entry.ino())
                 || find_maker(&entry).is_some_and(has_ended) && self.is_new(&entry);
             if is_own && !used.contains(&entry.ino()) {
