@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Keys under `tidegate` that agents must know, each with a value. Keys that the release has are skipped.
-const EXAMPLES: [(&str, &str); 1] = [("keep_saves", "3")];
+const EXAMPLES: [(&str, &str); 2] = [("keep_saves", "3"), ("signal_main_first", "true")];
 
 /// Returns an option of `submit` that the agents of the release would refuse, or `None` if this build has no such key.
 pub(crate) fn choose_new_option(released_api: &Value) -> Result<Option<String>> {
