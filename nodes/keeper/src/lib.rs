@@ -48,7 +48,6 @@ pub mod masking;
 mod orders;
 mod orphans;
 mod output;
-mod output_order;
 pub mod procfs;
 mod program;
 pub mod protocol;
@@ -70,7 +69,7 @@ pub mod variables;
 pub use cgroup::join_command;
 pub use freezes::{checkpoint_request, list::read_frozen_runs};
 pub use main_loop::run;
-pub use output_order::order_file;
+pub use output::order_file;
 pub use protocol::Confinement;
 
 /// Settings of a node's keeper.

@@ -6,6 +6,8 @@
 //!
 //! The pipes take some descriptors per run. When few are left, a command without secrets writes to its log files directly.
 
+mod order;
+
 use std::{
     fs::{File, OpenOptions},
     io::{self, Write},
@@ -28,9 +30,10 @@ use rustix::{
 };
 use tidegate_os::{is_disk_full, unix_user::RunUser};
 
-use super::{
-    masking::SecretMask, output_order::OutputOrder, protocol::StartRequest, start_error::CommandStartError,
-};
+use self::order::OutputOrder;
+use super::{masking::SecretMask, protocol::StartRequest, start_error::CommandStartError};
+
+pub use order::order_file;
 
 /// The maximum number of bytes that are copied at once. The buffer is on the stack of a thread that has a small stack.
 const CHUNK_BYTES: usize = 16 << 10;

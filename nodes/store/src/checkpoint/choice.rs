@@ -150,9 +150,7 @@ fn choose<'a>(
     if !is_final && chosen.is_some() {
         notes.extend(skip_unaligned(&mut older, current, instances));
     }
-    if !is_final {
-        notes.extend(older[0].describe_doubts(current));
-    }
+    notes.extend(older[0].describe_doubts(current));
     let mut kept = vec![older.remove(0)];
     let rule = RetentionRule {
         count: current.values().map(|record| record.count_kept_saves()).fold(KEPT, usize::max),

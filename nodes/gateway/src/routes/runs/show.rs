@@ -96,17 +96,26 @@ pub(crate) async fn show(
     if run.instance_range.is_some() {
         add_sizes(&app, run.id, &mut details).await?;
     }
-    if matches!(position, ElementPosition::Placed { .. }) {
-        details.notes.extend(explain_unproven_saves(&app, &run, slot.element).await?);
-    }
-    if let ElementPosition::Placed { fence, node, .. } = position
-        && let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence.to_string())
-    {
-        attempt.usage = use_view::running(&app, node, fence);
-    }
+    add_running_attempt(&app, &run, slot, position, &mut details).await?;
     let mut details = serde_json::to_value(details).map_err(crate::problem::internal)?;
     tidegate_spec::hide_passwords_in(&mut details);
     Ok(HttpResponse::Ok().json(details))
+}
+
+/// Adds what the element uses at present, and what keeps it from yielding, if it is on a node.
+async fn add_running_attempt(
+    app: &App,
+    run: &LiveRun,
+    slot: Slot,
+    position: ElementPosition,
+    details: &mut RunDetails,
+) -> ApiResult<()> {
+    let ElementPosition::Placed { fence, node, .. } = position else { return Ok(()) };
+    details.notes.extend(explain_unproven_saves(app, run, slot.element).await?);
+    if let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence.to_string()) {
+        attempt.usage = use_view::running(app, node, fence);
+    }
+    Ok(())
 }
 
 /// Adds how often an element was interrupted, and when it last stored its work. `body` is the run's job.
