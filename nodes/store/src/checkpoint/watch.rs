@@ -133,7 +133,7 @@ impl SaveWatch {
     pub fn judge(&self, snapshot: &mut CheckpointSave, now: i64, fate: ProgramFate) -> Option<String> {
         let gap = self.gap.as_ref()?;
         let is_guessed = matches!(snapshot.status, SaveStatus::Unknown | SaveStatus::Settled);
-        if !is_guessed || gap.certainty == GapCertainty::Possible {
+        if !is_guessed {
             return None;
         }
         // The scheduler meant to stop the run at the last stop point, so going back to it costs nothing that was promised.

@@ -23,8 +23,6 @@ const MAX_LATENESS: i64 = 10 * SECOND;
 /// How certain it is that a snapshot mixes two saves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum GapCertainty {
-    /// The file has followed only at times, as a best model does. No run is stopped, but the snapshot is used.
-    Possible,
     /// The file has followed regularly, but may be unrelated. The snapshot is used with a note.
     Likely,
     /// The file has followed regularly and promptly. The save before is used.
@@ -81,7 +79,8 @@ fn find_after(leader: &WriteTrack<'_>, tracks: &[&WriteTrack<'_>]) -> Option<Sav
         let is_regular = may_be_unseen(peer.last()) || has_followed_before(leader, peer);
         let certainty = match (follows_in_order, follows_soon) {
             (false, false) => continue,
-            _ if !is_regular => GapCertainty::Possible,
+            // A file that has followed only at times, as a best model does, is no part of each save.
+            _ if !is_regular => continue,
             (true, true) => GapCertainty::Evident,
             _ if longest < training / CLEAR_RATIO => GapCertainty::Evident,
             _ => GapCertainty::Likely,
