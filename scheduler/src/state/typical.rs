@@ -83,6 +83,6 @@ mod tests {
         }
         assert_eq!(typical.counts.len(), NEEDS);
         assert_eq!(typical.counts[&gpus(1000)], 5);
-        assert_eq!(typical.total, typical.counts.values().sum());
+        assert_eq!(typical.total, typical.counts.values().sum::<u64>());
     }
 }

@@ -53,7 +53,7 @@ fn lending_and_borrowing_match_the_worked_example() {
     assert_eq!(available(&quota), [5, 5, 5]);
     quota.grant(&account("A", None), 5, NOW);
     assert_eq!(available(&quota), [0, 0, 0]);
-    let root = &quota.trees[&parts(&key(None, None)).0];
+    let root = &quota.trees[&split_key(&key(None, None)).0];
     assert_eq!(root.branch(&Scope::Region).map(|root| root.charged), Some(14));
     assert_eq!(quota.check(NOW), Vec::<String>::new());
 }
