@@ -233,6 +233,8 @@ pub(crate) fn none(run: &RunDetails) -> CliError {
         "each of its steps or trials has its own, so name one of those runs"
     } else if is_session(run) {
         "the files of a session are only for its owner and the workspace's operators; or it has left none, or they have expired"
+    } else if crate::run_files::find_checkpoint_dir(run).is_some() {
+        "its command saved none in its `--checkpoint-dir`, or it has expired"
     } else {
         "its command saved none in $TIDEGATE_CHECKPOINT_DIR, or it has expired; `submit --checkpoint-dir DIR` puts that \
          directory where a program saves"

@@ -77,6 +77,14 @@ pub(crate) fn describe_rewritten_files(run: &str, view: &WorkdirView, part: &str
     ))
 }
 
+/// Returns a warning if a `save` is taken together with other files, which may be newer than it.
+pub(crate) fn describe_later_files(run: &str, view: &WorkdirView, save: Option<u32>) -> Option<String> {
+    let save = save?;
+    (view.written.files > 0).then(|| {
+        format!("warning: only the checkpoint is from save {save}; the other files are as run {run} left them at its end")
+    })
+}
+
 /// Returns a warning if `run` has deleted more files than its list of them has.
 pub(crate) fn describe_unlisted_deletions(run: &str, view: &WorkdirView) -> Option<String> {
     let more = view.deleted.unlisted;

@@ -146,6 +146,16 @@ END
 }
 
 #[test]
+fn an_update_keeps_an_ignored_file_that_the_run_started_with() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = "mkdir saved; echo first > saved/last; echo saved/ > .gitignore
+        tidegate submit -n train --wait --checkpoint-dir saved --include saved -- 'echo second > saved/last' >&2
+        tidegate download train --update >&2; cat saved/last saved/last.~1~";
+    assert_eq!(run_stdout(&cluster, lines)?, "second\nfirst\n");
+    Ok(())
+}
+
+#[test]
 fn an_update_keeps_the_first_experiment_and_says_that_it_mixes_two() -> Result<()> {
     let cluster = TestCluster::up()?;
     run_stdout(&cluster, "mkdir -p logs/run_1; echo first | tee logs/run_1/model logs/run_1/plot; echo logs/ > .gitignore

@@ -8,8 +8,9 @@ use crate::commands::run::names::{NameUse, resolve_name};
 use crate::error::CliError;
 use crate::output::note;
 use crate::run_files::{
-    DEFAULT_CHECKPOINT_PATH, describe_earlier_files, describe_merged_files, describe_rewritten_files,
-    describe_unlisted_deletions, explain_missing_view, fetch_best_trial, find_checkpoint_dir, name_files,
+    DEFAULT_CHECKPOINT_PATH, describe_earlier_files, describe_later_files, describe_merged_files,
+    describe_rewritten_files, describe_unlisted_deletions, explain_missing_view, fetch_best_trial,
+    find_checkpoint_dir, name_files,
 };
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -164,6 +165,7 @@ impl SourceRun {
             self.note_default_path();
         }
         let caveats = [
+            describe_later_files(run, &view, self.save),
             describe_merged_files(run, &view, part.inner),
             describe_rewritten_files(run, &view, part.inner),
             describe_unlisted_deletions(run, &view),

@@ -9,12 +9,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tidegate_api::RunDetails;
 use tidegate_client::Client;
-use tidegate_store::{Digest, FolderTree, MissingEntries, hash_reader};
+use tidegate_store::{Digest, FolderTree, MissingEntries, find_ignored, hash_reader};
 
 /// The files with which a run has started. The server has a copy of them, and on one disk the run would have replaced
 /// them too.
 #[derive(Default)]
 pub(super) struct SubmittedFiles {
+    /// The target folder of the download.
+    folder: PathBuf,
     /// The paths that they have in the target folder.
     paths: HashSet<PathBuf>,
     contents: HashSet<Digest>,
@@ -28,7 +30,7 @@ impl SubmittedFiles {
         let placed = run.job["tidegate"]["input_paths"].as_object().into_iter().flatten();
         let inputs =
             placed.filter_map(|(name, path)| Some((path.as_str()?, &run.job["inputs"][name]["path"])));
-        let mut files = SubmittedFiles::default();
+        let mut files = SubmittedFiles { folder: folder.to_owned(), ..SubmittedFiles::default() };
         for (path, address) in inputs.chain([(".", &run.job["code"])]) {
             let Some(tree) = fetch_tree(client, address) else { continue };
             let place = folder.join(path);
@@ -54,6 +56,7 @@ impl SubmittedFiles {
         }
         if self.sizes.contains(&found.len())
             && self.contents.contains(&hash_file(path).with_context(failure)?)
+            && !self.may_be_ignored(path)
         {
             return Ok(None);
         }
@@ -74,6 +77,15 @@ impl SubmittedFiles {
             }
         }
         unreachable!("a directory has fewer entries than there are numbers")
+    }
+
+    /// Returns `true` unless the user's rules are known not to ignore `path`. Git has no copy of an ignored file, and the
+    /// one from `--include` expires with the run.
+    fn may_be_ignored(&self, path: &Path) -> bool {
+        let Ok(relative) = path.strip_prefix(&self.folder) else { return true };
+        let relative = relative.to_string_lossy().replace(std::path::MAIN_SEPARATOR, "/");
+        let Ok((ignored, _)) = find_ignored(&self.folder, &[relative.as_str()]) else { return true };
+        !ignored.is_empty()
     }
 
     /// Returns the directories below `place` that get files of `tree`, each with its entries that the run has neither

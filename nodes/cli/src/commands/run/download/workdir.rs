@@ -5,8 +5,8 @@ use super::outputs::{DownloadOutput, DownloadPlan, OutputSelection};
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
 use crate::run_files::{
-    describe_earlier_files, describe_merged_files, describe_rewritten_files, describe_unlisted_deletions,
-    find_checkpoint_dir, stays_inside,
+    describe_earlier_files, describe_later_files, describe_merged_files, describe_rewritten_files,
+    describe_unlisted_deletions, find_checkpoint_dir, stays_inside,
 };
 use std::path::Path;
 use tidegate_api::{OutputList, OutputView, RunDetails};
@@ -78,6 +78,7 @@ impl RunDownloadArgs {
         if !self.workdir {
             plan.note_once(name, "earlier", describe_earlier_files(name, &view, "", "--workdir"));
         } else if view.written.files > 0 {
+            plan.note_once(name, "later", describe_later_files(name, &view, self.save));
             plan.note_once(name, "earlier", describe_merged_files(name, &view, ""));
             list.items.retain(|output| output.name != DEFAULT_OUTPUT);
             list.items.insert(0, OutputView { name: DEFAULT_OUTPUT.to_owned(), ..view.written });

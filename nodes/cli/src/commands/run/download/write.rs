@@ -21,6 +21,8 @@ use tidegate_store::{MaterializeError, MissingEntries};
 struct LocalChanges {
     /// Files with the paths of their backups.
     backups: Vec<(PathBuf, PathBuf)>,
+    /// Whether a file gets no backup, because the run started with it.
+    relies_on_run: bool,
     removed_files: Vec<PathBuf>,
     /// Directories that are removed if they become empty. Each comes before those in it.
     removed_directories: Vec<PathBuf>,
@@ -44,6 +46,16 @@ impl RunDownloadArgs {
             _ => SubmittedFiles::default(),
         };
         let changes = self.plan_changes(plan, &trees, &missing, &submitted)?;
+        if changes.relies_on_run
+            && let Some(code) = run.and_then(|run| run.job["code"].as_str())
+        {
+            note(format_args!(
+                "your versions without a backup were uploaded with the run; as long as that is kept, `tidegate data cp {} \
+                 DIR{}` fetches its code",
+                one_line(code),
+                client.workspace_option()
+            ));
+        }
         if self.update {
             warn_of_mixing(&plan.outputs, &trees, &missing, &submitted);
         }
@@ -80,7 +92,7 @@ impl RunDownloadArgs {
             MaterializeError::Exists(path)
                 if self.checkpoint && !self.all && !self.workdir && !self.update && path.is_file() =>
             {
-                anyhow::anyhow!("{error}, or add `--refresh` to replace it")
+                anyhow::anyhow!("{error}, or add `--refresh` to replace it without a copy, or `--out DIR --update` to keep one")
             }
             MaterializeError::Exists(path) if !self.update && path.is_file() => {
                 anyhow::anyhow!("{error}, or replace it with `tidegate download {} --update`", self.name)
@@ -108,10 +120,9 @@ impl RunDownloadArgs {
         let mut announce = |verb: &str, path: &Path, why: &str| {
             let backup = if self.refresh { None } else { submitted.choose_backup(path, &is_delivered)? };
             let is = if self.dry_run { "would be" } else { "is" };
-            let kept = backup.as_ref().map(|backup| {
-                format!("; the run did not start with your version, so that {is} kept as {}", show(backup))
-            });
+            let kept = backup.as_ref().map(|backup| format!("; your version {is} kept as {}", show(backup)));
             note(format_args!("{verb} {}{why}{}", show(path), kept.unwrap_or_default()));
+            changes.relies_on_run |= backup.is_none() && !self.refresh && !path.is_symlink();
             changes.backups.extend(backup.clone().map(|backup| (path.to_owned(), backup)));
             anyhow::Ok(backup)
         };
