@@ -58,6 +58,13 @@ pub(crate) fn build_advice(client: &Client, run: &RunDetails) -> Vec<String> {
             count(kept.files as usize, "file"),
             size(kept.bytes)
         ));
+    } else if run.job["tidegate"]["checkpoints"].is_array()
+        && let Some(origin) = crate::checkpoint::describe_origin(run)
+    {
+        advice.push(format!(
+            "it continues {origin}; `tidegate run continue {name}{}` loses none of that, and takes changes",
+            client.workspace_option()
+        ));
     }
     advice
 }

@@ -33,9 +33,14 @@ pub(crate) fn format_origin(run: &str, save: Option<u32>) -> String {
     save.map_or_else(|| run.to_owned(), |save| format!("{run}@{save}"))
 }
 
+/// Returns the `RUN` or `RUN@SAVE` that `run` continues, if it continues one.
+pub(crate) fn find_origin(run: &RunDetails) -> Option<&str> {
+    run.properties.get(ORIGIN)?.as_deref()
+}
+
 /// Names the run and the save that `run` continues, if it continues one.
 pub(crate) fn describe_origin(run: &RunDetails) -> Option<String> {
-    let origin = crate::printable::one_line(run.properties.get(ORIGIN)?.as_deref()?);
+    let origin = crate::printable::one_line(find_origin(run)?);
     Some(match origin.split_once('@') {
         Some((name, save)) => format!("run {name}, from its save {save}"),
         None => format!("run {origin}"),
@@ -229,6 +234,14 @@ fn match_elements(
 }
 
 pub(crate) fn none(run: &RunDetails) -> CliError {
+    if run.summary.steps.is_none()
+        && let Some(origin) = describe_origin(run)
+    {
+        return CliError::Usage(format!(
+            "run {} has no checkpoint of its own; it continues {origin}",
+            run.summary.name
+        ));
+    }
     let why = if run.summary.steps.is_some() {
         "each of its steps or trials has its own, so name one of those runs"
     } else if is_session(run) {

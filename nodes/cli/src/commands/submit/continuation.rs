@@ -9,7 +9,7 @@ use super::options::JobKeyOptions;
 use super::sweep::without_arrays;
 use super::{CheckedJob, SubmitArgs, command_line, dry_run, run_warnings, send};
 use crate::array_index::resolve_element;
-use crate::checkpoint::{is_session, split_save};
+use crate::checkpoint::{find_origin, is_session, split_save};
 use crate::commands::run::names::{NameUse, resolve_name};
 use crate::commands::run::stop::{is_active, stop_and_wait};
 use crate::commands::run::tracked::is_unknown_run;
@@ -20,7 +20,6 @@ use clap::Args;
 use start::StartingPoint;
 use tidegate_api::{JobCopy, RunDetails, RunState, SubmitAnswer};
 use tidegate_client::Client;
-use tidegate_spec::recorded::ORIGIN;
 use tidegate_spec::{After, CommandJob, DependsOn};
 
 /// The number of elements per request.
@@ -192,7 +191,7 @@ impl Continuation<'_> {
         is_active(self.client, &self.run.summary.name, self.element)
     }
 
-    /// Fails if the last save has a loss that is not finite, and the user could choose a better one.
+    /// Fails if the last save has a loss that is not finite, so that the user has to choose it on purpose.
     fn refuse_diverged_save(&self) -> Result<(), CliError> {
         let name = &self.run.summary.name;
         let saves = self.client.list_saves(name, self.element)?.items;
@@ -202,6 +201,22 @@ impl Continuation<'_> {
                  the last save nevertheless",
                 sound.number, last.number
             ))),
+            (Some(last), None) => {
+                let back = match find_origin(&self.run) {
+                    Some(origin) => format!(
+                        "`tidegate run continue {origin}{}` goes back to where it started",
+                        self.client.workspace_option()
+                    ),
+                    None => format!(
+                        "`tidegate submit --like {name}{}` starts from the beginning",
+                        self.client.workspace_option()
+                    ),
+                };
+                Err(CliError::Usage(format!(
+                    "the loss of run {name} is not finite at any kept save; {back}, and `--save {}` uses the last save nevertheless",
+                    last.number
+                )))
+            }
             _ => Ok(()),
         }
     }
@@ -309,11 +324,12 @@ fn list_unsuccessful(client: &Client, run: &RunDetails) -> Result<Vec<u32>, CliE
     Ok(elements)
 }
 
-/// Returns the first free name among `RUN-2`, `RUN-3` and so on. The run after `train-2` is `train-3`.
+/// Returns the first free name among `RUN-2`, `RUN-3` and so on, and warns of those that already continue `run`. The run
+/// after `train-2` is `train-3`.
 fn choose_name(client: &Client, run: &RunDetails) -> Result<String, CliError> {
     let name = &run.summary.name;
     let numbered = name.rsplit_once('-').and_then(|(stem, number)| Some((stem, number.parse::<u32>().ok()?)));
-    let origin = run.properties.get(ORIGIN).and_then(Option::as_deref).unwrap_or_default();
+    let origin = find_origin(run).unwrap_or_default();
     let (stem, mut number) = match numbered {
         Some((stem, number)) if !stem.is_empty() && origin.starts_with(stem) => (stem, u64::from(number)),
         _ => (name.as_str(), 1),
@@ -321,9 +337,15 @@ fn choose_name(client: &Client, run: &RunDetails) -> Result<String, CliError> {
     loop {
         number += 1;
         let candidate = format!("{stem}-{number}");
-        match client.run_status(&candidate) {
+        let taken = match client.run(&candidate, None) {
             Err(error) if is_unknown_run(&error) => return Ok(candidate),
-            status => drop(status?),
+            taken => taken?,
+        };
+        if find_origin(&taken).and_then(|origin| origin.split('@').next()) == Some(name.as_str()) {
+            note(format_args!(
+                "warning: run {candidate} ({}) already continues run {name}",
+                taken.summary.state
+            ));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the checkpoints from which a continued run starts.
 
 use super::Continuation;
-use crate::checkpoint::{MAX_ELEMENTS, format_origin, store_of};
+use crate::checkpoint::{MAX_ELEMENTS, describe_origin, format_origin, store_of};
 use crate::error::CliError;
 use crate::table::count;
 use std::fmt;
@@ -16,6 +16,8 @@ pub(super) struct StartingPoint {
     checkpoints: Option<Vec<String>>,
     /// Whether the earlier run was itself to start from a checkpoint.
     is_fork: bool,
+    /// The description of the checkpoint from which the earlier run started, if it has recorded that.
+    earlier_origin: Option<String>,
     /// The number of elements, if several of an array are continued.
     array_size: Option<usize>,
     store: Option<String>,
@@ -36,6 +38,7 @@ impl StartingPoint {
             save: points.first().filter(|_| array_size.is_none()).and_then(|point| point.save),
             checkpoints: None,
             is_fork: !job.tidegate.checkpoints.is_empty(),
+            earlier_origin: if job.tidegate.checkpoints.is_empty() { None } else { describe_origin(run) },
             array_size,
             store: store_of(run).map(str::to_owned),
         };
@@ -109,6 +112,9 @@ impl fmt::Display for StartingPoint {
             }
             (None, Some(save)) => write!(out, "from save {save} of run {run}"),
             (None, None) if stored > 0 => write!(out, "from the last checkpoint of run {run}"),
+            (None, None) if let Some(origin) = &self.earlier_origin => {
+                write!(out, "where run {run} did ({origin}), because that has not saved since")
+            }
             (None, None) if self.is_fork => {
                 write!(out, "where run {run} did, because that has stored no checkpoint")
             }
