@@ -199,6 +199,9 @@ fn shows_series(members: &[SeriesMember<'_>], has_rewrites: bool) -> bool {
     members.windows(2).any(is_next_save) || has_rewrites && snapshots.len() > MAX_SLOW_SHARDS
 }
 
+/// The step directories of one family, each with the time of its first write and the numbers in its name.
+type StepsInOrder<'a> = BTreeSet<(i64, Vec<u64>, &'a str)>;
+
 /// Removes the tracks that the last two step directories of their family lack, and marks those of sealed families.
 fn review_steps(tracks: &mut Vec<WriteTrack<'_>>, history: &WriteHistory) {
     let mut steps: BTreeMap<&str, (i64, bool)> = BTreeMap::new();
@@ -208,7 +211,7 @@ fn review_steps(tracks: &mut Vec<WriteTrack<'_>>, history: &WriteHistory) {
         *first = file.first.min(*first);
         *is_sealed |= !file.is_deleted && LAST_FILES.contains(&split(path).1);
     }
-    let mut families: BTreeMap<String, BTreeSet<(i64, Vec<u64>, &str)>> = BTreeMap::new();
+    let mut families: BTreeMap<String, StepsInOrder<'_>> = BTreeMap::new();
     for (&step, (first, _)) in &steps {
         let (shape, numbers) = split_numbers(step);
         families.entry(shape).or_default().insert((*first, numbers, step));
