@@ -404,6 +404,7 @@ class AttemptView(TypedDict):
     cpu_seconds: NotRequired[float | None]
     ended_at: NotRequired[Timestamp | None]
     environment: NotRequired[str | None]
+    exceeded_memory_mib: NotRequired[int | None]
     exit_code: NotRequired[int | None]
     fence: str
     has_stacks: NotRequired[bool]
@@ -415,6 +416,7 @@ class AttemptView(TypedDict):
     started_at: NotRequired[Timestamp | None]
     state: RunState
     stop_reason: NotRequired[str | None]
+    timed_out: NotRequired[bool]
     usage: NotRequired[AttemptUseView | None]
 
 
@@ -885,7 +887,9 @@ class SaveView(TypedDict):
     attempt: int
     bytes: int
     declared: bool
+    diverged: NotRequired[bool]
     files: int
+    metrics: NotRequired[dict[str, Any]]
     number: int
     saved_at: Timestamp
     step: NotRequired[int | None]
