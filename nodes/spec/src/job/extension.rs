@@ -100,7 +100,7 @@ job_keys! {
 
         /// Set by [`continue`](saves.md#continuing-with-a-change): the array of which `array` names some indices. Elements
         /// get their values and the number of elements from it.
-        #[key(ARRAY, changes = Result, protocol = 10, unlisted)]
+        #[key(ARRAY, changes = Result, protocol = 10)]
         pub whole_array: Option<ArrayElements>,
 
         /// Treats the command as a [Slurm batch script](slurm.md), with `srun` and the `SLURM_*` variables.
