@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn snapshots_of_later_releases_are_distinguished_from_corrupt_ones() {
-        let state = State { version: 7, ..State::new() };
+        const LATER: u32 = crate::version::NEWEST + 1;
+        let state = State { version: LATER, ..State::new() };
         let image = state.encode();
         assert_eq!(
             State::decode(&image).ok(),
@@ -71,8 +72,8 @@ mod tests {
         let mut later = image.clone();
         later.truncate(MAGIC.len() + 5);
         let error = State::decode(&later).expect_err("the image is cut off");
-        assert!(matches!(error, ImageError::Version(Unsupported { version: 7, .. })), "{error}");
-        assert!(error.to_string().contains("machine version 7"), "{error}");
+        assert!(matches!(error, ImageError::Version(Unsupported { version: LATER, .. })), "{error}");
+        assert!(error.to_string().contains(&format!("machine version {LATER}")), "{error}");
         let broken = State::new().encode();
         let error = State::decode(&broken[..broken.len() / 2]).expect_err("half of the image is missing");
         assert!(matches!(error, ImageError::Damaged(_)), "{error}");
