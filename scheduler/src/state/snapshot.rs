@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn snapshots_of_later_releases_are_distinguished_from_corrupt_ones() {
-        const LATER: u32 = crate::version::NEWEST + 1;
+        const LATER: u32 = version::NEWEST + 1;
         let state = State { version: LATER, ..State::new() };
         let image = state.encode();
         assert_eq!(
