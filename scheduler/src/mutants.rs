@@ -331,7 +331,7 @@ declare_mutants! {
     AcceptOverlap,
     /// A run starts before its earliest start.
     BeginEarly,
-    /// A run yields however old its checkpoint is.
+    /// A run yields or moves however old its checkpoint is.
     YieldAnyTime,
     /// A run also yields to a team or a person that has the larger share.
     YieldBeyondShare,

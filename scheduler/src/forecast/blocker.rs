@@ -581,4 +581,12 @@ pub enum Blocker {
         /// The number of further machines that `machines` does not name.
         others: u64,
     },
+    /// The run would fit if some of `runs` moved to other nodes, which each may do just after a checkpoint.
+    #[non_exhaustive]
+    AwaitsMove {
+        pool: String,
+        runs: Vec<String>,
+        /// The number of further runs that `runs` does not name.
+        others: u64,
+    },
 }

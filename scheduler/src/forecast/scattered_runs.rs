@@ -11,8 +11,13 @@ use std::fmt;
 /// Returns a `Blocker::Scattered` if the run `id` is within its guarantee, and only the placement of other owners' runs
 /// keeps it from starting. `found` has the blockers that are already known.
 pub(super) fn find_scattered_runs(state: &State, id: RunId, found: &[Blocker]) -> Option<Blocker> {
-    if found.iter().any(|blocker| matches!(blocker, Blocker::Reclaims { .. } | Blocker::AwaitsShrink { .. }))
-    {
+    let makes_room = |blocker: &Blocker| {
+        matches!(
+            blocker,
+            Blocker::Reclaims { .. } | Blocker::AwaitsShrink { .. } | Blocker::AwaitsMove { .. }
+        )
+    };
+    if found.iter().any(makes_room) {
         return None;
     }
     let run = state.run(id)?;

@@ -152,6 +152,7 @@ pub(super) fn find_stop_blockers(present: &IndexedFork, id: RunId, run: &Run, po
         let (pool, (runs, others)) = (pool(), name_runs(&stops));
         Some(match rule {
             StopRule::Yield => Blocker::AwaitsYield { pool, runs, others, left_ms },
+            StopRule::Move => Blocker::AwaitsMove { pool, runs, others },
             StopRule::Shrink => Blocker::AwaitsShrink { pool, runs, others, left_ms },
             _ => {
                 let teams =
@@ -165,7 +166,8 @@ pub(super) fn find_stop_blockers(present: &IndexedFork, id: RunId, run: &Run, po
             }
         })
     };
-    [StopRule::Guarantee, StopRule::Shrink, StopRule::Yield].into_iter().filter_map(describe).collect()
+    let rules = [StopRule::Guarantee, StopRule::Shrink, StopRule::Yield, StopRule::Move];
+    rules.into_iter().filter_map(describe).collect()
 }
 
 /// Formats the names in `runs`, followed by the number of `others` that are not named.
@@ -227,6 +229,9 @@ pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
                 0 => write!(f, "the next checkpoint"),
                 left => write!(f, "a checkpoint, in {} at the earliest (`yield_after`)", format_span(*left)),
             }
+        }
+        Blocker::AwaitsMove { runs, others, .. } => {
+            write!(f, "{} may move for it at the next checkpoint (`defragment`)", format_runs(runs, *others))
         }
         Blocker::AwaitsShrink { runs, others, left_ms, .. } => {
             write!(f, "elastic {} can shrink for it", format_runs(runs, *others))?;

@@ -148,6 +148,7 @@ impl Blocker {
             | Self::Preempting { .. }
             | Self::Yielded { .. }
             | Self::AwaitsYield { .. }
+            | Self::AwaitsMove { .. }
             | Self::AwaitsShrink { .. }
             | Self::OwnRunFirst { .. }
             | Self::LimitRule { .. }

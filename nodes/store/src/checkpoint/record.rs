@@ -70,7 +70,7 @@ pub struct CheckpointRecord {
     /// The reason why the newest snapshot may mix two saves, although it is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<String>,
-    /// The file for which yields and resizes wait, although the program has written others several times.
+    /// The file for which yields, moves and resizes wait, although the program has written others several times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub awaited_file: Option<String>,
     /// The job's `keep_saves`.

@@ -72,7 +72,7 @@ impl TinyCluster {
             if self.may_yield(unit, run, reading) {
                 ways.push(way(NoticeKind::Yield, 0));
             }
-            if self.pool_of(run).defragments && victim.job.elements == 1 && unit.size() == 1 {
+            if self.pool_of(run).defragments && self.may_move(unit) {
                 ways.push(way(NoticeKind::Move, 1));
             }
         }
@@ -123,6 +123,13 @@ impl TinyCluster {
             }
         };
         is_due || !self.runs[unit.run].has_checkpoint
+    }
+
+    /// A single run moves just after a save: within a sixtieth of the time for which it had run then.
+    fn may_move(&self, unit: &RunningUnit) -> bool {
+        let Some(saved) = unit.saved else { return false };
+        let is_single = self.job(unit.run).elements == 1 && unit.size() == 1;
+        is_single && self.now <= saved + ((saved - unit.started) / 60).clamp(2, 60)
     }
 
     fn may_yield(&self, unit: &RunningUnit, run: usize, reading: RuleReading) -> bool {

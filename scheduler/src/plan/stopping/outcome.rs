@@ -1,7 +1,7 @@
 //! Simulates a set of concessions, and checks that the challenger then starts, and every run that has to restart.
 
 use super::guarantees::TeamLosses;
-use super::rights::{Challenger, Conceded, Concession};
+use super::rights::{Challenger, Conceded, Concession, StopOutlook};
 use super::victims::{StopCost, StopUnit, measure_work};
 use crate::command::{Place, PlanCommand, PlannedStop, Rearrangement, StopRule};
 use crate::demand::Demand;
@@ -258,7 +258,12 @@ impl<'a> StopProblem<'a> {
         let wait = reserved.map_or(rest, |own| own.from.since(now));
 
         let measure_loss = |unit: &&StopUnit<'_>| {
-            unit.measure_loss(pool, now) + measure_work(pool, unit.measure_size(pool), RESTART_TIME)
+            let restart = measure_work(pool, unit.measure_size(pool), RESTART_TIME);
+            match self.challenger.outlook {
+                StopOutlook::Now => restart + unit.measure_loss(pool, now),
+                // A later move follows a save.
+                StopOutlook::Later | StopOutlook::Unprotected => restart,
+            }
         };
         measure_work(pool, self.challenger.measure_size(), wait) > moved.iter().map(measure_loss).sum()
     }

@@ -2,7 +2,7 @@
 
 use super::guarantees::{Guarantees, Overshoot, TeamLosses};
 use super::victims::{StopCost, StopRank, StopSeverity, StopUnit, cooldown_ends};
-use super::yielding::is_interruptible;
+use super::yielding::{is_fresh_for_move, is_interruptible};
 use crate::access::principal;
 use crate::command::{Place, QueueOrder, StopRule};
 use crate::demand::Demand;
@@ -268,11 +268,18 @@ impl<'a> Challenger<'a> {
         }
     }
 
-    /// Returns whether another node has room for `unit`. A run has only one claim, so arrays and gangs stay where they are.
+    /// Returns whether `unit` has just saved, and another node has room for it.
     fn could_move(&self, unit: &StopUnit<'_>) -> bool {
+        // A run has only one claim, so arrays and gangs stay where they are.
         if unit.run.elements.count() != 1 || unit.run.elements.is_held() {
             return false;
         }
+
+        // At any other time the run may be in the middle of its next save.
+        if self.outlook == StopOutlook::Now && !is_fresh_for_move(unit.first(), self.view.input.now) {
+            return false;
+        }
+
         let own_node = BTreeSet::from([unit.first().node]);
         self.view
             .nodes

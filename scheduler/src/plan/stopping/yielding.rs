@@ -38,6 +38,12 @@ pub(super) fn is_fresh(attempt: &Attempt, share: Millis, now: Millis) -> bool {
     now.since(saved) <= find_fresh_time(share)
 }
 
+/// Returns whether `attempt` has saved so recently that it may move. A move needs no turn, so the time for which the
+/// attempt had run at that save takes its place.
+pub(super) fn is_fresh_for_move(attempt: &Attempt, now: Millis) -> bool {
+    attempt.find_last_save().is_some_and(|saved| is_fresh(attempt, saved.since(attempt.placed), now))
+}
+
 impl StopUnit<'_> {
     /// Returns whether every member that saves checkpoints is [fresh](is_fresh). In many gangs only one member saves.
     pub(super) fn is_fresh(&self, share: Millis, now: Millis) -> bool {

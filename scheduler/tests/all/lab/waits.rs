@@ -1,5 +1,6 @@
 //! Short waits: backfill by predictions, runs that yield at a checkpoint, and runs that move.
 
+use super::explanations::assert_reason;
 use super::support::{list_places, save, set_options, with_time};
 use super::{A100, build_array, build_gang, build_job, complete, create_lab, list_attempts, submit};
 use crate::manual_cluster::ManualCluster;
@@ -214,6 +215,31 @@ fn defragmentation_moves_runs_only_if_the_gain_exceeds_the_lost_work() {
         assert_eq!(list_places(&cluster, "large").len(), expected);
         assert_eq!(list_attempts(&cluster, false).len(), 5 + expected, "every moved run has started again");
     }
+}
+
+#[test]
+fn a_move_waits_for_the_next_save() {
+    let mut cluster = create_lab(&[(2, A100), (2, A100)]);
+    set_options(&mut cluster, |options| options.defragments = true);
+    for name in ["saving", "gap", "silent"] {
+        submit(&mut cluster, with_time(build_job(name, "ann", 1), 100_000));
+    }
+    complete(&mut cluster, "gap");
+    cluster.advance(Millis::seconds(600));
+    save(&mut cluster, "saving");
+
+    // A move would pay, but the run may be writing its next save by now.
+    cluster.advance(Millis::seconds(11));
+    submit(&mut cluster, build_job("large", "ben", 2));
+    cluster.end_stopped();
+    assert!(list_places(&cluster, "large").is_empty());
+    assert_reason(&cluster, "large", "run saving may move for it at the next checkpoint");
+
+    save(&mut cluster, "saving");
+    cluster.end_stopped();
+    cluster.check();
+    assert_eq!(list_places(&cluster, "large").len(), 1);
+    assert_eq!(list_places(&cluster, "saving").len(), 1);
 }
 
 #[test]

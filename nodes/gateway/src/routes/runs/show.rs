@@ -156,20 +156,21 @@ async fn add_stop_reasons(
     Ok(())
 }
 
-/// Returns a note if the run would yield or resize at a save, but its node cannot tell when one is whole.
+/// Returns a note if the run would yield, move or resize at a save, but its node cannot tell when one is whole.
 async fn explain_unproven_saves(app: &App, run: &LiveRun, element: u32) -> ApiResult<Option<String>> {
     let id = run.id;
-    let may_yield = app.read(move |core| {
+    let may_give_way = app.read(move |core| {
         let state = core.state();
-        state.run(id).is_some_and(|run| state.pool_options(run.pool).yield_after.is_some())
+        let options = state.run(id).map(|run| state.pool_options(run.pool));
+        options.is_some_and(|options| options.yield_after.is_some() || options.defragments)
     });
-    if run.instance_range.is_none() && !may_yield.await? {
+    if run.instance_range.is_none() && !may_give_way.await? {
         return Ok(None);
     }
     // A damaged checkpoint must not hide the run. The list of saves reports the error.
     let Ok(Some(path)) = find_awaited_file(app, run, element).await else { return Ok(None) };
     Ok(Some(format!(
-        "yields and resizes wait for a whole save, and `{path:.200}` in the checkpoint directory may be a part of one \
+        "moves, yields and resizes wait for a whole save, and `{path:.200}` in the checkpoint directory may be a part of one \
          that has not been written again; call `tidegate checkpoint` after each save to remove the doubt"
     )))
 }
