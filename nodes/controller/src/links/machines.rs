@@ -29,7 +29,7 @@ pub(crate) fn refuse_removed(
     }
     let reason = format!(
         "{node} was removed from the cluster; `tidegate worker join TOKEN --new` lets this machine join again, with a new token from \
-         `tidegate token create --for worker`"
+         `tidegate token create --for worker --pool POOL`"
     );
     Err(LinkRefusal { code: CloseCode::Removed, reason })
 }
@@ -48,7 +48,7 @@ pub(crate) fn refuse_copy(node: NodeId, present: &NodeLink, new: &NodeLink) -> R
     let Some(first) = other_boot(present, &second.boot) else { return Ok(()) };
     let reason = format!(
         "{node} is connected from {first}, and {} is a copy of that machine; `tidegate worker join TOKEN --new` there, with a new token from \
-         `tidegate token create --for worker`, makes the copy a machine of its own",
+         `tidegate token create --for worker --pool POOL`, makes the copy a machine of its own",
         place(second, new)
     );
     Err(LinkRefusal { code: CloseCode::Copy, reason })

@@ -34,7 +34,7 @@ pub enum MachineError {
     /// The machine was revoked, or has never joined.
     #[error(
         "no machine with this key belongs to the cluster: it was revoked, or it never joined; to join again, get a token from \
-         `tidegate token create --for worker` on a controller"
+         `tidegate token create --for worker --pool POOL` on a controller"
     )]
     Unknown,
     /// The request to leave comes from a copy of a connected machine.

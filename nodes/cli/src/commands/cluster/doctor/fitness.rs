@@ -5,8 +5,8 @@ use tidegate_api::{NodeState, NodeVitalsView, VitalsView};
 
 /// The remedy for a machine that has not connected since a restore.
 pub(super) const JOIN_AGAIN: &str = "if the address has changed, run `tidegate worker join TOKEN` there, with a token from \
-     `tidegate token create --for worker`, and leave the agent running. Its runs wait for 12 hours. If it is lost: \
-     `tidegate node revoke NODE`";
+     `tidegate token create --for worker --pool POOL`, and leave the agent running. Its runs wait for 12 hours. If it \
+     is lost: `tidegate node revoke NODE`";
 
 pub(super) fn describe_absence(node: &NodeVitalsView) -> Option<(Severity, String)> {
     let text = "not connected since the cluster was restored";
@@ -45,7 +45,8 @@ pub(super) fn list_findings(cluster: &VitalsView, all: &[&VitalsView]) -> Vec<Do
     // A single pause of a second is no reason to warn, so wait until the timeout is hardly longer than the round trip.
     if 2 * cluster.round_trip_ms > cluster.election_timeout_ms {
         let text = format!(
-            "a round trip between the controllers has taken {} ms, so commands are slow, and elections may come",
+            "a round trip between the controllers, or a pause of one, has taken {} ms; if that goes on, commands are slow, \
+             and elections may come",
             cluster.round_trip_ms
         );
         let remedy = "relieve their hosts or their network, or raise `elections.max_timeout_ms` with `tidegate config set`";
