@@ -259,7 +259,11 @@ impl<'a> ReferencedBlobs<'a> {
         match Artifacts::decode(&report.artifacts) {
             Ok(artifacts) => {
                 self.digests.extend(artifacts.log_digests());
-                artifacts.trees().filter(|_| with_outputs).for_each(|tree| self.add_tree(tree, true));
+                if with_outputs {
+                    for tree in artifacts.trees() {
+                        self.add_tree(tree, true);
+                    }
+                }
             }
             Err(error) => self.cannot_read(format!("the stored results of attempt {}", report.fence), &error),
         }

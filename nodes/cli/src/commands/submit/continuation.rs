@@ -87,7 +87,9 @@ impl RunContinueArgs {
         let continuation = self.select(client)?;
         let name = continuation.run.summary.name.clone();
         let JobCopy { job: copy, warnings, .. } = client.job_copy(&name)?;
-        warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        for warning in &warnings {
+            note(format_args!("warning: {warning}"));
+        }
         let earlier = CommandJob::from_json(&copy)?;
 
         // A batch script is named by the next job number.
@@ -124,7 +126,9 @@ impl RunContinueArgs {
         } else {
             send(client, submit.request(client, &job, None)?, None)?
         };
-        response.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        for warning in &response.warnings {
+            note(format_args!("warning: {warning}"));
+        }
         note(format_args!("run {} starts {start}", response.name));
         submit.finish(format, client, &response, &job)
     }

@@ -40,9 +40,9 @@ impl IncludedPaths {
             let refuse = |why: &str| CliError::Usage(format!("--include {path}: {why}"));
             let is_of_run = RunSource::split_prefix(path).is_some();
             if code.is_none_or(|code| !code.join(path).exists()) && (path.contains('=') || is_of_run) {
-                let (target, source) = path.split_once('=').filter(|_| !is_of_run).unzip();
-                let source = source.unwrap_or(path);
-                let target = target.map(|target| target.trim_start_matches("./"));
+                let assignment = if is_of_run { None } else { path.split_once('=') };
+                let source = assignment.map_or(path.as_str(), |(_, source)| source);
+                let target = assignment.map(|(target, _)| target.trim_start_matches("./"));
                 let leaves = |target: &str| {
                     target.is_empty() || target.starts_with('/') || target.split('/').any(|part| part == "..")
                 };

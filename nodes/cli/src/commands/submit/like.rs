@@ -19,7 +19,9 @@ impl SubmitArgs {
         let mut name = name.to_owned();
         resolve_name(client, &mut name, NameUse::Read)?;
         let JobCopy { job, count, warnings } = client.job_copy(&name)?;
-        warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        for warning in &warnings {
+            note(format_args!("warning: {warning}"));
+        }
         if !self.set.iter().any(|change| change.starts_with("code=") || change.starts_with("trial.code=")) {
             warn_about_changed_code(client, &name, &job);
         }

@@ -99,7 +99,9 @@ impl SourceRun {
         if element.is_empty() && save.is_none() && status.state != RunState::Completed {
             note(format_args!("warning: run {name} has not completed, so its files may be incomplete"));
         }
-        status.notes.iter().for_each(|text| note(format_args!("run {name}: {text}")));
+        for text in &status.notes {
+            note(format_args!("run {name}: {text}"));
+        }
 
         let details = client.run(&name, None)?;
         let details = fetch_best_trial(client, &details)?.unwrap_or(details);
@@ -137,11 +139,11 @@ impl SourceRun {
     fn include_checkpoint(&self, path: Option<&str>, inner: &str) -> Result<PlacedInput, CliError> {
         self.require_one_element()?;
         let directory = find_checkpoint_dir(&self.details).unwrap_or(DEFAULT_CHECKPOINT_PATH);
-        let usual = format!("{directory}/{inner}");
+        let default_path = format!("{directory}/{inner}");
         if path.is_none() {
             self.note_default_path();
         }
-        let path = path.unwrap_or(usual.trim_end_matches('/'));
+        let path = path.unwrap_or(default_path.trim_end_matches('/'));
         Ok(self.build_input("checkpoint", IncludedPart { inner, path }))
     }
 

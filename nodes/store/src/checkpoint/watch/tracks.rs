@@ -183,7 +183,8 @@ fn is_overwritten(members: &[SeriesMember<'_>]) -> bool {
 /// Returns `true` if `members` cannot be the shards of a single save.
 fn shows_series(members: &[SeriesMember<'_>], has_rewrites: bool) -> bool {
     let is_next_save = |pair: &[SeriesMember<'_>]| {
-        let (one, next) = (&pair[0], &pair[1]);
+        let one = &pair[0];
+        let next = &pair[1];
         let Some((from, to)) = one.step.iter().zip(&next.step).find(|(from, to)| from != to) else {
             return false;
         };

@@ -262,7 +262,7 @@ fn list_stop_points(writes: &str) -> Vec<i64> {
 }
 
 #[test]
-fn usual_layouts_are_stopped_at_their_real_saves() {
+fn common_layouts_are_stopped_at_their_real_saves() {
     for (writes, points) in [
         ("s-1@0 s-2@2 opt@4 s-1@11 s-2@13 opt@15 s-1@22 s-2@24 opt@26", &[15, 26][..]),
         ("last.ckpt@1 best.ckpt@6 best.ckpt@12 best.ckpt@18 last.ckpt@21 best.ckpt@24", &[21]),

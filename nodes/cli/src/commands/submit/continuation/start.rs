@@ -33,9 +33,10 @@ impl StartingPoint {
             points.push(client.get_resume_point(name, element, *save)?);
         }
         let array_size = Some(elements.len()).filter(|size| continuation.is_array() && *size > 1);
+        let save = if array_size.is_some() { None } else { points.first().and_then(|point| point.save) };
         let mut start = StartingPoint {
             run: name.clone(),
-            save: points.first().filter(|_| array_size.is_none()).and_then(|point| point.save),
+            save,
             checkpoints: None,
             is_fork: !job.tidegate.checkpoints.is_empty(),
             earlier_origin: if job.tidegate.checkpoints.is_empty() { None } else { describe_origin(run) },
