@@ -1,6 +1,6 @@
 //! The form of the cluster's CA that people import into a browser.
 //!
-//! A browser trusts an imported CA for every site, so whoever took the cluster's key could pose as a bank. This
+//! A browser trusts an imported CA for every site, so an attacker with the cluster's key could pose as a bank. This
 //! certificate has the CA's name and key, so it confirms the same servers, but its name constraints limit it to the
 //! cluster's own names.
 

@@ -1,13 +1,13 @@
 //! Lets the token of a session submit a run that outlives the session.
 
-use super::submit::queue_run;
+use super::submit::{build_response, queue_run};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
-use actix_web::{HttpResponse, post, web};
+use actix_web::{post, web};
 use tidegate_admission::{JobRequest, Submissions, SubmitPurpose};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
 use tidegate_reconcile::admit_request;
@@ -42,9 +42,7 @@ pub(crate) async fn submit_independent(
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     check_job(&submissions.parse(request.clone(), &|| key.run_name(0))?)?;
     let admitted = admit_request(&app, &caller, &submissions, request, &|| key.run_name(0)).await?;
-    let reply = queue_run(&app, &caller, key, admitted).await?;
-    let mut response = if reply.known { HttpResponse::Ok() } else { HttpResponse::Created() };
-    Ok(response.insert_header(("Location", reply.url.clone())).json(reply))
+    Ok(build_response(queue_run(&app, &caller, key, admitted).await?))
 }
 
 /// Returns the name of the session whose token `caller` has used, if that session may submit independent runs.

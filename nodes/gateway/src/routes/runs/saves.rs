@@ -9,6 +9,7 @@ use serde::Deserialize;
 use tidegate_api::{DivergenceView, OutputView, ResumePoint, SaveList};
 use tidegate_reconcile::runs::checkpoints::RunCheckpoints;
 use tidegate_reconcile::runs::divergence;
+use tidegate_reconcile::runs::live::LiveRun;
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -16,6 +17,20 @@ use utoipa::IntoParams;
 pub(crate) struct SavesQuery {
     /// Index of the element or instance; 0 if absent.
     element: Option<u32>,
+}
+
+impl SavesQuery {
+    /// Returns the run `name`, and the index of the element that the query chooses.
+    async fn find_element(
+        &self,
+        app: &App,
+        scope: &WorkspaceQuery,
+        name: String,
+    ) -> ApiResult<(LiveRun, u32)> {
+        let run = live_view::run(app, scope.name(), name).await?;
+        let element = live_view::check_element(&run, self.element)?.element;
+        Ok((run, element))
+    }
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -36,8 +51,7 @@ pub(crate) async fn list_saves(
     query: web::Query<SavesQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
-    let element = live_view::check_element(&run, query.element)?.element;
+    let (run, element) = query.find_element(&app, &scope, name.into_inner()).await?;
     let saves: SaveList = RunCheckpoints::of(&app, &run, element).await?.list(&app, &run, element).await?;
     Ok(HttpResponse::Ok().json(saves))
 }
@@ -55,9 +69,8 @@ pub(crate) async fn get_save(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let (name, number) = at.into_inner();
-    let run = live_view::run(&app, scope.name(), name).await?;
+    let (run, element) = query.find_element(&app, &scope, name).await?;
     let number = number.parse().map_err(|_| problem::bad_request("a save is named by its number"))?;
-    let element = live_view::check_element(&run, query.element)?.element;
     let chosen = RunCheckpoints::of(&app, &run, element).await?.select(&run.name, number)?;
     let is_empty = || problem::not_found(format!("the checkpoint directory was empty at save {number}"));
     let files: OutputView = chosen.store_latest(&app, &run.workspace).await?.ok_or_else(is_empty)?;
@@ -76,8 +89,7 @@ pub(crate) async fn get_resume_point(
     choice: web::Query<ResumePointQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
-    let element = live_view::check_element(&run, query.element)?.element;
+    let (run, element) = query.find_element(&app, &scope, name.into_inner()).await?;
     let mut checkpoints = RunCheckpoints::of(&app, &run, element).await?;
     if let Some(number) = choice.save {
         checkpoints = checkpoints.select(&run.name, number)?;
@@ -99,8 +111,7 @@ pub(crate) async fn get_divergence(
     query: web::Query<SavesQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
-    let element = live_view::check_element(&run, query.element)?.element;
+    let (run, element) = query.find_element(&app, &scope, name.into_inner()).await?;
     let view = divergence::find(&app, &run, element).await?.map(|found| DivergenceView {
         diverged: true,
         metric: Some(found.metric),

@@ -47,9 +47,12 @@ pub(super) async fn submit(
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let mut admitted = admit_request(app, caller, &submissions, request, &|| key.run_name(0)).await?;
     admitted.warnings.extend(warnings);
-    let reply = queue_run(app, caller, key, admitted).await?;
-    let mut response = if reply.known { HttpResponse::Ok() } else { HttpResponse::Created() };
-    Ok(response.insert_header(("Location", reply.url.clone())).json(reply))
+    Ok(build_response(queue_run(app, caller, key, admitted).await?))
+}
+
+pub(super) fn build_response(answer: SubmitAnswer) -> HttpResponse {
+    let mut response = if answer.known { HttpResponse::Ok() } else { HttpResponse::Created() };
+    response.insert_header(("Location", answer.url.clone())).json(answer)
 }
 
 pub(crate) async fn queue_run(
