@@ -108,7 +108,7 @@ fn a_full_home_loses_nothing_and_takes_sessions_again_once_it_has_room() -> Resu
     let ann = Student::join(&cluster, "ann", "contributor")?;
     ann.start("one", "--home")?;
     ann.type_in("one", "head -c 900000 /dev/urandom >large; tidegate checkpoint")?;
-    ensure_says(&ann.run("logs one")?, "nearly full")?;
+    ensure_says(&ann.run("logs one")?, "nearly full, with 145.1 KiB left of 1.0 MiB")?;
     wait::until_value(
         "the time of the copy",
         || cluster.run("one"),

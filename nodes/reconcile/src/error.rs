@@ -51,10 +51,10 @@ pub enum ReconcileFault {
     )]
     PrivateFiles { what: String, owner: String },
     #[error(
-        "your home has {used}, which is over its limit of {limit}, so no session starts in it; nothing is lost. Delete some files \
+        "your home is {excess} over its limit of {limit}, so no session starts in it; nothing is lost. Delete some files \
          on the page Start work, or with `tidegate home remove PATH`; `tidegate home show` lists the largest"
     )]
-    HomeFull { used: String, limit: String },
+    HomeFull { excess: String, limit: String },
     /// A datastore cannot be opened, or has refused a request.
     #[error("{0}")]
     Datastore(String),

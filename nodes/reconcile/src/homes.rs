@@ -256,10 +256,11 @@ pub(crate) fn find_unix_user(app: &Services, owner: &str) -> Option<String> {
 /// Fails if a home is more than `factor` times as large as its `limit`.
 fn check_size(stored: &StoredHome, limit: Option<u64>, factor: u64) -> ReconcileResult<()> {
     match limit {
-        Some(limit) if stored.bytes > limit.saturating_mul(factor) => {
-            Err(ReconcileFault::HomeFull { used: format_size(stored.bytes), limit: format_size(limit) }
-                .into())
+        Some(limit) if stored.bytes > limit.saturating_mul(factor) => Err(ReconcileFault::HomeFull {
+            excess: format_size(stored.bytes - limit),
+            limit: format_size(limit),
         }
+        .into()),
         _ => Ok(()),
     }
 }

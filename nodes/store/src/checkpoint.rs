@@ -19,7 +19,7 @@ mod session;
 mod watch;
 
 pub use choice::{Resumable, find_save, resumable};
-pub use home::{HomeConflict, HomeFiles, is_home_nearly_full};
+pub use home::{HomeConflict, HomeFiles, warn_of_home_size};
 pub use layout::{OUTPUTS, SavedRole, WORKING_COPY, is_reserved_name, step_directory};
 pub use mark::{SaveMark, is_status_name};
 pub use record::{CheckpointRecord, DamagedCheckpoint};

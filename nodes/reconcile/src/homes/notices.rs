@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use tidegate_api::{format_size, format_wall};
 use tidegate_scheduler::time::WallMicros;
-use tidegate_store::checkpoint::{format_age, is_home_nearly_full};
+use tidegate_store::checkpoint::{format_age, warn_of_home_size};
 
 /// An event in a home that its owner would otherwise miss. It is shown until the next session has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,13 +67,7 @@ impl fmt::Display for HomeNotice {
 
 /// Returns a warning if a home with this many bytes is near its limit, or above it.
 pub(super) fn warn_of_size(bytes: u64, limit: Option<u64>) -> Option<String> {
-    let limit = limit.filter(|limit| is_home_nearly_full(bytes, *limit))?;
-    let state = if bytes > limit { "is over its limit" } else { "is nearly full" };
-    Some(format!(
-        "your home {state}, with {} of {}; above the limit, no new session starts",
-        format_size(bytes),
-        format_size(limit)
-    ))
+    warn_of_home_size(bytes, limit?, format_size)
 }
 
 /// Returns the lines with which the log of the attempt `own` begins.

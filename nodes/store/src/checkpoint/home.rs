@@ -132,9 +132,20 @@ impl HomeFiles {
     }
 }
 
-/// Returns `true` if the owner of a home with this many `bytes` should be warned of its `limit`.
-pub fn is_home_nearly_full(bytes: u64, limit: u64) -> bool {
-    bytes >= limit - limit / 5
+/// Returns a warning if a home with this many `bytes` is near its `limit`, or above it.
+///
+/// It names the difference, because the two sizes would look equal once they are rounded.
+pub fn warn_of_home_size(bytes: u64, limit: u64, format_size: fn(u64) -> String) -> Option<String> {
+    if bytes < limit - limit / 5 {
+        return None;
+    }
+    let difference = format_size(bytes.abs_diff(limit));
+    let state = if bytes > limit {
+        format!("is {difference} over its limit of {}", format_size(limit))
+    } else {
+        format!("is nearly full, with {difference} left of {}", format_size(limit))
+    };
+    Some(format!("your home {state}; above the limit, all files are stored, but no new session starts"))
 }
 
 /// Names the copy of `path` that holds the version of `session`, such as `thesis (from monday).ipynb`.

@@ -14,7 +14,7 @@ use std::{
 
 use tidegate_store::{
     FolderTree, TreeKind,
-    checkpoint::{CheckpointSave, SaveStatus, SavedRole, is_home_nearly_full},
+    checkpoint::{CheckpointSave, SaveStatus, SavedRole, warn_of_home_size},
 };
 use tidegate_wire::note::Note;
 
@@ -28,7 +28,7 @@ use super::{
     session_listing::SessionListing,
     snapshot::{CaptureMethod, CapturedFile, Snapshot},
 };
-use crate::{folder::ignore_absent, link::open_log};
+use crate::{finish::size, folder::ignore_absent, link::open_log};
 
 /// How long a file must be unchanged before it is copied.
 const QUIET: Duration = Duration::from_secs(1);
@@ -132,16 +132,10 @@ impl CheckpointSaver {
         let Some(limit) = self.ledger.home_limit else { return };
         let files = snapshot.entries.iter().filter(|entry| entry.is_in_directory());
         let bytes: u64 = files.filter_map(|entry| Some(entry.content()?.1)).sum();
-        if !is_home_nearly_full(bytes, limit) {
-            return;
+        if let Some(text) = warn_of_home_size(bytes, limit, size) {
+            let topic = if bytes > limit { "over the limit" } else { "nearly full" };
+            self.warn_once(topic, Note::detail(text));
         }
-        let state = if bytes > limit { "is over its limit" } else { "is nearly full" };
-        let text = format!(
-            "your home {state}, with {} of {} MiB; all files are stored, but above the limit no new session starts",
-            bytes.div_ceil(1 << 20),
-            limit >> 20
-        );
-        self.warn_once(state, Note::detail(text));
     }
 
     /// Captures the changed files. One that is put off, or cannot be captured, keeps its stored version. Also returns the

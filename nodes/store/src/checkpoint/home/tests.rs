@@ -105,3 +105,11 @@ fn the_name_of_a_copy_fits_a_file_system() {
     let name = name_copy(&format!("{}.ipynb", "ä".repeat(124)), &"s".repeat(255), 1000);
     assert!(name.len() <= 255 && name.ends_with(" 1000).ipynb"), "{name}");
 }
+
+#[test]
+fn the_warning_of_a_size_names_the_distance_to_the_limit() {
+    let warn = |bytes| warn_of_home_size(bytes, 1000, |bytes| format!("{bytes} B"));
+    assert_eq!(warn(799), None);
+    assert!(warn(999).unwrap().contains("nearly full, with 1 B left of 1000 B"));
+    assert!(warn(1001).unwrap().contains("is 1 B over its limit of 1000 B"));
+}
