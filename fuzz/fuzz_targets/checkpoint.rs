@@ -21,6 +21,7 @@ fuzz_target!(|bytes: &[u8]| {
             object: None,
             observed_role: None,
             origin: None,
+            mode: None,
         };
         let entries = line.split(' ').map(entry).collect();
         let record = &mut records[time as usize % 2];

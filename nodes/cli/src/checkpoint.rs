@@ -7,7 +7,7 @@ use serde_json::json;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use tidegate_api::{RunDetails, RunState};
-use tidegate_client::Client;
+use tidegate_client::{Client, ClientError};
 use tidegate_spec::recorded::ORIGIN;
 use tidegate_spec::{After, ArrayElements, CommandJob, DependsOn, PipelineDocument};
 use tidegate_store::ContentAddress;
@@ -77,9 +77,11 @@ pub(crate) fn begin_from(
             (_, None) => client.outputs(name, source)?.checkpoint,
         };
         let tree = kept.map(|kept| kept.tree.parse()).transpose().map_err(anyhow::Error::from)?;
-        job.tidegate
-            .checkpoints
-            .push(tree.map(|tree| ContentAddress::Tree(tree).to_string()).unwrap_or_default());
+        let mut address = tree.map(|tree| ContentAddress::Tree(tree).to_string());
+        if address.is_some() && is_session(&run) && job.runs_session_command() {
+            address = fetch_session_files(client, name, source.unwrap_or(0), save)?.or(address);
+        }
+        job.tidegate.checkpoints.push(address.unwrap_or_default());
     }
     match job.tidegate.checkpoints.iter().filter(|address| !address.is_empty()).count() {
         // A server of an earlier release cannot look the final checkpoint up.
@@ -116,6 +118,20 @@ pub(crate) fn begin_from(
 
 pub(crate) fn is_session(run: &RunDetails) -> bool {
     run.job["command"].as_str().is_some_and(|command| command.contains(CommandJob::SESSION_COMMAND))
+}
+
+/// Returns the address of a session's files with their permissions and all their links, which a download lacks. Returns
+/// `None` if the server is of an earlier release.
+fn fetch_session_files(
+    client: &Client,
+    name: &str,
+    element: u32,
+    save: Option<u32>,
+) -> Result<Option<String>, CliError> {
+    match client.get_resume_point(name, element, save) {
+        Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
+        point => Ok(point?.checkpoint),
+    }
 }
 
 /// Says what a user should know who starts `job` from the files of the session `name`.

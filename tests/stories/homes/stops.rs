@@ -10,8 +10,8 @@ use super::{Student, ensure_says, start_lab};
 
 const POOL: &str =
     "{name: lab, type: amlcompute, size: Standard_F2s_v2, max_instances: 1, tidegate: {preemption: bands}}";
-/// Prints each entry with its type, its link, whether it is executable, and its content.
-const DESCRIBE: &str = "find . -printf '%p %y %l\\n' | LC_ALL=C sort; find . -type f -perm -100 | LC_ALL=C sort; \
+/// Prints each entry with its type, its link, its permissions, and its content.
+const DESCRIBE: &str = "find . -printf '%p %y %l\\n' | LC_ALL=C sort; find . -mindepth 1 -printf '%p %m\\n' | LC_ALL=C sort; \
                         find . -type f -exec cksum {} + | LC_ALL=C sort";
 const NAMES: [&str; 7] =
     ["thesis.ipynb", ".env", "results.csv", "model.pkl", "src/train.py", "src/a b.txt", "out/notes.md"];
@@ -30,13 +30,15 @@ enum Stop {
 fn draw_edit(random: &mut StdRng, number: u32) -> String {
     let name = NAMES[random.random_range(0..NAMES.len())];
     let other = NAMES[random.random_range(0..NAMES.len())];
-    let edit = match random.random_range(0..8) {
+    let edit = match random.random_range(0..10) {
         0 => format!("rm -f '{name}'"),
         1 => format!("echo {number} >>'{name}'"),
         2 => format!("touch '{name}'; mv '{name}' moved; mv moved '{other}'"),
         3 => format!("touch '{name}'; chmod +x '{name}'"),
         4 => format!("seq {number} 700000 >'{name}'"),
         5 => "rm -rf src out".to_owned(),
+        6 => format!("touch '{name}'; chmod 600 '{name}'"),
+        7 => "chmod 700 src".to_owned(),
         _ => format!("echo {number} >'{name}'"),
     };
     format!("mkdir -p src out; {edit}")
@@ -78,15 +80,14 @@ impl Semester {
 
     /// Draws edits around a training, and applies them to the plain directory. Returns the script for the session.
     fn draw_work(&mut self) -> Result<String> {
-        let mut lines = Vec::new();
+        let mut lines = vec!["umask 022".to_owned()];
         for step in 0..7 {
             self.edits += 1;
             let draw = if step == 3 { draw_training } else { draw_edit };
             lines.push(draw(&mut self.random, self.edits));
         }
         lines.push(format!("ln -sfn /usr/bin/python{} python; echo {} >last.ipynb", self.edits, self.edits));
-        // Without a home, only a restart of the same run keeps the links that lead outside.
-        lines.extend((!self.uses_home).then(|| "rm python".to_owned()));
+        lines.push(format!("chmod 6{}0 last.ipynb", self.edits % 8));
         let script = lines.join("; ");
         self.run_on_disk(&script)?;
         Ok(format!("DECLARE='tidegate checkpoint'; {script}"))

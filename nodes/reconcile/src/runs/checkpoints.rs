@@ -205,7 +205,11 @@ impl RunCheckpoints {
 
     /// Stores all that the next attempt would find of the latest save, as a tree from which a new run can start.
     pub async fn store_resume_point(self, app: &Services, workspace: &str) -> ReconcileResult<ResumePoint> {
-        let Some(save) = self.saves.first().cloned() else { return Ok(ResumePoint::default()) };
+        let Some(mut save) = self.saves.first().cloned() else { return Ok(ResumePoint::default()) };
+        // A new session gets only the files of an earlier one, and its named outputs begin empty.
+        if self.private_to.is_some() {
+            save.entries.retain(SavedEntry::is_in_directory);
+        }
         let number = save.number();
         let (tree, blobs) = CheckpointRecord::export_whole(save, self.store.clone()).map_err(internal)?;
         self.store_export(app, workspace, &tree, blobs).await?;

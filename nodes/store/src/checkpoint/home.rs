@@ -4,6 +4,7 @@
 //! merged. It never drops a version that the session has not seen.
 
 use std::collections::BTreeMap;
+use std::mem;
 
 use super::{CheckpointRecord, CheckpointSave, OTHER_RUN, SaveStatus, SavedEntry};
 use crate::TreeKind;
@@ -23,6 +24,14 @@ pub struct HomeFiles(BTreeMap<String, SavedEntry>);
 pub struct HomeConflict {
     pub path: String,
     pub copy: String,
+}
+
+/// The merge of one session's changes.
+struct HomeMerge<'a> {
+    base: &'a HomeFiles,
+    changed: &'a HomeFiles,
+    session: &'a str,
+    conflicts: Vec<HomeConflict>,
 }
 
 impl HomeFiles {
@@ -73,21 +82,27 @@ impl HomeFiles {
             }
         }
 
-        let mut conflicts = Vec::new();
+        let mut merge = HomeMerge { base, changed, session, conflicts: Vec::new() };
         for (path, entry) in &changed.0 {
-            let before = base.0.get(path);
-            match before {
-                Some(before) if before.kind == entry.kind => {
-                    // A file that was only touched is no reason for a conflict, or to undo a deletion.
-                    let own = self.0.get_mut(path).filter(|own| own.kind == entry.kind);
-                    if let Some(own) = own.filter(|own| own.modified == before.modified) {
-                        own.modified = entry.modified;
-                    }
-                }
-                _ => self.place(entry, before.map(|before| &before.kind), session, &mut conflicts),
+            match base.0.get(path) {
+                // A file that was only touched is no reason for a conflict, or to undo a deletion.
+                Some(before) if before.kind == entry.kind => self.update_metadata(before, entry),
+                _ => self.place(path, entry, &mut merge),
             }
         }
-        conflicts
+        merge.conflicts
+    }
+
+    /// Takes over the time and the mode of `entry`, each unless another session has changed it.
+    fn update_metadata(&mut self, before: &SavedEntry, entry: &SavedEntry) {
+        let Some(own) = self.0.get_mut(&entry.path) else { return };
+        if own.kind == entry.kind && own.modified == before.modified {
+            own.modified = entry.modified;
+        }
+        // Permissions also apply to what another session has written to the file meanwhile.
+        if mem::discriminant(&own.kind) == mem::discriminant(&entry.kind) && own.mode == before.mode {
+            own.mode = entry.mode;
+        }
     }
 
     fn find_kind(&self, path: &str) -> Option<&TreeKind> {
@@ -99,37 +114,59 @@ impl HomeFiles {
         self.0.range(prefix.clone()..).next().is_some_and(|(other, _)| other.starts_with(&prefix))
     }
 
-    /// Adds `entry`, which replaces `before` in the session, with the directories above it.
-    fn place(
-        &mut self,
-        entry: &SavedEntry,
-        before: Option<&TreeKind>,
-        session: &str,
-        conflicts: &mut Vec<HomeConflict>,
-    ) {
+    /// Adds the session's `entry` at `path` with the directories above it, or else as a copy beside what is in its way.
+    /// `path` has as many names as that of `entry`.
+    fn place(&mut self, path: &str, entry: &SavedEntry, merge: &mut HomeMerge<'_>) {
         let mut placed = String::new();
-        let mut names = entry.path.split('/').peekable();
-        while let Some(name) = names.next() {
-            let is_last = names.peek().is_none();
-            let kind = if is_last { &entry.kind } else { &TreeKind::Dir };
-            let replaced = before.filter(|before| is_last && **before != TreeKind::Dir);
+        for (name, source) in path.split('/').zip(list_prefixes(&entry.path)) {
+            let is_last = source == entry.path;
             let wanted = if placed.is_empty() { name.to_owned() } else { format!("{placed}/{name}") };
 
             placed.clone_from(&wanted);
             let mut number = 0;
-            while self.find_kind(&placed).is_some_and(|found| found != kind && Some(found) != replaced) {
+            while self.is_in_way(&placed, source, entry, merge.base) {
                 number += 1;
-                placed = name_copy(&wanted, session, number);
+                placed = name_copy(&wanted, merge.session, number);
             }
             if number > 0 && !self.0.contains_key(&placed) {
-                conflicts.push(HomeConflict { path: wanted, copy: placed.clone() });
+                merge.conflicts.push(HomeConflict { path: wanted, copy: placed.clone() });
             }
-            if is_last || !self.0.contains_key(&placed) {
-                let added = SavedEntry { path: placed.clone(), kind: kind.clone(), ..entry.clone() };
-                self.0.insert(placed.clone(), added);
+
+            if is_last {
+                let mode = self.choose_mode(&placed, entry, merge.base);
+                self.0.insert(placed.clone(), SavedEntry { path: placed.clone(), mode, ..entry.clone() });
+            } else if !self.0.contains_key(&placed) {
+                let mode = merge.changed.0.get(source).and_then(|directory| directory.mode);
+                let directory =
+                    SavedEntry { path: placed.clone(), kind: TreeKind::Dir, mode, ..entry.clone() };
+                self.0.insert(placed.clone(), directory);
             }
         }
     }
+
+    /// Returns `true` if the home has something at `place` that `source` must not replace. `source` is the path of
+    /// `entry`, or of a directory above it.
+    fn is_in_way(&self, place: &str, source: &str, entry: &SavedEntry, base: &Self) -> bool {
+        let Some(found) = self.find_kind(place) else { return false };
+        if source != entry.path {
+            return *found != TreeKind::Dir;
+        }
+        let was_seen = *found != TreeKind::Dir && base.find_kind(source) == Some(found);
+        *found != entry.kind && !was_seen
+    }
+
+    /// Returns the mode with which `entry` is put at `place`. An edit does not undo another session's `chmod`.
+    fn choose_mode(&self, place: &str, entry: &SavedEntry, base: &Self) -> Option<u16> {
+        match (self.0.get(place), base.0.get(&entry.path)) {
+            (Some(own), Some(before)) if before.mode == entry.mode => own.mode,
+            _ => entry.mode,
+        }
+    }
+}
+
+/// Lists the paths of the directories above `path`, and then `path` itself.
+fn list_prefixes(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices('/').map(|(end, _)| &path[..end]).chain([path])
 }
 
 /// Returns a warning if a home with this many `bytes` is near its `limit`, or above it.

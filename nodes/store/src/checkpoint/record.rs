@@ -344,5 +344,6 @@ pub(super) fn plain_entry(entry: &TreeEntry, modified: i64, writer: u32) -> Save
         object: None,
         observed_role: None,
         origin: None,
+        mode: None,
     }
 }

@@ -36,6 +36,9 @@ pub struct SavedEntry {
     /// Set only in an elastic run. Unlike `writer`, it stays when the run changes its size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<EntryOrigin>,
+    /// The permission bits of a file or directory. Only sessions record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<u16>,
 }
 
 /// The instance of an elastic run that wrote an entry.

@@ -48,6 +48,7 @@ fn add(record: &mut CheckpointRecord, writer: u32, origin: Option<EntryOrigin>, 
                 object: None,
                 observed_role: path.ends_with(".db").then_some(SavedRole::Database),
                 origin,
+                mode: None,
             },
         }
     };

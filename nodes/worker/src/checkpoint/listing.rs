@@ -46,7 +46,10 @@ pub(super) enum StampKind {
 
 impl FileStamp {
     pub(super) fn of(place: &Path) -> io::Result<Self> {
-        let found = fs::symlink_metadata(place)?;
+        Self::from_metadata(place, &fs::symlink_metadata(place)?)
+    }
+
+    pub(super) fn from_metadata(place: &Path, found: &Metadata) -> io::Result<Self> {
         let kind = match found.file_type() {
             _ if place.file_name().is_some_and(|name| name.to_str().is_none()) => StampKind::Unsupported,
             kind if kind.is_dir() => StampKind::Directory,
@@ -56,7 +59,7 @@ impl FileStamp {
             }
             _ => StampKind::Unsupported,
         };
-        Ok(Self { kind, inode: found.ino(), size: found.size(), modified: read_modified(&found) })
+        Ok(Self { kind, inode: found.ino(), size: found.size(), modified: read_modified(found) })
     }
 
     pub(super) fn is_file(&self) -> bool {

@@ -5,17 +5,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
-    os::unix::fs::symlink,
-    path::Path,
-    thread,
+    fs, io, thread,
     time::{Duration, Instant},
 };
 
-use tidegate_store::{
-    FolderTree, TreeKind,
-    checkpoint::{CheckpointSave, SaveStatus, SavedRole, warn_of_home_size},
-};
+use tidegate_store::checkpoint::{CheckpointSave, SaveStatus, SavedRole, warn_of_home_size};
 use tidegate_wire::note::Note;
 
 use super::{
@@ -109,17 +103,22 @@ impl CheckpointSaver {
         if pass == MirrorPass::Final {
             self.ledger.stamps.retain(|path, _| !self.mirror.mapped.contains(path));
         }
-        let (snapshot, skipped) = self.capture_files(pass, command)?;
+        let (snapshot, SessionListing { modes, skipped, .. }) = self.capture_files(pass, command)?;
         for (path, reason) in skipped {
             self.warn_once(&path, Note::incomplete(format!("`{path:.300}` is not stored: {reason}")));
         }
         // The first pass stores even an unchanged directory, so that the session has files of its own from its start.
         let is_needed = pass == MirrorPass::Final || self.ledger.content.is_none();
-        if !is_needed && snapshot.files.is_empty() && snapshot.stamps == self.ledger.stamps {
+        let has_news = !snapshot.files.is_empty()
+            || snapshot.stamps != self.ledger.stamps
+            || self.ledger.record.all().next().is_some_and(|stored| modes.differ_from(&stored.entries));
+        if !is_needed && !has_news {
             return Ok(None);
         }
 
-        let (mut new, save) = self.read_snapshot(snapshot, SaveStatus::Settled, pass == MirrorPass::Final)?;
+        let (mut new, mut save) =
+            self.read_snapshot(snapshot, SaveStatus::Settled, pass == MirrorPass::Final)?;
+        modes.apply_to(&mut save.entries);
         self.warn_of_size(&save);
         new.ledger.stamps = new.snapshot.stamps.clone();
         new.ledger.has_new_save = false;
@@ -139,12 +138,12 @@ impl CheckpointSaver {
     }
 
     /// Captures the changed files. One that is put off, or cannot be captured, keeps its stored version. Also returns the
-    /// paths that the user must be told about, with the reasons.
+    /// listing, whose stamps have moved to the snapshot.
     fn capture_files(
         &mut self,
         pass: MirrorPass,
         command: Option<u32>,
-    ) -> io::Result<(Snapshot, BTreeMap<String, String>)> {
+    ) -> io::Result<(Snapshot, SessionListing)> {
         let _acting = self.folder.act_as_owner()?;
         let stored = self.list_stored();
         let mut listing = SessionListing::read(&self.ledger.directory(&self.folder))?;
@@ -179,10 +178,10 @@ impl CheckpointSaver {
                 None => listing.stamps.remove(&path),
             };
         }
-        snapshot.stamps = listing.stamps;
+        snapshot.stamps = std::mem::take(&mut listing.stamps);
         let method = if pass == MirrorPass::Final { CaptureMethod::Link } else { CaptureMethod::Prefix };
         self.add_outputs(&mut snapshot, method)?;
-        Ok((snapshot, listing.skipped))
+        Ok((snapshot, listing))
     }
 
     /// Returns `false` if the file has changed meanwhile.
@@ -214,20 +213,4 @@ impl CheckpointSaver {
             captured => captured,
         }
     }
-}
-
-/// Creates the symbolic links of a session's `snapshot` that lead out of its directory, as those of a virtual environment
-/// do. `tree` has the other entries, which are in `root` already.
-pub(super) fn restore_outside_links(
-    snapshot: &CheckpointSave,
-    tree: &FolderTree,
-    root: &Path,
-) -> io::Result<()> {
-    for entry in snapshot.entries.iter().filter(|entry| entry.is_in_directory()) {
-        // The tree has all parents as real directories, so no link is created through another.
-        if let (TreeKind::Symlink { target }, None) = (&entry.kind, tree.get(&entry.path)) {
-            symlink(target, root.join(&entry.path))?;
-        }
-    }
-    Ok(())
 }

@@ -143,6 +143,7 @@ impl CheckpointSaver {
             origin: self.ledger.origin,
             writer: rank(&self.attempt.assignment),
             object: None,
+            mode: before.and_then(|before| before.mode),
             path,
             kind,
             modified,

@@ -1,6 +1,7 @@
 //! Fills the checkpoint directory and the named outputs of an attempt that resumes.
 
 mod home;
+mod session;
 
 use std::{
     collections::BTreeMap,
@@ -34,7 +35,6 @@ use super::{
     fork,
     ledger::CheckpointLedger,
     listing::{DirectoryListing, FileStamp, list_outputs},
-    mirror::restore_outside_links,
     project_directory, rank, reads,
     snapshot::ScratchDirectory,
     timing,
@@ -414,7 +414,10 @@ impl FetchedCheckpoint {
                 .try_for_each(|entry| self.move_in(entry, &place, &mut placed))
                 .map_err(in_folder)?;
             if self.ledger.record.is_session && place == folder.checkpoint() {
-                restore_outside_links(save, &tree, &place).map_err(in_folder)?;
+                session::restore_outside_links(save, &tree, &place).map_err(in_folder)?;
+            }
+            if self.ledger.record.is_session && place == directory {
+                session::restore_modes(save, &tree, &place).map_err(in_folder)?;
             }
             // Change the owner first, because doing so later would disturb the order of the files' ctimes.
             if let Some(account) = account.filter(|_| place == directory) {

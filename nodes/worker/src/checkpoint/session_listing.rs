@@ -3,10 +3,11 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     fs, io,
+    os::unix::fs::MetadataExt,
     path::Path,
 };
 
-use tidegate_store::checkpoint::is_reserved_name;
+use tidegate_store::checkpoint::{SavedEntry, is_reserved_name};
 
 use super::listing::{FileStamp, FileStamps, StampKind};
 
@@ -16,9 +17,29 @@ const MAX_ENTRIES: usize = 100_000;
 const MAX_PATH_BYTES: usize = 3500;
 const MAX_DEPTH: usize = 200;
 
+/// The permission bits of files and directories, by path. They are no part of a stamp, because a change of them needs no
+/// new copy of the content.
+#[derive(Debug, Default)]
+pub(super) struct FileModes(BTreeMap<String, u16>);
+
+impl FileModes {
+    /// Returns `true` if one of `entries` now has another mode.
+    pub(super) fn differ_from(&self, entries: &[SavedEntry]) -> bool {
+        entries.iter().any(|entry| self.0.get(&entry.path).is_some_and(|mode| entry.mode != Some(*mode)))
+    }
+
+    /// Sets the modes of `entries`. One that could not be listed keeps its stored mode.
+    pub(super) fn apply_to(&self, entries: &mut [SavedEntry]) {
+        for entry in entries {
+            entry.mode = self.0.get(&entry.path).copied().or(entry.mode);
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct SessionListing {
     pub(super) stamps: FileStamps,
+    pub(super) modes: FileModes,
     /// The paths at and below which the listing is incomplete, each with the reason.
     pub(super) skipped: BTreeMap<String, String>,
 }
@@ -59,7 +80,7 @@ impl SessionListing {
                 Some(name) if above.is_empty() && is_reserved_name(name) => {
                     Err(io::Error::other("Tidegate uses this name itself, so choose another"))
                 }
-                Some(_) => FileStamp::of(&entry.path()),
+                Some(_) => self.inspect(&entry.path(), &path),
             };
             match stamp {
                 // A socket or a pipe has no content.
@@ -75,6 +96,15 @@ impl SessionListing {
         }
         directories.sort_unstable();
         Ok(directories)
+    }
+
+    /// Returns the stamp of the entry at `place`, and records its mode.
+    fn inspect(&mut self, place: &Path, path: &str) -> io::Result<FileStamp> {
+        let found = fs::symlink_metadata(place)?;
+        if found.is_file() || found.is_dir() {
+            self.modes.0.insert(path.to_owned(), (found.mode() & 0o777) as u16);
+        }
+        FileStamp::from_metadata(place, &found)
     }
 
     /// Records why `path` is skipped, unless it has just been deleted or replaced.

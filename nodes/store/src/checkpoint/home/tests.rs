@@ -113,3 +113,24 @@ fn the_warning_of_a_size_names_the_distance_to_the_limit() {
     assert!(warn(999).unwrap().contains("nearly full, with 1 B left of 1000 B"));
     assert!(warn(1001).unwrap().contains("is 1 B over its limit of 1000 B"));
 }
+
+#[test]
+fn a_chmod_and_an_edit_by_two_sessions_both_last() {
+    let mut start = HomeFiles::default();
+    write(&mut start, "key", 1);
+    start.0.get_mut("key").unwrap().mode = Some(0o644);
+    let mut closed = start.clone();
+    closed.0.get_mut("key").unwrap().mode = Some(0o600);
+    let mut edited = start.clone();
+    write(&mut edited, "key", 2);
+    edited.0.get_mut("key").unwrap().mode = Some(0o644);
+
+    for order in [[&closed, &edited], [&edited, &closed]] {
+        let mut home = start.clone();
+        for changed in order {
+            assert_eq!(home.merge(&start, changed, "s"), []);
+        }
+        assert_eq!(home.list_sizes().collect::<Vec<_>>(), [("key", 2)]);
+        assert_eq!(home.0["key"].mode, Some(0o600));
+    }
+}

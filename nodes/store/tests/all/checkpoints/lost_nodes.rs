@@ -64,6 +64,7 @@ fn add_snapshot(record: &mut CheckpointRecord, rank: u32, saves: &RankSaves, (ch
             object: None,
             observed_role: None,
             origin: None,
+            mode: None,
         },
     };
     let mut save =

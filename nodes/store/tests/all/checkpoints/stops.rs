@@ -56,6 +56,7 @@ impl PlayedAgent {
                 object: None,
                 observed_role: None,
                 origin: None,
+                mode: None,
             },
         };
         self.disk.values().map(build_entry).collect()
