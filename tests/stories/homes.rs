@@ -1,6 +1,7 @@
 //! The files of sessions: they survive every stop, last in a home, and are private.
 
 mod privacy;
+mod repositories;
 mod stops;
 mod trainings;
 

@@ -22,6 +22,10 @@ pub(super) enum HomeNotice {
         path: String,
         copy: String,
     },
+    RepositoryConflict {
+        path: String,
+        copy: String,
+    },
     MoreConflicts,
     /// `copied_at` is in nanoseconds since 1970.
     LostNode {
@@ -45,6 +49,11 @@ impl fmt::Display for HomeNotice {
             Self::Conflict { path, copy } => {
                 write!(f, "two sessions have changed `{path}`, so one version is kept as `{copy}`")
             }
+            Self::RepositoryConflict { path, copy } => write!(
+                f,
+                "two sessions have changed the repository `{path}`; it has the commits of both, but one session's branches \
+                 and index may be only in `{copy}`"
+            ),
             Self::MoreConflicts => {
                 f.write_str("more files are kept twice; their copies have `(from SESSION)` in their names")
             }

@@ -138,7 +138,9 @@ impl Home {
 
     fn add_notice(&mut self, notice: HomeNotice) {
         let notices = &mut self.stored.notices;
-        if notices.len() < MAX_NOTICES || !matches!(notice, HomeNotice::Conflict { .. }) {
+        if notices.len() < MAX_NOTICES
+            || !matches!(notice, HomeNotice::Conflict { .. } | HomeNotice::RepositoryConflict { .. })
+        {
             notices.push(notice);
         } else if !notices.contains(&HomeNotice::MoreConflicts) {
             notices.push(HomeNotice::MoreConflicts);
@@ -201,7 +203,12 @@ impl Home {
         checkout.base = tree;
         for conflict in conflicts {
             let path = format!("{:.200}", conflict.path);
-            self.add_notice(HomeNotice::Conflict { path, copy: format!("{:.300}", conflict.copy) });
+            let copy = format!("{:.300}", conflict.copy);
+            self.add_notice(if conflict.is_repository() {
+                HomeNotice::RepositoryConflict { path, copy }
+            } else {
+                HomeNotice::Conflict { path, copy }
+            });
         }
         Ok(())
     }

@@ -3,6 +3,8 @@
 //! The merge has three sides: the home, the session's files, and the *base*, which is the session's files as they were last
 //! merged. It never drops a version that the session has not seen.
 
+mod repository;
+
 use std::collections::BTreeMap;
 use std::mem;
 
@@ -32,6 +34,13 @@ struct HomeMerge<'a> {
     changed: &'a HomeFiles,
     session: &'a str,
     conflicts: Vec<HomeConflict>,
+}
+
+impl HomeConflict {
+    /// Returns `true` if `path` is git's directory, and `copy` has only the files of it that are in conflict.
+    pub fn is_repository(&self) -> bool {
+        self.path.ends_with(repository::GIT_SUFFIX)
+    }
 }
 
 impl HomeFiles {
@@ -87,6 +96,9 @@ impl HomeFiles {
             match base.0.get(path) {
                 // A file that was only touched is no reason for a conflict, or to undo a deletion.
                 Some(before) if before.kind == entry.kind => self.update_metadata(before, entry),
+                _ if let Some(repository) = repository::find_repository(path) => {
+                    self.place_in_repository(repository, entry, &mut merge);
+                }
                 _ => self.place(path, entry, &mut merge),
             }
         }

@@ -32,8 +32,8 @@ pub(super) fn find_default_rule(
     exists: &dyn Fn(&str) -> bool,
 ) -> Option<&'static str> {
     let name = split(path).1;
-    // `.git` is a directory, or a file in a submodule.
-    if name == ".git" {
+    // `.git` is a directory, or a file in a submodule. A home keeps its conflicting files beside it.
+    if name == ".git" || name.starts_with(".git (from ") {
         return Some("the history of git");
     }
     if !is_folder {

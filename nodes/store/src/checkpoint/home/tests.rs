@@ -5,7 +5,19 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use super::*;
 use crate::{Digest, FolderTree, TreeEntry};
 
-const PATHS: [&str; 7] = ["a", "a.txt", "a/b", "a/b/c.py", "a/d", "e/f", "e/g"];
+const PATHS: [&str; 11] = [
+    "a",
+    "a.txt",
+    "a/b",
+    "a/b/c.py",
+    "a/d",
+    "e/f",
+    "e/g",
+    ".git/HEAD",
+    ".git/index",
+    ".git/logs/HEAD",
+    ".git/logs",
+];
 
 /// Writes a file as a shell would after it has removed whatever is in the way. Its size identifies its content.
 fn write(files: &mut HomeFiles, path: &str, size: u64) {
