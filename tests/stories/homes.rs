@@ -2,6 +2,7 @@
 
 mod privacy;
 mod repositories;
+mod saves;
 mod stops;
 mod trainings;
 

@@ -63,8 +63,10 @@ pub(crate) fn begin_from(
     let is_deferred = save.is_none() && await_final_save(client, &mut run, job)?;
     let sources = match_elements(client, &run, job, count)?;
     job.set_fork_source(is_deferred.then_some(run.summary.name.as_str()), &sources);
-    // Only an ended run's last save is sure to be the one that is fetched below. An older server lists no saves.
-    let has_one_last_save = run.summary.state.is_over() && (run.summary.count == 1 || run.gang.is_some());
+    // Only an ended run's last save is sure to be the one that is fetched below, and a session's files may be newer
+    // than its last save. An older server lists no saves.
+    let has_one_last_save =
+        run.summary.state.is_over() && (run.summary.count == 1 || run.gang.is_some()) && !is_session(&run);
     let last = || client.list_saves(name, None).ok()?.items.first().map(|save| save.number);
     let number = if save.is_none() && has_one_last_save { last() } else { save };
     job.set_property(ORIGIN, &format_origin(name, number));

@@ -51,7 +51,7 @@ struct JoinedSaves<'a> {
 /// ranks choose the same saves. A run that is not distributed has rank 0.
 pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resumable {
     if let Some(own) = records.get(&rank).filter(|own| own.is_session) {
-        return own.resume_session();
+        return own.resume_session(rank);
     }
     // Use only the records of the last attempt, which include everything that it inherited from earlier attempts.
     let attempt = records.values().map(|record| record.attempt).max();

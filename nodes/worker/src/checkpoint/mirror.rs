@@ -36,8 +36,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MirrorPass {
     Periodic,
-    /// `tidegate checkpoint` waits for this pass, so no file is put off.
-    Requested,
+    /// `tidegate checkpoint` waits for this pass, so no file is put off, and it makes a numbered save.
+    Declared,
     Final,
 }
 
@@ -73,7 +73,7 @@ impl CheckpointSaver {
     ) -> Result<Option<NewSave>, CheckpointError> {
         let started = Instant::now();
         let marker = self.folder.checkpoint_marker();
-        let pass = if marker.exists() { MirrorPass::Requested } else { MirrorPass::Periodic };
+        let pass = if marker.exists() { MirrorPass::Declared } else { MirrorPass::Periodic };
         // A directory that has moved to its stable path gets a link in the attempt's folder only after a moment.
         let is_reachable = self.ledger.directory(&self.folder).exists();
         if !is_reachable || pass == MirrorPass::Periodic && self.mirror.due.is_some_and(|due| started < due) {
@@ -82,7 +82,7 @@ impl CheckpointSaver {
 
         let new = self.mirror_directory(pass, command)?;
         self.mirror.due = Some(Instant::now() + MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR));
-        if pass == MirrorPass::Requested {
+        if pass == MirrorPass::Declared {
             ignore_absent(fs::remove_file(marker))?;
         }
         Ok(new)
@@ -108,7 +108,8 @@ impl CheckpointSaver {
             self.warn_once(&path, Note::incomplete(format!("`{path:.300}` is not stored: {reason}")));
         }
         // The first pass stores even an unchanged directory, so that the session has files of its own from its start.
-        let is_needed = pass == MirrorPass::Final || self.ledger.content.is_none();
+        let is_needed =
+            matches!(pass, MirrorPass::Declared | MirrorPass::Final) || self.ledger.content.is_none();
         let has_news = !snapshot.files.is_empty()
             || snapshot.stamps != self.ledger.stamps
             || self.ledger.record.all().next().is_some_and(|stored| modes.differ_from(&stored.entries));
@@ -116,14 +117,20 @@ impl CheckpointSaver {
             return Ok(None);
         }
 
-        let (mut new, mut save) =
-            self.read_snapshot(snapshot, SaveStatus::Settled, pass == MirrorPass::Final)?;
+        let status = if pass == MirrorPass::Declared { self.declare() } else { SaveStatus::Settled };
+        let (mut new, mut save) = self.read_snapshot(snapshot, status, pass == MirrorPass::Final)?;
         modes.apply_to(&mut save.entries);
         self.warn_of_size(&save);
         new.ledger.stamps = new.snapshot.stamps.clone();
         new.ledger.has_new_save = false;
-        new.ledger.record.replace_snapshot(save, listed_at);
-        new.ledger.seal(&self.attempt.assignment, &mut new.contents)?;
+        new.ledger.record.add_session_snapshot(save, listed_at);
+        while let Err(error) = new.ledger.seal(&self.attempt.assignment, &mut new.contents) {
+            if !new.ledger.record.forget_oldest_save() {
+                return Err(error.into());
+            }
+            let text = "the session has so many files that it keeps fewer earlier saves; its latest files are stored";
+            self.warn_once("saves", Note::detail(text));
+        }
         Ok(Some(new))
     }
 

@@ -495,7 +495,7 @@ impl CheckpointSaver {
         }
     }
 
-    fn declare(&self) -> SaveStatus {
+    pub(super) fn declare(&self) -> SaveStatus {
         SaveStatus::Declared(self.count_declarations().unwrap_or(0).saturating_add(1))
     }
 }

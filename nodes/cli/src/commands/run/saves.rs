@@ -36,8 +36,8 @@ impl RunSavesArgs {
         let saves = client.list_saves(name, resolve_element(client, name, self.element)?)?;
         saves.notes.iter().for_each(|text| note(one_line(text)));
         if saves.items.is_empty() {
-            let why = if crate::checkpoint::is_session(&run) {
-                "a session has only its latest files, which `tidegate download --checkpoint` fetches"
+            let why = if run.job["tidegate"]["home"] == true {
+                "a session in a home has only its latest files, which `tidegate download --checkpoint` fetches"
             } else if self.element.is_none() && run.save_count.is_some_and(|count| count > 0) {
                 "its command has saved, but no whole save has left files in $TIDEGATE_CHECKPOINT_DIR"
             } else {
