@@ -14,7 +14,7 @@ use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::{CommandJob, LocalPathRole, PipelineDocument};
 use tidegate_store::{
     CACHE, CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, MissingEntries,
-    ScanError, ScanOptions, VIRTUAL_ENVIRONMENT, preview_code,
+    OUTSIDE_LINK, ScanError, ScanOptions, VIRTUAL_ENVIRONMENT, preview_code,
 };
 
 /// The maximum number of files that a message names.
@@ -206,6 +206,7 @@ fn is_included(path: &str, included: &[IncludedPath]) -> bool {
 /// Lists code files that were ignored by default rules, not by rules of the user.
 fn note_default_ignores(ignored: &[IgnoredPath]) {
     let mut credentials = Vec::new();
+    let mut links = Vec::new();
     let mut others = Vec::new();
     for out in ignored.iter().filter(|out| out.is_default && !Path::new(&out.path).ends_with(".git")) {
         match out.rule.as_str() {
@@ -214,10 +215,19 @@ fn note_default_ignores(ignored: &[IgnoredPath]) {
             // A downloaded folder needs no note, because it is uploaded whenever the command refers to it.
             DOWNLOAD => {}
             CREDENTIALS => credentials.push(out.path.as_str()),
+            OUTSIDE_LINK => links.push(out.path.as_str()),
             _ => others.push(out.path.as_str()),
         }
     }
     note_credentials(&credentials);
+    if let Some(first) = links.first() {
+        note(format_args!(
+            "links that leave the directory are not uploaded: {}\n  If all readers of the workspace may see what one leads to, add \
+             `--include {}`",
+            first_few(&links),
+            one_line(first)
+        ));
+    }
     let has_rule = |path: &str, rule: &str| ignored.iter().any(|out| out.path == path && out.rule == rule);
     // No run needs a cache, so caches get no advice, and no note of their own.
     let wanted = others.iter().filter(|path| !has_rule(path, CACHE));
@@ -267,22 +277,23 @@ pub(crate) fn note_code(
     folder: &Path,
     options: CodeOptions<'_>,
 ) -> Result<Vec<IgnoredPath>, CliError> {
+    let rules =
+        CodeRules { as_git: options.as_git, command: &job.command, outside_links: options.outside_links };
     let mut all_ignored = Vec::new();
     for code in job.local_paths(folder).into_iter().filter(|local| local.role == LocalPathRole::Code) {
         if !code.path.is_dir() {
             continue;
         }
-        let CodePreview { mut ignored, sizes, warnings } =
-            match preview_code(&code.path, CodeRules { as_git: options.as_git, command: &job.command }) {
-                Ok(found) => found,
-                Err(error @ ScanError::HomeOrRoot(_)) => {
-                    return Err(ClientError::from(UploadError::from(error)).into());
-                }
-                Err(error) => {
-                    note(format_args!("cannot upload the code: {error}"));
-                    continue;
-                }
-            };
+        let CodePreview { mut ignored, sizes, warnings } = match preview_code(&code.path, rules) {
+            Ok(found) => found,
+            Err(error @ ScanError::HomeOrRoot(_)) => {
+                return Err(ClientError::from(UploadError::from(error)).into());
+            }
+            Err(error) => {
+                note(format_args!("cannot upload the code: {error}"));
+                continue;
+            }
+        };
         warnings.iter().for_each(|warning| report(UploadEvent::Warning(warning), &OnceCell::new()));
         note_code_size(sizes.len(), sizes.iter().sum());
         for included in options.included {

@@ -54,7 +54,21 @@ pub struct CodeRules<'a> {
     pub as_git: bool,
     /// The command of the run. Folders downloaded from runs are left out unless the command names them.
     pub command: &'a str,
+    pub outside_links: OutsideLinks,
 }
+
+/// What a submitted folder gets in place of a symbolic link that leaves it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum OutsideLinks {
+    /// The file or folder that the link leads to.
+    #[default]
+    Follow,
+    /// Nothing, and the link is listed as ignored.
+    LeaveOut,
+}
+
+/// The description of the rule that leaves out a link.
+pub const OUTSIDE_LINK: &str = "the symbolic link leaves the directory";
 
 /// The handling of files that a tree cannot contain: links that leave the folder, sockets, pipes, devices, and files
 /// whose names are not UTF-8.
@@ -157,7 +171,7 @@ pub fn scan_folder_with(
         IgnoreRules::Credentials | IgnoreRules::Nothing => IgnoreFile::nothing(),
     };
     let mut found = match options.unsupported {
-        UnsupportedFiles::Refuse => follow::gather(folder, &ignored)?,
+        UnsupportedFiles::Refuse => follow::gather(folder, &ignored, code.outside_links)?,
         UnsupportedFiles::LeaveOut => {
             walk::walk(&root, folder, "", &ignored, IgnoreVerdict::default(), options.unsupported)?
         }
@@ -206,7 +220,7 @@ pub struct CodePreview {
 pub fn preview_code(folder: &Path, code: CodeRules<'_>) -> Result<CodePreview, ScanError> {
     refuse_home(folder)?;
     let ignored = IgnoreFile::read(folder, code)?;
-    let mut found = follow::gather(folder, &ignored)?;
+    let mut found = follow::gather(folder, &ignored, code.outside_links)?;
     let warnings = ignored.check_git()?;
     credentials::leave_out(folder, &mut found)?;
     let sizes = found.files.iter().map(|file| file.size).collect();
@@ -237,8 +251,18 @@ fn leave_links_out(
         }
         // Other symlinks may have resolved through the removed ones, so check again.
         entries.retain(|entry| !leaving.contains(&entry.path));
-        left_out.extend(leaving.into_iter().map(|path| (path, "the symbolic link leaves the directory")));
+        left_out.extend(leaving.into_iter().map(|path| (path, OUTSIDE_LINK)));
     }
+}
+
+/// Removes the links that leave the folder from `entries`, and describes them as ignored paths.
+fn ignore_outside_links(entries: &mut Vec<TreeEntry>) -> Vec<IgnoredPath> {
+    let mut links = Vec::new();
+    leave_links_out(entries, &mut links, UnsupportedFiles::LeaveOut);
+    links
+        .into_iter()
+        .map(|(path, rule)| IgnoredPath { path, rule: rule.to_owned(), is_default: true })
+        .collect()
 }
 
 impl ScannedFolder {

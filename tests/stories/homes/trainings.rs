@@ -52,6 +52,15 @@ fn a_training_from_a_session_outlives_it_and_gives_its_token_no_other_right() ->
     Ok(())
 }
 
+fn create_code(student: &Student<'_>, wanted: &Value) -> Result<Value> {
+    let host = student.cluster.address().to_string();
+    let bearer = format!("Bearer {}", student.token);
+    let headers = [("Host", host.as_str()), ("Authorization", &bearer), ("Content-Type", "application/json")];
+    let response =
+        student.cluster.request("POST /api/v1/session-code", &headers, wanted.to_string().as_bytes())?;
+    Ok(serde_json::from_str(&response.body)?)
+}
+
 #[test]
 fn code_from_a_home_has_no_credentials() -> Result<()> {
     let cluster = start_lab()?;
@@ -63,14 +72,42 @@ fn code_from_a_home_has_no_credentials() -> Result<()> {
     )?;
     ann.stop("desk")?;
 
-    let host = cluster.address().to_string();
-    let bearer = format!("Bearer {}", ann.token);
-    let headers = [("Host", host.as_str()), ("Authorization", &bearer), ("Content-Type", "application/json")];
-    let response = cluster.request("POST /api/v1/session-code", &headers, br#"{"directory": "lab"}"#)?;
-    let code: Value = serde_json::from_str(&response.body)?;
+    let code = create_code(&ann, &json!({"directory": "lab"}))?;
     assert_eq!(code["left_out"], json!([".env (it contains credentials)"]), "{code}");
     let job = cluster.job(&json!({"command": "sh train.sh", "code": code["path"]}).to_string())?;
     let files = ann.call(&["submit", &job, "--stream"])?.succeeded()?.stdout;
     ensure!(files.contains("train.sh") && !files.contains(".env") && !files.contains("other"), "{files}");
+    Ok(())
+}
+
+#[test]
+fn the_terminal_and_the_form_leave_out_and_name_outside_links_and_histories() -> Result<()> {
+    let cluster = start_lab()?;
+    let ann = Student::join(&cluster, "ann", "contributor")?;
+    let outside = tempfile::tempdir()?;
+    std::fs::write(outside.path().join("diary"), "private\n")?;
+    ann.start("desk", "--home")?;
+    let files = format!(
+        "echo shown >notes; ln -s notes inside; echo typed >.bash_history; ln -s {0} folder; ln -s {0}/diary file",
+        outside.path().display()
+    );
+    ann.type_in("desk", &files)?;
+
+    let submit =
+        "HOME=/nowhere XDG_CONFIG_HOME=/nowhere tidegate submit --independent --pool lab --cpus 1 --stream";
+    let list = "-- 'cat .bash_history * folder/* 2>/dev/null; true'";
+    let submitted = ann.try_in("desk", &format!("{submit} {list}"))?.succeeded()?;
+    assert_eq!(submitted.stdout, "shown\nshown\n");
+    ensure_says(&submitted, "links that leave the directory are not uploaded: file, folder")?;
+    ensure_says(&submitted, "credentials are not uploaded: .bash_history")?;
+    assert_eq!(ann.type_in("desk", &format!("{submit} --include file {list}"))?, "private\nshown\nshown\n");
+
+    let code = create_code(&ann, &json!({}))?;
+    let expected = [
+        ".bash_history (it contains credentials)",
+        "file (the symbolic link leaves the directory)",
+        "folder (the symbolic link leaves the directory)",
+    ];
+    assert_eq!(code["left_out"], json!(expected), "{code}");
     Ok(())
 }

@@ -9,7 +9,9 @@ use std::io::Read;
 use tidegate_api::{SessionCode, SessionCodeCreate, format_size};
 use tidegate_scheduler::access::Requester;
 use tidegate_store::checkpoint::CheckpointSave;
-use tidegate_store::{ContentAddress, FolderTree, ScanError, ScanOptions, StoreError, select_code};
+use tidegate_store::{
+    ContentAddress, FolderTree, IgnoredPath, OUTSIDE_LINK, ScanError, ScanOptions, StoreError, select_code,
+};
 
 const MAX_LISTED: usize = 20;
 
@@ -32,7 +34,7 @@ pub async fn create_code(
         }
     };
     let directory = wanted.directory.unwrap_or_default();
-    let all = select_directory(found.saves.first().cloned().unwrap_or_default(), &directory)?;
+    let (all, links) = select_directory(found.saves.first().cloned().unwrap_or_default(), &directory)?;
     found.import(app, caller, workspace, &all).await?;
 
     let store = app.controller.blobs().local().clone();
@@ -49,7 +51,11 @@ pub async fn create_code(
             error => invalid(error.to_string()),
         })
     });
-    let (code, ignored) = selected.await?;
+    let (code, mut ignored) = selected.await?;
+    // A link in a directory that is left out, such as a virtual environment, needs no mention of its own.
+    let is_in_code =
+        |link: &IgnoredPath| link.path.rsplit_once('/').is_none_or(|(above, _)| code.get(above).is_some());
+    ignored.extend(links.into_iter().filter(is_in_code));
     let bytes = code.total_bytes();
     if bytes > ScanOptions::CODE.max_bytes {
         return Err(invalid(format!(
@@ -69,8 +75,11 @@ pub async fn create_code(
     Ok(SessionCode { path: ContentAddress::Tree(code.digest()).to_string(), files, bytes, left_out })
 }
 
-/// Returns the files of `snapshot` below `directory`, without the links that lead out of it.
-fn select_directory(mut snapshot: CheckpointSave, directory: &str) -> ReconcileResult<FolderTree> {
+/// Returns the files of `snapshot` below `directory`, and apart from them the links that lead out of it.
+fn select_directory(
+    mut snapshot: CheckpointSave,
+    directory: &str,
+) -> ReconcileResult<(FolderTree, Vec<IgnoredPath>)> {
     let names = directory.split('/').filter(|name| !["", "."].contains(name));
     let prefix: String = names.flat_map(|name| [name, "/"]).collect();
     snapshot.entries.retain(|entry| entry.is_in_directory() && entry.path.starts_with(&prefix));
@@ -82,5 +91,9 @@ fn select_directory(mut snapshot: CheckpointSave, directory: &str) -> ReconcileR
         let place = if prefix.is_empty() { String::new() } else { format!(" in `{prefix:.300}`") };
         return Err(not_found(format!("there are no stored files{place}")).at("directory"));
     }
-    Ok(tree)
+    let links = snapshot.entries.into_iter().filter(|entry| tree.get(&entry.path).is_none());
+    let links =
+        links.map(|link| IgnoredPath { path: link.path, rule: OUTSIDE_LINK.to_owned(), is_default: true });
+    let links = links.collect();
+    Ok((tree, links))
 }

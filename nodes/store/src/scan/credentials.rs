@@ -61,6 +61,19 @@ const FILES: [&str; 29] = [
     "/rclone.conf",
 ];
 
+/// The path suffixes of the histories of shells, which hold every token that somebody has typed or exported.
+const HISTORIES: [&str; 9] = [
+    "/.bash_history",
+    "/.ipython/profile_default/history.sqlite",
+    "/.mysql_history",
+    "/.psql_history",
+    "/.python_history",
+    "/.Rhistory",
+    "/.sh_history",
+    "/.zsh_history",
+    "/fish/fish_history",
+];
+
 /// The suffixes of the names of secret settings, such as `HF_TOKEN`.
 const SECRET_SETTINGS: [&str; 5] = ["_KEY", "TOKEN", "SECRET", "PASSWORD", "CONNECTION_STRING"];
 /// The prefixes of the tokens of Tidegate, Hugging Face and GitHub.
@@ -125,7 +138,8 @@ fn has_credentials(path: &Path) -> bool {
 
 /// Judges a file like [`has_credentials`]. `text` is its absolute path, and `read_head` returns its first bytes.
 pub(super) fn looks_like_credentials(text: &str, read_head: &mut dyn FnMut() -> String) -> bool {
-    if DIRECTORIES.iter().any(|known| text.contains(known)) || FILES.iter().any(|known| text.ends_with(known))
+    if DIRECTORIES.iter().any(|known| text.contains(known))
+        || FILES.iter().chain(&HISTORIES).any(|known| text.ends_with(known))
     {
         return true;
     }

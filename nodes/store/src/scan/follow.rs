@@ -10,7 +10,7 @@ use tidegate_os::permissions::is_marked_executable;
 use super::default_ignores::default_ignore;
 use super::ignore_file::{IgnoreFile, IgnoreVerdict};
 use super::walk::{FolderContents, FoundFile, walk};
-use super::{ScanError, UnsupportedFiles};
+use super::{OutsideLinks, ScanError, UnsupportedFiles, ignore_outside_links};
 use crate::beneath::{OpenFolder, is_link_loop, open_root};
 use crate::tree::{self, MAX_ENTRIES, TreeEntry, TreeError, TreeKind};
 
@@ -26,8 +26,19 @@ struct LinkedFolder<'a> {
     verdict: IgnoreVerdict,
 }
 
-/// Lists everything in `folder`. Links that leave it are replaced with their targets.
-pub(super) fn gather(folder: &Path, ignored: &IgnoreFile) -> Result<FolderContents, ScanError> {
+/// Lists everything in `folder`. Links that leave it are replaced with their targets, unless `links` says otherwise.
+pub(super) fn gather(
+    folder: &Path,
+    ignored: &IgnoreFile,
+    links: OutsideLinks,
+) -> Result<FolderContents, ScanError> {
+    if links == OutsideLinks::LeaveOut {
+        let root =
+            open_root(folder).map_err(|error| ScanError::io("open the directory", folder, "", error))?;
+        let mut found = walk(&root, folder, "", ignored, IgnoreVerdict::default(), UnsupportedFiles::Refuse)?;
+        found.ignored.extend(ignore_outside_links(&mut found.others));
+        return Ok(found);
+    }
     let real = folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
     LinkedFolder { folder, at: "", around: vec![real], ignored, verdict: IgnoreVerdict::default() }.gather()
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::credentials::{CREDENTIALS, INSPECTED_BYTES, looks_like_credentials};
 use super::default_ignores::find_default_rule;
 use super::ignore_file::{FILES, IgnoreFile, IgnoreVerdict, IgnoredPath, MAX_FILE_BYTES};
-use super::{ScanError, UnsupportedFiles, leave_links_out};
+use super::{ScanError, ignore_outside_links};
 use crate::beneath::split;
 use crate::{Digest, FolderTree, StoreError, TreeKind};
 
@@ -53,11 +53,7 @@ pub fn select_code(
         entries.push(entry.clone());
     }
 
-    let mut links = Vec::new();
-    leave_links_out(&mut entries, &mut links, UnsupportedFiles::LeaveOut);
-    let describe =
-        |(path, rule): (String, &str)| IgnoredPath { path, rule: rule.to_owned(), is_default: true };
-    ignored.extend(links.into_iter().map(describe));
+    ignored.extend(ignore_outside_links(&mut entries));
     let code = FolderTree::new(entries).map_err(|source| ScanError::Tree { folder: ".".into(), source })?;
     Ok((code, ignored))
 }

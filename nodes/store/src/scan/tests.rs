@@ -368,7 +368,7 @@ fn a_symlinked_download_is_included_only_if_the_command_uses_it() {
     fs::create_dir(download.path().join(DOWNLOAD_MARKER)).unwrap();
     symlink(download.path(), folder.path().join("best")).unwrap();
     assert!(files(&code(&folder).unwrap()).is_empty());
-    let rules = CodeRules { as_git: false, command: "python eval.py best/model.pt" };
+    let rules = CodeRules { command: "python eval.py best/model.pt", ..CodeRules::default() };
     let scanned = scan_folder_by(folder.path(), &ScanOptions::CODE, rules).unwrap();
     assert_eq!(files(&scanned), ["best/model.pt"]);
 }

@@ -30,7 +30,8 @@ fn git_exclude_files_are_read_directly_with_a_warning_if_git_fails() {
         }
         write(&checkout, ".gitignore", "!kept.tmp\n");
         let scanned =
-            scan_folder_by(&checkout, &ScanOptions::CODE, CodeRules { as_git: true, command: "" }).unwrap();
+            scan_folder_by(&checkout, &ScanOptions::CODE, CodeRules { as_git: true, ..CodeRules::default() })
+                .unwrap();
         let files: Vec<&str> =
             scanned.tree.files().map(|(path, ..)| path).filter(|path| *path != ".git").collect();
         assert_eq!(files, [".gitignore", "kept.tmp", "train.py"]);

@@ -54,17 +54,21 @@ impl SubmitArgs {
             record_commit(job, folder);
         }
         record_checkout(job, folder);
+        let outside_links = self.session.choose_outside_links();
         let (mut ignored, earlier_job) = if self.dry_run {
             *job = with_included_inputs(job, &included)?;
-            let ignored =
-                note_code(job, folder, CodeOptions { as_git: is_typed, included: &included.paths })?;
+            let ignored = note_code(
+                job,
+                folder,
+                CodeOptions { as_git: is_typed, included: &included.paths, outside_links },
+            )?;
             check_build_folder(client, job, folder)?;
             preview_files(job, folder)?;
             (ignored, None)
         } else {
             let (uploaded, gathered) = included.gather_within_limit(&|included| {
                 let mut job = with_included_inputs(job, included)?;
-                let options = CodeOptions { as_git: is_typed, included: &included.paths };
+                let options = CodeOptions { as_git: is_typed, included: &included.paths, outside_links };
                 gather_files_as(&mut job, folder, options).map(|gathered| (job, gathered))
             })?;
             *job = uploaded;

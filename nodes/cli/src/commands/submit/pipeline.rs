@@ -108,8 +108,11 @@ impl SubmitArgs {
         included.add_inputs(&mut document.json)?;
         // With `--like`, keep the original's git commit instead of recording the current one.
         let gather_files = if self.like.is_some() { gather_pipeline_as } else { gather };
-        let files =
-            gather_files(&mut document, folder, CodeOptions { as_git: false, included: &included.paths })?;
+        let files = gather_files(
+            &mut document,
+            folder,
+            CodeOptions { included: &included.paths, ..CodeOptions::default() },
+        )?;
         Ok((document, files))
     }
 

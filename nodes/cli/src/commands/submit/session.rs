@@ -6,6 +6,7 @@ use crate::global_options::GlobalOptions;
 use clap::Args;
 use tidegate_client::Client;
 use tidegate_spec::CommandJob;
+use tidegate_store::OutsideLinks;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct SessionOptions {
@@ -31,6 +32,11 @@ impl SessionOptions {
         }
         job.tidegate.home = Some(true);
         Ok(())
+    }
+
+    /// A link in a session often leads to private files of its machine, which the form does not upload either.
+    pub(super) fn choose_outside_links(&self) -> OutsideLinks {
+        if self.independent { OutsideLinks::LeaveOut } else { OutsideLinks::Follow }
     }
 
     pub(super) fn build_client(&self, job: &CommandJob, global: &GlobalOptions) -> Result<Client, CliError> {
