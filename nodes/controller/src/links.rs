@@ -9,4 +9,5 @@ pub(crate) mod nodes;
 pub(crate) mod peers;
 pub(crate) mod refusal_log;
 pub(crate) mod samples;
+pub(crate) mod session_files;
 pub(crate) mod stacks;

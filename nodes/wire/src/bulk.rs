@@ -15,6 +15,7 @@
 //! | `PutSmall` | | `Stored` or `Refused` |
 //! | `ReadLog` | | `Data`…, then `LogEnd`; or `Missing`, or `Refused` |
 //! | `Stacks` | | as for `ReadLog`; the bytes are a [`StackDump`](crate::stacks::StackDump) |
+//! | `StoreSession` | | `Stored`, or `Missing` if the command is not running; or `Refused` |
 //! | `GetSecrets` | | `Secrets` or `Refused` |
 //! | `Enter` | see [`enter`](crate::enter) | see there |
 //! | `Serve` | see [`serve`](crate::serve) | see there |
@@ -57,6 +58,9 @@ pub const API_PROTOCOL: u32 = 6;
 /// `LocateStore`. From this version on, it sends large blobs without verifying them, because their receiver reports
 /// damage.
 pub const PARTS_PROTOCOL: u32 = 7;
+
+/// The first protocol version of a link in which a node understands [`BulkRequest::StoreSession`].
+pub const STORE_SESSION_PROTOCOL: u32 = 10;
 
 /// A blob that may arrive in several transfers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,6 +178,11 @@ pub enum BulkRequest {
         /// Whether to send the stacks of the attempt's last stall, rather than read the current ones.
         of_stall: bool,
     },
+    /// Requests that a session's files are stored as they are now. The reply follows once the controllers have them.
+    StoreSession {
+        /// The attempt's fencing number.
+        fence: u64,
+    },
 }
 
 /// A reply to a [`BulkRequest`].
@@ -289,6 +298,7 @@ impl BulkRequest {
             | Self::CopyLogs
             | Self::Serve { .. }
             | Self::Stacks { .. }
+            | Self::StoreSession { .. }
             | Self::Samples => Ok(()),
         }
     }

@@ -60,7 +60,7 @@ use tidegate_types::{
     time::{Millis, WallMicros},
 };
 use tidegate_wire::usage::SaveTimes;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::{
     link::{BlobTransferError, FinalDigests},
@@ -145,6 +145,15 @@ struct SavingAttempt {
     /// A checkpoint record that was stored during the preparation, and that is announced to the leader before the
     /// attempt's end.
     prepared_record: Mutex<Option<ContentId>>,
+    /// The requests that wait for the next copy of a session's files.
+    copy_requests: Mutex<Vec<oneshot::Sender<CopyOutcome>>>,
+}
+
+/// The reply to a request for a copy of a session's files.
+#[derive(Debug, Clone)]
+pub(crate) enum CopyOutcome {
+    Stored,
+    Failed(String),
 }
 
 /// The state of an attempt's saves, which can be read while its saver is locked.
@@ -180,6 +189,15 @@ impl NodeCheckpoints {
         if let Some(attempt) = self.find(fence) {
             attempt.startup_millis.get_or_init(|| millis);
         }
+    }
+
+    /// Requests that the session `fence` stores its files at once. The sender is dropped if the attempt ends first, which
+    /// stores them too. Returns `None` if its command has not started.
+    pub(crate) fn request_copy(&self, fence: Fence) -> Option<oneshot::Receiver<CopyOutcome>> {
+        let attempt = self.find(fence)?;
+        let (sender, receiver) = oneshot::channel();
+        locked(&attempt.copy_requests).push(sender);
+        Some(receiver)
     }
 
     /// Deletes the empty checkpoint directories that runs have left behind and that no other run has reused in time.

@@ -111,3 +111,18 @@ fn the_terminal_and_the_form_leave_out_and_name_outside_links_and_histories() ->
     assert_eq!(code["left_out"], json!(expected), "{code}");
     Ok(())
 }
+
+#[test]
+fn code_from_a_running_session_has_the_file_that_was_just_saved() -> Result<()> {
+    let cluster = start_lab()?;
+    let ann = Student::join(&cluster, "ann", "contributor")?;
+    for (name, options, wanted) in [("home", "--home", json!({})), ("plain", "", json!({"session": "plain"}))]
+    {
+        ann.start(name, options)?;
+        // A log is otherwise copied only after ten seconds.
+        ann.type_in(name, "echo 1 >train.py; echo 22 >results.csv")?;
+        let code = create_code(&ann, &wanted)?;
+        assert_eq!(json!([code["files"], code["bytes"]]), json!([2, 5]), "{code}");
+    }
+    Ok(())
+}

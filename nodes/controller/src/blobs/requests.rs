@@ -110,6 +110,7 @@ async fn handle_node_request(
         | BulkRequest::ReadLog { .. }
         | BulkRequest::Enter { .. }
         | BulkRequest::Stacks { .. }
+        | BulkRequest::StoreSession { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => {}
@@ -214,6 +215,7 @@ pub(crate) async fn handle_locally(
         BulkRequest::Enter { .. }
         | BulkRequest::Api { .. }
         | BulkRequest::Stacks { .. }
+        | BulkRequest::StoreSession { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. } => refused(TransferError::Protocol("a controller has no attempts")),
     };

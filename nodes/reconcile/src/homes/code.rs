@@ -6,8 +6,11 @@ use crate::runs::checkpoints::RunCheckpoints;
 use crate::runs::live;
 use crate::services::{Services, run_blocking};
 use std::io::Read;
+use tidegate_admission::may_read_private;
 use tidegate_api::{SessionCode, SessionCodeCreate, format_size};
+use tidegate_scheduler::Core;
 use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_store::checkpoint::CheckpointSave;
 use tidegate_store::{
     ContentAddress, FolderTree, IgnoredPath, OUTSIDE_LINK, ScanError, ScanOptions, StoreError, select_code,
@@ -25,9 +28,15 @@ pub async fn create_code(
     let found = match wanted.session {
         Some(name) => {
             let run = live::run(app, workspace.to_owned(), name).await?;
+            if may_read_private(&app.controller.users(), &caller.user, workspace, &run.owner) {
+                store_latest_files(app, run.id, &run.name).await?;
+            }
             RunCheckpoints::read_as(app, Some(&caller.user), &run, 0).await?
         }
         None => {
+            for checkout in Home::load(app, workspace, &caller.user).await?.stored.checkouts {
+                store_latest_files(app, checkout.run, &checkout.session).await?;
+            }
             let home = Home::load(app, workspace, &caller.user).await?;
             home.require_stored()?;
             RunCheckpoints::from_private(home.files.to_snapshot(), &caller.user)
@@ -73,6 +82,23 @@ pub async fn create_code(
     left_out.extend((ignored.len() > MAX_LISTED).then(|| format!("and {} more", ignored.len() - MAX_LISTED)));
     let files = code.files().count() as u64;
     Ok(SessionCode { path: ContentAddress::Tree(code.digest()).to_string(), files, bytes, left_out })
+}
+
+/// Has the session `run` store its files if it is running, so that the code has a file that was saved a moment ago.
+async fn store_latest_files(app: &Services, run: RunId, name: &str) -> ReconcileResult<()> {
+    let slot = Slot { run, element: 0 };
+    let find = move |core: &Core| {
+        let (fence, attempt) = core.state().attempts().find(|(_, attempt)| attempt.slot == slot)?;
+        Some((attempt.node, fence))
+    };
+    let Some((node, fence)) = app.read(find).await? else { return Ok(()) };
+    if let Err(error) = app.controller.store_session_files(node, fence).await {
+        return Err(invalid(format!(
+            "the latest files of session {name} are not stored yet: {error}; try again, or use `tidegate submit --independent` \
+             in its terminal"
+        )));
+    }
+    app.catch_up().await
 }
 
 /// Returns the files of `snapshot` below `directory`, and apart from them the links that lead out of it.

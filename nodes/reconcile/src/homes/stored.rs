@@ -34,7 +34,7 @@ pub(super) struct StoredHome {
 /// An attempt whose changes may not all be in the home yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct OpenCheckout {
-    run: RunId,
+    pub(super) run: RunId,
     pub(super) session: String,
     pub(super) fence: Fence,
     /// The tree of the record with the attempt's files as they were last merged, or else as it got them.

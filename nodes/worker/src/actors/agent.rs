@@ -29,6 +29,7 @@ use super::{
 use crate::{
     WorkerError,
     attempts::{Action, Attempts, LinkId, Parcel, PreparationFailure, Prepared},
+    checkpoint::CopyOutcome,
     clock::AgentClock,
     enter::{EnterRefusal, RunningCommand},
     folder::DiskSpace,
@@ -498,6 +499,19 @@ impl Handler<FindCommand> for AgentActor {
 
     fn handle(&mut self, FindCommand(fence): FindCommand, _: &mut Context<AgentActor>) -> Self::Result {
         MessageResult(self.find_running_command(fence))
+    }
+}
+
+/// A request that a session stores its files at once.
+#[derive(Message)]
+#[rtype(result = "Option<oneshot::Receiver<CopyOutcome>>")]
+pub(super) struct RequestCopy(pub(super) Fence);
+
+impl Handler<RequestCopy> for AgentActor {
+    type Result = MessageResult<RequestCopy>;
+
+    fn handle(&mut self, RequestCopy(fence): RequestCopy, _: &mut Context<AgentActor>) -> Self::Result {
+        MessageResult(self.preparer.checkpoints.request_copy(fence))
     }
 }
 

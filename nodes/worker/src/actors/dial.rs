@@ -24,13 +24,14 @@ use tidegate_wire::{
 use tokio::sync::watch;
 
 use super::{
-    agent::{AgentActor, AgentEvent, FindCommand, IsOver, ListPrinting},
+    agent::{AgentActor, AgentEvent, FindCommand, IsOver, ListPrinting, RequestCopy},
     copy_refusals::CopyRefusals,
     link::{ControllerLinksActor, LinkClosed, LinkOpened},
     sampler::send_samples,
 };
 use crate::{
     attempts::LinkId,
+    checkpoint::CopyOutcome,
     enter,
     folder::WorkerFolder,
     link::{LogRequest, copy_logs, instance, serve},
@@ -197,6 +198,10 @@ async fn handle_request(
         BulkRequest::Stacks { fence, of_stall: false } => {
             return stacks::send(Ok(stacks::take(find(fence).await).await), stream).await;
         }
+        BulkRequest::StoreSession { fence } => {
+            stream.send.send_message(&store_session(Fence(fence), agent).await).await?;
+            return stream.send.wait_delivered().await;
+        }
         _ => {
             let reason = "a node only serves logs: send other requests to a controller".to_owned();
             stream.send.send_message(&BulkReply::Refused { reason: BulkRefusal::Other(reason) }).await?;
@@ -210,4 +215,17 @@ async fn handle_request(
     let served = serve(request, &node.attempt(request.fence), stream, is_over).await;
     tracing::debug!(fence = %request.fence, took = ?started.elapsed(), "a log was read");
     served
+}
+
+async fn store_session(fence: Fence, agent: &Addr<AgentActor>) -> BulkReply {
+    let refuse = |reason| BulkReply::Refused { reason: BulkRefusal::Other(reason) };
+    match agent.send(RequestCopy(fence)).await {
+        Ok(Some(outcome)) => match outcome.await {
+            Ok(CopyOutcome::Stored) => BulkReply::Stored,
+            Ok(CopyOutcome::Failed(reason)) => refuse(reason),
+            Err(_) => BulkReply::Missing,
+        },
+        Ok(None) => BulkReply::Missing,
+        Err(_) => refuse("its agent is stopping".to_owned()),
+    }
 }

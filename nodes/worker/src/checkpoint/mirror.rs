@@ -34,8 +34,10 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// The occasion of a pass over a session's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum MirrorPass {
+pub(super) enum MirrorPass {
     Periodic,
+    /// A controller waits for this pass, so no file is put off.
+    Requested,
     /// `tidegate checkpoint` waits for this pass, so no file is put off, and it makes a numbered save.
     Declared,
     Final,
@@ -69,11 +71,12 @@ impl CheckpointSaver {
     /// Copies what a running session has changed. Returns `None` if there is nothing to store now.
     pub(super) fn mirror_running(
         &mut self,
+        pass: MirrorPass,
         command: Option<u32>,
     ) -> Result<Option<NewSave>, CheckpointError> {
         let started = Instant::now();
         let marker = self.folder.checkpoint_marker();
-        let pass = if marker.exists() { MirrorPass::Declared } else { MirrorPass::Periodic };
+        let pass = if marker.exists() { MirrorPass::Declared } else { pass };
         // A directory that has moved to its stable path gets a link in the attempt's folder only after a moment.
         let is_reachable = self.ledger.directory(&self.folder).exists();
         if !is_reachable || pass == MirrorPass::Periodic && self.mirror.due.is_some_and(|due| started < due) {

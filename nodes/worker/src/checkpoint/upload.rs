@@ -18,7 +18,8 @@ use tokio::{
 };
 
 use super::{
-    CheckpointError, CheckpointNews, SaveActivity,
+    CheckpointError, CheckpointNews, CopyOutcome, SaveActivity,
+    mirror::MirrorPass,
     new_save::NewSave,
     pins::update_divergence,
     project_directory, rank,
@@ -69,6 +70,8 @@ pub(crate) fn store_while_running(
             let mut turn =
                 SaverTurn { preparer: &preparer, fence, saver: &mut saver, kept, announce: &*announce };
             let started = Instant::now();
+            let requests = std::mem::take(&mut *locked(&attempt.copy_requests));
+            let pass = if requests.is_empty() { MirrorPass::Periodic } else { MirrorPass::Requested };
             let looked = match turn.with(move |saver| saver.capture_running(command)).await {
                 // Discard this save if the command has exited: that may have closed a half-written file, which the
                 // final save handles better.
@@ -80,11 +83,12 @@ pub(crate) fn store_while_running(
                 }
                 Ok(Some(pending)) => turn.store_pending(pending).await,
                 Ok(None) if turn.saver.as_ref().is_some_and(|saver| saver.ledger.record.is_session) => {
-                    turn.store(Box::new(move |saver| saver.mirror_running(command))).await
+                    turn.store(Box::new(move |saver| saver.mirror_running(pass, command))).await
                 }
                 Ok(None) => Ok(()),
                 Err(error) => Err(error),
             };
+            turn.answer(requests, looked.as_ref().err()).await;
             let pause = looked.map_or_else(|error| turn.report_failure(&error, started), |()| Duration::ZERO);
             drop(saver);
             sleep(pause).await;
@@ -218,6 +222,27 @@ impl SaverTurn<'_> {
             (self.announce)(news);
         }
         Ok(Box::new(saver))
+    }
+
+    /// Answers the `requests` for the copy that has just been made, once the controllers have recorded it.
+    async fn answer(&mut self, requests: Vec<oneshot::Sender<CopyOutcome>>, error: Option<&CheckpointError>) {
+        if requests.is_empty() {
+            return;
+        }
+        let content = self.saver.as_ref().and_then(|saver| saver.ledger.content);
+        let outcome = match error {
+            Some(error) => CopyOutcome::Failed(error.to_string()),
+            None if self.wait_until_kept(content).await => CopyOutcome::Stored,
+            None => CopyOutcome::Failed("the leader has not recorded them".to_owned()),
+        };
+        for request in requests {
+            let _has_given_up = request.send(outcome.clone());
+        }
+    }
+
+    /// Returns `false` if the controllers do not acknowledge the record `content` in time.
+    async fn wait_until_kept(&mut self, content: Option<ContentId>) -> bool {
+        timeout(ACKNOWLEDGE_WITHIN, self.kept.wait_for(|kept| *kept == content)).await.is_ok()
     }
 
     /// Reports a failed save, and returns the pause before the next try.

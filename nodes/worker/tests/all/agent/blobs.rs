@@ -98,6 +98,7 @@ async fn respond(
         | BulkRequest::Enter { .. }
         | BulkRequest::Api { .. }
         | BulkRequest::Stacks { .. }
+        | BulkRequest::StoreSession { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => BulkReply::Missing,
