@@ -263,7 +263,10 @@ impl BlobStore {
     }
 
     /// Reads the small, intact blobs among `digests` in one transaction. Use [`get`](Self::get) for the others.
-    pub(crate) fn visit_small(
+    ///
+    /// # Errors
+    /// A read error.
+    pub fn visit_small(
         &self,
         digests: &[Digest],
         visit: &mut dyn FnMut(Digest, &[u8]),

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | `HasBlobs` | | `MissingBlobs` or `Refused` |
 //! | `GetBlob` | | `Found`, then `Data` until `len - offset` bytes are there; or `Missing`, `Damaged` or `Refused` |
+//! | `GetSmall` | | one `Data` for each whole blob, then `Missing`; or `Refused` |
 //! | `PutBlob` | [`BlobData`] until `len` bytes are there | `Stored` or `Refused`, the latter at any time |
 //! | `PutPart` | after `Resume`, [`BlobData`] from there on | `Resume`, then `Stored`; that or `Refused` at any time |
 //! | `DropPart` | | `Missing` or `Refused` |
@@ -38,6 +39,9 @@ pub const MAX_DATA: usize = 256 << 10;
 /// The maximum number of digests in one `HasBlobs`, and of blobs in one `PutSmall`.
 pub const MAX_DIGESTS: usize = 4096;
 
+/// The maximum number of digests in one `GetSmall`, whose blobs both sides hold in memory.
+pub const MAX_SMALL_DIGESTS: usize = 256;
+
 /// The maximum number of secrets in one `GetSecrets`.
 pub const MAX_SECRETS: usize = 256;
 
@@ -61,6 +65,9 @@ pub const PARTS_PROTOCOL: u32 = 7;
 
 /// The first protocol version of a link in which a node understands [`BulkRequest::StoreSession`].
 pub const STORE_SESSION_PROTOCOL: u32 = 10;
+
+/// The first protocol version of a link in which a controller understands [`BulkRequest::GetSmall`].
+pub const GET_SMALL_PROTOCOL: u32 = 10;
 
 /// A blob that may arrive in several transfers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,6 +190,11 @@ pub enum BulkRequest {
         /// The attempt's fencing number.
         fence: u64,
     },
+    /// Requests those blobs that are small, and intact in the receiver's own store. The others need a `GetBlob` each.
+    GetSmall {
+        /// The wanted blobs, at most [`MAX_SMALL_DIGESTS`].
+        digests: Vec<Digest>,
+    },
 }
 
 /// A reply to a [`BulkRequest`].
@@ -278,6 +290,7 @@ impl BulkRequest {
     pub fn check(&self) -> Result<(), OverLimit> {
         match self {
             Self::HasBlobs { digests } => OverLimit::check("digests", digests.len(), MAX_DIGESTS),
+            Self::GetSmall { digests } => OverLimit::check("digests", digests.len(), MAX_SMALL_DIGESTS),
             Self::PutSmall { blobs } => {
                 OverLimit::check("blobs", blobs.len(), MAX_DIGESTS)?;
                 let bytes = blobs.iter().map(|BlobData(bytes)| bytes.len()).sum();

@@ -14,7 +14,7 @@ use tidegate_transport::error::BulkError;
 use tidegate_transport::link::Link;
 use tidegate_wire::Digest;
 use tidegate_wire::bulk::BulkRefusal;
-use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DIGESTS, PARTS_PROTOCOL};
+use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DIGESTS, MAX_SMALL_DIGESTS, PARTS_PROTOCOL};
 
 /// Serves the bulk requests of `node` until the link closes. If `may_transfer` is `false`, because the node is no
 /// longer a member, all requests are refused.
@@ -104,6 +104,7 @@ async fn handle_node_request(
             return stream.send.wait_delivered().await;
         }
         BulkRequest::HasBlobs { .. }
+        | BulkRequest::GetSmall { .. }
         | BulkRequest::DropPart { .. }
         | BulkRequest::CheckBlob { .. }
         | BulkRequest::LocateStore
@@ -179,7 +180,12 @@ pub(crate) async fn handle_locally(
             let missing = run_blocking(move || blobs.hold(&digests)).await;
             missing.map_or_else(refused, |digests| BulkReply::MissingBlobs { digests })
         }
-        BulkRequest::HasBlobs { .. } => refused(TransferError::Protocol("too many digests in one request")),
+        BulkRequest::GetSmall { digests } if digests.len() <= MAX_SMALL_DIGESTS => {
+            send_small(digests, blobs, &mut stream.send).await?
+        }
+        BulkRequest::HasBlobs { .. } | BulkRequest::GetSmall { .. } => {
+            refused(TransferError::Protocol("too many digests in one request"))
+        }
         BulkRequest::GetBlob { digest, offset } => {
             return send_blob(digest, offset, protocol, blobs, &mut stream.send).await;
         }
@@ -227,6 +233,27 @@ fn refused(error: impl Into<TransferError>) -> BulkReply {
     let error = error.into();
     let kind = if error.is_disk_full() { BulkRefusal::DiskFull } else { BulkRefusal::Other };
     BulkReply::Refused { reason: kind(error.to_string()) }
+}
+
+/// Sends the small blobs among `digests`, and returns the reply that ends the stream.
+async fn send_small(
+    digests: Vec<Digest>,
+    blobs: BlobStore,
+    send: &mut BulkSend,
+) -> Result<BulkReply, BulkError> {
+    let read = run_blocking(move || {
+        let mut found = Vec::new();
+        blobs.visit_small(&digests, &mut |_, bytes| found.push(bytes.to_vec()))?;
+        Ok::<_, StoreError>(found)
+    });
+    let found = match read.await {
+        Ok(found) => found,
+        Err(error) => return Ok(refused(error)),
+    };
+    for bytes in found {
+        send.send_message(&BulkReply::Data(BlobData(bytes))).await?;
+    }
+    Ok(BulkReply::Missing)
 }
 
 async fn send_blob(

@@ -9,7 +9,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tidegate_os::locked;
 use tidegate_store::{BlobPart, BlobStore, Digest, NearbyStore, StoreError};
 use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link};
-use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, PARTS_PROTOCOL};
+use tidegate_wire::bulk::{
+    BlobData, BulkReply, BulkRequest, GET_SMALL_PROTOCOL, MAX_SMALL_DIGESTS, PARTS_PROTOCOL,
+};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc};
 
 use super::{
@@ -19,6 +21,8 @@ use super::{
 
 /// The maximum number of blobs that are fetched at the same time.
 const AT_ONCE: usize = 16;
+/// The maximum number of requests for small blobs that are under way at the same time.
+const BATCHES_AT_ONCE: usize = 2;
 /// The maximum number of chunks of a blob that are queued to be written to disk.
 const QUEUED_CHUNKS: usize = 4;
 /// The maximum size of a blob, in bytes.
@@ -69,14 +73,32 @@ impl LeaderClient {
         cache: &BlobStore,
         digests: Vec<Digest>,
     ) -> Result<(), BlobTransferError> {
-        let known = cache.clone();
-        let missing = run_blocking(move || known.find_missing(&digests)).await?;
+        let mut missing = find_missing(cache, digests).await?;
+        if missing.len() > AT_ONCE {
+            let batches: Vec<Vec<Digest>> =
+                missing.chunks(MAX_SMALL_DIGESTS).map(<[Digest]>::to_vec).collect();
+            stream::iter(batches)
+                .map(|batch| self.fetch_small(cache, batch))
+                .buffer_unordered(BATCHES_AT_ONCE)
+                .try_collect::<()>()
+                .await?;
+            missing = find_missing(cache, missing).await?;
+        }
         let nearby = if missing.is_empty() { None } else { self.find_nearby_store().await };
         stream::iter(missing)
             .map(|digest| self.fetch_whole(cache, nearby.as_ref(), digest))
             .buffer_unordered(AT_ONCE)
             .try_collect::<()>()
             .await
+    }
+
+    /// Fetches the small blobs among `digests` with one request. The cache computes their digests itself, so one that
+    /// arrives damaged is still missing afterwards.
+    async fn fetch_small(&self, cache: &BlobStore, digests: Vec<Digest>) -> Result<(), BlobTransferError> {
+        let blobs = self.retry(|link| get_small(link, digests.clone())).await?;
+        let cache = cache.clone();
+        run_blocking(move || cache.put_many(blobs)).await?;
+        Ok(())
     }
 
     /// Fetches one blob into `cache`, unless it is there. If the blob arrives damaged, or did so last time, the
@@ -125,6 +147,27 @@ impl LeaderClient {
             }
         }
         self.retry(|link| get_rest(link, cache.clone(), digest)).await
+    }
+}
+
+async fn find_missing(cache: &BlobStore, digests: Vec<Digest>) -> Result<Vec<Digest>, StoreError> {
+    let cache = cache.clone();
+    run_blocking(move || cache.find_missing(&digests)).await
+}
+
+async fn get_small(link: Link, digests: Vec<Digest>) -> Result<Vec<Vec<u8>>, RequestFailure> {
+    let mut blobs = Vec::new();
+    if link.protocol() < GET_SMALL_PROTOCOL {
+        return Ok(blobs);
+    }
+    let count = digests.len();
+    let mut stream = link.open_bulk(&BulkRequest::GetSmall { digests }).await?;
+    loop {
+        match stream.recv.message().await? {
+            BulkReply::Data(BlobData(bytes)) if blobs.len() < count => blobs.push(bytes),
+            BulkReply::Missing => return Ok(blobs),
+            reply => return Err(unexpected(reply)),
+        }
     }
 }
 

@@ -64,6 +64,14 @@ async fn respond(
                 return stream.send.wait_delivered().await;
             }
         },
+        BulkRequest::GetSmall { digests } => {
+            let mut found = Vec::new();
+            blobs.visit_small(&digests, &mut |_, bytes| found.push(bytes.to_vec())).unwrap();
+            for bytes in found {
+                stream.send.send_message(&BulkReply::Data(BlobData(bytes))).await?;
+            }
+            BulkReply::Missing
+        }
         BulkRequest::PutPart(part) => {
             puts.fetch_add(usize::from(part.digest.is_some()), Ordering::Relaxed);
             let offset = blobs.received_len(&part.name).unwrap();

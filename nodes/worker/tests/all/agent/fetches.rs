@@ -2,6 +2,7 @@
 
 use std::{fs, sync::atomic::Ordering};
 
+use tidegate_store::{ScanOptions, scan_folder};
 use tidegate_types::message::End;
 
 use crate::agent::node::{AgentNode, assignment, job};
@@ -50,4 +51,23 @@ async fn runs_that_start_together_share_one_transfer() {
         assert_eq!(*node.controller.wait_ended(fence).await.end(), End::Succeeded);
     }
     assert_eq!(node.controller.bulk.requests.load(Ordering::Relaxed), 1);
+}
+
+#[actix_rt::test]
+async fn small_files_are_fetched_in_batches() {
+    let mut node = AgentNode::with(|config| config.joined = true).await;
+    let folder = tempfile::tempdir().unwrap();
+    for number in 0..600 {
+        fs::write(folder.path().join(number.to_string()), format!("{number}\n")).unwrap();
+    }
+    fs::write(folder.path().join("large"), "x".repeat(100_000)).unwrap();
+    fs::write(folder.path().join("empty"), "").unwrap();
+    let tree =
+        scan_folder(folder.path(), &ScanOptions::CODE).unwrap().store_in(&node.controller.blobs).unwrap();
+
+    let command = "test $(cat $(seq 0 599) | cksum | tr -d ' ') = $(seq 0 599 | cksum | tr -d ' ') -a -s large -a -f empty";
+    node.run_job(1, &job(command, &format!(r#""code":"tree:{tree}""#))).await;
+    assert_eq!(*node.controller.wait_ended(1).await.end(), End::Succeeded);
+    let requests = node.controller.bulk.requests.load(Ordering::Relaxed);
+    assert!(requests < 10, "{requests} requests");
 }
