@@ -73,3 +73,24 @@ fn a_home_passes_to_no_new_user_of_its_name_and_is_purged_with_its_owner() -> Re
     ensure!(left[0]["owner"].as_str().is_some_and(|owner| owner.starts_with("sam~")), "{left}");
     Ok(())
 }
+
+#[test]
+fn a_purge_deletes_the_copies_of_a_home_and_names_the_sessions_that_stay() -> Result<()> {
+    let cluster = start_lab()?;
+    let sam = Student::join(&cluster, "sam", "contributor")?;
+    let ann = Student::join(&cluster, "ann", "contributor")?;
+    sam.start("ended", "--home")?;
+    sam.type_in("ended", "echo private >diary")?;
+    sam.stop("ended")?;
+    sam.start("running", "--home")?;
+    sam.start("plain", "")?;
+    ann.start("other", "--home")?;
+
+    let purged = cluster.tidegate(["user", "delete", "sam", "--purge"])?.succeeded()?;
+    ensure_says(&purged, "deleted 2 sessions with a copy of the home")?;
+    ensure_says(&purged, "keep files of sam until they expire: plain;")?;
+    for (name, stays) in [("ended", false), ("running", false), ("plain", true), ("other", true)] {
+        assert_eq!(cluster.run(name).is_ok(), stays, "{name}");
+    }
+    Ok(())
+}

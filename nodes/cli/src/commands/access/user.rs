@@ -1,6 +1,7 @@
 //! `tidegate user` creates users, gives them roles, and makes their tokens.
 
 mod leaving;
+mod left_sessions;
 mod tokens;
 
 use crate::duration::parse_duration_arg;

@@ -1,5 +1,6 @@
 //! `tidegate user delete` deletes a user, and lists or removes what the user leaves behind.
 
+use super::left_sessions::purge_sessions;
 use super::{find_user, name_endpoints, warn_of_remains};
 use crate::error::CliError;
 use crate::output::note;
@@ -8,7 +9,7 @@ use tidegate_api::{BookingState, BookingView, HomeView, RunQuotaPut, RunQuotaVie
 use tidegate_client::{Client, ClientError, RunSelection};
 use tidegate_types::access::{SERVER_USER, principal};
 
-const RUNS_PER_PAGE: usize = 500;
+pub(super) const RUNS_PER_PAGE: usize = 500;
 
 pub(super) fn delete_user(client: &Client, user: &str) -> Result<(), CliError> {
     delete_account(client, user)?;
@@ -112,6 +113,9 @@ fn purge_workspace(client: &Client, user: &str, workspace: &str) -> Result<usize
     for home in list_homes(client, user)? {
         client.delete_home(Some(home.owner.clone()))?;
         report(format!("deleted the home of {}", home.owner));
+    }
+    if let sessions @ 1.. = purge_sessions(client, user, workspace)? {
+        report(format!("deleted {} with a copy of the home", count(sessions, "session")));
     }
     name_endpoints(client, user, workspace)?;
     Ok(removed)
