@@ -139,7 +139,7 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
   );
   const isReady = !hasOwnFiles || !!files.data;
   const changes = [
-    ...(files.data?.own ? [`tidegate.checkpoints=["tree:${files.data.own.tree}"]`] : []),
+    ...(files.data?.own ? [`tidegate.checkpoints=["${files.data.own.address}"]`] : []),
     ...Object.entries(typed).flatMap(([key, text]) => (text === before(key) ? [] : formatChanges(key, settings.get(key), text))),
     ...(rerun && forcesRerun ? [rerun] : []),
     ...more.split("\n").filter((line) => line.trim()),

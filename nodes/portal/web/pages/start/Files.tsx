@@ -27,10 +27,12 @@ export type FileChoices = Awaited<ReturnType<typeof loadFileChoices>>;
 
 /** Returns the stored files of a session, or `undefined` if it has none. */
 export async function loadSessionFiles(name: string, signal: AbortSignal) {
-  const outputs = await get<Schema<"OutputList">>(route`/runs/${name}/outputs`, { workspace: workspace.value }, signal).catch(
-    ignoreAbsent,
-  );
-  return outputs?.checkpoint ?? undefined;
+  const scope = { workspace: workspace.value };
+  const outputs = await get<Schema<"OutputList">>(route`/runs/${name}/outputs`, scope, signal).catch(ignoreAbsent);
+  if (!outputs?.checkpoint) return undefined;
+  // The tree for downloads lacks the permissions of the files, and the links that lead outside.
+  const point = await get<Schema<"ResumePoint">>(route`/runs/${name}/resume-point`, scope, signal).catch(ignoreAbsent);
+  return point?.checkpoint ? { ...outputs.checkpoint, address: point.checkpoint } : undefined;
 }
 
 /** A session that has not started, or whose files have expired, has nothing to continue from. */

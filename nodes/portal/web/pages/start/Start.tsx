@@ -120,7 +120,7 @@ function buildJob(form: Form, tool: string, choices: Choices) {
     tidegate: {
       require: model && { gpu: model },
       home: usesHome || undefined,
-      checkpoints: files && [`tree:${files.tree}`],
+      checkpoints: files && [files.address],
     },
   };
   const { gpus, time, pool, cpus, memory } = form;
