@@ -9,6 +9,8 @@ pub(super) const HOUR_MILLIS: f64 = 3_600_000.0;
 const UNUSED_PERCENT: u64 = 5;
 /// The factor by which a suggested request exceeds the measured peak.
 const HEADROOM: f64 = 1.25;
+/// The parts of a GPU that are suggested, the smallest first.
+const FRACTIONS: [f64; 2] = [0.25, 0.5];
 
 /// The sums and peaks of a run's attempts. Peaks are those of one instance, as requests are.
 #[derive(Default)]
@@ -17,8 +19,11 @@ pub(super) struct WasteTally {
     reserved: Resources,
     /// The largest number of GPUs that an attempt used, or may have used without being measured.
     busy_gpus: u32,
+    has_shared_gpu: bool,
     peak_cpu_milli: u64,
     peak_memory_mib: u64,
+    /// The largest part of its GPU's memory that an attempt has used, or `None` if that was never measured.
+    peak_gpu_memory_share: Option<f64>,
 }
 
 impl WasteTally {
@@ -41,7 +46,6 @@ impl WasteTally {
         self.hours.vcpu_hours += divide(vcpu, &usage.cpu_milli, vcpu * 1000.0);
         self.hours.memory_gib_hours += divide(mib / 1024.0, &usage.memory_mib, mib);
         let (mut unmeasured, mut busy) = (reserved.gpu_milli, reserved.gpu_milli.div_ceil(1000));
-        // The load of a shared GPU includes that of other runs, so it says nothing about this one.
         let own =
             usage.gpus.iter().filter(|gpu| gpu.is_held && !gpu.is_shared && gpu.load_percent.millis > 0);
         for gpu in own.take(reserved.gpu_milli as usize / 1000) {
@@ -49,29 +53,62 @@ impl WasteTally {
             unmeasured -= 1000;
             busy -= u32::from(gpu.load_percent.peak < UNUSED_PERCENT);
         }
-        self.hours.gpu_hours += divide(f64::from(unmeasured) / 1000.0, &Gauge::default(), 100.0);
         if unmeasured < reserved.gpu_milli {
             self.busy_gpus = self.busy_gpus.max(busy);
+        }
+
+        // While a shared GPU is idle, it is idle for every run on it. Whose load the rest of the time has is unknown.
+        for gpu in usage.gpus.iter().filter(|gpu| gpu.is_held && gpu.is_shared) {
+            let share = unmeasured.min(1000);
+            let hours = divide(f64::from(share) / 1000.0, &gpu.load_percent, 100.0);
+            self.hours.gpu_hours += ReservedHours { used: 0.0, unknown: hours.unknown + hours.used, ..hours };
+            unmeasured -= share;
+            self.has_shared_gpu = true;
+        }
+        self.hours.gpu_hours += divide(f64::from(unmeasured) / 1000.0, &Gauge::default(), 100.0);
+
+        for gpu in usage.gpus.iter().filter(|gpu| gpu.is_held && gpu.memory_mib.millis > 0) {
+            let Some(total @ 1..) = gpu.total_memory_mib else { continue };
+            let share = gpu.memory_mib.peak as f64 / total as f64;
+            self.peak_gpu_memory_share =
+                Some(self.peak_gpu_memory_share.map_or(share, |peak| peak.max(share)));
         }
         self.reserved = *reserved;
         self.peak_cpu_milli = self.peak_cpu_milli.max(usage.cpu_milli.peak);
         self.peak_memory_mib = self.peak_memory_mib.max(usage.memory_mib.peak);
     }
 
+    /// Advises on a run that has left its only GPU idle for most of the time. A fraction must hold its memory.
+    fn advise_on_single_gpu(&self) -> String {
+        let load = format!("the mean GPU load was {}", self.hours.gpu_hours.format_share());
+        let Some(share) = self.peak_gpu_memory_share else {
+            return format!("end the run sooner, or feed its GPU faster: {load}");
+        };
+        let memory = format!("it used up to {:.0}% of the GPU's memory", share * 100.0);
+        match FRACTIONS.into_iter().find(|fraction| share * HEADROOM <= *fraction) {
+            Some(fraction) => format!("request --gpus {fraction}: {load}, and {memory}"),
+            None => format!("end the run sooner, or feed its GPU faster: {load}, but {memory}"),
+        }
+    }
+
     pub(super) fn into_row(self) -> WasteRow {
         let is_mostly_measured = |hours: &ReservedHours| hours.unknown * 2.0 < hours.reserved;
         let WasteRow { gpu_hours, vcpu_hours, memory_gib_hours, .. } = &self.hours;
         let (gpus, busy, mut advice) = (self.reserved.gpu_milli / 1000, self.busy_gpus, Vec::new());
-        if is_mostly_measured(gpu_hours) && busy < gpus {
+        let knows_own_load = is_mostly_measured(gpu_hours) && !self.has_shared_gpu;
+        if knows_own_load && busy < gpus {
             advice.push(format!("request --gpus {busy}: it used {busy} of {gpus}"));
-        } else if is_mostly_measured(gpu_hours) && gpu_hours.used < gpu_hours.idle {
-            let instead = match gpus {
-                _ if vcpu_hours.used > 4.0 * vcpu_hours.idle => "more --cpus, which were the bottleneck",
-                1 => "--gpus 0.5 if the model fits, or end the run sooner",
-                _ => "fewer GPUs, or end the run sooner",
-            };
-            advice.push(format!("request {instead}: the mean GPU load was {}", gpu_hours.format_share()));
+        } else if knows_own_load && gpu_hours.used < gpu_hours.idle {
+            let load = format!("the mean GPU load was {}", gpu_hours.format_share());
+            advice.push(match gpus {
+                _ if vcpu_hours.used > 4.0 * vcpu_hours.idle => {
+                    format!("request more --cpus, which were the bottleneck: {load}")
+                }
+                1 => self.advise_on_single_gpu(),
+                _ => format!("request fewer GPUs, or end the run sooner: {load}"),
+            });
         }
+
         let peak = self.peak_cpu_milli as f64 / 1000.0;
         let (cpus, before) = ((peak * HEADROOM).ceil().max(1.0), self.reserved.vcpu);
         if is_mostly_measured(vcpu_hours) && cpus * 2.0 <= f64::from(before) {
@@ -139,9 +176,37 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_gpu_is_unknown_and_gets_no_advice() {
+    fn a_shared_gpu_is_idle_without_load_and_gets_no_advice() {
         let row = tally(true, 5.0);
-        assert_eq!(row.gpu_hours, ReservedHours { reserved: 10.0, used: 0.0, idle: 0.0, unknown: 10.0 });
+        assert_eq!(row.gpu_hours, ReservedHours { reserved: 10.0, used: 0.0, idle: 5.0, unknown: 5.0 });
         assert_eq!(row.advice.len(), 2);
+    }
+
+    #[test]
+    fn a_fraction_is_advised_only_if_it_holds_the_memory() {
+        for (peaks, start) in [
+            (&[150][..], "request --gpus 0.25:"),
+            (&[400], "request --gpus 0.5:"),
+            (&[410], "end the run sooner"),
+            (&[], "end the run sooner"),
+        ] {
+            let gpu = GpuUsage {
+                is_held: true,
+                load_percent: measure_hourly(&[20]),
+                memory_mib: measure_hourly(peaks),
+                total_memory_mib: Some(1000),
+                ..GpuUsage::default()
+            };
+            let usage = AttemptUsage { gpus: vec![gpu], ..AttemptUsage::default() };
+            let mut tally = WasteTally::default();
+            tally.add(
+                &Resources { vcpu: 0, memory_mib: 0, gpu_milli: 1000 },
+                &usage,
+                HOUR_MILLIS,
+                HOUR_MILLIS,
+            );
+            let advice = tally.into_row().advice.concat();
+            assert!(advice.starts_with(start), "{advice}");
+        }
     }
 }
