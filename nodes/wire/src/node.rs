@@ -83,6 +83,9 @@ pub const GPU_RECORDS_PROTOCOL: u32 = 8;
 /// `GpuUsage::throttled` and `NodeSample::lone_trainers`.
 pub const GPU_SENSORS_PROTOCOL: u32 = 9;
 
+/// The first protocol version of a link in which the controller understands `NodeSample::idle_gpus`.
+pub const IDLE_GPUS_PROTOCOL: u32 = 10;
+
 /// The prefix of a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but treat an
 /// entry with this prefix as a comment.
 pub const CONTROLLER_URL: &str = "# url ";

@@ -26,8 +26,11 @@ pub const MAX_ATTEMPTS: usize = 2048;
 /// The maximum number of GPUs of a node, or of an attempt.
 pub const MAX_GPUS: usize = 64;
 
+/// The load, in percent, below which a GPU counts as idle.
+pub const IDLE_LOAD_PERCENT: u64 = 5;
+
 /// The latest readings of a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct NodeSample {
     /// The CPU and memory usage of the whole machine. `None` until the first reading.
     pub machine: Option<MachineReading>,
@@ -38,13 +41,21 @@ pub struct NodeSample {
     /// The usage of each attempt whose command has run for at least a second, by fencing number.
     pub attempts: BTreeMap<u64, AttemptUsage>,
     /// The node's clock, disk space and certificate expiry. `None` from agents of earlier releases.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub vitals: Option<NodeVitals>,
-    /// The fencing numbers of the gang members in which `torchrun` trains alone. Fields are encoded by position, so this
-    /// must be empty without `vitals`.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    /// The fencing numbers of the gang members in which `torchrun` trains alone.
+    #[serde(default)]
     pub lone_trainers: BTreeSet<u64>,
+    /// How long all GPUs of an attempt have been idle, by fencing number. An attempt with a busy GPU has no entry.
+    #[serde(default)]
+    pub idle_gpus: BTreeMap<u64, Millis>,
 }
+
+tidegate_types::layout!(NodeSample always { machine, gpus, gpu_problem, attempts } then {
+    vitals if vitals.is_some(),
+    lone_trainers if !lone_trainers.is_empty(),
+    idle_gpus if !idle_gpus.is_empty(),
+});
 
 /// Readings of the conditions that can keep a node from working. Times are seconds since 1970.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +125,17 @@ impl NodeSample {
         notes
     }
 
+    /// Updates the idle time of the attempt `fence` with its last reading, which covers `millis`.
+    pub fn count_idle_time(&mut self, fence: u64, millis: u64) {
+        match self.attempts.get(&fence).and_then(AttemptUsage::are_gpus_idle) {
+            Some(true) => self.idle_gpus.entry(fence).or_default().0 += millis,
+            Some(false) => {
+                self.idle_gpus.remove(&fence);
+            }
+            None => {}
+        }
+    }
+
     /// Removes what controllers before [`GPU_SENSORS_PROTOCOL`](crate::node::GPU_SENSORS_PROTOCOL) cannot decode.
     pub fn remove_sensors(&mut self) {
         self.lone_trainers.clear();
@@ -140,6 +162,18 @@ pub struct AttemptUsage {
     /// cannot decode them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saves: Option<SaveTimes>,
+}
+
+impl AttemptUsage {
+    /// Returns whether all GPUs that the attempt holds were idle at the last reading. Returns `None` if it holds none,
+    /// or if a failed reading leaves that open.
+    pub fn are_gpus_idle(&self) -> Option<bool> {
+        let loads = || self.gpus.iter().filter(|gpu| gpu.is_held).map(|gpu| gpu.load_percent.latest);
+        if loads().flatten().any(|load| load >= IDLE_LOAD_PERCENT) {
+            return Some(false);
+        }
+        (loads().next().is_some() && loads().all(|load| load.is_some())).then_some(true)
+    }
 }
 
 /// The number and duration of an attempt's checkpoint saves, estimated from the timestamps of their files.

@@ -32,8 +32,6 @@ pub(crate) use purpose::resolve_watched_purpose;
 /// The maximum gap between two readings that counts towards a stall, in milliseconds. A longer gap means that the agent
 /// or the whole machine was paused.
 const LONGEST_GAP_MS: u64 = 30_000;
-/// The utilisation, in per cent, below which a GPU counts as idle.
-const IDLE_LOAD_PERCENT: u64 = 5;
 
 /// A running command, and the times after which it is reported as stalled or idle.
 #[derive(Debug, Clone)]
@@ -253,13 +251,16 @@ impl CommandWatch {
     /// Updates the idle time of the attempt's GPUs with a reading that covers `millis`. Time in which a GPU cannot be
     /// read does not count.
     fn add_gpus(&mut self, usage: &AttemptUsage, millis: u64, idle_after: Option<Millis>) {
-        let loads = || usage.gpus.iter().filter(|gpu| gpu.is_held).map(|gpu| gpu.load_percent.latest);
-        if loads().flatten().any(|load| load >= IDLE_LOAD_PERCENT) {
-            self.gpus_idle = Millis(0);
-            self.is_idle_reported = false;
-        } else if loads().next().is_some() && loads().all(|load| load.is_some()) {
-            self.gpus_idle.0 += millis;
-            self.is_idle_reported |= idle_after.is_some_and(|after| self.gpus_idle >= after);
+        match usage.are_gpus_idle() {
+            Some(true) => {
+                self.gpus_idle.0 += millis;
+                self.is_idle_reported |= idle_after.is_some_and(|after| self.gpus_idle >= after);
+            }
+            Some(false) => {
+                self.gpus_idle = Millis(0);
+                self.is_idle_reported = false;
+            }
+            None => {}
         }
     }
 }

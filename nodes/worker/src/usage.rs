@@ -106,6 +106,7 @@ impl NodeMeter {
         }
         self.sample.attempts.retain(|fence, _| self.attempts.contains_key(fence));
         self.sample.lone_trainers.retain(|fence| self.attempts.contains_key(fence));
+        self.sample.idle_gpus.retain(|fence, _| self.attempts.contains_key(fence));
     }
 
     /// Returns the usage and the process ids of the attempt `fence` as of the last reading, or `None` if it is not
@@ -128,7 +129,9 @@ impl NodeMeter {
             if let (Some(meter), Some(usage)) =
                 (self.attempts.get_mut(fence), self.sample.attempts.get_mut(fence))
             {
-                meter.add_gpus(&gpus, &mut usage.gpus);
+                let millis = std::mem::take(&mut meter.gpu_millis).min(LONGEST_READING_MS);
+                meter.add_gpus(&gpus, &mut usage.gpus, millis);
+                self.sample.count_idle_time(*fence, millis);
             }
         }
     }
@@ -136,8 +139,7 @@ impl NodeMeter {
 
 impl AttemptMeter {
     /// Adds the GPUs that the attempt holds, and those on which its processes have been.
-    fn add_gpus(&mut self, gpus: &[QueriedGpu], all: &mut Vec<GpuUsage>) {
-        let millis = std::mem::take(&mut self.gpu_millis).min(LONGEST_READING_MS);
+    fn add_gpus(&self, gpus: &[QueriedGpu], all: &mut Vec<GpuUsage>, millis: u64) {
         for usage in all.iter_mut() {
             usage.load_percent.latest = None;
             usage.memory_mib.latest = None;

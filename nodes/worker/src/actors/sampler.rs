@@ -13,7 +13,9 @@ use std::{
 use actix::{Addr, Context, Handler, Message, MessageResult};
 use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link, tls::Identity};
 use tidegate_types::message::Assignment;
-use tidegate_wire::node::{GPU_RECORDS_PROTOCOL, GPU_SENSORS_PROTOCOL, SAVES_PROTOCOL, STALLS_PROTOCOL};
+use tidegate_wire::node::{
+    GPU_RECORDS_PROTOCOL, GPU_SENSORS_PROTOCOL, IDLE_GPUS_PROTOCOL, SAVES_PROTOCOL, STALLS_PROTOCOL,
+};
 use tidegate_wire::usage::{AttemptUsage, NodeSample, NodeVitals, unix_seconds};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
@@ -250,6 +252,9 @@ pub(super) async fn send_samples(
         }
         if link.protocol() < STALLS_PROTOCOL {
             sample.attempts.values_mut().for_each(|usage| usage.saves = None);
+        }
+        if link.protocol() < IDLE_GPUS_PROTOCOL {
+            sample.idle_gpus.clear();
         }
         if link.protocol() < GPU_SENSORS_PROTOCOL {
             sample.remove_sensors();
