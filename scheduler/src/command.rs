@@ -24,8 +24,8 @@ pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingL
 pub use tidegate_types::settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
 pub use tree::{LoanOffer, RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};
 pub use webhook::{
-    NotificationCommand, PersonalChannel, Reminder, RunAnnouncement, Subscription, TroubleKey,
-    WebhookCommand, WebhookEvent,
+    DeliveryFailure, FailedStep, MessageQueueId, NotificationCommand, PersonalChannel, Reminder,
+    RunAnnouncement, Subscription, TroubleKey, WebhookCommand, WebhookEvent,
 };
 
 use crate::ids::RequestKey;

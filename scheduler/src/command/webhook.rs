@@ -28,6 +28,13 @@ impl WebhookEvent {
         "budget.reached",
     ];
 
+    /// The key in `data` with the address that a job has given for a personal email.
+    pub const RECIPIENT: &str = "to";
+
+    /// The key in `data` that marks a personal message which is not for a webhook of the format `json`. The format is
+    /// encrypted, so only the leader can tell.
+    pub const FOR_READERS: &str = "for_readers";
+
     /// Creates an event. Empty values are omitted, and long ones are truncated.
     pub fn new(kind: &str, data: &[(&str, &str)]) -> WebhookEvent {
         let given = data.iter().filter(|(_, value)| !value.is_empty());
@@ -59,14 +66,81 @@ pub enum WebhookCommand {
         failure: Option<(u64, String)>,
     },
     Notification(NotificationCommand),
+    /// Reports a failed delivery. [`DeliveryFailure::into_command`] creates it.
+    Failed(DeliveryFailure),
+}
+
+/// Identifies the queue of a webhook or of a person's channel.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MessageQueueId {
+    Webhook(AssetKey),
+    Personal { user: String, channel: PersonalChannel },
+}
+
+/// The step at which a delivery has failed. It decides which messages must wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailedStep {
+    /// The mail server takes no email from anyone, or a webhook takes no message.
+    Server,
+    /// The mail server takes nothing for this address.
+    Recipient,
+    /// Only this message is refused.
+    Message,
+}
+
+/// A delivery that has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeliveryFailure {
+    pub queue: MessageQueueId,
+    /// The number of the message. A webhook's test message has the number 0.
+    pub number: u64,
+    pub step: FailedStep,
+    pub reason: String,
+    /// The minimum time until the next try, as from a `Retry-After` header.
+    pub min_pause: Millis,
+    /// Whether the message is dropped, because no later try can succeed.
+    pub is_final: bool,
+}
+
+impl DeliveryFailure {
+    /// Creates a failure after which the message is retried with the normal back-off.
+    pub fn new(queue: MessageQueueId, number: u64, step: FailedStep, reason: String) -> DeliveryFailure {
+        DeliveryFailure { queue, number, step, reason, min_pause: Millis(0), is_final: false }
+    }
+
+    /// Returns the command that reports the failure at `machine_version`. Earlier versions pause the whole queue.
+    pub fn into_command(self, machine_version: u32) -> WebhookCommand {
+        if machine_version >= version::SORTED_REFUSALS {
+            return WebhookCommand::Failed(self);
+        }
+        let done = Vec::from_iter(self.is_final.then_some(self.number));
+        let failure = Some((self.number, self.reason));
+        match self.queue {
+            MessageQueueId::Webhook(webhook) => {
+                WebhookCommand::Tried { webhook, done, delivered: 0, failure }
+            }
+            MessageQueueId::Personal { user, channel } => {
+                WebhookCommand::Notification(NotificationCommand::Tried {
+                    user,
+                    channel,
+                    done,
+                    delivered: 0,
+                    failure,
+                })
+            }
+        }
+    }
 }
 
 impl WebhookCommand {
     pub(crate) fn find_version(&self) -> u32 {
-        if matches!(self, WebhookCommand::Notification(_)) {
-            version::NOTIFICATIONS
-        } else {
-            version::WEBHOOKS
+        match self {
+            WebhookCommand::Failed(_) | WebhookCommand::Notification(NotificationCommand::Skip { .. }) => {
+                version::SORTED_REFUSALS
+            }
+            WebhookCommand::Notification(_) => version::NOTIFICATIONS,
+            WebhookCommand::Troubles { .. } | WebhookCommand::Tried { .. } => version::WEBHOOKS,
         }
     }
 
@@ -105,6 +179,8 @@ pub enum NotificationCommand {
         delivered: u64,
         failure: Option<(u64, String)>,
     },
+    /// Removes a message from the queue of a user's webhook, because it is [for readers](WebhookEvent::FOR_READERS).
+    Skip { user: String, number: u64 },
 }
 
 /// A way to reach a person. Each has its own queue.

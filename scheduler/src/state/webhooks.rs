@@ -2,9 +2,11 @@
 //! a change of leader cannot lose it.
 
 mod announce;
+mod back_off;
 mod people;
 mod reminders;
 
+pub use back_off::{DeliveryBackOff, MailOutage};
 pub use people::Subscriber;
 
 use super::State;
@@ -17,6 +19,7 @@ use crate::message::End;
 use crate::page_map::PageMap;
 use crate::refusal::Refusal;
 use crate::time::{Millis, WallMicros};
+use back_off::QueueBackOffs;
 use people::NotificationState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -56,6 +59,8 @@ pub struct WebhookQueue {
     pub retry_at: Millis,
     pub last_success: Option<WallMicros>,
     pub last_failure: Option<(WallMicros, String)>,
+    #[serde(default, skip_serializing_if = "QueueBackOffs::is_empty")]
+    back_offs: QueueBackOffs,
 }
 
 impl crate::page_map::Key for u64 {}
@@ -82,7 +87,7 @@ impl WebhookQueue {
         (now, wall): (Millis, WallMicros),
     ) {
         for number in done {
-            self.messages.remove(number);
+            self.remove_message(*number);
         }
         if delivered > 0 {
             self.delivered += delivered;
@@ -91,13 +96,8 @@ impl WebhookQueue {
             self.last_success = Some(wall);
         }
         if let Some((number, reason)) = failure {
-            let pause = Millis::seconds(1 << self.failures.min(16)).min(agreed::WEBHOOK_PAUSE_MAX);
-            self.failed = *number;
-            self.retry_at = now.after(pause);
-            self.failures = self.failures.saturating_add(1);
-            self.last_failure = Some((wall, reason.chars().take(agreed::REASON).collect()));
-            let kept_from = wall.0.saturating_sub(agreed::WEBHOOK_KEPT.0 * 1000);
-            self.drop_oldest_while(|_, oldest| oldest.happened.0 < kept_from);
+            self.pause(now, Millis(0));
+            self.count_failure(*number, reason, wall);
         }
     }
 
@@ -106,7 +106,7 @@ impl WebhookQueue {
             let oldest =
                 self.messages.iter().next().filter(|(_, oldest)| is_due(self.messages.len(), oldest));
             let Some((number, _)) = oldest else { return };
-            self.messages.remove(&number);
+            self.remove_message(number);
             self.dropped += 1;
         }
     }
@@ -162,11 +162,12 @@ impl State {
     /// Creates, renames or drops the queue of a changed webhook. The back-off is reset, since the change may have fixed the
     /// webhook.
     pub(super) fn update_webhook_queue(&mut self, AssetCommand { key, change, .. }: &AssetCommand) {
-        let queue = self.webhooks.queues.remove(key).unwrap_or_default();
+        let mut queue = self.webhooks.queues.remove(key).unwrap_or_default();
+        queue.end_back_offs();
         let name = if let AssetChange::Rename { to } = change { to } else { &key.name };
         let key = AssetKey::new(&key.workspace, key.kind, name);
         if self.assets.find(&key).is_some() {
-            self.webhooks.queues.insert(key, WebhookQueue { retry_at: Millis(0), ..queue });
+            self.webhooks.queues.insert(key, queue);
         } else if self.webhooks.workspace_keys(&key.workspace).next().is_none() {
             Arc::make_mut(&mut self.webhooks.told).retain(|reported, _| reported.workspace != key.workspace);
         }
@@ -264,6 +265,7 @@ impl State {
                     queue.record_deliveries(done, *delivered, failure.as_ref(), (self.now, self.wall));
                 }
             }
+            WebhookCommand::Failed(failure) => self.record_delivery_failure(failure),
             WebhookCommand::Notification(command) => return self.apply_notification(command),
         }
         Ok(Outcome::Done)

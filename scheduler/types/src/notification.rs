@@ -4,11 +4,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The name and description of each event. Events are stored and sent by these names.
-pub const EVENTS: [(&str, &str); 19] = [
+pub const EVENTS: [(&str, &str); 20] = [
     ("run.started", "A run starts"),
     ("run.started_late", "A run starts after waiting for ten minutes or more"),
     ("run.completed", "A run completes"),
     ("run.failed", "A run fails"),
+    ("run.element_failed", "The first element of an array fails while others remain"),
     ("run.timed_out", "A run fails because of its time limit"),
     ("run.canceled", "A run is cancelled"),
     ("run.dependency_failed", "A run is cancelled because its dependency cannot be met"),
@@ -39,6 +40,17 @@ pub const DEFAULT_EVENTS: [&str; 10] = [
     "booking.upcoming",
     "budget.nearly_used",
 ];
+
+/// The further default events of email and chat. A program that reads JSON may not know them, and so must name them.
+pub const READER_EVENTS: [&str; 2] = ["run.element_failed", "run.dependency_failed"];
+
+/// The word for the default events. A stored choice has it beside their names, where it stands for [`READER_EVENTS`].
+pub const DEFAULT_CHOICE: &str = "default";
+
+/// Returns whether the `chosen` events include `kind` for email and chat alone. `None` stands for the defaults.
+pub fn is_reader_default(chosen: Option<&BTreeSet<String>>, kind: &str) -> bool {
+    READER_EVENTS.contains(&kind) && chosen.is_none_or(|chosen| chosen.contains(DEFAULT_CHOICE))
+}
 
 /// Returns the full name of an event, or `None` if there is no such event. The prefix `run.` is optional.
 pub fn find_event(name: &str) -> Option<&'static str> {

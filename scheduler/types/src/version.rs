@@ -318,6 +318,10 @@ pub const HELD_LIMITS: u32 = 6;
 /// it skips.
 pub const CLOCK_STEPS: u32 = 6;
 
+/// The first machine version that announces an array's first failed element, and in which a mail server, a recipient
+/// and a message each have their own back-off.
+pub const SORTED_REFUSALS: u32 = 7;
+
 /// The first machine version in which people have [homes](crate::asset::AssetKind::HOME) for their sessions.
 pub const SESSION_HOMES: u32 = 7;
 

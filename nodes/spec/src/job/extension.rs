@@ -80,7 +80,8 @@ job_keys! {
         #[key(BOOLEAN, changes = Nothing, default = "once it has stored a checkpoint")]
         pub cross_bookings: Option<bool>,
 
-        /// The [events](notifications.md#events) that the run's owner is told about, such as `[started, failed]`, or `[none]`.
+        /// The [events](notifications.md#events) that the run's owner is told about, such as `[started, failed]`, `[default, saved]`
+        /// or `[none]`.
         #[key(notify::RUN_EVENTS, changes = Nothing, of_parent, default = "the owner's")]
         pub notify: Vec<String>,
 

@@ -8,9 +8,10 @@ use crate::access::principal;
 use crate::asset::{AssetKey, LATEST};
 use crate::command::WebhookEvent;
 use crate::duration::format_span;
-use crate::event::{Event, What, requeue_reason};
+use crate::event::{Ending, Event, What, requeue_reason};
 use crate::ids::{Fence, RunId, Slot};
 use crate::message::StopCause;
+use crate::notification::is_reader_default;
 use crate::state::State;
 use crate::time::Millis;
 use crate::version;
@@ -19,6 +20,14 @@ use crate::version;
 const LONG_WAIT: Millis = Millis::seconds(600);
 /// The minimum interval between two messages of one kind about the interruptions of a run.
 const QUIET: Millis = Millis::seconds(600);
+
+/// Which of a person's addresses get an event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EventReach {
+    AllAddresses,
+    /// Email and chat, but no webhook of the format `json`.
+    Readers,
+}
 
 impl State {
     /// Returns whether any person or webhook might want an event. If not, runs pay nothing for notifications.
@@ -47,8 +56,19 @@ impl State {
                         reason.trim_start_matches("stopped: "),
                     );
                 }
+                What::Ended { slot, ending: Ending::Failed, report, .. } => {
+                    self.announce_failed_element(slot.run, &report.end.to_string());
+                }
+                What::Abandoned { slot, reason } => self.announce_failed_element(slot.run, reason),
                 _ => {}
             }
+        }
+    }
+
+    /// Announces an array's first failure. If that was the last element, the end of the run is announced instead.
+    fn announce_failed_element(&mut self, id: RunId, reason: &str) {
+        if self.version >= version::SORTED_REFUSALS && self.is_group(id) {
+            self.announce(id, &["run.element_failed"], reason, Millis(0));
         }
     }
 
@@ -128,25 +148,38 @@ impl State {
         let Some(run) = self.run(id).filter(|run| run.ended.is_none()) else { return false };
         let sent = self.webhooks.notifications.runs.get(&id).and_then(|announced| announced.kinds.get(kind));
         !sent.is_some_and(|at| *at >= unless_since || self.is_group(id))
-            && (self.is_wanted_by_owner(id, kind)
+            && (self.find_reach(id, kind).is_some()
                 || !self.list_naming_webhooks(self.workspace_name(run.workspace), kind).is_empty())
     }
 
-    fn is_wanted_by_owner(&self, id: RunId, kind: &str) -> bool {
+    /// Returns where the owner of a run wants events of `kind`, or `None` if nowhere.
+    fn find_reach(&self, id: RunId, kind: &str) -> Option<EventReach> {
         let user = principal::user_of(self.owner(id));
-        let (Some(person), Some(run)) = (self.find_subscriber(user), self.run(id)) else { return false };
+        let person = self.find_subscriber(user)?;
+        let run = self.run(id)?;
         let settings = self.settings(id);
         let own = settings.and_then(|settings| settings.notifications.as_deref());
+        let has_address = person.has_address() || own.is_some_and(|own| !own.emails.is_empty());
+        if !has_address || self.users.role(user, Some(self.workspace_name(run.workspace))).is_none() {
+            return None;
+        }
+
         // Programs submit children and instances of deployments by the hundred, so the person's defaults skip them.
         let is_indirect =
             self.trees.parent(id).is_some() || settings.is_some_and(|settings| settings.is_service);
-        let is_chosen = match own.and_then(|own| own.events.as_ref()) {
-            Some(events) => events.contains(kind),
-            None => person.wants(kind) && (own.is_some() || !is_indirect),
-        };
-        is_chosen
-            && (person.has_address() || own.is_some_and(|own| !own.emails.is_empty()))
-            && self.users.role(user, Some(self.workspace_name(run.workspace))).is_some()
+        if is_indirect && own.is_none() {
+            return None;
+        }
+
+        let of_run = own.and_then(|own| own.events.as_ref());
+        if of_run.map_or(person.wants(kind), |events| events.contains(kind)) {
+            return Some(EventReach::AllAddresses);
+        }
+        // A run that was to handle a failure is cancelled whenever all goes well, which is no news.
+        let is_default = self.version >= version::SORTED_REFUSALS
+            && is_reader_default(of_run.or(person.subscription.events.as_ref()), kind)
+            && !run.is_not_needed();
+        is_default.then_some(EventReach::Readers)
     }
 
     /// Returns the webhooks that may have asked for `kind` by name. Those of [`WebhookEvent::KINDS`] go to all webhooks
@@ -195,7 +228,11 @@ impl State {
                 self.wall,
             );
         }
-        event.kind = (*kinds.iter().find(|kind| self.is_wanted_by_owner(id, kind))?).to_owned();
+        let (kind, reach) = kinds.iter().find_map(|kind| Some((*kind, self.find_reach(id, kind)?)))?;
+        kind.clone_into(&mut event.kind);
+        if reach == EventReach::Readers {
+            event.data.insert(WebhookEvent::FOR_READERS.to_owned(), String::new());
+        }
         // The id keeps the message from quoting the logs of a later run with the same name.
         event.data.extend([("workspace".to_owned(), workspace), ("run_id".to_owned(), id.0.to_string())]);
         let own = self.settings(id).and_then(|settings| settings.notifications.clone()).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! People's notification settings, their queues, and the limit on their rate.
 
-use super::{WebhookMessage, WebhookQueue};
+use super::{MailOutage, WebhookMessage, WebhookQueue};
 use crate::command::{NotificationCommand, Outcome, PersonalChannel, Subscription, WebhookEvent};
 use crate::ids::RunId;
 use crate::notification::DEFAULT_EVENTS;
@@ -34,6 +34,8 @@ pub(super) struct NotificationState {
     pub(super) runs: PageMap<RunId, AnnouncedRun>,
     /// The keys of the reminders that were sent, each with its expiry.
     pub(super) reminded: Arc<BTreeMap<String, WallMicros>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) mail_outage: Option<MailOutage>,
 }
 
 /// What was announced about a run that has not ended.
@@ -89,10 +91,13 @@ impl Subscriber {
 
 impl NotificationState {
     pub(super) fn is_empty(&self) -> bool {
-        self.people.is_empty() && self.runs.is_empty() && self.reminded.is_empty()
+        self.people.is_empty()
+            && self.runs.is_empty()
+            && self.reminded.is_empty()
+            && self.mail_outage.is_none()
     }
 
-    fn find_mut(&mut self, user: &str) -> Option<&mut Subscriber> {
+    pub(super) fn find_mut(&mut self, user: &str) -> Option<&mut Subscriber> {
         Arc::make_mut(&mut self.people).get_mut(user).map(Arc::make_mut)
     }
 
@@ -101,8 +106,13 @@ impl NotificationState {
     }
 
     fn end_back_off(&mut self, user: &str) {
-        for queue in self.find_mut(user).into_iter().flat_map(|person| person.queues.values_mut()) {
-            (queue.retry_at, queue.failures) = (Millis(0), 0);
+        let Some(person) = self.find_mut(user) else { return };
+        for queue in person.queues.values_mut() {
+            queue.end_back_offs();
+            queue.failures = 0;
+        }
+        if person.queues.get(&PersonalChannel::Email).is_some_and(|queue| queue.waiting() > 0) {
+            self.mail_outage = None;
         }
     }
 }
@@ -130,7 +140,7 @@ impl State {
         let mut copies = Vec::new();
         for address in emails {
             let mut copy = event.clone();
-            copy.data.insert("to".to_owned(), address.clone());
+            copy.data.insert(WebhookEvent::RECIPIENT.to_owned(), address.clone());
             copies.push((PersonalChannel::Email, copy));
         }
         if emails.is_empty() && person.subscription.email.is_some() {
@@ -175,7 +185,18 @@ impl State {
                 }
                 self.send_reminders(reminders);
             }
+            NotificationCommand::Skip { user, number } => {
+                let person = self.webhooks.notifications.find_mut(user);
+                if let Some(queue) =
+                    person.and_then(|person| person.queues.get_mut(&PersonalChannel::Webhook))
+                {
+                    queue.remove_message(*number);
+                }
+            }
             NotificationCommand::Tried { user, channel, done, delivered, failure } => {
+                if *channel == PersonalChannel::Email && *delivered > 0 {
+                    self.webhooks.notifications.mail_outage = None;
+                }
                 let person = self.webhooks.notifications.find_mut(user);
                 if let Some(queue) = person.and_then(|person| person.queues.get_mut(channel)) {
                     queue.dropped += (done.len() as u64).saturating_sub(*delivered);

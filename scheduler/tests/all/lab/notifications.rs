@@ -6,12 +6,14 @@ use super::{
     settle, submit,
 };
 use crate::manual_cluster::ManualCluster;
+use std::collections::BTreeSet;
 use tidegate_scheduler::access::UserChange;
 use tidegate_scheduler::allowance::{Allowance, Budget, Period};
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::booking::{BookedResources, Booking, BookingCommand, BookingHolder, BookingWindow};
 use tidegate_scheduler::command::{
-    AssetChange, AssetCommand, ClientCommand, NotificationCommand, Subscription, WebhookCommand,
+    After, AssetChange, AssetCommand, ClientCommand, DeliveryFailure, DependsOn, FailedStep, MessageQueueId,
+    NotificationCommand, PersonalChannel, Subscription, WebhookCommand, WebhookEvent,
 };
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::policy::Preemption;
@@ -160,4 +162,91 @@ fn reminders_reach_those_concerned_once() {
     }
     assert_eq!(list_mail(&cluster, "ann"), ["usage.weekly", "budget.nearly_used"]);
     assert_eq!(list_mail(&cluster, "ben"), ["usage.weekly", "booking.upcoming"]);
+}
+
+fn fail(cluster: &mut ManualCluster, name: &str) {
+    let (node, fence) = cluster.attempt_of(name);
+    cluster.end(node, fence, End::Exited { code: 3 });
+}
+
+fn find_mail_queue<'a>(cluster: &'a ManualCluster, user: &str) -> &'a WebhookQueue {
+    &cluster.core.state().find_subscriber(user).unwrap().queues[&PersonalChannel::Email]
+}
+
+#[test]
+fn a_first_failed_element_and_a_failed_dependency_are_defaults_for_readers() {
+    let mut cluster = create_lab(&[(4, A100)]);
+    subscribe(&mut cluster, "ann", &[]);
+    subscribe(&mut cluster, "ben", &["run.failed"]);
+    for user in ["ann", "ben"] {
+        let array = format!("{user}-array");
+        submit(&mut cluster, build_array(&array, user, 3));
+        for (name, on) in [("next", DependsOn::Completed), ("tidy", DependsOn::Ended)] {
+            let mut job = build_job(&format!("{user}-{name}"), user, 1);
+            job.submit.scheduling.after = vec![After { run: array.clone(), on }];
+            submit(&mut cluster, job);
+        }
+        for _ in 0..3 {
+            fail(&mut cluster, &array);
+        }
+
+        // A handler of a failure that does not occur is cancelled without a message.
+        let mut handler = build_job(&format!("{user}-handler"), user, 1);
+        handler.submit.scheduling.after = vec![After { run: format!("{user}-tidy"), on: DependsOn::Failed }];
+        submit(&mut cluster, handler);
+        complete(&mut cluster, &format!("{user}-tidy"));
+    }
+
+    assert_eq!(list_mail(&cluster, "ben"), ["run.failed"]);
+    let mut sent = Vec::new();
+    for (_, message) in find_mail_queue(&cluster, "ann").messages() {
+        sent.push((message.event.kind.as_str(), message.event.data.contains_key(WebhookEvent::FOR_READERS)));
+    }
+    let wanted = [
+        ("run.element_failed", true),
+        ("run.failed", false),
+        ("run.dependency_failed", true),
+        ("run.completed", false),
+    ];
+    assert_eq!(sent, wanted);
+}
+
+#[test]
+fn a_refusal_holds_back_only_the_messages_that_it_concerns() {
+    let mut cluster = create_lab(&[(1, A100)]);
+    subscribe(&mut cluster, "ann", &[]);
+    for name in ["one", "two"] {
+        let mut job = build_job(name, "ann", 1);
+        job.settings.notifications.get_or_insert_default().emails =
+            vec!["a@lab.test".into(), "b@lab.test".into()];
+        submit(&mut cluster, job);
+        complete(&mut cluster, name);
+    }
+    let refuse = |cluster: &mut ManualCluster, number, step, seconds| {
+        let queue = MessageQueueId::Personal { user: "ann".into(), channel: PersonalChannel::Email };
+        let mut failure = DeliveryFailure::new(queue, number, step, "refused".into());
+        failure.min_pause = Millis::seconds(seconds);
+        cluster.execute(ClientCommand::Webhook(Box::new(WebhookCommand::Failed(failure)))).unwrap();
+    };
+    let list_due = |cluster: &ManualCluster| {
+        let due = find_mail_queue(cluster, "ann").list_due(cluster.core.cluster_now());
+        BTreeSet::from_iter(due.map(|(number, _)| number))
+    };
+
+    // The odd numbers go to the first address.
+    refuse(&mut cluster, 1, FailedStep::Message, 60);
+    assert_eq!(list_due(&cluster), [2, 3, 4].into());
+    refuse(&mut cluster, 2, FailedStep::Recipient, 0);
+    assert_eq!(list_due(&cluster), [3].into());
+    cluster.advance(Millis::seconds(59));
+    assert_eq!(list_due(&cluster), [2, 3, 4].into());
+    assert_eq!(cluster.core.state().find_mail_outage(), None);
+
+    refuse(&mut cluster, 3, FailedStep::Server, 900);
+    let retry_at = cluster.core.state().now().after(Millis::seconds(900));
+    cluster.crash();
+    assert_eq!(cluster.core.state().find_mail_outage().unwrap().back_off.retry_at, retry_at);
+    cluster.execute(wrap(NotificationCommand::Test { user: "ann".into() })).unwrap();
+    assert_eq!(cluster.core.state().find_mail_outage(), None);
+    assert_eq!(list_due(&cluster).len(), 5);
 }
