@@ -1,7 +1,8 @@
 """Runs aiosmtpd on loopback, with STARTTLS and a password, and records its messages as JSON.
 
 The argument is a directory with `cert.pem`, `key.pem` and `password`. The server prints its port. Each line of
-standard input then sets a mode, and is echoed once that applies: `accept`, `defer` or `down`.
+standard input then sets a mode, and is echoed once that applies: `accept`, `defer` or `down`. It always refuses a
+message with the word "spam", and adds a line to `logins` for each password that it refuses.
 """
 
 import asyncio
@@ -23,10 +24,15 @@ class Mailbox:
 
     def authenticate(self, server: SMTP, session: Session, envelope: Envelope, mechanism: str, given: LoginPassword) -> AuthResult:
         expected = (b"tide", (self.folder / "password").read_bytes().strip())
+        if given != expected:
+            with (self.folder / "logins").open("a") as file:
+                file.write("refused\n")
         return AuthResult(success=given == expected, handled=False)
 
     async def handle_DATA(self, server: SMTP, session: Session, envelope: Envelope) -> str:
         message = email.message_from_bytes(envelope.content, policy=email.policy.strict)
+        if "spam" in message.get_content():
+            return "550 5.7.1 This looks like spam"
         record = {name.lower(): str(value) for name, value in message.items()}
         record.update(mode=self.mode, recipients=" ".join(envelope.rcpt_tos), body=message.get_content())
         with (self.folder / "messages").open("a") as file:

@@ -1,6 +1,8 @@
 //! Webhooks, with a receiver on loopback.
 
+mod outcomes;
 mod personal;
+mod refusals;
 mod sessions;
 
 use anyhow::{Context, Result, ensure};

@@ -118,6 +118,8 @@ pub use run::many::{
     ChosenElements, ChosenRuns, ElementRange, ElementSummary, FailureGroup, FailuresOnNode, RefusedRun,
     RunCounts, TouchedRuns,
 };
+pub use run::outcome::advice::{FailureFacts, LimitRaise};
+pub use run::outcome::{BestTrial, FailedPart, LogExcerpt, OutcomeQuery, RunAdvice, RunOutcome, StreamEnd};
 pub use run::stalls::{PoolStalls, RunStacks, StackFrame, StackGroup, StackProcess, StackThread, StallView};
 pub use run::tree::{ChildView, StepPreview};
 pub use run::trials::{SweepView, TrialCounts, TrialOrder, TrialState, TrialView, TrialsQuery};

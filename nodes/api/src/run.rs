@@ -2,6 +2,7 @@
 
 pub(crate) mod goodput;
 pub(crate) mod many;
+pub(crate) mod outcome;
 pub(crate) mod stalls;
 pub(crate) mod tree;
 pub(crate) mod trials;
@@ -174,7 +175,7 @@ pub struct RunSummary {
     /// The literal inputs that `command` refers to, each cut to 200 characters. Only in lists with `details`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub command_inputs: BTreeMap<String, String>,
-    /// The last line of standard error, for a run whose only element exited with an error. Present only in lists with
+    /// The line of the log that most likely has the error, for a run whose only element exited with an error. Present only in lists with
     /// `last_errors`, for the first 100 such runs of a page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,

@@ -1,7 +1,7 @@
 //! The failed elements of an array or distributed run, grouped by cause.
 
 use crate::error::CliError;
-use crate::table::{count, table};
+use crate::table::table;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -82,21 +82,9 @@ impl SameFailures {
     }
 
     /// Returns the command that prints the log of the group's first element. `part` is the result of [`part_name`].
-    fn logs_command(&self, name: &str, part: &str, workspace_option: &str) -> String {
+    pub(crate) fn logs_command(&self, name: &str, part: &str, workspace_option: &str) -> String {
         let first = self.elements.first().copied().unwrap_or_default();
         format!("tidegate run logs {name} --{part} {first}{workspace_option}")
-    }
-
-    /// Describes the group in one line, for a user who is waiting for the run.
-    pub(crate) fn sentence(&self, name: &str, part: &str, workspace_option: &str) -> String {
-        let noun = if part == "element" { "element" } else { "instance" };
-        format!(
-            "{} failed with: {} ({}); see `{}`",
-            count(self.elements.len(), noun),
-            self.result,
-            self.format_elements(),
-            self.logs_command(name, part, workspace_option)
-        )
     }
 }
 
@@ -139,9 +127,5 @@ mod tests {
         1       1                         out of memory
         for the log of one: `tidegate run logs many --element 2`
         ");
-        assert_eq!(
-            groups[1].sentence("many", "element", " --workspace lab"),
-            "1 element failed with: out of memory (1); see `tidegate run logs many --element 1 --workspace lab`"
-        );
     }
 }

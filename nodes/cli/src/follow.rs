@@ -5,11 +5,10 @@ mod table_report;
 pub(crate) mod trials;
 
 use crate::error::CliError;
-use crate::failures::{SameFailures, fetch_failures, part_name};
-use crate::log::failure::note_cause;
+use crate::outcome;
 use crate::output::note;
 use std::time::Duration;
-use tidegate_api::{RunState, RunStatus};
+use tidegate_api::{RunOutcome, RunState, RunStatus};
 use tidegate_client::Client;
 
 /// Pending results are not reported for a run that ends within this time.
@@ -17,9 +16,6 @@ const QUIET_PERIOD: Duration = Duration::from_secs(4);
 
 /// The interval at which a download checks that its server responds.
 const SERVER_CHECK: Duration = Duration::from_secs(2);
-
-/// The maximum number of causes of failed elements that are reported. The most common ones are chosen.
-const MAX_CAUSES: usize = 5;
 
 /// Waits until a run has ended, and prints each new note of the run.
 pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
@@ -61,16 +57,9 @@ pub(crate) fn report_silent_server(client: &Client) {
 /// Reports how a run ended, and returns the error that gives the matching exit code. With `quotes_log`, the report of a
 /// failure includes the last lines of the log.
 pub(crate) fn conclude(client: &Client, status: &RunStatus, quotes_log: bool) -> Result<(), CliError> {
-    // If a run did not execute to its end, its result is only in its details and not in its status.
-    let details = match status.state {
-        RunState::Completed => None,
-        _ => client.run(&status.name, None).ok(),
-    };
-    let result = status
-        .result
-        .clone()
-        .or_else(|| details.as_ref()?.summary.result.clone())
-        .or_else(|| details.as_ref().filter(|run| run.attempts.is_empty())?.notes.first().cloned());
+    let outcome = (status.state != RunState::Completed).then(|| outcome::fetch(client, &status.name, None));
+    // If a run did not execute to its end, its result is only in its summary and not in its status.
+    let result = status.result.clone().or_else(|| outcome.as_ref()?.as_ref().ok()?.result.clone());
     let how = match (&result, status.count) {
         (Some(result), 1) => format!("{} ({result})", status.state),
         (_, 1) => status.state.to_string(),
@@ -88,29 +77,33 @@ pub(crate) fn conclude(client: &Client, status: &RunStatus, quotes_log: bool) ->
     };
     note(format_args!("run {} {how}", status.name));
     status.notes.iter().for_each(note);
-    if let Some(run) = &details {
-        crate::advice::build_advice(client, run).into_iter().for_each(note);
-    }
-    if status.count > 1
-        && status.elements.failed > 0
-        && let Some(run) = &details
-    {
-        let line = |group: &SameFailures| {
-            group.by_index(run).sentence(&status.name, part_name(run), &client.workspace_option())
-        };
-        fetch_failures(client, &status.name)
-            .unwrap_or_default()
-            .iter()
-            .take(MAX_CAUSES)
-            .map(line)
-            .for_each(note);
-    }
-    if let Some(run) = &details {
-        note_cause(client, run, quotes_log);
+    match &outcome {
+        Some(Ok(outcome)) => note_outcome(outcome, quotes_log),
+        Some(Err(error)) if status.state == RunState::Failed => note(error),
+        Some(Err(_)) | None => {}
     }
     match status.state {
         RunState::Completed => Ok(()),
         RunState::Canceled => Err(CliError::RunCanceled),
         _ => Err(CliError::RunFailed),
+    }
+}
+
+fn note_outcome(outcome: &RunOutcome, quotes_log: bool) {
+    let has_failed = outcome.state == RunState::Failed;
+    if has_failed && let Some(usage) = &outcome.usage {
+        note(format_args!("it {usage}"));
+    }
+    for part in &outcome.failures {
+        note(part.format_line());
+    }
+    if has_failed
+        && quotes_log
+        && let Some(log) = &outcome.log
+    {
+        note(outcome::format_log(log));
+    }
+    for line in outcome::list_advice(outcome) {
+        note(line);
     }
 }

@@ -18,7 +18,6 @@
 #[cfg(all(feature = "server", not(target_os = "linux")))]
 compile_error!("the server needs Linux; build the client with `--no-default-features`");
 
-mod advice;
 mod args;
 
 mod array_index;
@@ -45,6 +44,7 @@ mod local_time;
 mod log;
 mod older_server;
 mod other_servers;
+mod outcome;
 mod output;
 mod printable;
 mod private_file;
@@ -55,7 +55,6 @@ mod run_files;
 mod server;
 #[cfg(not(feature = "server"))]
 mod server_only;
-mod shell_record;
 mod signals;
 mod table;
 mod this_machine;

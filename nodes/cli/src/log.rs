@@ -6,7 +6,7 @@ use crate::output;
 use tidegate_client::{Client, LendingGuard, LogAttempts, RunOutputStream};
 use tidegate_spec::ArrayIndices;
 
-pub(crate) mod failure;
+pub(crate) mod packages;
 mod printer;
 mod rank_filter;
 use printer::LogPrinter;

@@ -11,14 +11,15 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use tidegate_client::{Client, ClientError, CodeOptions, IncludedPath, Upload, UploadError, UploadEvent};
 use tidegate_spec::recorded::CHECKOUT;
+use tidegate_spec::shell_record;
 use tidegate_spec::{CommandJob, LocalPathRole, PipelineDocument};
 use tidegate_store::{
     CACHE, CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, MissingEntries,
     OUTSIDE_LINK, ScanError, ScanOptions, VIRTUAL_ENVIRONMENT, preview_code,
 };
 
-/// The maximum number of files that a message names.
-pub(crate) const MAX_NAMED: usize = 5;
+pub(crate) use shell_record::MAX_NAMED;
+
 /// The maximum number of files that are listed as ignored by the user's rules.
 const MAX_LISTED: usize = 100;
 
@@ -259,9 +260,7 @@ pub(crate) fn note_credentials(files: &[&str]) {
 
 /// Joins the first `MAX_NAMED` of `paths` with commas, and appends the number of remaining ones.
 pub(crate) fn first_few(paths: &[&str]) -> String {
-    let (named, others) = paths.split_at(paths.len().min(MAX_NAMED));
-    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    format!("{}{more}", one_line(&named.join(", ")))
+    one_line(&shell_record::first_few(paths)).into_owned()
 }
 
 /// Returns advice on how to include the ignored `path`. It does not suggest creating a `.amlignore`, which would

@@ -95,11 +95,13 @@ pub use trust::bundle::{BundleError, JoinBundle, create_cluster};
 pub use trust::ca_renewal::RenewalError;
 pub use trust::joining::{JoinedMachine, MachineError, machine_key};
 pub use trust::secrets::SecretError;
+pub use webhooks::email::SmtpStep;
 pub use webhooks::message::summarize_event;
 pub use webhooks::personal::{PersonalError, PersonalMessage};
 pub use webhooks::settings::{
     AddressRefusal, InvalidNotificationSetting, NotificationSettings, SmtpEncryption, SmtpSettings,
 };
+pub use webhooks::text::{KeptLines, MessageSection, MessageText};
 
 /// The program name and version that a controller sends in each handshake.
 pub(crate) const BUILD: &str = concat!("tidegate ", env!("CARGO_PKG_VERSION"));

@@ -3,11 +3,12 @@
 //! A message is removed from the state only after its receiver has accepted it, so the next leader resends unconfirmed
 //! messages, with the same id.
 
-mod email;
+pub(crate) mod email;
 pub(crate) mod message;
 pub(crate) mod personal;
 mod post;
 pub(crate) mod settings;
+pub(crate) mod text;
 
 use crate::controller::Controller;
 use crate::rentals::on_thread;
@@ -19,7 +20,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_api::WebhookDefinition;
 use tidegate_scheduler::asset::{AssetKey, LATEST};
-use tidegate_scheduler::command::{ClientCommand, WebhookCommand, WebhookEvent};
+use tidegate_scheduler::command::{
+    ClientCommand, DeliveryFailure, MessageQueueId, WebhookCommand, WebhookEvent,
+};
 use tidegate_scheduler::forecast::changed_troubles;
 use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::webhooks::WebhookMessage;
@@ -66,7 +69,7 @@ async fn lead(controller: Controller) -> Option<()> {
                     .filter(|(_, message)| !is_wanted(message))
                     .map(|(number, _)| number)
                     .collect();
-                let due = queue.messages().filter(|(_, message)| queue.retry_at <= now && is_wanted(message));
+                let due = queue.list_due(now).filter(|(_, message)| is_wanted(message));
                 let due = due.map(|(number, message)| (number, message.clone())).collect();
                 let controller = controller.clone();
                 let webhook = key.clone();
@@ -130,15 +133,27 @@ async fn deliver(
             Err(error) => (Vec::new(), Some((first, error))),
         },
     };
-    let failure =
-        failure.map(|(number, error)| (number, format!("c{}: {error}", controller.membership().id)));
-    let reason = failure.as_ref().map(|(_, reason)| reason.clone());
-    if let Some(reason) = &reason {
-        tracing::warn!(workspace = webhook.workspace, webhook = webhook.name, reason, "a webhook has failed");
-    }
     done.extend(&sent);
-    report(controller, WebhookCommand::Tried { webhook, done, delivered: sent.len() as u64, failure }).await;
-    reason
+    if !done.is_empty() {
+        let delivered = sent.len() as u64;
+        report(
+            controller,
+            WebhookCommand::Tried { webhook: webhook.clone(), done, delivered, failure: None },
+        )
+        .await;
+    }
+
+    let (number, error) = failure?;
+    let reason = format!("c{}: {error}", controller.membership().id);
+    tracing::warn!(workspace = webhook.workspace, webhook = webhook.name, reason, "a webhook has failed");
+    let mut failure =
+        DeliveryFailure::new(MessageQueueId::Webhook(webhook), number, error.find_step(), reason.clone());
+    failure.min_pause = error.find_min_pause();
+    // The read fails only while the controller stops, and the next leader then repeats the delivery.
+    if let Ok(version) = controller.read(|core| core.state().version()).await {
+        report(controller, failure.into_command(version)).await;
+    }
+    Some(reason)
 }
 
 /// Returns the ID of a message. It includes the time, because a cluster that is restored from a backup reuses numbers.

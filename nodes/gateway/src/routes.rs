@@ -59,7 +59,7 @@ fn by_role() -> Vec<Route> {
         InWorkspace(Reader) => [
             runs::element_summary::get_summary, history::timeline::get_timeline, history::series::get_run_series, portal::plan::run_plan,
             runs::stacks::get_stacks, runs::saves::list_saves, runs::saves::get_save, history::goodput::get_run_goodput,
-            runs::saves::get_resume_point, runs::saves::get_divergence,
+            runs::saves::get_resume_point, runs::saves::get_divergence, runs::outcome::get_outcome,
         ],
         InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements, runs::job_numbers::reserve],
         InWorkspaces(Reader) => [

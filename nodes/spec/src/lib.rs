@@ -77,7 +77,6 @@ pub use import::slurm::{
 };
 pub use job::changes;
 pub use job::mltable::{TABLE_FILE, TableError, select_table_files};
-pub use job::recorded;
 pub use job::spark::is_spark;
 pub use job::{
     After, ArrayElements, ArrayIndices, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind,
@@ -89,6 +88,7 @@ pub use job::{
 pub use job::{
     AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
+pub use job::{recorded, remedies, shell_record};
 pub use keys::{JOB_KEYS, JobKey, KeyEffect, KeyMap, KeyShape};
 pub use pipeline::{
     CompiledPipeline, FindComponent, ModelToRegister, PipelineBody, PipelineDocument, PipelinePart,

@@ -9,19 +9,25 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use tidegate_tests::{CommandResult, Replicas, TestHome, wait};
 
 const PYTHON: &str = "/usr/bin/python3";
-const PASSWORD: &str = "mail-Xq7w2";
+pub(super) const PASSWORD: &str = "mail-Xq7w2";
 const CREATE_CERTIFICATE: &str = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem \
      -subj /CN=mail -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
 
-struct MailServer {
-    home: TestHome,
+pub(super) struct MailServer {
+    pub(super) home: TestHome,
     child: Child,
     replies: Lines<BufReader<ChildStdout>>,
     port: String,
 }
 
 impl MailServer {
-    fn start() -> Result<MailServer> {
+    /// Starts the server. Without aiosmtpd, reports `test` as skipped and returns `None`.
+    pub(super) fn start(test: &str) -> Result<Option<MailServer>> {
+        if !Command::new(PYTHON).args(["-c", "import aiosmtpd"]).status().is_ok_and(|status| status.success())
+        {
+            tidegate_skip::report_skipped(test, "python3-aiosmtpd is missing");
+            return Ok(None);
+        }
         let home = TestHome::new()?;
         home.write("password", format!("{PASSWORD}\n"))?;
         home.write("messages", "")?;
@@ -38,21 +44,46 @@ impl MailServer {
             .spawn()?;
         let mut replies = BufReader::new(child.stdout.take().context("its output")?).lines();
         let port = replies.next().context("the mail server has ended")??;
-        Ok(MailServer { home, child, replies, port })
+        Ok(Some(MailServer { home, child, replies, port }))
     }
 
-    fn set_mode(&mut self, mode: &str) -> Result<()> {
+    pub(super) fn set_mode(&mut self, mode: &str) -> Result<()> {
         writeln!(self.child.stdin.as_mut().context("its input")?, "{mode}")?;
         self.replies.next().context("the mail server has ended")??;
         Ok(())
     }
 
+    /// Returns the settings with which a controller sends its email here, with the password in `password_file`.
+    pub(super) fn format_settings(&self, password_file: &str) -> String {
+        let folder = self.home.path().display();
+        format!(
+            "[notifications.smtp]\nhost = '127.0.0.1'\nport = {}\nfrom = 'Tidegate <tide@lab.test>'\nuser = 'tide'\n\
+             password_file = '{folder}/{password_file}'\nca_file = '{folder}/cert.pem'\n",
+            self.port
+        )
+    }
+
+    /// Waits for a message whose subject has `subject`, and returns its text.
+    pub(super) fn wait_for_subject(&self, subject: &str) -> Result<String> {
+        let mut message = self.wait_until(subject, &|message| message["subject"].contains(subject))?;
+        Ok(message.remove("body").context("a body")?.replace("\r\n", "\n"))
+    }
+
     fn wait_for(&self, mode: &str, to: &str) -> Result<BTreeMap<String, String>> {
-        wait::until(&format!("a message to {to} in mode {mode}"), || {
+        let what = format!("a message to {to} in mode {mode}");
+        self.wait_until(&what, &|message| message["mode"] == mode && message["recipients"] == to)
+    }
+
+    fn wait_until(
+        &self,
+        what: &str,
+        is_wanted: &dyn Fn(&BTreeMap<String, String>) -> bool,
+    ) -> Result<BTreeMap<String, String>> {
+        wait::until(what, || {
             let text = std::fs::read_to_string(self.home.path().join("messages"))?;
             let mut messages =
                 text.lines().filter_map(|line| serde_json::from_str::<BTreeMap<String, String>>(line).ok());
-            Ok(messages.find(|message| message["mode"] == mode && message["recipients"] == to))
+            Ok(messages.find(is_wanted))
         })
     }
 }
@@ -65,12 +96,11 @@ impl Drop for MailServer {
 }
 
 fn start_cluster(mail: &MailServer, chat: &WebhookReceiver) -> Result<Replicas> {
-    let (mut cluster, folder) = (Replicas::create(3)?, mail.home.path().display());
+    let mut cluster = Replicas::create(3)?;
     cluster.configure(&format!(
-        "[notifications]\nallow_domains = ['lab.test']\nallow_hosts = ['{}']\nportal_url = 'https://tide.lab.test'\n\
-         [notifications.smtp]\nhost = '127.0.0.1'\nport = {}\nfrom = 'Tidegate <tide@lab.test>'\nuser = 'tide'\n\
-         password_file = '{folder}/password'\nca_file = '{folder}/cert.pem'\n",
-        chat.address, mail.port
+        "[notifications]\nallow_domains = ['lab.test']\nallow_hosts = ['{}']\nportal_url = 'https://tide.lab.test'\n{}",
+        chat.address,
+        mail.format_settings("password")
     ))?;
     cluster.start_all()?;
     let caller = cluster.caller(0);
@@ -93,14 +123,11 @@ fn start_cluster(mail: &MailServer, chat: &WebhookReceiver) -> Result<Replicas> 
 
 #[test]
 fn an_email_survives_a_failover_and_an_outage_of_the_mail_server() -> Result<()> {
-    if !Command::new(PYTHON).args(["-c", "import aiosmtpd"]).status().is_ok_and(|status| status.success()) {
-        tidegate_skip::report_skipped(
-            "an_email_survives_a_failover_and_an_outage_of_the_mail_server",
-            "python3-aiosmtpd is missing",
-        );
+    let Some(mut mail) = MailServer::start("an_email_survives_a_failover_and_an_outage_of_the_mail_server")?
+    else {
         return Ok(());
-    }
-    let (mut mail, chat) = (MailServer::start()?, WebhookReceiver::start()?);
+    };
+    let chat = WebhookReceiver::start()?;
     mail.set_mode("defer")?;
     let mut cluster = start_cluster(&mail, &chat)?;
     let job = json!({

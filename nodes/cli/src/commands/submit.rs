@@ -507,7 +507,7 @@ impl SubmitArgs {
             format.print(&client.run(name, None)?, |_| String::new())?;
         }
         if job.environment.allows_venv() {
-            log::failure::warn_about_packages(client, name);
+            log::packages::warn_about_packages(client, name);
         }
         self.conclude(client, response, &status)
     }

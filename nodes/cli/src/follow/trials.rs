@@ -3,7 +3,7 @@
 use super::table_report;
 use crate::commands::capacity::cost::format_run_cost;
 use crate::error::CliError;
-use crate::log::{LogTarget, print_log};
+use crate::outcome;
 use crate::output::note;
 use crate::printable;
 use crate::table::{between, wide_table};
@@ -11,16 +11,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
-use tidegate_api::{RunDetails, RunStatus, SweepView, TrialState, TrialView, TrialsQuery};
-use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
+use tidegate_api::{RunDetails, RunOutcome, RunStatus, SweepView, TrialState, TrialView, TrialsQuery};
+use tidegate_client::{Client, ClientError};
 use tidegate_spec::{PipelineDocument, TRIAL_LIMIT, short_number};
 
 /// The interval between polls of the trials.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The number of rows in a table of trials that is printed only once.
 pub(crate) const ROWS: usize = 20;
-/// The maximum number of lines of standard error that are shown for the first trial that fails.
-const LAST_LINES: usize = 10;
 
 /// Returns `true` if the run `name` is a sweep. Returns `false` if the request fails, in which case the caller's next
 /// request reports the unknown run or the unresponsive server.
@@ -79,7 +77,7 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
             }
             if sweep.counts.failed > 0 && !has_reported_failure {
                 has_reported_failure = true;
-                screen.suspend(|| report_failure(&quiet, name))?;
+                screen.suspend(|| report_failure(&quiet, name));
             }
             if !screen.is_hidden() {
                 // Also show running trials that are not among the best.
@@ -113,24 +111,19 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
     }
 }
 
-/// Prints the result and the last error lines of one failed trial of `sweep`. Trials often fail for the same reason, so
+/// Prints the result and the last lines of one failed trial of `sweep`. Trials often fail for the same reason, so
 /// the first failure is enough.
-fn report_failure(client: &Client, sweep: &str) -> Result<(), CliError> {
-    let Some(trial) = in_state(client, sweep, TrialState::Failed, 1).pop() else { return Ok(()) };
+fn report_failure(client: &Client, sweep: &str) {
+    let Some(trial) = in_state(client, sweep, TrialState::Failed, 1).pop() else { return };
     let name = &trial.name;
     let workspace = client.workspace_option();
     let result = trial.result.as_ref().map(|result| format!(" ({result})")).unwrap_or_default();
     note(format_args!("trial {} failed{result}; see `tidegate run logs {name}{workspace}`", trial.number));
-    let attempts = LogAttempts::Latest;
-    let tail = Some(LAST_LINES);
-    let target = LogTarget { name, element: None, rank: None, attempts, tail, label: Some(name) };
-    match print_log(client, target, RunOutputStream::Stderr, false) {
-        done @ (Ok(()) | Err(CliError::OutputClosed)) => done,
+    match outcome::fetch(client, name, None) {
+        Ok(RunOutcome { log: Some(log), .. }) => note(outcome::format_log(&log)),
+        Ok(_) => {}
         // The sweep is still running, so keep waiting despite the error.
-        Err(error) => {
-            note(format_args!("its log cannot be read now: {error}"));
-            Ok(())
-        }
+        Err(error) => note(error),
     }
 }
 

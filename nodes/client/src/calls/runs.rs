@@ -178,6 +178,15 @@ impl Client {
         }
     }
 
+    /// Returns how a run has ended, and how to go on. Servers before 0.6.0 lack the route.
+    pub fn outcome(&self, name: &str, element: Option<u32>) -> Result<tidegate_api::RunOutcome, ClientError> {
+        let mut query = of_element(element);
+        if self.workspace().is_some() {
+            query.push(("name_workspace", "true".to_owned()));
+        }
+        self.get(&format!("/runs/{}/outcome", segment(name)), &query)
+    }
+
     /// Returns a sweep with one page of its trials.
     pub fn trials(&self, name: &str, query: &TrialsQuery) -> Result<SweepView, ClientError> {
         let query = present([

@@ -1,5 +1,6 @@
 //! Builds the body of a webhook message in each format, and signs it as specified by Standard Webhooks.
 
+use super::text::MessageText;
 use data_encoding::BASE64;
 use ring::hmac;
 use serde_json::{Value, json};
@@ -7,27 +8,35 @@ use tidegate_api::{WebhookFormat, format_wall};
 use tidegate_scheduler::command::WebhookEvent;
 use tidegate_scheduler::state::webhooks::WebhookMessage;
 
-pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMessage, text: String) -> Value {
+pub(super) fn body(
+    format: WebhookFormat,
+    workspace: &str,
+    message: &WebhookMessage,
+    text: &MessageText,
+) -> Value {
     match format {
         WebhookFormat::Json => {
             let mut data = json!(message.event.data);
             data["workspace"] = workspace.into();
-            data["text"] = text.into();
+            data["text"] = text.format_plain().into();
             json!({"type": message.event.kind, "timestamp": format_wall(message.happened), "data": data})
         }
         WebhookFormat::Slack => {
-            // Escape `@` too, because other Slack-compatible chat services interpret `@channel` even in plain text.
-            let text = text
-                .replace('&', "&amp;")
-                .replace('<', "&lt;")
-                .replace('>', "&gt;")
-                .replace('@', "@\u{200b}");
-            json!({"text": text, "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false})
+            // Slack shows the code block around the sections only with `mrkdwn`.
+            let has_block = !text.sections.is_empty();
+            json!({
+                "text": text.format_for_slack(),
+                "mrkdwn": has_block,
+                "parse": "none",
+                "unfurl_links": false,
+                "unfurl_media": false,
+            })
         }
         WebhookFormat::Teams => {
             // Unlike a `TextBlock`, a `TextRun` is not rendered as Markdown.
             let to_block =
                 |line| json!({"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]});
+            let text = text.format_for_teams();
             let blocks: Vec<Value> = text.lines().filter(|line| !line.is_empty()).map(to_block).collect();
             let card = json!({"type": "AdaptiveCard", "version": "1.2", "body": blocks});
             let attachment =
@@ -55,6 +64,7 @@ pub fn summarize_event(event: &WebhookEvent) -> String {
     match event.kind.as_str() {
         "run.completed" => run("completed"),
         "run.failed" => run("failed"),
+        "run.element_failed" => run("has a failed element"),
         "run.canceled" => run("was cancelled"),
         "run.stalled" => run("is stalled"),
         "run.started" | "run.started_late" => run("started"),

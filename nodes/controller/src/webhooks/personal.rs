@@ -1,7 +1,9 @@
 //! Encrypts a person's webhook, and sends one message to it or to an email address.
 
+use super::email::SmtpStep;
 use super::post::{DeliveryError, WebhookTarget, web_url};
 use super::settings::{AddressRefusal, NotificationSettings};
+use super::text::MessageText;
 use super::{email, format_id, message};
 use crate::controller::Controller;
 use crate::rentals::on_thread;
@@ -9,19 +11,23 @@ use crate::trust::secrets::SecretError;
 use std::time::Duration;
 use thiserror::Error;
 use tidegate_api::PersonalWebhook;
+use tidegate_scheduler::command::FailedStep;
 use tidegate_scheduler::state::webhooks::WebhookMessage;
+use tidegate_scheduler::time::Millis;
 use tidegate_transport::error::SealError;
 use tidegate_transport::host_list::HostRefusal;
 
 /// The limit for a whole delivery, which a server that sends a byte now and then could otherwise prolong.
 const LONGEST_DELIVERY: Duration = Duration::from_secs(120);
+/// The pause after a refused password. A few wrong tries in a row can lock the account.
+const WRONG_PASSWORD_PAUSE: Millis = Millis::seconds(900);
 
 /// A queued message, worded for a person.
 pub struct PersonalMessage {
     pub number: u64,
     pub queued: WebhookMessage,
     pub subject: String,
-    pub text: String,
+    pub text: MessageText,
 }
 
 /// The reason why a personal message was not delivered.
@@ -33,8 +39,9 @@ pub enum PersonalError {
     Removed,
     #[error("cannot read `notifications.smtp.{key}`: {error}")]
     File { key: &'static str, error: std::io::Error },
-    #[error("the mail server did not take the message: {0}")]
-    Smtp(#[from] lettre::transport::smtp::Error),
+    /// `code` is that of the server's reply, and `None` if the connection has failed.
+    #[error("the mail server did not accept {}: {reply}", step.describe())]
+    Smtp { step: SmtpStep, code: Option<u16>, reply: String },
     #[error("the mail server does not answer")]
     Silent,
     #[error("an address is invalid: {0}")]
@@ -45,18 +52,43 @@ pub enum PersonalError {
     Secret(#[from] SecretError),
     #[error("{0}; the list is `notifications.allow_hosts` in the controller's file")]
     Host(HostRefusal),
-    #[error(transparent)]
-    Webhook(Box<dyn std::error::Error + Send + Sync>),
+    #[error("{cause}")]
+    Webhook { cause: Box<dyn std::error::Error + Send + Sync>, step: FailedStep, min_pause: Millis },
 }
 
 impl PersonalError {
-    /// Returns whether the recipient is at fault, rather than the mail server or the way to it.
+    /// Returns whether the server, the recipient or only this message must back off.
+    pub fn find_step(&self) -> FailedStep {
+        match self {
+            // A server can close the connection (421), or report the sender's daily limit (5.4.5), at any step.
+            PersonalError::Smtp { code: None | Some(421), .. } => FailedStep::Server,
+            PersonalError::Smtp { reply, .. } if reply.contains(" 5.4.5 ") => FailedStep::Server,
+            PersonalError::Smtp { step: SmtpStep::Recipient, .. }
+            | PersonalError::Refused(AddressRefusal::Domain { .. } | AddressRefusal::Malformed(_))
+            | PersonalError::Removed => FailedStep::Recipient,
+            PersonalError::Smtp { step: SmtpStep::Content, .. } | PersonalError::Content(_) => {
+                FailedStep::Message
+            }
+            PersonalError::Webhook { step, .. } => *step,
+            _ => FailedStep::Server,
+        }
+    }
+
+    /// Returns the minimum time until the next try.
+    pub fn find_min_pause(&self) -> Millis {
+        match self {
+            PersonalError::Smtp { step: SmtpStep::Login, code: Some(500..), .. } => WRONG_PASSWORD_PAUSE,
+            PersonalError::Webhook { min_pause, .. } => *min_pause,
+            _ => Millis(0),
+        }
+    }
+
+    /// Returns whether the recipient's address can never get a message.
     pub fn is_bad_recipient(&self) -> bool {
         match self {
             PersonalError::Refused(AddressRefusal::Domain { .. }) => true,
-            PersonalError::Smtp(error) => {
-                error.status().is_some_and(|code| matches!(u16::from(code), 550 | 551 | 553))
-                    && !is_policy_refusal(&error.to_string())
+            PersonalError::Smtp { code: Some(550 | 551 | 553), reply, .. } => {
+                self.find_step() == FailedStep::Recipient && !is_policy_refusal(reply)
             }
             _ => false,
         }
@@ -96,6 +128,15 @@ impl Controller {
         &self.0.handles.settings.file.notifications
     }
 
+    /// Returns the address of the portal for links, without a slash at its end.
+    pub fn find_portal_url(&self, state: &tidegate_scheduler::State) -> String {
+        let own = state.controllers().find(|(id, _)| id.0 == self.membership().id);
+        let listed = own.map(|(_, own)| own.card.http.as_str()).filter(|url| !url.is_empty());
+        let configured = self.notification_settings().portal_url.as_deref();
+        let url = configured.or(listed).or(self.0.clouds.local_url.as_deref());
+        url.unwrap_or_default().trim_end_matches('/').to_owned()
+    }
+
     /// Returns the encrypted webhook, and the wrapped key that must be stored with it.
     pub async fn seal_personal_webhook(
         &self,
@@ -118,11 +159,10 @@ impl Controller {
 
     pub async fn post_personal_message(
         &self,
-        user: &str,
-        sealed: &[u8],
+        webhook: PersonalWebhook,
         message: PersonalMessage,
     ) -> Result<(), PersonalError> {
-        let PersonalWebhook { url, format, signing_key } = self.open_personal_webhook(user, sealed).await?;
+        let PersonalWebhook { url, format, signing_key } = webhook;
         let hosts = self.notification_settings().allow_hosts.clone();
         let posted = on_thread(move || {
             let PersonalMessage { number, queued, text, .. } = message;
@@ -130,12 +170,16 @@ impl Controller {
             WebhookTarget::new(&hosts, workspace, &url, signing_key.as_deref(), format)?.post_text(
                 &format_id(number, &queued),
                 &queued,
-                text,
+                &text,
             )
         });
         posted.await.map_err(|error| match error {
             DeliveryError::Host { refusal, .. } => PersonalError::Host(refusal),
-            other => PersonalError::Webhook(Box::new(other)),
+            other => PersonalError::Webhook {
+                step: other.find_step(),
+                min_pause: other.find_min_pause(),
+                cause: Box::new(other),
+            },
         })
     }
 
@@ -151,6 +195,27 @@ impl Controller {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_is_sorted_by_its_step() {
+        use FailedStep::{Message, Recipient, Server};
+        for (step, code, reply, sorted, is_bad_recipient) in [
+            (SmtpStep::Connection, 421, "4.7.0 Try again later, closing connection. (EHLO)", Server, false),
+            (SmtpStep::Login, 535, "5.7.8 Username and Password not accepted", Server, false),
+            (SmtpStep::Sender, 550, "No such user", Server, false),
+            (SmtpStep::Recipient, 421, "4.3.2 Shutting down", Server, false),
+            (SmtpStep::Recipient, 550, "5.4.5 Daily SMTP relay limit exceeded", Server, false),
+            (SmtpStep::Recipient, 550, "5.1.1 No such user", Recipient, true),
+            (SmtpStep::Recipient, 550, "5.7.1 Relaying denied", Recipient, false),
+            (SmtpStep::Recipient, 452, "4.2.2 Mailbox full", Recipient, false),
+            (SmtpStep::Data, 550, "5.4.5 Daily user sending limit exceeded", Server, false),
+            (SmtpStep::Content, 550, "Looks like spam", Message, false),
+        ] {
+            let error =
+                PersonalError::Smtp { step, code: Some(code), reply: format!("error ({code}): {reply}") };
+            assert_eq!((error.find_step(), error.is_bad_recipient()), (sorted, is_bad_recipient), "{error}");
+        }
+    }
 
     #[test]
     fn a_refusal_to_relay_is_not_the_fault_of_the_recipient() {

@@ -2,12 +2,15 @@
 //! contain a secret.
 
 use super::message;
+use super::text::MessageText;
 use crate::trust::secrets::SecretError;
 use ring::hmac;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use thiserror::Error;
 use tidegate_api::WebhookFormat;
+use tidegate_scheduler::command::FailedStep;
 use tidegate_scheduler::state::webhooks::WebhookMessage;
+use tidegate_scheduler::time::Millis;
 use tidegate_transport::host_list::{HostList, HostRefusal};
 use ureq::http::Uri;
 
@@ -28,12 +31,40 @@ pub(super) enum DeliveryError {
     Url,
     #[error("{}{refusal}; the list is `webhooks.allow` in the controller's file", if *.redirected { "after a redirect, " } else { "" })]
     Host { refusal: HostRefusal, redirected: bool },
-    #[error("the receiver has answered with status {0}")]
-    Status(u16),
+    #[error("the receiver has answered with status {status}")]
+    Status { status: u16, retry_after: Option<Duration> },
     #[error("the receiver redirects too often, to no URL, or from HTTPS to HTTP")]
     Redirect,
     #[error("no answer: {0}")]
     NoResponse(String),
+}
+
+impl DeliveryError {
+    /// Returns whether the receiver has refused only this message, or takes none at present.
+    pub(super) fn find_step(&self) -> FailedStep {
+        match self {
+            DeliveryError::Status { status: 400 | 413 | 422, .. } => FailedStep::Message,
+            _ => FailedStep::Server,
+        }
+    }
+
+    /// Returns the time for which the receiver has asked to be left alone.
+    pub(super) fn find_min_pause(&self) -> Millis {
+        match self {
+            DeliveryError::Status { retry_after: Some(pause), .. } => {
+                Millis(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX))
+            }
+            _ => Millis(0),
+        }
+    }
+}
+
+/// Parses a `Retry-After` header, which has a date or seconds. Discord's seconds have a fraction.
+fn parse_retry_after(header: &str, now: SystemTime) -> Option<Duration> {
+    match header.trim().parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => httpdate::parse_http_date(header).ok()?.duration_since(now).ok(),
+    }
 }
 
 /// A webhook with its secrets resolved, ready for posting.
@@ -74,7 +105,8 @@ impl WebhookTarget {
 
     /// Posts `message` with the webhook id `id`, and blocks until the receiver has responded.
     pub(super) fn post(&self, id: &str, message: &WebhookMessage) -> Result<(), DeliveryError> {
-        self.post_text(id, message, message::sentence(&self.workspace, &message.event))
+        let headline = message::sentence(&self.workspace, &message.event);
+        self.post_text(id, message, &MessageText { headline, ..MessageText::default() })
     }
 
     /// Posts like [`WebhookTarget::post`], with `text` in place of the one-line description.
@@ -82,7 +114,7 @@ impl WebhookTarget {
         &self,
         id: &str,
         message: &WebhookMessage,
-        text: String,
+        text: &MessageText,
     ) -> Result<(), DeliveryError> {
         let body = message::body(self.format, &self.workspace, message, text).to_string();
         let seconds = crate::wall().0 / 1_000_000;
@@ -95,13 +127,18 @@ impl WebhookTarget {
                 request = request.header("webhook-signature", message::signature(key, id, seconds, &body));
             }
             let response = request.send(&body).map_err(|error| failure(error, redirects > 0))?;
-            let location = response.headers().get("location").and_then(|location| location.to_str().ok());
+            let get_header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
+            let location = get_header("location");
             url = match response.status().as_u16() {
                 200..300 => return Ok(()),
                 307 | 308 => {
                     location.and_then(|to| resolve_redirect(&url, to)).ok_or(DeliveryError::Redirect)?
                 }
-                status => return Err(DeliveryError::Status(status)),
+                status => {
+                    let retry_after = get_header("retry-after")
+                        .and_then(|header| parse_retry_after(header, SystemTime::now()));
+                    return Err(DeliveryError::Status { status, retry_after });
+                }
             };
         }
         Err(DeliveryError::Redirect)
@@ -131,4 +168,24 @@ fn failure(error: ureq::Error, redirected: bool) -> DeliveryError {
         ureq::Error::BadUri(_) | ureq::Error::Http(_) => return DeliveryError::Url,
         _ => "the receiver does not speak HTTP".to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(30);
+        for (header, millis) in [
+            ("60", Some(60_000)),
+            ("0.5", Some(500)),
+            ("Thu, 01 Jan 1970 00:02:00 GMT", Some(90_000)),
+            ("Thu, 01 Jan 1970 00:00:10 GMT", None),
+            ("-1", None),
+            ("soon", None),
+        ] {
+            assert_eq!(parse_retry_after(header, now), millis.map(Duration::from_millis), "{header}");
+        }
+    }
 }

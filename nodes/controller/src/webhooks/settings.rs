@@ -38,6 +38,9 @@ pub struct SmtpSettings {
     pub tls: SmtpEncryption,
     /// The sender, such as `Tidegate <tidegate@example.com>`.
     pub from: String,
+    /// The name with which the controller greets the mail server. Default: the machine's host name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hello_name: Option<String>,
     /// The name with which to authenticate.
     pub user: Option<String>,
     /// A file with the password of `user`, which is read for each message.
@@ -81,7 +84,7 @@ pub enum AddressRefusal {
     Key,
 }
 
-fn is_domain(text: &str) -> bool {
+pub(super) fn is_domain(text: &str) -> bool {
     text.split('.')
         .all(|label| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
 }
@@ -100,9 +103,14 @@ impl NotificationSettings {
         }
     }
 
-    /// Returns the settings on which all controllers should agree, which excludes the paths of files.
+    /// Returns the settings on which all controllers should agree, which excludes the paths of files and their own names.
     pub fn select_compared(&self) -> Option<NotificationSettings> {
-        let smtp = self.smtp.clone().map(|smtp| SmtpSettings { password_file: None, ca_file: None, ..smtp });
+        let smtp = self.smtp.clone().map(|smtp| SmtpSettings {
+            hello_name: None,
+            password_file: None,
+            ca_file: None,
+            ..smtp
+        });
         (!self.is_empty()).then(|| NotificationSettings { smtp, ..self.clone() })
     }
 
@@ -128,6 +136,11 @@ impl NotificationSettings {
             smtp.from.parse::<Mailbox>().is_ok(),
             "smtp.from",
             "must be an address such as `Tidegate <tidegate@example.com>`",
+        )?;
+        require(
+            smtp.hello_name.as_deref().is_none_or(is_domain),
+            "smtp.hello_name",
+            "must be a host name such as `tidegate.example.com`",
         )?;
         require(
             smtp.user.is_some() == smtp.password_file.is_some(),

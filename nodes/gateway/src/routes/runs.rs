@@ -18,6 +18,7 @@ pub(crate) mod lend;
 pub(crate) mod list;
 pub(crate) mod logs;
 pub(crate) mod many;
+pub(crate) mod outcome;
 pub(crate) mod outputs;
 mod pipeline_preview;
 pub(crate) mod resubmit;

@@ -8,29 +8,35 @@ use crate::supervision::reconciliation::Reconciliation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tidegate_controller::{Controller, wall};
-use tidegate_scheduler::command::{NotificationCommand, RunAnnouncement};
+use tidegate_scheduler::command::{NotificationCommand, RunAnnouncement, WebhookCommand};
 use tidegate_scheduler::duration::format_span;
 use tidegate_scheduler::ids::{Fence, RunId};
 use tidegate_scheduler::message::Phase;
 use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Core, State};
-use tidegate_wire::usage::AttemptUsage;
+use tidegate_wire::usage::NodeSample;
 
 const PAUSE: Duration = Duration::from_secs(3);
 /// How long GPUs must be idle before that is reported, unless an `on_idle_gpus` rule reports it earlier.
 const IDLE_AFTER: Millis = Millis::seconds(1800);
-const IDLE_PERCENT: u64 = 5;
 /// The maximum number of events of each sort in one command. The others follow in the next round.
 const BATCH: usize = 100;
 const TIME_LIMITS: [(&str, u64); 3] =
     [("run.time_limit_50", 50), ("run.time_limit_80", 80), ("run.time_limit_90", 90)];
 
-/// The time since which each attempt has left its GPUs idle. A new leader starts counting again.
+/// The time since which each attempt has left its GPUs idle.
 type IdleAttempts = BTreeMap<Fence, Millis>;
 
 /// The time limits that only the jobs of runs record, because the core keeps one only where it needs it. 0 means none.
 type JobLimits = BTreeMap<RunId, Millis>;
+
+/// What one round passes to the next. A round that fails leaves it as it is.
+#[derive(Default)]
+struct WatchMemory {
+    idle: IdleAttempts,
+    limits: JobLimits,
+}
 
 struct WatchedRuns {
     state: State,
@@ -41,38 +47,38 @@ struct WatchedRuns {
 
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let mut reconciliation = Reconciliation::new(monitor, None);
-    let (mut idle, mut limits) = (IdleAttempts::new(), JobLimits::new());
+    let mut memory = WatchMemory::default();
     loop {
         tokio::time::sleep(PAUSE).await;
-        (idle, limits) =
-            reconciliation.attempt(Box::pin(announce(app, idle, limits))).await.unwrap_or_default();
+        if let Some(next) = reconciliation.attempt(Box::pin(announce(app, &memory))).await {
+            memory = next;
+        }
     }
 }
 
-async fn announce(
-    app: &Services,
-    idle: IdleAttempts,
-    limits: JobLimits,
-) -> ReconcileResult<(IdleAttempts, JobLimits)> {
-    let Some(watched) = app.read(WatchedRuns::read).await? else {
-        return Ok((IdleAttempts::new(), JobLimits::new()));
-    };
-    let limits = load_job_limits(app, watched.list_unknown_limits(), limits).await?;
+async fn announce(app: &Services, before: &WatchMemory) -> ReconcileResult<WatchMemory> {
+    let Some(watched) = app.read(WatchedRuns::read).await? else { return Ok(WatchMemory::default()) };
+    let limits = load_job_limits(app, watched.list_unknown_limits(), before.limits.clone()).await?;
     let controller = app.controller.clone();
-    let (mut runs, mut reminders, idle, limits) = run_blocking(move || {
-        let idle = watched.find_idle(&controller, &idle);
-        Ok((watched.list_due(&idle, &limits), watched.state.list_due_reminders(watched.now), idle, limits))
+    let idle_before = before.idle.clone();
+    let (mut runs, mut reminders, memory) = run_blocking(move || {
+        let idle = watched.find_idle(&controller, &idle_before);
+        let runs = watched.list_due(&idle, &limits);
+        Ok((runs, watched.state.list_due_reminders(watched.now), WatchMemory { idle, limits }))
     })
     .await?;
+
     runs.truncate(BATCH);
     reminders.truncate(BATCH);
     if !runs.is_empty() || !reminders.is_empty() {
-        super::report(app, NotificationCommand::Announce { runs, reminders }).await?;
+        super::report(app, WebhookCommand::Notification(NotificationCommand::Announce { runs, reminders }))
+            .await?;
     }
-    Ok((idle, limits))
+    Ok(memory)
 }
 
-/// Returns the time limits of `runs`, and reads from history only those that are not `known`.
+/// Returns the time limits of `runs`, and reads from history only those that are not `known`. A job that history does
+/// not have yet is left out, and so is read again in the next round.
 async fn load_job_limits(
     app: &Services,
     mut runs: BTreeSet<RunId>,
@@ -84,23 +90,34 @@ async fn load_job_limits(
     }
     history::query(app, move |history| {
         for run in runs {
-            known.insert(run, parse_time_limit(&history.load_body(run)?.unwrap_or_default()));
+            let Some(body) = history.load_body(run)? else { continue };
+            // A stored job never changes, so another try would not help, and an error would silence all other runs.
+            let limit = parse_time_limit(&body).unwrap_or_else(|error| {
+                tracing::warn!(%run, %error, "a job cannot be read, so nobody is warned of its time limit");
+                Millis(0)
+            });
+            known.insert(run, limit);
         }
         Ok(known)
     })
     .await
 }
 
-/// Returns the time limit in the body of a run, or 0. A body that is no job has none.
-fn parse_time_limit(body: &[u8]) -> Millis {
-    let job: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-    Millis::seconds(job["limits"]["timeout"].as_u64().unwrap_or(0))
+/// Returns the time limit in the body of a run, or 0 if it has none.
+fn parse_time_limit(body: &[u8]) -> serde_json::Result<Millis> {
+    let job: serde_json::Value = serde_json::from_slice(body)?;
+    Ok(Millis::seconds(job["limits"]["timeout"].as_u64().unwrap_or(0)))
 }
 
-/// Returns whether the attempt holds GPUs, and all of them were measured and idle at the last reading.
-fn are_gpus_idle(usage: &AttemptUsage) -> bool {
-    let mut held = usage.gpus.iter().filter(|gpu| gpu.is_held).peekable();
-    held.peek().is_some() && held.all(|gpu| gpu.load_percent.latest.is_some_and(|load| load < IDLE_PERCENT))
+/// Returns since when the GPUs of an attempt have been idle, or `None` if they are not. The node measures that, so a
+/// change of leader loses nothing. `before` covers the agents of earlier releases.
+fn find_idle_start(sample: &NodeSample, fence: Fence, before: &IdleAttempts, now: Millis) -> Option<Millis> {
+    let remembered = before.get(&fence).copied();
+    if !sample.attempts.get(&fence.0)?.are_gpus_idle()? {
+        return None;
+    }
+    let measured = sample.idle_gpus.get(&fence.0).map(|idle| now.since(*idle));
+    Some(measured.or(remembered).unwrap_or(now))
 }
 
 /// Returns how old a warning at `percent` of `limit` can be, or `None` if none is due. An older one was about a limit
@@ -126,8 +143,7 @@ impl WatchedRuns {
     fn find_idle(&self, controller: &Controller, before: &IdleAttempts) -> IdleAttempts {
         let find_since = |fence: Fence| {
             let sample = controller.node_sample(self.state.attempt(fence)?.node)?;
-            are_gpus_idle(sample.attempts.get(&fence.0)?)
-                .then(|| (fence, before.get(&fence).copied().unwrap_or(self.now.time)))
+            Some((fence, find_idle_start(&sample, fence, before, self.now.time)?))
         };
         self.running.iter().filter_map(|(fence, _)| find_since(*fence)).collect()
     }
@@ -180,12 +196,33 @@ impl WatchedRuns {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tidegate_scheduler::stored;
+    use tidegate_wire::usage::GpuUsage;
 
     #[test]
     fn a_time_limit_is_read_from_the_job() {
-        assert_eq!(parse_time_limit(br#"{"limits": {"timeout": 40}}"#), Millis(40_000));
-        assert_eq!(parse_time_limit(br#"{"command": "true"}"#), Millis(0));
-        assert_eq!(parse_time_limit(b""), Millis(0));
+        assert_eq!(parse_time_limit(br#"{"limits": {"timeout": 40}}"#).unwrap(), Millis(40_000));
+        assert_eq!(parse_time_limit(br#"{"command": "true"}"#).unwrap(), Millis(0));
+        parse_time_limit(b"").unwrap_err();
+    }
+
+    #[test]
+    fn a_new_leader_learns_the_idle_time_from_the_node() {
+        let mut sample = NodeSample::default();
+        let gpu = GpuUsage { is_held: true, ..GpuUsage::default() };
+        sample.attempts.entry(7).or_default().gpus.push(gpu);
+        for (load, millis) in [(Some(0), 900), (Some(80), 10), (Some(0), 20), (None, 500), (Some(4), 30)] {
+            sample.attempts.get_mut(&7).unwrap().gpus[0].load_percent.add(load, millis);
+            sample.count_idle_time(7, millis);
+        }
+        let mut received: NodeSample = stored::read(&stored::write(&sample)).unwrap();
+        let now = Millis(1000);
+        assert_eq!(find_idle_start(&received, Fence(7), &IdleAttempts::new(), now), Some(Millis(950)));
+
+        // An agent of an earlier release sends no time, so the leader counts.
+        received.idle_gpus.clear();
+        let before = IdleAttempts::from([(Fence(7), Millis(600))]);
+        assert_eq!(find_idle_start(&received, Fence(7), &before, now), Some(Millis(600)));
     }
 
     #[test]

@@ -1,33 +1,40 @@
 //! Writes the subject and the text of a personal message.
 
-use super::DueMessage;
-use super::results::{self, FailedAttempt};
 use super::session_wording::{self, SessionEvent, SessionMessage};
-use crate::error::ReconcileResult;
-use crate::runs::{checkpoints::RunCheckpoints, live, sessions};
+use super::{DueMessage, metrics};
+use crate::error::{ReconcileResult, not_found};
+use crate::runs::checkpoints::RunCheckpoints;
+use crate::runs::live::LiveRun;
+use crate::runs::outcome::{self, LogAccess, OutcomeRequest};
+use crate::runs::{history, sessions};
 use crate::services::Services;
 use crate::waste::{self, WasteFilter};
-use tidegate_api::{WasteRow, format_wall};
-use tidegate_controller::summarize_event;
-use tidegate_scheduler::State;
+use tidegate_api::{RunOutcome, WasteRow, format_wall};
+use tidegate_controller::{KeptLines, MessageSection, MessageText, summarize_event};
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::allowance::Period;
-use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::command::WebhookEvent;
+use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::WallMicros;
+use tidegate_scheduler::{Core, State};
 
 /// The number of teams, people and runs that a weekly report names.
 const REPORT_ROWS: usize = 10;
+const FAILURES: [&str; 3] = ["run.failed", "run.timed_out", "run.element_failed"];
+const OTHER_ENDS: [&str; 3] = ["run.completed", "run.canceled", "run.dependency_failed"];
 
 struct MessageDraft<'a> {
     app: &'a Services,
     state: State,
     due: &'a DueMessage,
-    /// Whether the recipient may see what the run has printed.
-    shows_logs: bool,
+    logs: LogAccess,
+    subject: String,
     reason: String,
-    sections: String,
+    sections: Vec<MessageSection>,
+    /// What the reader can do. If it stays empty, the message has the commands for its kind of event.
+    advice: Vec<String>,
+    is_about_session: bool,
 }
 
 /// Returns the subject and the text. `is_own` tells whether they go to an address of the person's own.
@@ -35,38 +42,43 @@ pub(super) async fn write_message(
     app: &Services,
     due: &DueMessage,
     is_own: bool,
-) -> ReconcileResult<(String, String)> {
+) -> ReconcileResult<(String, MessageText)> {
     let event = &due.queued.event;
     let state = app.read(|core| core.state().fork()).await?;
     // The person may have lost their role while the message waited.
     let may_read = state.users().role(&due.user, event.data.get("workspace").map(String::as_str)).is_some();
-    let reason = event.data.get("reason").cloned().unwrap_or_default();
-    let mut draft =
-        MessageDraft { app, state, due, shows_logs: is_own && may_read, reason, sections: String::new() };
-    match draft.word_for_session().await {
-        Ok(Some(message)) => return Ok(draft.finish_for_session(message)),
-        Ok(None) => {}
-        Err(error) => tracing::debug!(%error, "cannot tell whether a message is about a session"),
+    let mut draft = MessageDraft {
+        app,
+        state,
+        due,
+        logs: if is_own && may_read { LogAccess::Shown } else { LogAccess::Hidden },
+        subject: summarize_event(event),
+        reason: event.data.get("reason").cloned().unwrap_or_default(),
+        sections: Vec::new(),
+        advice: Vec::new(),
+        is_about_session: false,
+    };
+    // The recorded reason can quote a log, as that of a pipeline does.
+    if draft.logs == LogAccess::Hidden && FAILURES.contains(&event.kind.as_str()) {
+        draft.reason.clear();
     }
-    let mut failure = None;
+
     if let Ok(id) = draft.get("run_id").parse().map(RunId) {
         // A failure must be reported even while history or the log cannot be read.
-        match draft.add_results(id).await {
-            Ok(found) => failure = found,
-            Err(error) => {
-                draft.add_section("The run's log and metrics cannot be read now", &[error.to_string()])
-            }
+        if let Err(error) = Box::pin(draft.describe_run(id)).await {
+            draft.add_section(
+                "The run's log and metrics cannot be read now",
+                vec![error.to_string()],
+                KeptLines::First,
+            );
         }
     } else if event.kind == "usage.weekly" {
         draft.add_report().await?;
     }
-    let commands = draft.list_commands(failure.as_ref());
-    draft.add_section("What you can do", &commands);
-    let subject = summarize_event(event);
-    let reason = tidegate_spec::hide_passwords(&draft.reason).replace(char::is_control, " ");
-    let (colon, link) = (if reason.is_empty() { "" } else { ": " }, draft.find_link());
-    let text = format!("Tidegate: {subject}{colon}{reason}\n{}\n{link}\n", draft.sections);
-    Ok((subject, text))
+    if draft.advice.is_empty() && !draft.is_about_session {
+        draft.advice = draft.list_commands();
+    }
+    Ok(draft.finish())
 }
 
 impl MessageDraft<'_> {
@@ -74,26 +86,125 @@ impl MessageDraft<'_> {
         self.due.queued.event.data.get(key).map_or("", String::as_str)
     }
 
-    /// Adds indented lines, so that a user's text cannot pass for a part of the message itself.
-    fn add_section(&mut self, title: &str, lines: &[String]) {
+    fn add_section(&mut self, title: &str, lines: Vec<String>, kept: KeptLines) {
         if !lines.is_empty() {
-            self.sections += &format!("\n{title}:\n");
-            self.sections
-                .extend(lines.iter().map(|line| format!("    {}\n", line.replace(char::is_control, " "))));
+            self.sections.push(MessageSection { title: title.to_owned(), lines, kept });
         }
     }
 
+    fn finish(mut self) -> (String, MessageText) {
+        let advice = std::mem::take(&mut self.advice);
+        self.add_section("What you can do", advice, KeptLines::All);
+
+        // The result of a failed build goes on with the end of the build's log.
+        let reason = tidegate_spec::hide_passwords(&self.reason).into_owned();
+        let mut lines = reason.lines();
+        let first = lines.next().map(|line| format!(": {line}")).unwrap_or_default();
+        let rest: Vec<String> = lines.map(str::to_owned).collect();
+        if !rest.is_empty() {
+            self.sections.insert(
+                0,
+                MessageSection { title: "Details".to_owned(), lines: rest, kept: KeptLines::Last },
+            );
+        }
+
+        let headline = format!("Tidegate: {}{first}", self.subject).replace(char::is_control, " ");
+        let link = self.find_link();
+        (self.subject, MessageText { headline, sections: self.sections, link })
+    }
+
+    async fn describe_run(&mut self, id: RunId) -> ReconcileResult<()> {
+        let find = move |core: &Core| Some(LiveRun::of(core, id, core.state().run(id)?));
+        let run = self.app.read(find).await?.ok_or_else(|| not_found("the run has been deleted"))?;
+        if let Some(message) = self.word_for_session(&run).await? {
+            self.is_about_session = true;
+            self.subject = message.subject;
+            message.reason.clone_into(&mut self.reason);
+            self.add_section("Your files", message.files, KeptLines::All);
+            self.advice = self.complete_commands(&message.commands);
+            return Ok(());
+        }
+
+        // A Slurm job is named by its number, which alone tells its owner little.
+        let event = &self.due.queued.event;
+        let (row, _) = history::run(self.app, id).await?;
+        if let Some(name) = row.display_name.filter(|name| *name != run.name) {
+            let mut named = WebhookEvent::clone(event);
+            named.data.insert("run".to_owned(), format!("{} ({name:.80})", run.name));
+            self.subject = summarize_event(&named);
+        }
+
+        let kind = event.kind.as_str();
+        let has_failed = FAILURES.contains(&kind);
+        let mut measured = id;
+        if has_failed || OTHER_ENDS.contains(&kind) {
+            let reader = self.due.user.clone();
+            let request =
+                OutcomeRequest { reader, logs: self.logs, element: None, names_workspace: false, has_failed };
+            let outcome = outcome::load(self.app, run.clone(), &request).await?;
+            if let Some(best) = &outcome.best_trial {
+                measured = self.state.find_run(&run.workspace, &best.name).map_or(id, |(trial, _)| trial);
+            }
+            self.add_outcome(outcome);
+        }
+
+        let title = match (measured == id, run.state.is_over()) {
+            (false, _) => "Metrics of the best trial",
+            (true, true) => "Final metrics",
+            (true, false) => "Latest metrics",
+        };
+        let metrics = metrics::list_metrics(self.app, &self.state, measured).await?;
+        self.add_section(title, metrics, KeptLines::First);
+        Ok(())
+    }
+
+    fn add_outcome(&mut self, outcome: RunOutcome) {
+        let RunOutcome { name, result, usage, best_trial, failures, log, advice, .. } = outcome;
+        if let Some(result) = result {
+            self.reason = result;
+        }
+        self.advice = advice.into_iter().map(|advice| advice.text).collect();
+        if let Some(log) = &log
+            && !self.advice.is_empty()
+        {
+            self.advice.insert(0, format!("`{}` prints the full log", log.command));
+        } else if !self.advice.is_empty() && self.logs == LogAccess::Hidden && failures.is_empty() {
+            let command = self.complete_commands(&[format!("logs {name}")]).concat();
+            self.advice.insert(0, format!("`{command}` prints the log"));
+        }
+        if best_trial.is_some() {
+            let command = self.complete_commands(&[format!("run best {name}")]).concat();
+            self.advice.push(format!("`{command}` fetches the outputs of the best trial"));
+        }
+
+        let error = log.as_ref().and_then(|log| log.error.clone());
+        self.add_section("Error", Vec::from_iter(error), KeptLines::All);
+        self.add_section("Best trial", Vec::from_iter(best_trial.map(|best| best.text)), KeptLines::All);
+        self.add_section(
+            "Failures",
+            failures.iter().map(|part| part.format_line()).collect(),
+            KeptLines::First,
+        );
+        if let Some(log) = log {
+            let whose: Vec<String> =
+                (log.run != name).then_some(log.run).into_iter().chain(log.element_name).collect();
+            let whose = if whose.is_empty() { String::new() } else { format!(" ({})", whose.join(", ")) };
+            for end in log.streams {
+                self.add_section(&format!("Last lines of {}{whose}", end.stream), end.lines, KeptLines::Last);
+            }
+        }
+        self.add_section("Use", Vec::from_iter(usage), KeptLines::All);
+    }
+
     /// Returns the words of a message about a session, or `None` if it needs those of other runs.
-    async fn word_for_session(&self) -> ReconcileResult<Option<SessionMessage>> {
-        let Ok(id) = self.get("run_id").parse().map(RunId) else { return Ok(None) };
-        let Some(job) = sessions::load_job(self.app, id).await? else { return Ok(None) };
+    async fn word_for_session(&self, run: &LiveRun) -> ReconcileResult<Option<SessionMessage>> {
+        let Some(job) = sessions::load_job(self.app, run.id).await? else { return Ok(None) };
         let kind = self.due.queued.event.kind.as_str();
         let mut is_timed_out = kind == "run.timed_out";
         if kind == "run.failed" {
-            let failure = results::find_failure(self.app, &self.state, id, self.due.queued.happened).await?;
-            is_timed_out = failure.is_some_and(|failure| failure.is_timed_out);
+            let attempts = history::load_attempts(self.app, Slot { run: run.id, element: 0 }).await?;
+            is_timed_out = history::accepted(&attempts).is_some_and(|attempt| attempt.is_timed_out());
         }
-        let run = live::run(self.app, self.get("workspace").to_owned(), self.get("run").to_owned()).await?;
         let has_unix_home = crate::homes::find_unix_user(self.app, &run.owner).is_some();
         let event = SessionEvent {
             kind,
@@ -106,7 +217,7 @@ impl MessageDraft<'_> {
         let Some(mut message) = session_wording::write(&event) else { return Ok(None) };
 
         if !message.files.is_empty() && !job.uses_home() {
-            let found = RunCheckpoints::read_as(self.app, Some(&run.owner), &run, 0).await?;
+            let found = RunCheckpoints::read_as(self.app, Some(&run.owner), run, 0).await?;
             if found.saves.first().is_some_and(|files| !files.entries.is_empty()) {
                 message.offer_own_files(&run.name);
             } else {
@@ -114,46 +225,6 @@ impl MessageDraft<'_> {
             }
         }
         Ok(Some(message))
-    }
-
-    fn finish_for_session(mut self, message: SessionMessage) -> (String, String) {
-        let SessionMessage { subject, reason, files, commands } = message;
-        self.add_section("Your files", &files);
-        self.add_section("What you can do", &self.complete_commands(&commands));
-        let colon = if reason.is_empty() { "" } else { ": " };
-        let text = format!("Tidegate: {subject}{colon}{reason}\n{}\n{}\n", self.sections, self.find_link());
-        (subject, text)
-    }
-
-    async fn add_results(&mut self, id: RunId) -> ReconcileResult<Option<FailedAttempt>> {
-        let queued = &self.due.queued;
-        let has_failed = matches!(queued.event.kind.as_str(), "run.failed" | "run.timed_out");
-        let mut failure = None;
-        if has_failed {
-            // The recorded reason can quote a log, as that of a pipeline does.
-            if !self.shows_logs {
-                self.reason.clear();
-            }
-            failure = results::find_failure(self.app, &self.state, id, queued.happened).await?;
-        }
-        let row = crate::runs::history::query(self.app, move |history| Ok(history.run(id)?)).await?;
-        self.add_section(
-            "Name",
-            &Vec::from_iter(row.and_then(|row| row.display_name).map(|name| format!("{name:.200}"))),
-        );
-        if let Some(failure) = &failure {
-            let cause = failure.plain_cause.iter().filter(|cause| **cause != self.reason);
-            let cause: Vec<String> = cause.map(|cause| format!("{}: {cause}", failure.selector)).collect();
-            self.add_section("Cause", &cause);
-            if self.shows_logs {
-                let lines = failure.read_last_lines(self.app).await?;
-                self.add_section("Last lines of the log", &lines);
-            }
-        }
-        let metrics = results::list_metrics(self.app, &self.state, id).await?;
-        let has_ended = has_failed || matches!(queued.event.kind.as_str(), "run.completed" | "run.canceled");
-        self.add_section(if has_ended { "Final metrics" } else { "Latest metrics" }, &metrics);
-        Ok(failure)
     }
 
     async fn add_report(&mut self) -> ReconcileResult<()> {
@@ -181,25 +252,17 @@ impl MessageDraft<'_> {
             lines.extend(
                 (rows.len() > REPORT_ROWS).then(|| format!("(and {} more)", rows.len() - REPORT_ROWS)),
             );
-            self.add_section(title, &lines);
+            self.add_section(title, lines, KeptLines::First);
         }
         Ok(())
     }
 
-    fn list_commands(&self, failure: Option<&FailedAttempt>) -> Vec<String> {
+    fn list_commands(&self) -> Vec<String> {
         let run = if self.get("step").is_empty() { self.get("run") } else { self.get("step") };
-        let logs = format!("logs {}", failure.map_or(run, |failure| failure.selector.as_str()));
-        let failed = failure.and_then(|failure| failure.selector.split(' ').next()).unwrap_or(run);
-        let (retry, extend) = (format!("run retry {run}"), format!("run set {failed} time=DURATION"));
+        let logs = format!("logs {run}");
+        let extend = format!("run set {run} time=DURATION");
         let commands = match self.due.queued.event.kind.as_str() {
-            _ if failure.is_some_and(|failure| failure.is_timed_out) => vec![logs, extend, retry],
-            _ if failure.is_some_and(|failure| failure.is_out_of_memory) && failed == run => {
-                match self.find_larger_memory() {
-                    Some(mib) => vec![logs, format!("run continue {run} --memory {mib}Mi")],
-                    None => vec![logs, format!("show {run}")],
-                }
-            }
-            "run.failed" | "run.timed_out" => vec![logs, retry],
+            "run.failed" | "run.timed_out" => vec![logs, format!("show {run}")],
             "run.completed" => vec![format!("show {run}"), format!("download {run}")],
             "run.started" | "run.started_late" => vec![format!("{logs} --follow")],
             "run.time_limit_50" | "run.time_limit_80" | "run.time_limit_90" => vec![extend],
@@ -228,31 +291,8 @@ impl MessageDraft<'_> {
         commands.iter().map(|command| format!("tidegate {command}{scope}")).collect()
     }
 
-    /// Returns twice the memory that the run has requested, in MiB, if its pool is sure to allow that.
-    fn find_larger_memory(&self) -> Option<u64> {
-        let id = RunId(self.get("run_id").parse().ok()?);
-        let run = self.state.run(id)?;
-        let Need::Part(part) = run.need else { return None };
-        let class = self.state.settings(id).and_then(|settings| settings.class.as_deref());
-        let has_rules = !self.state.find_run_rules(run.pool, class).is_empty();
-        let max = self.state.pool(run.pool)?.capacity().memory_mib;
-        Some(2 * part.memory_mib).filter(|mib| !has_rules && (1..=max).contains(mib))
-    }
-
     fn find_link(&self) -> String {
-        let controller = &self.app.controller;
-        let own = self
-            .state
-            .controllers()
-            .find(|(id, _)| id.0 == controller.membership().id)
-            .map(|(_, own)| own.card.http.as_str());
-        let portal = controller
-            .notification_settings()
-            .portal_url
-            .as_deref()
-            .or(own)
-            .unwrap_or_default()
-            .trim_end_matches('/');
+        let portal = self.app.controller.find_portal_url(&self.state);
         match (self.get("run"), self.get("pool"), self.get("workspace")) {
             ("", "", _) => format!("{portal}/"),
             ("", pool, workspace) => format!("{portal}/pools/{pool}?workspace={workspace}"),

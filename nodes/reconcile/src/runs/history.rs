@@ -3,7 +3,7 @@
 use crate::error::{ReconcileResult, internal, not_found};
 use crate::services::{Services, run_blocking};
 use std::io::{Read, Seek, SeekFrom};
-use tidegate_api::{RunState, remove_colours};
+use tidegate_api::{RunState, StreamEnd};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::message::{End, Report};
 use tidegate_scheduler::time::WallMicros;
@@ -12,8 +12,10 @@ use tidegate_wire::artifacts::{Artifacts, StoredLog};
 use tidegate_wire::bulk::LogStream;
 use tidegate_wire::log_copy::LOG_MAY_BE_TRUNCATED;
 
-/// The number of bytes at the end of a log that are searched for its last line.
-const LAST_LINE_BYTES: u64 = 1024;
+/// The number of bytes at the end of a log that are searched for its last lines.
+const LAST_LINES_BYTES: u64 = 64 << 10;
+/// The number of bytes at the end of the record of the streams' order that are sure to hold its last line.
+const ORDER_BYTES: u64 = 128;
 
 /// Runs the query `read` on a blocking thread, once history contains every change that the core has announced.
 pub(crate) async fn query<T: Send + 'static>(
@@ -138,20 +140,49 @@ impl HistoryAttempt {
         self.end == Some(End::TimedOut)
     }
 
-    /// Reads the last line of the attempt's standard error, as a terminal would display it, which is where most
-    /// programs report why they fail. Returns `None` unless the command has exited with an error code and left such a
-    /// line.
+    pub(crate) fn end(&self) -> Option<&End> {
+        self.end.as_ref()
+    }
+
+    /// Reads the ends of the streams that have output. The one that was written last comes last. The node masked secrets
+    /// before it wrote them.
+    pub(crate) async fn read_stream_ends(&self, app: &Services) -> ReconcileResult<Vec<StreamEnd>> {
+        let mut streams = [("stdout", self.log(LogStream::Stdout)), ("stderr", self.log(LogStream::Stderr))];
+        if let (Some(order), Some(stderr)) = (self.log(LogStream::Order), self.log(LogStream::Stderr)) {
+            // The last number of the record is the length of stderr when stdout last took over from it.
+            let record = read_tail(app, &order, ORDER_BYTES).await?;
+            if record.split_whitespace().next_back().and_then(|length| length.parse().ok())
+                >= Some(stderr.written)
+            {
+                streams.reverse();
+            }
+        }
+
+        let mut ends = Vec::new();
+        for (name, log) in streams {
+            let Some(log) = log else { continue };
+            ends.extend(StreamEnd::from_text(name, &read_tail(app, &log, LAST_LINES_BYTES).await?));
+        }
+        Ok(ends)
+    }
+
+    /// Returns the line of `streams` that most likely says why the attempt has failed. Returns `None` unless the command
+    /// has exited with an error code.
+    pub(crate) fn find_error(&self, streams: &[StreamEnd]) -> Option<String> {
+        if !matches!(self.end, Some(End::Exited { .. })) {
+            return None;
+        }
+        let line = StreamEnd::find_error(streams)?.trim_start_matches("error: ");
+        Some(line.chars().filter(|c| !c.is_control()).take(400).collect())
+    }
+
+    /// Reads the line of the attempt's log that most likely says why it has failed.
     pub async fn read_last_error(&self, app: &Services) -> Option<String> {
-        let log = self.log(LogStream::Stderr).filter(|_| matches!(self.end, Some(End::Exited { .. })))?;
         // Only warn if the log is unreadable, because the failure must be recorded even without its cause.
-        let end = read_tail(app, &log, LAST_LINE_BYTES).await.inspect_err(|error| {
+        let streams = self.read_stream_ends(app).await.inspect_err(|error| {
             tracing::warn!(fence = %self.fence, %error, "a log cannot be read now");
         });
-        let end = String::from_utf8_lossy(&end.ok()?).into_owned();
-        let line = remove_colours(end.trim_end().rsplit(['\n', '\r']).next()?);
-        let line = tidegate_spec::hide_passwords(line.trim_start_matches("error: "));
-        let line: String = line.chars().filter(|c| !c.is_control()).take(400).collect();
-        (!line.is_empty()).then_some(line)
+        self.find_error(&streams.ok()?)
     }
 
     /// Returns the attempt's state according to history. Only the core knows the exact state of an attempt that is
@@ -188,13 +219,20 @@ impl HistoryAttempt {
     }
 }
 
-pub(crate) async fn read_tail(app: &Services, log: &StoredLog, bytes: u64) -> ReconcileResult<Vec<u8>> {
-    let Some(mut reader) = app.controller.blobs().open_blob(log.digest).await? else { return Ok(Vec::new()) };
+/// Reads the whole lines among the last `bytes` of a log, or the end of a line that is longer than that.
+async fn read_tail(app: &Services, log: &StoredLog, bytes: u64) -> ReconcileResult<String> {
+    let Some(mut reader) = app.controller.blobs().open_blob(log.digest).await? else {
+        return Ok(String::new());
+    };
     let from = log.kept.saturating_sub(bytes);
     run_blocking(move || {
         let mut end = Vec::new();
         reader.seek(SeekFrom::Start(from)).and_then(|_| reader.read_to_end(&mut end)).map_err(internal)?;
-        Ok(end)
+        let text = String::from_utf8_lossy(&end);
+        Ok(match text.trim_end().split_once(['\n', '\r']) {
+            Some((_, whole_lines)) if from > 0 => whole_lines.to_owned(),
+            _ => text.into_owned(),
+        })
     })
     .await
 }

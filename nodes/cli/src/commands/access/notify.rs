@@ -82,7 +82,7 @@ impl NotifyCommand {
                 let view = client.test_notifications()?;
                 format.print(&view, format_channels)?;
                 if view.channels.iter().any(|channel| channel.waiting > 0) {
-                    note("the test message is not delivered yet, and will be retried");
+                    note("not all messages are delivered yet; those that wait will be retried");
                     return Err(CliError::Reported(1));
                 }
                 Ok(())

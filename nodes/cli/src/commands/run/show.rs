@@ -9,7 +9,7 @@ use crate::commands::submit::describe_commit;
 use crate::error::CliError;
 use crate::failures::{SameFailures, failure_table, fetch_failures, part_name};
 use crate::follow::trials;
-use crate::log::failure::{last_lines, suggest_remedies};
+use crate::outcome;
 use crate::output::OutputFormat;
 use crate::printable::one_line;
 use crate::table::{between, count, elements, labels, mib, pairs, span, table_without_empty};
@@ -76,9 +76,6 @@ impl RunShowArgs {
                 Err(error) => details.notes.push(format!("outputs in datastores are not shown: {error}")),
             }
         }
-        if is_table {
-            details.notes.extend(crate::advice::build_advice(client, &details));
-        }
         // The instances of a distributed run share one tracked run.
         let element = if details.gang.is_some() { 0 } else { details.element };
         let tracked = find_tracked(client, &format!("{name}[{element}]"))?;
@@ -89,9 +86,7 @@ impl RunShowArgs {
             _ => String::new(),
         };
         let tracked = tracked.filter(|run| !run.params.is_empty() || !run.metrics.is_empty());
-        let cause = is_table.then(|| last_lines(client, &details, Some(details.element))).flatten();
-        let cause =
-            cause.map(|lines| [vec![lines.clone()], suggest_remedies(&details, &lines)].concat().join("\n"));
+        let cause = if is_table { outcome::describe(client, &details) } else { None };
         format.print(&ShownRun { details, goodput, failures, tracked, tree, trials }, |run| {
             let failures = run.failure_table(client);
             page(&run.details, run.goodput.as_ref())

@@ -3,15 +3,15 @@
 
 use super::buildable::{find_pool, status_for};
 use crate::error::CliError;
-use crate::log::failure::find_package_list;
+use crate::log::packages::find_package_list;
 use crate::output::note;
-use crate::shell_record::UnusedEnvironment;
 use crate::this_machine::FOREIGN_SYSTEM;
 use anyhow::Context as _;
 use std::path::{Component, Path, PathBuf};
 use tidegate_client::Client;
 use tidegate_os::env_vars::{CONDA_PREFIX, PATH, TIDEGATE_ENVIRONMENT, VIRTUAL_ENV};
 use tidegate_os::search_path::is_executable;
+use tidegate_spec::shell_record::UnusedEnvironment;
 use tidegate_spec::{CommandJob, EnvironmentRef};
 
 /// The value of `--environment` that selects the environment that is active in the shell.

@@ -49,7 +49,7 @@ impl EnvironmentBuildArgs {
                 note(format_args!("the environment is ready: {made}"));
                 Ok(())
             }
-            _ if crate::log::failure::allows_venv(&run) => {
+            _ if crate::log::packages::allows_venv(&run) => {
                 note(
                     "nothing was built, because the node has neither uv nor a suitable Python with `venv`; install uv there",
                 );

@@ -10,7 +10,6 @@ use super::{SubmitArgs, checkpoint_dir};
 use crate::error::CliError;
 use crate::output::note;
 use crate::printable::one_line;
-use crate::shell_record::{GIT_DIRECTORY, ShellRecord, UnusedEnvironment};
 use crate::upload::{
     first_few, gather_files_as, is_supplied, note_code, preview_files, send_files, warn_about_named,
 };
@@ -18,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_client::{Client, CodeOptions};
 use tidegate_spec::recorded::CHECKOUT;
+use tidegate_spec::shell_record::{GIT_DIRECTORY, ShellRecord, UnusedEnvironment};
 use tidegate_spec::{CommandJob, LocalPathRole};
 use tidegate_store::{IgnoredPath, find_credentials, is_home_or_root, is_recreated, open_root};
 use tidegate_types::sorting::CompactSort;
@@ -81,7 +81,9 @@ impl SubmitArgs {
         }
         let record = code.map(|code| self.compare_with_shell(&code, job, ignored, is_typed));
         let record = ShellRecord { environment, ..record.unwrap_or_default() };
-        record.summarize().into_iter().for_each(note);
+        if let Some(summary) = record.summarize() {
+            note(one_line(&summary));
+        }
         job.properties.extend(record.to_properties());
         Ok(earlier_job)
     }

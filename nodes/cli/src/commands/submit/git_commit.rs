@@ -1,7 +1,6 @@
 //! Records the git commit of a job's code in its properties, under the names that Azure ML uses.
 
 use super::git_version::find_version;
-use crate::shell_record::GIT_DIRECTORY;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use tidegate_api::RunDetails;
 use tidegate_os::command::run_with_timeout;
 use tidegate_os::env_vars::GIT_DIR;
 use tidegate_spec::recorded::{GIT_BRANCH, GIT_COMMIT, GIT_DIRTY, GIT_VERSION};
+use tidegate_spec::shell_record::GIT_DIRECTORY;
 use tidegate_spec::{CommandJob, LocalPathRole};
 
 const GIT_TIMEOUT: Duration = Duration::from_secs(20);

@@ -4,7 +4,6 @@ use super::placed_input::{PlacedInput, add_omitted_paths};
 use super::run_source::RunSource;
 use crate::error::CliError;
 use crate::output::note;
-use crate::shell_record::GIT_DIRECTORY;
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 use std::path::{Component, Path, PathBuf};
@@ -14,6 +13,7 @@ use tempfile::TempDir;
 use tidegate_client::{Client, ClientError, IncludedPath, UploadError};
 use tidegate_os::command::exchange;
 use tidegate_os::env_vars::PATH;
+use tidegate_spec::shell_record::GIT_DIRECTORY;
 use tidegate_store::find_credentials;
 
 /// The timeout of each git command, long enough for a large repository on a network file system.

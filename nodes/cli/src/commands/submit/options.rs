@@ -75,7 +75,7 @@ pub(super) struct JobKeyOptions {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(hide_possible_values = true)]
     cross_bookings: Option<bool>,
-    /// Events to be told about, such as `started,failed`, or `none`
+    /// Events to be told about, such as `failed`, `default,saved` or `none`
     #[arg(long, value_name = "EVENTS", value_delimiter = ',')]
     notify: Vec<String>,
     /// Send this run's email to another address; can be repeated

@@ -13,7 +13,6 @@ use crate::commands::run::names::{NameUse, resolve_name};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
-use crate::shell_record::{ShellRecord, UnusedEnvironment};
 use crate::upload::{GatheredFiles, gather_pipeline_as, send_files};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +21,7 @@ use tidegate_api::{SubmitRequest, friendly_name};
 use tidegate_client::{Client, ClientError, CodeOptions};
 use tidegate_spec::changes::{mentions, set, set_entry};
 use tidegate_spec::recorded::CHECKOUT;
+use tidegate_spec::shell_record::{ShellRecord, UnusedEnvironment};
 use tidegate_spec::{
     CompiledPipeline, DataPath, FindComponent, PipelineDocument, PipelinePlan, SpecError, SpecProblem,
     nearest,
@@ -314,7 +314,9 @@ fn find_trial_code(sweep: &PipelineDocument, folder: &Path) -> Option<PathBuf> {
 }
 
 fn store_record(sweep: &mut PipelineDocument, record: &ShellRecord) {
-    record.summarize().into_iter().for_each(note);
+    if let Some(summary) = record.summarize() {
+        note(crate::printable::one_line(&summary));
+    }
     for (name, value) in record.to_properties() {
         sweep.json["properties"][name] = json!(value);
     }

@@ -8,12 +8,16 @@ use crate::problem::{ApiError, ApiResult, bad_request};
 use actix_web::{HttpResponse, delete, get, post, put, web};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-use tidegate_api::{ChannelStatus, KnownEvent, NotificationsPut, NotificationsView, WeeklyReportScope};
+use tidegate_api::{
+    ChannelStatus, KnownEvent, NotificationsPut, NotificationsView, WebhookFormat, WeeklyReportScope,
+};
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::{AccessRole, principal};
 use tidegate_scheduler::command::{ClientCommand, NotificationCommand, PersonalChannel, WebhookCommand};
-use tidegate_scheduler::notification::{DEFAULT_EVENTS, EVENTS, find_event};
-use tidegate_scheduler::state::webhooks::Subscriber;
+use tidegate_scheduler::notification::{
+    DEFAULT_CHOICE, DEFAULT_EVENTS, EVENTS, find_event, is_reader_default,
+};
+use tidegate_scheduler::state::webhooks::{MailOutage, Subscriber};
 
 const TEST_WAIT: Duration = Duration::from_secs(25);
 
@@ -110,12 +114,25 @@ pub(crate) async fn send_test(app: web::Data<App>, caller: Caller, key: Idempote
         return Err(bad_request("you have reached the limit on messages; try again in an hour"));
     }
     let started = Instant::now();
-    let is_pending =
-        |person: Subscriber| person.queues.values().any(|queue| queue.waiting() > 0 && queue.failures == 0);
-    while started.elapsed() < TEST_WAIT && is_pending(load_subscriber(&app, user).await?) {
+    while started.elapsed() < TEST_WAIT && has_due_message(&app, user).await? {
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     respond(&app, user).await
+}
+
+/// Returns whether a message of `user` waits for its turn, rather than for a back-off to end.
+async fn has_due_message(app: &App, user: &str) -> ApiResult<bool> {
+    let user = user.to_owned();
+    app.catch_up().await?;
+    app.read(move |core| {
+        let state = core.state();
+        let mut queues = state.find_subscriber(&user).into_iter().flat_map(|person| &person.queues);
+        queues.any(|(channel, queue)| {
+            let is_down = *channel == PersonalChannel::Email && state.find_mail_outage().is_some();
+            !is_down && queue.list_due(state.now()).next().is_some()
+        })
+    })
+    .await
 }
 
 fn wrap(command: NotificationCommand) -> ClientCommand {
@@ -135,7 +152,8 @@ fn require_person(caller: &Caller) -> ApiResult<&str> {
 fn parse_events(names: &[String]) -> ApiResult<BTreeSet<String>> {
     let mut events = BTreeSet::new();
     for name in names.iter().filter(|name| *name != "none") {
-        if name == "default" {
+        if name == DEFAULT_CHOICE {
+            events.insert(DEFAULT_CHOICE);
             events.extend(DEFAULT_EVENTS);
             continue;
         }
@@ -161,13 +179,18 @@ async fn respond(app: &App, user: &str) -> ApiResult {
         Some(sealed) => Some(app.controller.open_personal_webhook(user, sealed).await?.format),
         None => None,
     };
+    let has_only_json = webhook_format == Some(WebhookFormat::Json) && subscription.email.is_none();
+    let is_sent = |kind: &str| {
+        person.wants(kind) || (!has_only_json && is_reader_default(subscription.events.as_ref(), kind))
+    };
+    let outage = app.read(|core| core.state().find_mail_outage().cloned()).await?;
     Ok(HttpResponse::Ok().json(NotificationsView {
         user: user.to_owned(),
         email: subscription.email.clone(),
         webhook_format,
         events: EVENTS
             .into_iter()
-            .filter(|(name, _)| person.wants(name))
+            .filter(|(name, _)| is_sent(name))
             .map(|(name, _)| name.to_owned())
             .collect(),
         weekly_report: match (subscription.has_weekly_report, subscription.reports_on_others) {
@@ -176,7 +199,7 @@ async fn respond(app: &App, user: &str) -> ApiResult {
             (true, true) => WeeklyReportScope::All,
         },
         suppressed: person.suppressed,
-        channels: list_channels(user, &person),
+        channels: list_channels(user, &person, outage.as_ref()),
         allowed_domains: settings.list_email_domains().to_vec(),
         allows_webhooks: !settings.allow_hosts.is_empty(),
         known_events: EVENTS
@@ -185,20 +208,35 @@ async fn respond(app: &App, user: &str) -> ApiResult {
     }))
 }
 
-fn list_channels(user: &str, person: &Subscriber) -> Vec<ChannelStatus> {
-    let channels = person.queues.iter().map(|(channel, queue)| ChannelStatus {
-        user: user.to_owned(),
-        channel: if *channel == PersonalChannel::Email { "email" } else { "webhook" }.to_owned(),
-        waiting: queue.waiting() as u64,
-        delivered: queue.delivered,
-        dropped: queue.dropped,
-        failures: queue.failures,
-        last_failure: queue.last_failure.as_ref().map(|(_, reason)| reason.clone()),
-    });
-    channels.collect()
+fn list_channels(user: &str, person: &Subscriber, outage: Option<&MailOutage>) -> Vec<ChannelStatus> {
+    let mut channels = Vec::new();
+    for (channel, queue) in &person.queues {
+        let is_email = *channel == PersonalChannel::Email;
+        let mut status = ChannelStatus {
+            user: user.to_owned(),
+            channel: if is_email { "email" } else { "webhook" }.to_owned(),
+            waiting: queue.waiting() as u64,
+            delivered: queue.delivered,
+            dropped: queue.dropped,
+            failures: queue.failures,
+            last_failure: queue.last_failure.as_ref().map(|(_, reason)| reason.clone()),
+        };
+        // The mail server is tried for one person at a time, but its failure is why everyone's email waits.
+        if let Some(outage) = outage
+            && is_email
+            && status.waiting > 0
+        {
+            status.failures = status.failures.max(outage.back_off.failures);
+            status.last_failure = Some(outage.reason.clone());
+        }
+        channels.push(status);
+    }
+    channels
 }
 
 pub(crate) fn list_failing(state: &State) -> Vec<ChannelStatus> {
-    let all = state.list_subscribers().flat_map(|(user, person)| list_channels(user, person));
+    let all = state
+        .list_subscribers()
+        .flat_map(|(user, person)| list_channels(user, person, state.find_mail_outage()));
     all.filter(|channel| channel.failures > 0 && channel.waiting > 0).collect()
 }

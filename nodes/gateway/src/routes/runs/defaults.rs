@@ -2,6 +2,7 @@
 
 use crate::live_view::LiveRun;
 use std::collections::BTreeMap;
+use tidegate_reconcile::runs::restored_job::find_default_time;
 use tidegate_scheduler::duration::span;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::stall::StallAction;
@@ -46,14 +47,7 @@ pub(super) fn list_defaults(run: &LiveRun, job: &CommandJob) -> BTreeMap<String,
     all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
 }
 
-/// Returns the run's time limit if it comes from the pool.
-pub(super) fn find_default_time(run: &LiveRun, job: &CommandJob) -> Option<Millis> {
-    let is_stated = job.limits.is_some_and(|limits| limits.timeout.is_some());
-    let of_pool = run.rules.defaults.time.or(run.rules.limits.time);
-    of_pool.filter(|_| !is_stated && run.settings.attempts.time_limit == of_pool)
-}
-
 /// Formats an amount of memory as job and pool files spell it.
 pub(crate) fn format_memory(mib: u64) -> String {
-    if mib.is_multiple_of(1024) { format!("{}Gi", mib / 1024) } else { format!("{mib}Mi") }
+    tidegate_api::LimitRaise::format_memory(mib)
 }

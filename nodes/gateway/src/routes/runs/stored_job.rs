@@ -1,16 +1,13 @@
 //! Loads the job of a run as a [`StoredJob`], from which copies are made.
 
-use super::defaults::find_default_time;
 use crate::app::{App, run_blocking};
 use crate::history_view;
 use crate::live_view::{self, LiveRun};
 use crate::problem::{ApiResult, bad_request, internal};
-use serde_json::{Value, json};
-use tidegate_api::RunSettings;
+use serde_json::Value;
+use tidegate_reconcile::runs::restored_job::restore_command;
 use tidegate_reconcile::stored_job::StoredJob;
 use tidegate_scheduler::Refusal;
-use tidegate_spec::CommandJob;
-use tidegate_store::ContentAddress;
 
 /// Loads the job of a run, to be submitted once more.
 pub(super) async fn load_for_resubmission(app: &App, workspace: String, name: &str) -> ApiResult<StoredJob> {
@@ -57,42 +54,6 @@ pub(crate) async fn load_as_template(app: &App, workspace: &str, name: &str) -> 
 /// Returns the number of elements, if the run is an array.
 fn count_elements(run: &LiveRun) -> Option<u32> {
     (run.count > 1 && run.gang.is_none()).then_some(run.count)
-}
-
-/// Returns the job that is stored in `body`, with the settings that only the core keeps added back.
-fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
-    let mut job = CommandJob::from_json_bytes(body).map_err(internal)?;
-    let settings = RunSettings::from(&run.settings);
-    job.tidegate.code_times =
-        run.settings.attempts.code_times.map(|blob| ContentAddress::Blob(blob.into()).to_string());
-    job.tidegate.keep_files = settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
-    job.tidegate.class = settings.class;
-    // These requirements include those that were translated from a batch script's constraint.
-    job.tidegate.require.extend(settings.require);
-    job.tidegate.machines = settings.machines;
-    job.tidegate.exclude_machines = settings.exclude_machines;
-    job.tidegate.distinct_machines =
-        (settings.distinct_machines && job.tidegate.slurm.is_none()).then_some(true);
-    job.tidegate.cross_bookings = settings.cross_bookings;
-    if let Some(mib) = settings.gpu_memory_mib {
-        job.tidegate.gpu_memory = Some(format!("{mib}Mi").parse().map_err(internal)?);
-    }
-    if settings.same_gpu_model {
-        job.tidegate.same_gpu_model = Some(true);
-    }
-    // Omit a time limit that was the pool's default, because the copy may go to a pool with a different default.
-    if let Some(timeout) = settings.timeout.filter(|_| find_default_time(run, &job).is_none()) {
-        job.limits.get_or_insert_default().timeout = Some(timeout);
-    }
-    // The addresses are left out, because every reader sees this job and anyone may repeat it.
-    if let Some(events) = run.settings.notifications.as_ref().and_then(|own| own.events.as_ref()) {
-        job.tidegate.notify =
-            if events.is_empty() { vec!["none".to_owned()] } else { events.iter().cloned().collect() };
-    }
-    if run.settings.survives_silence {
-        job.tidegate.on_disconnect = Some(tidegate_spec::OnDisconnect::Continue);
-    }
-    Ok(json!(job))
 }
 
 /// Returns the document of a pipeline as it was submitted. Like the copy of a command job, it has no name, parent or

@@ -1,42 +1,42 @@
 //! Records how a run differs from the shell that submitted it. `submit` stores the record in the job's properties, and
-//! the commands that report a failure print the relevant part.
+//! the summary of a failed run has the relevant part.
 
-use crate::printable::one_line;
-use crate::upload::{MAX_NAMED, first_few};
-use std::collections::BTreeMap;
-use std::path::Path;
-use tidegate_spec::recorded::{
+use super::recorded::{
     DIRECTORY_NAME, INCLUDED_PATHS, MISSING_PATHS, SUGGESTED_ENVIRONMENT, UNUSED_ENVIRONMENT,
 };
+use std::collections::BTreeMap;
+use std::path::Path;
 use tidegate_types::action::quoted;
 
-pub(crate) const GIT_DIRECTORY: &str = ".git";
+pub const GIT_DIRECTORY: &str = ".git";
 /// The maximum number of values of `--include` that are recorded.
 const MAX_REPEATED: usize = 20;
+/// The maximum number of files that a message names.
+pub const MAX_NAMED: usize = 5;
 
 /// The shell's active environment, which the run does not use.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct UnusedEnvironment {
-    pub(crate) path: String,
+pub struct UnusedEnvironment {
+    pub path: String,
     /// The value of `--environment` that would give the run its packages.
-    pub(crate) suggestion: String,
+    pub suggestion: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ShellRecord {
-    pub(crate) environment: Option<UnusedEnvironment>,
+pub struct ShellRecord {
+    pub environment: Option<UnusedEnvironment>,
     /// The paths that are missing from the run, relative to the code directory. Paths above it start with `../`, and
     /// `DIRECTORY/*` stands for many files.
-    pub(crate) missing: Vec<String>,
+    pub missing: Vec<String>,
     /// The values of `--include`. A hint repeats them, or following it would bring back the failure before.
-    pub(crate) included: Vec<String>,
-    pub(crate) directory_name: Option<String>,
+    pub included: Vec<String>,
+    pub directory_name: Option<String>,
 }
 
 impl ShellRecord {
     /// Reads the record from a run's `properties`. Anybody can set these properties, so a malformed list counts as
     /// empty.
-    pub(crate) fn from_properties(properties: &BTreeMap<String, Option<String>>) -> ShellRecord {
+    pub fn from_properties(properties: &BTreeMap<String, Option<String>>) -> ShellRecord {
         let get = |name: &str| properties.get(name)?.clone();
         let parse_list = |name: &str| {
             get(name).and_then(|list| serde_json::from_str::<Vec<String>>(&list).ok()).unwrap_or_default()
@@ -50,7 +50,7 @@ impl ShellRecord {
         }
     }
 
-    pub(crate) fn to_properties(&self) -> Vec<(String, Option<String>)> {
+    pub fn to_properties(&self) -> Vec<(String, Option<String>)> {
         let environment = self.environment.as_ref();
         // A URL may hold a password or a signature, which the properties would show.
         let hide = |value: &String| match value.split_once('=') {
@@ -73,7 +73,7 @@ impl ShellRecord {
     }
 
     /// Summarises the whole record in one line. Returns `None` if the record is empty.
-    pub(crate) fn summarize(&self) -> Option<String> {
+    pub fn summarize(&self) -> Option<String> {
         let environment = self.environment.as_ref().map(|UnusedEnvironment { path, suggestion }| {
             format!("does not use the active environment {path} (see `--environment {}`)", quoted(suggestion))
         });
@@ -81,8 +81,7 @@ impl ShellRecord {
         let option = if paths.iter().all(|path| is_above(path)) { "" } else { " (see `--include`)" };
         let missing = (!paths.is_empty()).then(|| format!("lacks {}{option}", first_few(&paths)));
         let parts: Vec<String> = environment.into_iter().chain(missing).collect();
-        (!parts.is_empty())
-            .then(|| one_line(&format!("unlike your shell, the run {}", parts.join(", and "))).into_owned())
+        (!parts.is_empty()).then(|| format!("unlike your shell, the run {}", parts.join(", and ")))
     }
 
     /// Returns the options that the run had, followed by one for each of `values`.
@@ -94,21 +93,18 @@ impl ShellRecord {
 
     /// Returns the remedy for a run that misses a file after it has waited for the run `earlier`. A local file of that
     /// name would be an older result.
-    pub(crate) fn suggest_earlier_run(&self, earlier: &str, log: &str) -> Option<String> {
+    pub(super) fn suggest_earlier_run(&self, earlier: &str, log: &str) -> Option<String> {
         let misses_file = log.contains("No such file")
             || log.contains("FileNotFound")
             || self.missing.iter().any(|path| !is_git(path) && is_mentioned(path, log));
         let options = self.format_options(&[&format!("run:{earlier}")]);
         misses_file.then(|| {
-            one_line(&format!(
-                "the run only waited for run {earlier}; to start with its files, submit with `{options}`"
-            ))
-            .into_owned()
+            format!("the run only waited for run {earlier}; to start with its files, submit with `{options}`")
         })
     }
 
     /// Returns a line with its remedy for each difference that may have caused a failure whose log ends with `log`.
-    pub(crate) fn explain_failure(&self, log: &str) -> Vec<String> {
+    pub(super) fn explain_failure(&self, log: &str) -> Vec<String> {
         if let Some((environment, program)) = find_missing_environment(log) {
             let change = if program == "activate" {
                 "leave out its activation".to_owned()
@@ -119,7 +115,7 @@ impl ShellRecord {
                 "virtual environments are not uploaded; {change}, and submit with `--environment {}`",
                 quoted(environment)
             );
-            return vec![one_line(&line).into_owned()];
+            return vec![line];
         }
         let all = || self.missing.iter().map(String::as_str);
         let mentioned: Vec<&str> = all().filter(|path| is_mentioned(path, log)).collect();
@@ -165,7 +161,7 @@ impl ShellRecord {
                 quoted(suggestion)
             )
         }));
-        lines.iter().map(|line| one_line(line).into_owned()).collect()
+        lines
     }
 }
 
@@ -179,6 +175,13 @@ fn find_missing_environment(log: &str) -> Option<(&str, &str)> {
         (is_environment && !directory.is_empty() && !directory.starts_with('/'))
             .then_some((directory, program))
     })
+}
+
+/// Joins the first [`MAX_NAMED`] of `paths` with commas, and appends the number of remaining ones.
+pub fn first_few(paths: &[&str]) -> String {
+    let (named, others) = paths.split_at(paths.len().min(MAX_NAMED));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    format!("{}{more}", named.join(", "))
 }
 
 fn is_above(path: &str) -> bool {
