@@ -48,6 +48,8 @@ pub(crate) struct DemandBounds {
     pub(crate) rises_at: Millis,
     /// The highest band that any run in the branch has by its priority alone, without promotions.
     pub(crate) priority_band: Band,
+    /// The lowest such band.
+    pub(crate) min_priority_band: Band,
 }
 
 pub(super) fn key(demand: &Demand) -> KdKey {
@@ -79,6 +81,7 @@ impl KdBounds for DemandBounds {
             queued: self.queued.min(other.queued),
             rises_at: self.rises_at.min(other.rises_at),
             priority_band: self.priority_band.max(other.priority_band),
+            min_priority_band: self.min_priority_band.min(other.min_priority_band),
         }
     }
 }

@@ -225,7 +225,8 @@ impl ShapeQueue {
         let (first, QueuedRun { queued, .. }) = self.first?;
         let rises_at = self.promotions().map(|(_, at)| at).min().unwrap_or(Millis::NEVER);
         let priority_band = self.list_priority_bands().next()?;
-        Some(DemandBounds { min: demand, first, queued, rises_at, priority_band })
+        let min_priority_band = self.list_priority_bands().last()?;
+        Some(DemandBounds { min: demand, first, queued, rises_at, priority_band, min_priority_band })
     }
 
     fn remove(&mut self, rank: Rank) {

@@ -200,6 +200,20 @@ impl<'a> PoolScenario<'a> {
         self.at == self.view.input.now && self.find_stops_end().is_none() && self.stopped.is_empty()
     }
 
+    /// Lists the nodes on which `need` may fit. All others are too full now, and the scenario frees nothing on them.
+    pub(super) fn list_possible_hosts(&self, need: &Need) -> BTreeSet<NodeId> {
+        if self.ended == EndedAttempts::All {
+            return BTreeSet::from_iter(self.view.list_ready_nodes());
+        }
+
+        let mut nodes = self.freed_nodes.clone();
+        nodes.extend(self.timeline.list_nodes_of_ended_starts(self.at));
+        if let Some(pool) = self.view.nodes.pool(self.view.id) {
+            nodes.extend(pool.hosts(need).into_iter().map(|(node, _)| node));
+        }
+        nodes
+    }
+
     /// Lists what `run` must leave on `node` to reservations and to the scenario's starts.
     fn list_holds(&self, node: NodeId, run: RunId) -> Vec<Hold> {
         let mut holds = Vec::new();

@@ -20,8 +20,8 @@ use crate::cpu::own_micros;
 use crate::report::{BenchFigure, BenchReport, FigureBound};
 
 const NODES: u32 = 80;
-/// The target in seconds. Release 0.5.0 took 460 s on the machine of docs/design/benchmarks.md.
-const SECONDS: f64 = 460.0 / 5.0;
+/// The target in seconds. Release 0.5.0 took 110 s for this load; see docs/design/benchmarks.md.
+const SECONDS: f64 = 110.0 / 5.0;
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report

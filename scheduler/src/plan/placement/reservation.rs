@@ -466,9 +466,12 @@ impl<'a> StartSearch<'a> {
             let holds = self.list_holds(id);
             let later = self.restrict(id, node.find_window(&holds, horizon, Millis::NEVER), now);
             let at_once = self.restrict(id, node.find_opening(&holds, now, Millis::NEVER), now);
-            let shortfalls = [later, at_once].map(|window| node.measure_shortfall(&window, &demand.need));
-            hosts
-                .push((shortfalls, HostCapacity { node: id, known: later.count_fitting(&demand.need), max }));
+            let shortfall = node.measure_shortfall(&later, &demand.need);
+            let shortfall_now =
+                if at_once == later { shortfall } else { node.measure_shortfall(&at_once, &demand.need) };
+
+            let known = later.count_fitting(&demand.need);
+            hosts.push(([shortfall, shortfall_now], HostCapacity { node: id, known, max }));
         }
 
         hosts.sort_unstable_by_key(|(shortfalls, host)| (*shortfalls, host.node));

@@ -134,11 +134,18 @@ impl PoolTimeline {
 
     /// Plans the rest of the pass with stated times instead of predicted ones.
     pub(crate) fn use_stated_times(&mut self, view: PoolInPass<'_>) {
-        let attempts =
-            view.list_ready_nodes().into_iter().flat_map(|node| view.input.state.attempts_on(node));
-        let ends =
-            attempts.map(|(_, attempt)| (predict_end(attempt.stated_end(), view.input.now), attempt.node));
-        self.stated_ends = Some(ends.filter(|(end, _)| *end != Millis::NEVER).collect());
+        let state = view.input.state;
+        let is_ready = |id| state.node(id).is_some_and(|node| node.pool == view.id && node.is_ready());
+
+        // One scan of all attempts is much cheaper than looking up those of each node.
+        let mut ends = BTreeSet::new();
+        for (_, attempt) in state.attempts() {
+            let end = predict_end(attempt.stated_end(), view.input.now);
+            if end != Millis::NEVER && is_ready(attempt.node) {
+                ends.insert((end, attempt.node));
+            }
+        }
+        self.stated_ends = Some(ends);
         self.cache.take();
     }
 
@@ -220,6 +227,11 @@ impl PoolTimeline {
             self.started.insert((node, self.started.len()), (until, amount()));
             self.started_ends.insert((until, node));
         }
+    }
+
+    /// Lists the nodes on which an element that the pass has started should have ended by the time `at`.
+    pub(crate) fn list_nodes_of_ended_starts(&self, at: Millis) -> impl Iterator<Item = NodeId> {
+        self.started_ends.iter().take_while(move |(end, _)| *end <= at).map(|(_, node)| *node)
     }
 
     /// Adds a reservation with the amount that it holds on each node, where `None` means the whole node.

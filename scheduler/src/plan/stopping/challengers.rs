@@ -337,6 +337,13 @@ impl<'a> StopSupply<'a> {
         is_open: &dyn Fn(RunId) -> bool,
         plan: &mut Plan,
     ) -> Vec<Vec<(RunId, &'a Run)>> {
+        // A round below every run's band would visit the whole queue, and select nobody.
+        if let ChallengerRound::Owners(band) | ChallengerRound::Everyone(band) = round
+            && queue.demands().all(|(_, root)| root.bounds.min_priority_band > band)
+        {
+            return Vec::new();
+        }
+
         let roots = queue.demands().filter(|(_, root)| self.may_help(scenario, round, root));
         let roots = roots.map(|(lane, root)| (lane, root.bounds.first, root));
         let mut walk = QueueWalk::new(self.view.input, self.view.pool, roots);

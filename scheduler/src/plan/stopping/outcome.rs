@@ -23,7 +23,7 @@ pub(super) struct StopProblem<'a> {
     pub(super) base: PoolScenario<'a>,
     pub(super) challenger: &'a Challenger<'a>,
     pub(super) who: Eligibility,
-    /// The nodes on which the challenger may start.
+    /// The nodes on which the challenger may start, in order of their ids.
     pub(super) nodes: &'a [NodeId],
     /// The number of borrowed members that must stop because of the workspace's limit on running elements.
     pub(super) missing_slots: usize,

@@ -16,9 +16,11 @@ use crate::plan::queue::shares::PoolShares;
 use crate::plan::scenario::PoolScenario;
 use crate::policy::{Band, Preemption};
 use crate::resources::{Need, Resources};
+use crate::state::quota::Ratio;
 use crate::state::runs::Run;
 use crate::time::Millis;
 use crate::version;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest time for which a run waits for an elastic run's next checkpoint.
@@ -96,6 +98,8 @@ pub(super) struct Challenger<'a> {
     pub(super) outlook: StopOutlook,
     /// The attempts that use what is booked for the run, each with the name of the booking.
     intruders: BTreeMap<Fence, &'a str>,
+    /// The share that the run's team reaches if the run starts. It is compared with that of every unit.
+    team_share: OnceCell<Ratio>,
 }
 
 /// Lists the attempts that use booked resources which the run `id` could use, each with the name of the booking.
@@ -138,6 +142,7 @@ impl<'a> Challenger<'a> {
             is_owner: false,
             outlook: StopOutlook::Now,
             intruders: list_intruders(scenario, id, run),
+            team_share: OnceCell::new(),
         }
     }
 
@@ -148,7 +153,7 @@ impl<'a> Challenger<'a> {
 
     /// Returns the same challenger with another number of members.
     pub(super) fn with_members(&self, members: u32) -> Challenger<'a> {
-        Challenger { demand: Demand { members, ..self.demand }, ..self.clone() }
+        Challenger { demand: Demand { members, ..self.demand }, team_share: OnceCell::new(), ..self.clone() }
     }
 
     /// Returns how far the challenger may take another team below its guarantee, as a last resort.
@@ -160,6 +165,12 @@ impl<'a> Challenger<'a> {
     pub(super) fn measure_size(&self) -> u64 {
         let capacity = self.view.pool.capacity();
         self.run.need.on(capacity).dominant_part(capacity) * u64::from(self.demand.members)
+    }
+
+    fn find_reached_share(&self) -> Ratio {
+        *self
+            .team_share
+            .get_or_init(|| self.shares.find_team_share(self.run.team(), self.measure_size() as i64))
     }
 
     fn is_of_other_team(&self, run: RunId) -> bool {
@@ -223,16 +234,16 @@ impl<'a> Challenger<'a> {
 
         // A run that can resume from a checkpoint yields or moves, if the pool's options allow that.
         let Some(options) = input.state.pool_options.get(&self.view.id) else { return };
-        let is_enabled = options.yield_after.is_some() || options.defragments;
-        if !is_enabled || uses_booking || !self.may_interrupt(unit) {
+        if uses_booking {
             return;
         }
         if let Some(turn) = options.yield_after
             && let Some(due) = self.find_yield_time(unit, turn, mature)
+            && self.may_interrupt(unit)
         {
             found.push(self.build_concession(unit, StopRule::Yield, 0, due));
         }
-        if options.defragments && self.could_move(unit) {
+        if options.defragments && self.may_interrupt(unit) && self.could_move(unit) {
             found.push(self.build_concession(unit, StopRule::Move, 1, rested));
         }
     }
@@ -386,8 +397,7 @@ impl<'a> Challenger<'a> {
             return None;
         }
         let left = self.shares.find_team_share(unit.run.team(), -(unit.measure_size(self.view.pool) as i64));
-        let reached = self.shares.find_team_share(self.run.team(), self.measure_size() as i64);
-        (left >= reached).then_some(StopRule::FairShare)
+        (left >= self.find_reached_share()).then_some(StopRule::FairShare)
     }
 
     /// Lists the sizes to which `unit` may shrink, the smallest first.
@@ -474,17 +484,16 @@ impl<'a> Challenger<'a> {
         }
 
         let shares = &self.shares;
-        let size = self.measure_size() as i64;
         let team = unit.run.team();
-        let own_team = self.run.team();
-        let user = principal::user_of(self.view.input.state.owner(unit.id));
-        let own_user = principal::user_of(self.view.input.state.owner(self.id));
+        let find_user = |run| principal::user_of(self.view.input.state.owner(run));
         match self.view.pool.settings.order {
-            QueueOrder::Fair | QueueOrder::People if team != own_team => {
-                shares.find_team_share(team, 0) >= shares.find_team_share(own_team, size)
+            QueueOrder::Fair | QueueOrder::People if team != self.run.team() => {
+                shares.find_team_share(team, 0) >= self.find_reached_share()
             }
-            QueueOrder::People if user != own_user => {
-                shares.find_personal_share(team, user, 0) >= shares.find_personal_share(team, own_user, size)
+            QueueOrder::People if find_user(unit.id) != find_user(self.id) => {
+                let reached =
+                    shares.find_personal_share(team, find_user(self.id), self.measure_size() as i64);
+                shares.find_personal_share(team, find_user(unit.id), 0) >= reached
             }
             QueueOrder::Strict | QueueOrder::Fair | QueueOrder::People => true,
         }

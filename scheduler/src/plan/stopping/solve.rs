@@ -145,7 +145,8 @@ impl<'a, 'p> Solver<'a, 'p> {
         all.compact_sort_by_key(|concession| concession.cost);
 
         // Record where each concession frees resources that the challenger could use.
-        let usable = BTreeSet::from_iter(problem.nodes.iter().copied());
+        debug_assert!(problem.nodes.is_sorted());
+        let is_usable = |node: &NodeId| problem.nodes.binary_search(node).is_ok();
         let mut freed = Vec::new();
         let mut by_node: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
         for (at, concession) in all.iter().enumerate() {
@@ -154,7 +155,7 @@ impl<'a, 'p> Solver<'a, 'p> {
                 Conceded::Unit { .. } => list_leaving(concession).map(|(_, node)| node).collect(),
             };
             nodes.dedup();
-            nodes.retain(|node| usable.contains(node));
+            nodes.retain(is_usable);
             for node in &nodes {
                 by_node.entry(*node).or_default().push(at);
             }
@@ -171,7 +172,10 @@ impl<'a, 'p> Solver<'a, 'p> {
         }
 
         let has_room = |node: &NodeId| base.count_places(*who, &challenger.demand, *node, &[]) > 0;
-        let open = usable.into_iter().filter(has_room).collect();
+        let hosts = base.list_possible_hosts(&challenger.demand.need);
+        let open: Vec<NodeId> = hosts.into_iter().filter(is_usable).filter(has_room).collect();
+        debug_assert!(problem.nodes.iter().copied().filter(has_room).eq(open.iter().copied()));
+
         Solver { problem, all, freed, by_node, shrinks, open, steps: Cell::new(0) }
     }
 
