@@ -162,6 +162,8 @@ pub struct State {
     /// By pool and a hash of a user's name, the time until which that user's new runs are backfilled by their time limits.
     #[serde(default)]
     pub(crate) overruns: PageMap<(PoolId, u64), Millis>,
+    #[serde(default)]
+    pub(crate) removed_budgets: quota::RemovedBudgets,
 }
 
 impl State {
@@ -297,9 +299,9 @@ impl State {
     }
 
     /// Returns the pool for a run that names none: the one called `default`, or otherwise the oldest pool of
-    /// `workspace`. Serverless pools and pools that are being deleted are skipped.
+    /// `workspace`. Serverless pools and pools that are not open are skipped.
     pub fn default_pool(&self, workspace: WorkspaceId) -> Option<(PoolId, &Pool)> {
-        let open = |pool: &Pool| pool.workspace == workspace && !pool.deleting && !pool.is_serverless();
+        let open = |pool: &Pool| pool.workspace == workspace && pool.is_open() && !pool.is_serverless();
         let named = self.find_pool(workspace, "default").filter(|(_, pool)| open(pool));
         named.or_else(|| self.pools.iter().find(|(_, pool)| open(pool)))
     }
@@ -376,9 +378,12 @@ impl State {
         until.is_some_and(|until| until > wall) || self.trees.children(run).any(|run| self.is_kept(run, wall))
     }
 
-    /// Returns the reason, which may be empty, for which a client drained `pool`. Returns `None` if the pool is not
-    /// drained.
+    /// Returns the reason, which may be empty, for which a client drained or pruned `pool`. Returns `None` if the pool is
+    /// not drained.
     pub fn pool_drain(&self, pool: PoolId) -> Option<&str> {
+        if self.pool(pool).is_some_and(|pool| pool.is_pruned) {
+            return Some("its pool was pruned; apply the pool again, or delete it");
+        }
         self.drained_pools.get(&pool).map(String::as_str)
     }
 

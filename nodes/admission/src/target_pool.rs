@@ -13,7 +13,7 @@ pub(crate) fn target_pool<'a>(
 ) -> Option<(PoolId, &'a Pool)> {
     let workspace = state.workspace(workspace)?;
     match name {
-        Some(name) => state.find_pool(workspace, name),
+        Some(name) => state.find_pool(workspace, name).filter(|(_, pool)| !pool.is_pruned),
         None => state.default_pool(workspace),
     }
 }
@@ -41,7 +41,7 @@ pub(crate) fn list_machine_pools(state: &State, workspace: &str) -> Vec<String> 
         return Vec::new();
     };
     let others = state.pools().filter(|(id, pool)| {
-        *id != default && pool.workspace == *workspace && state.machines().has_pool(*id)
+        *id != default && pool.workspace == *workspace && !pool.is_pruned && state.machines().has_pool(*id)
     });
     others.map(|(_, pool)| pool.settings.name.clone()).collect()
 }

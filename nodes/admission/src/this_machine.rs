@@ -136,7 +136,7 @@ fn in_place_of_this_machine(state: &State, workspace: &str) -> Option<String> {
     let workspace = state.workspace(workspace)?;
     state.default_pool(workspace).filter(|(_, pool)| pool.is_this_machine())?;
     let is_open = |pool: &Pool| {
-        pool.workspace == workspace && !pool.deleting && !pool.is_serverless() && !pool.is_this_machine()
+        pool.workspace == workspace && pool.is_open() && !pool.is_serverless() && !pool.is_this_machine()
     };
     state.pools().map(|(_, pool)| pool).find(|pool| is_open(pool)).map(|pool| pool.settings.name.clone())
 }

@@ -267,6 +267,11 @@ pub enum ClientCommand {
     },
     /// Cancels like [`ClientCommand::Cancel`], but without a grace period. It needs the role of an operator.
     Kill(RunSelector),
+    /// Deletes a pool of machines, but keeps the machines joined. They get no runs until the pool is applied again.
+    PrunePool {
+        workspace: String,
+        pool: String,
+    },
 }
 
 /// A drain of the whole cluster that is stored in the replicated state, unlike the drain of a server that is shutting
@@ -324,6 +329,7 @@ impl ClientCommand {
             | ClientCommand::TakeOver
             | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
+            | ClientCommand::PrunePool { .. }
             | ClientCommand::SetStallRules { .. }
             | ClientCommand::SetPoolOptions { .. }
             | ClientCommand::SetWorkspace { .. }

@@ -91,6 +91,7 @@ impl ClientCommand {
             Cmd::DrainNodeWithin { .. } => version::DRAIN_DEADLINES,
             Cmd::ApplyMachinePool(settings) if !settings.has_size() => version::UNEQUAL_MACHINES,
             Cmd::SetPoolOrigin { .. } => version::POOL_ORIGINS,
+            Cmd::PrunePool { .. } => version::REVERSIBLE_POLICIES,
             Cmd::SetDrain(_) => version::STORED_DRAINS,
             Cmd::Configure(_) => version::CONFIGURATION,
             Cmd::Webhook(command) => command.find_version(),

@@ -32,7 +32,7 @@ pub fn choose_pool(state: &State, submit: &Submit, closed: &BTreeSet<String>) ->
     let workspace = state.workspace(&submit.workspace);
     let mut open = state.pools().filter(|(_, pool)| {
         Some(pool.workspace) == workspace
-            && !pool.deleting
+            && pool.is_open()
             && !closed.contains(&pool.settings.name.to_ascii_lowercase())
     });
 

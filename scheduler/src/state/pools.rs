@@ -71,6 +71,9 @@ pub struct Pool {
     /// The [pinned run](crate::State::pinned_run).
     #[serde(default)]
     pub pinned_run: Option<RunId>,
+    /// Whether the pool was pruned while it had machines. To clients it does not exist, and to the planner it is drained.
+    #[serde(default)]
+    pub is_pruned: bool,
 }
 
 impl Pool {
@@ -97,7 +100,13 @@ impl Pool {
             stall_rules: StallRules::default(),
             people: BTreeMap::new(),
             pinned_run: None,
+            is_pruned: false,
         }
+    }
+
+    /// Returns `true` if the pool accepts runs, because it is neither being deleted nor pruned.
+    pub fn is_open(&self) -> bool {
+        !self.deleting && !self.is_pruned
     }
 
     /// Returns `true` if the pool was created automatically for runs that name no pool.

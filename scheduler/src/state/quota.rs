@@ -7,6 +7,7 @@
 mod budget;
 mod fair;
 mod history;
+mod removed_budgets;
 mod tree;
 mod usage;
 
@@ -15,6 +16,7 @@ pub(super) use budget::BudgetUse;
 pub use budget::Now;
 pub use fair::{Claim, Level, Ratio, Standing};
 pub use history::{DecayingUse, ENTRY_PENALTY, HALF_LIFE};
+pub(crate) use removed_budgets::RemovedBudgets;
 pub use usage::{Stage, Usage};
 
 use crate::command::QuotaKey;
@@ -165,6 +167,14 @@ impl Quota {
         let (tree, scope) = split_key(key);
         Arc::make_mut(self.trees.entry(tree.clone()).or_default()).set(&scope, allowance, now);
         self.drop_if_empty(&tree, now);
+    }
+
+    /// Adds `amount` vCPU-milliseconds to what the account `key` has spent of its budget.
+    fn spend(&mut self, key: &QuotaKey, amount: u64, now: Now) {
+        let (tree, scope) = split_key(key);
+        if let Some(tree) = self.trees.get_mut(&tree) {
+            Arc::make_mut(tree).spend(&scope, amount, now);
+        }
     }
 
     /// Returns the allowance of `key`, if it has one.

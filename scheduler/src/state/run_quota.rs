@@ -10,7 +10,7 @@ mod meter;
 pub(crate) use holdings::{Holding, QuotaSubject};
 pub(crate) use meter::Meter;
 
-use crate::allowance::{Allowance, Budget};
+use crate::allowance::{Allowance, Budget, Period};
 use crate::command::PoolSettings;
 use crate::ids::{PoolId, RunId};
 use crate::mutants::{self, Mutant};
@@ -230,7 +230,7 @@ impl RunQuotas {
         // Every period starts at midnight, so checking at the next midnight covers all of them.
         self.list_meters(pool)
             .any(Meter::has_budget)
-            .then(|| crate::allowance::Period::Day.remaining(now.wall))
+            .then(|| Period::Day.remaining(now.wall))
     }
 
     /// Adds `holdings` to the usage of `subject`.
@@ -257,6 +257,23 @@ impl RunQuotas {
                 Arc::make_mut(meter).spend(subject, amount, now);
             }
         }
+    }
+
+    /// Returns the period of the budget that is in force for the account `key`, if there is one.
+    pub(in crate::state) fn find_period(&self, key: &RunQuotaKey) -> Option<Period> {
+        Some(self.meters[self.locate(&key.scope).ok()?].find_budget(&key.holder)?.period)
+    }
+
+    /// Adds `amount` to what the account `key` alone has spent of its budget.
+    pub(in crate::state) fn restore_spending(&mut self, key: &RunQuotaKey, amount: u64, now: Now) {
+        if let Ok(at) = self.locate(&key.scope) {
+            Arc::make_mut(&mut self.meters[at]).restore_spending(&key.holder, amount, now);
+        }
+    }
+
+    /// Lists the accounts of `scope` that have an allowance or any usage.
+    pub(in crate::state) fn list_accounts_in(&self, scope: &QuotaScope, now: Now) -> Vec<RunQuotaAccount> {
+        self.locate(scope).map(|at| self.meters[at].list_accounts(now)).unwrap_or_default()
     }
 
     /// Records that `user` was deleted. The user's quotas stay in force for the runs that remain.

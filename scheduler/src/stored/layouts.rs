@@ -45,6 +45,7 @@ layout!(State always {
     deferred if !deferred.is_empty(),
     run_times if !run_times.is_empty(),
     overruns if !overruns.is_empty(),
+    removed_budgets if !removed_budgets.is_empty(),
 });
 
 layout!(Pool always {
@@ -57,6 +58,7 @@ layout!(Pool always {
     stall_rules if !stall_rules.is_empty(),
     people if !people.is_empty(),
     pinned_run if pinned_run.is_some(),
+    is_pruned if *is_pruned,
 });
 
 layout!(Booking always { workspace, name, pool, holder, resources, windows, definition } then {

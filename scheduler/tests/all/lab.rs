@@ -16,6 +16,7 @@ mod outdated_agents;
 mod personal_bookings;
 mod pool_rules;
 mod repairs;
+mod reverted_policies;
 mod shares;
 mod stops;
 mod support;

@@ -143,7 +143,8 @@ impl State {
         {
             self.ensure_workspace(workspace);
         }
-        self.run_quota = quota;
+        let before_change = std::mem::replace(&mut self.run_quota, quota);
+        self.carry_run_budgets(&before_change, &change.key.scope);
         self.run_quota = self.recount_quota();
         for (id, was_split) in before {
             if was_split != self.tells_people_apart(id) {

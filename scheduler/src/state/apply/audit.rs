@@ -141,6 +141,7 @@ impl State {
             | ClientCommand::TakeOver
             | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
+            | ClientCommand::PrunePool { .. }
             | ClientCommand::SetStallRules { .. }
             | ClientCommand::SetPoolOptions { .. }
             | ClientCommand::JoinMachine(_)
@@ -281,6 +282,7 @@ fn summary(command: &ClientCommand) -> Description {
         }
         Cmd::Track(_) => cluster("tracking.log", String::new()),
         Cmd::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
+        Cmd::PrunePool { workspace, pool } => of("pool.prune", workspace, pool),
         Cmd::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
         Cmd::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
         Cmd::SetPoolOrigin { workspace, pool, .. } => of("pool.origin", workspace, pool),

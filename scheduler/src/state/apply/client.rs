@@ -36,6 +36,7 @@ impl State {
             Cmd::Retry(which) => self.retry_tree(self.select(which)?, which, context),
             Cmd::ApplyPool(settings) => self.apply_pool(settings, context),
             Cmd::DeletePool { workspace, pool, force } => self.delete_pool(workspace, pool, *force, context),
+            Cmd::PrunePool { workspace, pool } => self.prune_pool(workspace, pool, context),
             Cmd::SetStallRules { workspace: of, pool, rules } => self.set_stalls(of, pool, **rules, context),
             Cmd::SetPoolOptions { workspace: of, pool, options } => {
                 self.set_pool_options(of, pool, options, context)
@@ -196,7 +197,7 @@ impl State {
             // there.
             self.quota.set(key, None, now);
         } else if allowance.is_some() || !mutants::is(Mutant::KeepLimit) {
-            self.quota.set(key, allowance, now);
+            self.set_vm_allowance(key, allowance);
         }
         context.touch(IndexUpdate::Quota);
         context.event(What::QuotaSet { key: key.clone(), allowance });
@@ -311,6 +312,7 @@ impl State {
     pub(super) fn check_pool_remains(&self, run: &Run) -> Result<(), Refusal> {
         match self.pools.get(&run.pool) {
             Some(pool) if pool.deleting => Err(Refusal::PoolDeleting(pool.settings.name.clone())),
+            Some(pool) if pool.is_pruned => Err(Refusal::UnknownPool(pool.settings.name.clone())),
             None if run.has_pool() => Err(Refusal::PoolDeleting(format!("of run {}", run.name))),
             Some(_) | None => Ok(()),
         }

@@ -35,7 +35,7 @@ impl State {
     /// Drains a node that has just become ready if a client drained its pool meanwhile.
     pub(super) fn cordon_with_pool(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         let pool = self.nodes.get(&id).map(|node| node.pool);
-        if let Some(reason) = pool.and_then(|pool| self.drained_pools.get(&pool)).cloned() {
+        if let Some(reason) = pool.and_then(|pool| self.pool_drain(pool)).map(str::to_owned) {
             self.cordon(id, true, &reason, context);
         }
     }
@@ -126,8 +126,8 @@ impl State {
         let found = self.workspace(workspace).and_then(|workspace| self.find_pool(workspace, name));
         match found {
             Some((_, pool)) if pool.deleting => Err(Refusal::PoolDeleting(name.to_owned())),
-            Some((id, _)) => Ok(id),
-            None => Err(Refusal::UnknownPool(name.chars().take(300).collect())),
+            Some((id, pool)) if !pool.is_pruned => Ok(id),
+            Some(_) | None => Err(Refusal::UnknownPool(name.chars().take(300).collect())),
         }
     }
 
@@ -139,16 +139,8 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let id = self.open_pool(workspace, name)?;
-        let reason = shortened(reason);
-        self.drained_pools.insert(id, reason.clone());
-        // Skip nodes that a client drained individually, so that they stay drained when the pool is resumed.
-        let with_pool = |node: &Node| {
-            node.is_ready() || matches!(node.phase, NodePhase::Cordoned { with_pool: true, .. })
-        };
-        for node in self.filter_pool_nodes(id, with_pool) {
-            self.cordon(node, true, &reason, context);
-        }
-        context.touch(IndexUpdate::Pool(id));
+        self.drained_pools.insert(id, shortened(reason));
+        self.follow_pool_drain(id, context);
         Ok(Outcome::Done)
     }
 
@@ -160,12 +152,24 @@ impl State {
     ) -> CommandReply {
         let id = self.open_pool(workspace, name)?;
         self.drained_pools.remove(&id);
-        let with_pool = |node: &Node| matches!(node.phase, NodePhase::Cordoned { with_pool: true, .. });
-        for node in self.filter_pool_nodes(id, with_pool) {
-            self.end_cordon(node, context);
+        self.follow_pool_drain(id, context);
+        Ok(Outcome::Done)
+    }
+
+    /// Cordons the nodes of the pool `id` if it is drained, and resumes them otherwise. Nodes that a client drained
+    /// individually stay as they are.
+    pub(super) fn follow_pool_drain(&mut self, id: PoolId, context: &mut ApplyContext<'_>) {
+        let is_cordoned = |node: &Node| matches!(node.phase, NodePhase::Cordoned { with_pool: true, .. });
+        if let Some(reason) = self.pool_drain(id).map(str::to_owned) {
+            for node in self.filter_pool_nodes(id, |node| node.is_ready() || is_cordoned(node)) {
+                self.cordon(node, true, &reason, context);
+            }
+        } else {
+            for node in self.filter_pool_nodes(id, is_cordoned) {
+                self.end_cordon(node, context);
+            }
         }
         context.touch(IndexUpdate::Pool(id));
-        Ok(Outcome::Done)
     }
 
     pub(super) fn set_drain(

@@ -53,8 +53,33 @@ impl State {
             if let Some(pool) = self.pools.get_mut(&id).filter(|_| is_new && !has_size) {
                 pool.sizes = Some(BTreeMap::new());
             }
+            if self.pools.get_mut(&id).is_some_and(|pool| std::mem::take(&mut pool.is_pruned)) {
+                self.follow_pool_drain(id, context);
+            }
         }
         Ok(outcome)
+    }
+
+    /// Takes a pool of machines out of use until it is applied again. Its record stays, since its nodes refer to it.
+    pub(super) fn prune_pool(
+        &mut self,
+        workspace: &str,
+        name: &str,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        let id = self.open_pool(workspace, name)?;
+        if !self.machines.has_pool(id) {
+            let reason =
+                "its nodes are VMs of a provider, so it has no machines to keep; delete it".to_owned();
+            return Err(Refusal::BadPool { pool: name.to_owned(), reason });
+        }
+        let pool = self.pools.get_mut(&id).ok_or_else(|| Refusal::UnknownPool(name.to_owned()))?;
+        if pool.open_runs > 0 {
+            return Err(Refusal::PoolInUse { pool: name.to_owned(), runs: pool.open_runs });
+        }
+        pool.is_pruned = true;
+        self.follow_pool_drain(id, context);
+        Ok(Outcome::Done)
     }
 
     pub(super) fn add_join_token(&mut self, id: ContentId, token: &JoinToken) -> CommandReply {

@@ -263,6 +263,7 @@ impl State {
             }
             ClientCommand::DeletePool { workspace, .. }
             | ClientCommand::Kill(RunSelector { workspace, .. })
+            | ClientCommand::PrunePool { workspace, .. }
             | ClientCommand::SetPoolOrigin { workspace, .. }
             | ClientCommand::SetStallRules { workspace, .. }
             | ClientCommand::SetPoolOptions { workspace, .. }

@@ -285,6 +285,9 @@ impl State {
         if pool.deleting {
             return Err(Refusal::PoolDeleting(pool.settings.name.clone()));
         }
+        if pool.is_pruned {
+            return Err(Refusal::UnknownPool(pool.settings.name.clone()));
+        }
         self.check_fits(id, pool, &submit.need).map(|()| id)
     }
 

@@ -33,6 +33,7 @@ impl State {
             self.remove_subscriber(name);
             self.remove_from_bookings(name);
             self.remove_from_classes(name);
+            self.removed_budgets.forget_user(name);
             if self.version >= version::FORMER_USERS_QUOTAS {
                 self.run_quota.retire_user(name);
             }

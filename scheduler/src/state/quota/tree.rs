@@ -185,6 +185,14 @@ impl QuotaTree {
         self.rebuild(now);
     }
 
+    pub(super) fn spend(&mut self, scope: &Scope, amount: u64, now: Now) {
+        if let Some(branch) = self.branches.get_mut(scope)
+            && let Some(budget) = branch.allowance.and_then(|allowance| allowance.budget)
+        {
+            branch.spent.spend(&budget, now, amount);
+        }
+    }
+
     /// Charges `vcpu` vCPUs in `stage` to every account from `scope` up to the region. `granted` means that the usage
     /// is new.
     pub(super) fn charge(&mut self, scope: &Scope, stage: Stage, vcpu: u64, granted: bool, now: Now) {

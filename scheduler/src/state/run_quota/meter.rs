@@ -347,6 +347,28 @@ impl Meter {
         update_account(&mut self.users, subject.user, &mut |account| spend(account, self.each_user.as_ref()));
     }
 
+    /// Returns the budget that is in force for `holder`, which for a user may be that of each user.
+    pub(super) fn find_budget(&self, holder: &QuotaHolder) -> Option<Budget> {
+        let own = self.allowance(holder).and_then(|allowance| allowance.budget);
+        match holder {
+            QuotaHolder::User(_) => own.or(self.each_user.and_then(|allowance| allowance.budget)),
+            _ => own,
+        }
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub(super) fn restore_spending(&mut self, holder: &QuotaHolder, amount: u64, now: Now) {
+        let Some(budget) = self.find_budget(holder) else { return };
+        let mut spend = |account: &mut MeterAccount| account.spent.spend(&budget, now, amount);
+        match holder {
+            QuotaHolder::Everyone => spend(&mut self.everyone),
+            QuotaHolder::Team(team) => update_account(&mut self.teams, team, &mut spend),
+            QuotaHolder::User(user) => update_account(&mut self.users, user, &mut spend),
+            QuotaHolder::EachUser => {}
+            _ => unreachable_variant(),
+        }
+    }
+
     pub(super) fn retire_user(&mut self, user: &str) {
         self.deleted_users.insert(user.to_owned());
         self.deleted_users.retain(|name| self.users.contains_key(name.as_str()));
@@ -373,7 +395,7 @@ impl Meter {
 
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn set(&mut self, change: &RunQuotaChange, now: Now) {
-        // Changing a budget's period resets its spending to zero, as it does for VM budgets.
+        // The spending of one period says nothing about another. `RemovedBudgets` keeps it in case the period returns.
         let period = |budget: Option<Budget>| budget.map(|budget| budget.period);
         let inherited = if matches!(change.key.holder, QuotaHolder::User(_)) { self.each_user } else { None };
         let mut set = |account: &mut MeterAccount| {

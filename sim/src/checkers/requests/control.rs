@@ -85,6 +85,7 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         | Cmd::Booking(_)
         | Cmd::ConfirmProgress { .. }
         | Cmd::SetPoolOrigin { .. }
+        | Cmd::PrunePool { .. }
         | Cmd::SetStallRules { .. }
         | Cmd::RenewAuthority(_)
         | Cmd::EndAuthorityRenewal { .. } => return Err(judged_elsewhere(command)),

@@ -85,6 +85,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | Cmd::TakeOver
         | Cmd::SetDrain(_)
         | Cmd::SetPoolOrigin { .. }
+        | Cmd::PrunePool { .. }
         | Cmd::SetStallRules { .. }
         | Cmd::SetPoolOptions { .. }
         | Cmd::RenewAuthority(_)

@@ -85,6 +85,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | Cmd::TakeOver
         | Cmd::SetDrain(_)
         | Cmd::SetPoolOrigin { .. }
+        | Cmd::PrunePool { .. }
         | Cmd::SetStallRules { .. }
         | Cmd::RenewAuthority(_)
         | Cmd::EndAuthorityRenewal { .. } => true,

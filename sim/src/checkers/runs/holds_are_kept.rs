@@ -90,6 +90,7 @@ impl HoldsAreKept {
             | Cmd::Booking(_)
             | Cmd::ConfirmProgress { .. }
             | Cmd::SetPoolOrigin { .. }
+            | Cmd::PrunePool { .. }
             | Cmd::SetStallRules { .. }
             | Cmd::SetPoolOptions { .. }
             | Cmd::RenewAuthority(_)
