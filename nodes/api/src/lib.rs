@@ -96,8 +96,8 @@ pub use output::{
 };
 pub use page::Page;
 pub use policy::{
-    AffectedRunView, KeyDifference, PolicyApplied, PolicyChange, PolicyItem, PolicyItemEffect, PolicyKind,
-    PolicyPut, PolicyQuota,
+    AffectedRunView, KeyDifference, PolicyApplied, PolicyChange, PolicyConsequence, PolicyItem,
+    PolicyItemEffect, PolicyKind, PolicyPut, PolicyQuota, PrunedPoolView,
 };
 pub use pool::{MachineSizeView, NodeCounts, PoolDelete, PoolView, SizeView, format_amounts};
 pub use problem::{Finding, Problem};

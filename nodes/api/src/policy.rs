@@ -81,6 +81,9 @@ pub struct PolicyPut {
     /// Whether to delete what the items do not name, as `tidegate apply --prune` does.
     #[serde(default)]
     pub prune: bool,
+    /// Items that are defined somewhere but not applied, at most 10,000. The request is refused if it would prune one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<PolicyItem>,
 }
 
 /// The result of applying a policy, or of a dry run.
@@ -92,6 +95,46 @@ pub struct PolicyApplied {
     pub stopped: Vec<AffectedRunView>,
     /// In a dry run, the unfinished runs that could no longer start, even in an empty cluster.
     pub blocked: Vec<AffectedRunView>,
+    /// What is lost, and does not come back when the earlier policy is applied again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub irreversible: Vec<PolicyConsequence>,
+    /// The pruned pools whose machines stay joined, and get no runs until the pool is applied again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines_without_pool: Vec<PrunedPoolView>,
+    /// The unfinished runs whose owners lose a role, a team or a class that the run uses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub runs_without_rights: Vec<AffectedRunView>,
+    /// The quotas that remain, but no longer apply to anybody.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unused_quotas: Vec<PolicyConsequence>,
+    /// The owners of the cluster who can sign in afterwards. Only callers with a role for the cluster get them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owners: Vec<String>,
+}
+
+/// What follows for one item from a change of policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyConsequence {
+    /// The kind of the item.
+    pub kind: PolicyKind,
+    /// The item's workspace, unless it belongs to the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workspace: Option<String>,
+    /// The name of the item, or a description of a quota.
+    pub name: String,
+    /// What happens to the item.
+    pub detail: String,
+}
+
+/// A pool that is pruned while it has machines.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PrunedPoolView {
+    /// The workspace of the pool.
+    pub workspace: String,
+    /// The name of the pool.
+    pub pool: String,
+    /// The names of its machines.
+    pub machines: Vec<String>,
 }
 
 /// What applying a policy does to one item.
@@ -143,7 +186,7 @@ pub struct KeyDifference {
     pub after: Value,
 }
 
-/// A run that a change of policy stops or blocks.
+/// A run that a change of policy harms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AffectedRunView {
     /// The workspace of the run.
@@ -195,6 +238,10 @@ pub struct PolicyQuota {
 }
 
 impl PolicyQuota {
+    /// The keys that tell one quota from another.
+    pub const IDENTITY: [&str; 10] =
+        ["unit", "family", "tier", "region", "workspace", "team", "user", "each_user", "pool", "class"];
+
     /// Returns whether this is the quota of a whole region, whose limit is stored as its nominal amount.
     fn is_for_region(&self) -> bool {
         self.unit.is_none() && self.workspace.is_none()

@@ -1,11 +1,13 @@
 //! `tidegate apply` brings files of policy, pools, assets and jobs to the server. It checks all before it changes anything.
 
+mod consequences;
 mod files;
 mod item;
 mod missing;
 mod order;
 mod policy;
 mod quota;
+mod unapplied;
 
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -35,7 +37,7 @@ pub(crate) struct ApplyArgs {
     /// Include subdirectories, except hidden ones
     #[arg(short = 'R', long, short_alias = 'r')]
     recursive: bool,
-    /// Show what would change, and the runs that would be stopped or could no longer start
+    /// Show what would change, what cannot be undone, and which runs, machines and quotas are affected
     #[arg(long)]
     dry_run: bool,
     /// Delete the teams, quotas, bookings and other policy that the files do not name
@@ -49,7 +51,7 @@ struct Applied {
     dry_run: bool,
     items: Vec<ItemReport>,
     skipped: Vec<Skipped>,
-    /// The differences in the policy, and in a dry run the runs that they affect.
+    /// The differences in the policy, and what follows from them.
     #[serde(skip_serializing_if = "Option::is_none")]
     policy: Option<PolicyApplied>,
 }
@@ -60,12 +62,17 @@ impl ApplyArgs {
         let mut policy = PolicyFiles::new(self.prune);
         let mut skipped = Vec::new();
         let mut errors = Vec::new();
-        for found in files::find(self.paths.iter().chain(&self.file), self.recursive)? {
-            match files::read(&found, &mut policy) {
+        let paths = Vec::from_iter(self.paths.iter().chain(&self.file));
+        let all_found = files::find(paths.iter().copied(), self.recursive)?;
+        for found in &all_found {
+            match files::read(found, &mut policy) {
                 Ok(Ok(item)) => items.extend(item),
                 Ok(Err(other)) => skipped.push(other),
                 Err(error) => errors.push(item::in_file(error, &found.path)),
             }
+        }
+        if self.prune {
+            unapplied::protect(&paths, &all_found, &mut skipped, &mut policy);
         }
         for Skipped { file, reason } in &skipped {
             note(format_args!("skipped {file}: {reason}"));
@@ -107,6 +114,9 @@ impl ApplyArgs {
         client: &Client,
     ) -> Result<(), CliError> {
         let checked = applied.policy.take();
+        if let Some(checked) = &checked {
+            policy::print_lines(&consequences::format_losses(checked), format)?;
+        }
         let later = items.split_off(items.partition_point(|(item, _)| order::precedes_pools(item)));
         self.apply_items(items, applied, format, client)?;
         if let Some(checked) = checked {

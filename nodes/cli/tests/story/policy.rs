@@ -1,5 +1,8 @@
 //! A policy moves between clusters as a file, and a person leaves.
 
+mod consequences;
+mod reverts;
+
 use crate::harness::{CliOutput, StoryHome};
 use serde_json::json;
 

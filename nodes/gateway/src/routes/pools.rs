@@ -52,7 +52,7 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
     let pools = app
         .read(move |core| {
             let wanted = |pool: &Pool| only.as_ref().is_none_or(|name| *name == pool.settings.workspace);
-            let pools = core.state().pools().filter(|(_, pool)| wanted(pool));
+            let pools = core.state().pools().filter(|(_, pool)| wanted(pool) && !pool.is_pruned);
             pools.map(|(id, pool)| view(core, id, pool)).collect::<Vec<_>>()
         })
         .await?;
@@ -137,6 +137,9 @@ pub(crate) async fn dry_run(
     let trial = app.try_out(&any_role, build_command(&app, &caller, scope.name(), &spec).await?).await?;
     let settings = |state: &State| {
         let (id, pool) = state.find_pool(state.workspace(&scope.name())?, &spec.name)?;
+        if pool.is_pruned {
+            return None;
+        }
         Some((pool.settings.clone(), state.rentals().pool(id).map(|rented| rented.terms.clone())))
     };
     let keeps_rules = stall_rules::change(&app, scope.name(), &spec).await?.is_none();
@@ -291,6 +294,7 @@ async fn read_view(app: &App, workspace: String, name: String) -> ApiResult<Pool
     let view = app
         .read(move |core| {
             let found = core.state().workspace(&workspace).and_then(|id| core.state().find_pool(id, &name));
+            let found = found.filter(|(_, pool)| !pool.is_pruned);
             found.map(|(id, pool)| view(core, id, pool)).ok_or(Refusal::UnknownPool(name))
         })
         .await?;

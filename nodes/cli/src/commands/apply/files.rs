@@ -24,8 +24,8 @@ pub(super) struct PathToApply {
     is_scheduled: bool,
 }
 
-/// A YAML file that was found in a folder and is not applied, because it has another purpose.
-#[derive(Serialize)]
+/// A file that was found in a folder and is not applied.
+#[derive(Clone, Serialize)]
 pub(super) struct Skipped {
     pub(super) file: String,
     pub(super) reason: String,

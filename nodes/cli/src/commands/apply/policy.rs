@@ -1,11 +1,12 @@
 //! Collects the policy in the files to apply, and prints what it changes.
 
+use super::consequences;
+use super::files::Skipped;
 use super::item::{ApplyItem, BOOKING, Content, ItemReport, ItemResult, POOL, in_file};
 use super::quota::QUOTA;
 use crate::error::CliError;
 use crate::local_time::DISPLAY_ZONE;
 use crate::output::{OutputFormat, note};
-use crate::table::count;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_api::{
@@ -15,19 +16,25 @@ use tidegate_client::Client;
 use tidegate_spec::{NamedZone, read_policy_file};
 use tidegate_types::ids::DEFAULT_WORKSPACE;
 
-/// The maximum number of stopped runs, and of blocked runs, that text output names.
-const MAX_RUNS_SHOWN: usize = 20;
-
 pub(super) struct PolicyFiles {
     body: PolicyPut,
     /// The file of each item.
     paths: Vec<PathBuf>,
+    /// The file of each skipped item, and the reason why that file is not applied.
+    skipped_files: Vec<Skipped>,
     has_files: bool,
 }
 
 impl PolicyFiles {
     pub(super) fn new(prune: bool) -> PolicyFiles {
-        PolicyFiles { body: PolicyPut { items: Vec::new(), prune }, paths: Vec::new(), has_files: false }
+        let body = PolicyPut { prune, ..PolicyPut::default() };
+        PolicyFiles { body, paths: Vec::new(), skipped_files: Vec::new(), has_files: false }
+    }
+
+    /// Keeps `items`, which the skipped `file` defines, from being pruned.
+    pub(super) fn protect(&mut self, file: &Skipped, items: Vec<PolicyItem>) {
+        self.body.skipped.extend(items);
+        self.skipped_files.resize(self.body.skipped.len(), file.clone());
     }
 
     /// Returns whether any file has `type: policy`.
@@ -84,9 +91,19 @@ impl PolicyFiles {
     /// Replaces the index of the item in a refusal with the item's file.
     fn name_file(&self, error: CliError) -> CliError {
         let CliError::Refused(mut problem) = error else { return error };
-        let find =
-            |key: &str| self.paths.get(key.strip_prefix("items[")?.strip_suffix(']')?.parse::<usize>().ok()?);
-        let Some(path) = problem.key.as_deref().and_then(find) else { return CliError::Refused(problem) };
+        let key = problem.key.clone().unwrap_or_default();
+        let find_index = |list: &str| key.strip_prefix(list)?.strip_suffix(']')?.parse::<usize>().ok();
+        if let Some(Skipped { file, reason }) =
+            find_index("skipped[").and_then(|at| self.skipped_files.get(at))
+        {
+            problem.key = None;
+            problem.detail +=
+                &format!(": {file} ({reason}); correct that, or move the file out of the directory");
+            return CliError::Refused(problem);
+        }
+        let Some(path) = find_index("items[").and_then(|at| self.paths.get(at)) else {
+            return CliError::Refused(problem);
+        };
         problem.key = None;
         in_file(CliError::Refused(problem), path)
     }
@@ -96,7 +113,7 @@ impl PolicyFiles {
             let path = change.item.and_then(|at| self.paths.get(at as usize));
             ItemReport {
                 file: path.map(|path| path.display().to_string()).unwrap_or_default(),
-                kind: name_kind(change),
+                kind: name_kind(change.kind),
                 name: Some(change.name.clone()),
                 version: None,
                 result: match change.effect {
@@ -131,17 +148,9 @@ impl PolicyFiles {
                 lines.extend(change.differences.iter().map(|one| format!("  {}", format_difference(one))));
             }
         }
-        if is_dry_run {
-            lines.extend(format_runs(applied));
-        }
-        if format == OutputFormat::Table {
-            format.print(&lines, |lines| lines.join("\n"))?;
-        }
-        for change in &applied.changes {
-            for warning in &change.warnings {
-                note(format_args!("warning: {} {}: {warning}", name_kind(change), change.name));
-            }
-        }
+        lines.extend(consequences::format_outcomes(applied, is_dry_run));
+        print_lines(&lines, format)?;
+        print_warnings(applied);
         let is_new_user = |change: &&PolicyChange| {
             (change.kind, change.effect) == (PolicyKind::User, PolicyItemEffect::Created)
         };
@@ -173,16 +182,37 @@ impl PolicyFiles {
         };
         for change in applied.changes.iter().filter(|change| change.effect == PolicyItemEffect::Changed) {
             for one in &change.differences {
-                note(format_args!("{} {}: {}", name_kind(change), change.name, format_difference(one)));
+                note(format_args!("{} {}: {}", name_kind(change.kind), change.name, format_difference(one)));
             }
         }
-        format_runs(&applied).into_iter().for_each(note);
+        for line in
+            [consequences::format_losses(&applied), consequences::format_outcomes(&applied, true)].concat()
+        {
+            note(line);
+        }
+        print_warnings(&applied);
         Ok(Some(applied))
     }
 }
 
-fn name_kind(change: &PolicyChange) -> &'static str {
-    if change.kind == PolicyKind::VmQuota { QUOTA } else { change.kind.name() }
+/// Prints `lines` if the output is for people.
+pub(super) fn print_lines(lines: &[String], format: OutputFormat) -> Result<(), CliError> {
+    if format == OutputFormat::Table {
+        format.print(&lines, |lines| lines.join("\n"))?;
+    }
+    Ok(())
+}
+
+fn print_warnings(applied: &PolicyApplied) {
+    for change in &applied.changes {
+        for warning in &change.warnings {
+            note(format_args!("warning: {} {}: {warning}", name_kind(change.kind), change.name));
+        }
+    }
+}
+
+pub(super) fn name_kind(kind: PolicyKind) -> &'static str {
+    if kind == PolicyKind::VmQuota { QUOTA } else { kind.name() }
 }
 
 fn format_value(value: &Value) -> String {
@@ -199,23 +229,4 @@ fn format_difference(KeyDifference { key, before, after }: &KeyDifference) -> St
         (_, Value::Null) => format!("- {key}: {}", format_value(before)),
         _ => format!("~ {key}: {} -> {}", format_value(before), format_value(after)),
     }
-}
-
-fn format_runs(applied: &PolicyApplied) -> Vec<String> {
-    let mut lines = Vec::new();
-    for (runs, effect) in
-        [(&applied.stopped, "would be stopped and queued again"), (&applied.blocked, "could no longer start")]
-    {
-        lines.extend((!runs.is_empty()).then(|| format!("{} {effect}:", count(runs.len(), "run"))));
-        lines.extend(
-            runs.iter()
-                .take(MAX_RUNS_SHOWN)
-                .map(|run| format!("  {} of {}: {}", run.name, run.owner, run.reason)),
-        );
-        lines.extend((runs.len() > MAX_RUNS_SHOWN).then(|| "  and more, which `-o json` lists".to_owned()));
-    }
-    if lines.is_empty() {
-        lines.push("no run would be stopped or kept from starting".to_owned());
-    }
-    lines
 }

@@ -54,7 +54,7 @@ pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
                 refusing: leader.pressure,
                 environments: Some(process.environments),
                 preparation: Some(preparation),
-                pools: state.pools().count() as u64,
+                pools: state.pools().filter(|(_, pool)| !pool.is_pruned).count() as u64,
                 nodes: vocabulary::node_counts(core, state.nodes()),
                 idle_machines: vocabulary::idle_machines(core),
                 evictions: state.pools().map(|(_, pool)| pool.evictions).sum(),

@@ -80,7 +80,8 @@ pub(crate) async fn list_holders(app: web::Data<App>, scope: web::Query<Workspac
 }
 
 fn pools(core: &Core, only: Option<&str>) -> BTreeMap<PoolId, PoolHolders> {
-    let all = core.state().pools().map(|(id, pool)| (id, &pool.settings));
+    let known = core.state().pools().filter(|(_, pool)| !pool.is_pruned);
+    let all = known.map(|(id, pool)| (id, &pool.settings));
     let wanted = all.filter(|(_, pool)| only.is_none_or(|only| only == pool.workspace));
     let items = wanted.map(|(id, pool)| {
         let item = PoolHolders {

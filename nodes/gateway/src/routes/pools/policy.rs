@@ -4,7 +4,10 @@
 //! the fork, so they cover every key that is exported, however a file spells it.
 
 mod commands;
+mod losses;
 mod objects;
+mod outcomes;
+mod owners;
 mod rehearsal;
 mod report;
 
@@ -62,14 +65,20 @@ pub(crate) async fn export(
 pub(crate) async fn put(
     app: web::Data<App>,
     caller: Caller,
-    key: IdempotencyKey,
+    _key: IdempotencyKey,
     zone: web::Query<BookingZoneQuery>,
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<PolicyPut>,
 ) -> ApiResult {
     let (policy, zone) = (wanted.into_inner().0, zone.find_zone()?);
-    let request =
-        PolicyRequest { app: &app, caller: &caller, key: Some(key), workspace: scope.name(), zone, policy };
+    let request = PolicyRequest {
+        app: &app,
+        caller: &caller,
+        is_dry_run: false,
+        workspace: scope.name(),
+        zone,
+        policy,
+    };
     let rehearsal = Box::pin(PolicyRehearsal::run(&request)).await?;
     // The commands need no idempotency keys, because a repeated request plans only what is still missing.
     for step in &rehearsal.steps {
@@ -85,11 +94,11 @@ pub(crate) async fn put(
             tidegate_reconcile::storage::update(&app, name).await?;
         }
     }
-    let changes = run_blocking(move || report::list_changes(&rehearsal)).await?;
-    Ok(HttpResponse::Ok().json(PolicyApplied { changes, ..PolicyApplied::default() }))
+    let user = caller.user().to_owned();
+    Ok(HttpResponse::Ok().json(run_blocking(move || report::summarize(&rehearsal, &user)).await?))
 }
 
-/// Compares a policy with the cluster key by key, and lists the runs that it would stop or block. Changes nothing.
+/// Compares a policy with the cluster key by key, and lists what would follow from it. Changes nothing.
 #[utoipa::path(operation_id = "dry_run_policy", tag = "quota", params(BookingZoneQuery, WorkspaceQuery), request_body = PolicyPut, responses(
     (status = 200, description = "What would change.", body = PolicyApplied),
 ))]
@@ -103,7 +112,7 @@ pub(crate) async fn dry_run(
 ) -> ApiResult {
     let (policy, zone) = (wanted.into_inner().0, zone.find_zone()?);
     let request =
-        PolicyRequest { app: &app, caller: &caller, key: None, workspace: scope.name(), zone, policy };
+        PolicyRequest { app: &app, caller: &caller, is_dry_run: true, workspace: scope.name(), zone, policy };
     let rehearsal = Box::pin(PolicyRehearsal::run(&request)).await?;
     let (limits, user) = (app.read(|core| core.limits().clone()).await?, caller.user().to_owned());
     Ok(HttpResponse::Ok().json(run_blocking(move || report::preview(&rehearsal, &limits, &user)).await?))

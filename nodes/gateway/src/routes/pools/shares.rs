@@ -53,7 +53,10 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<ShareQuery>) -> 
             Some(name) => {
                 vec![workspace.and_then(|id| state.find_pool(id, &name)).ok_or(Refusal::UnknownPool(name))?]
             }
-            None => state.pools().filter(|(_, pool)| Some(pool.workspace) == workspace).collect(),
+            None => state
+                .pools()
+                .filter(|(_, pool)| Some(pool.workspace) == workspace && !pool.is_pruned)
+                .collect(),
         };
         let accounts = state.run_quota().list_accounts(now);
         let views = pools.into_iter().map(|pool| view(&app, &fork, pool, &usable, &accounts));

@@ -1,9 +1,10 @@
 //! Translates the items of a policy into commands.
 
 use super::objects::{PolicyObject, find_pool};
+use super::outcomes::list_machines;
+use super::owners::build_placeholder_token;
 use crate::app::App;
 use crate::caller::Caller;
-use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::access::users::check_not_last_owner;
 use crate::routes::pools::bookings::{BookingRequest, request::build_booking};
@@ -17,16 +18,13 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::access::{AccessRole, Roles, SERVER_USER, UserChange};
 use tidegate_scheduler::booking::BookingCommand;
 use tidegate_scheduler::command::{ClientCommand, RunLimits};
-use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::run_quota::{QuotaUnit, RunQuotaChange, TeamChange};
 use tidegate_spec::{MemorySize, NamedZone, has_hidden_password, hide_passwords_in};
-use tidegate_store::Digest;
 
 pub(super) struct PolicyRequest<'a> {
     pub(super) app: &'a App,
     pub(super) caller: &'a Caller,
-    /// The key of the request, or `None` in a dry run.
-    pub(super) key: Option<IdempotencyKey>,
+    pub(super) is_dry_run: bool,
     /// The workspace of the items that name none.
     pub(super) workspace: String,
     pub(super) zone: NamedZone,
@@ -85,7 +83,7 @@ impl PolicyStep {
         PolicyStep { warnings: vec![reason], is_skipped: true, ..PolicyStep::new(object, Vec::new()) }
     }
 
-    pub(super) fn delete(object: PolicyObject) -> PolicyStep {
+    pub(super) fn delete(state: &State, object: PolicyObject) -> PolicyStep {
         let command = match object.clone() {
             PolicyObject::Workspace(name) => return PolicyStep::limit(name, RunLimits::default(), None),
             PolicyObject::User(name) => ClientCommand::ChangeUser(UserChange::Remove { name }),
@@ -95,9 +93,12 @@ impl PolicyStep {
                 workspace: Some(workspace),
                 role: None,
             }),
-            PolicyObject::Pool(workspace, pool) => {
-                ClientCommand::DeletePool { workspace, pool, force: false }
-            }
+            PolicyObject::Pool(workspace, pool) => match find_pool(state, &workspace, &pool) {
+                Some((id, _)) if state.machines().has_pool(id) && !list_machines(state, id).is_empty() => {
+                    ClientCommand::PrunePool { workspace, pool }
+                }
+                _ => ClientCommand::DeletePool { workspace, pool, force: false },
+            },
             PolicyObject::Team(workspace, name) => {
                 let mut change = TeamChange::new(workspace, name);
                 change.deletes = true;
@@ -175,6 +176,27 @@ impl PolicyRequest<'_> {
         }
     }
 
+    /// Returns the object that a skipped `item` defines. Its file was never checked, so only the keys that identify it
+    /// count. Returns `None` if even those are invalid, since the cluster then has no such object.
+    pub(super) async fn identify_skipped(&self, state: &State, item: &PolicyItem) -> Option<PolicyObject> {
+        let workspace = item.workspace.as_ref().unwrap_or(&self.workspace).clone();
+        let name = item.name.clone();
+        Some(match item.kind {
+            PolicyKind::User => PolicyObject::User(name),
+            PolicyKind::Workspace => PolicyObject::Workspace(workspace),
+            PolicyKind::Role => PolicyObject::Role(workspace, name),
+            PolicyKind::Pool => PolicyObject::Pool(workspace, name),
+            PolicyKind::Team => PolicyObject::Team(workspace, name),
+            PolicyKind::Booking => PolicyObject::Booking(workspace, name),
+            PolicyKind::Quota | PolicyKind::VmQuota => {
+                let mut keys = item.keys.as_object()?.clone();
+                keys.retain(|key, _| PolicyQuota::IDENTITY.contains(&key.as_str()));
+                keys.insert("limit".to_owned(), 1.into());
+                self.translate(state, &PolicyItem { keys: keys.into(), ..item.clone() }).await.ok()?.object
+            }
+        })
+    }
+
     fn translate_user(&self, state: &State, user: &str, keys: PolicyUser) -> ApiResult<PolicyStep> {
         let (name, known) = (|| user.to_owned(), state.users().get(user));
         let (object, role) = (PolicyObject::User(name()), keys.role);
@@ -198,17 +220,10 @@ impl PolicyRequest<'_> {
                 return Ok(PolicyStep::skip(object, reason));
             }
             None => {
-                // Nobody learns this token, so the user cannot act before an owner has replaced it.
-                let seed = format!("policy {:?} {user}", self.key.map(|key| key.request().0));
-                let secret = self.app.controller.authority().token_secret(seed.as_bytes()).to_text();
-                let (token, roles) = (
-                    ContentId::from(Digest::of(secret.as_bytes())),
-                    Roles { cluster: role, ..Roles::default() },
-                );
                 changes.push(UserChange::Add {
                     name: name(),
-                    token,
-                    roles,
+                    token: build_placeholder_token(user),
+                    roles: Roles { cluster: role, ..Roles::default() },
                     requests_per_second,
                     unix_user: None,
                     lifetime: None,
@@ -249,7 +264,7 @@ impl PolicyRequest<'_> {
         restore_passwords(&mut keys, &object.describe(state)?.unwrap_or_default())?;
         let spec = pools::read_spec(name, keys)?;
         // A dry run comes before the datastores of the same directory are applied.
-        if self.key.is_some() {
+        if !self.is_dry_run {
             app.admission.check_pool_mounts(&workspace, &spec).await?;
         }
         let mut commands = vec![pools::build_command(app, self.caller, workspace.clone(), &spec).await?];

@@ -70,7 +70,7 @@ pub(super) fn list_objects(state: &State) -> Vec<PolicyObject> {
 }
 
 pub(super) fn find_pool<'a>(state: &'a State, workspace: &str, name: &str) -> Option<(PoolId, &'a Pool)> {
-    state.find_pool(state.workspace(workspace)?, name).filter(|(_, pool)| !pool.deleting)
+    state.find_pool(state.workspace(workspace)?, name).filter(|(_, pool)| pool.is_open())
 }
 
 impl PolicyObject {
@@ -94,6 +94,16 @@ impl PolicyObject {
             PolicyObject::Team(workspace, name) => (PolicyKind::Team, Some(workspace), name),
             PolicyObject::Quota(key) => (PolicyKind::Quota, key.scope.workspace.clone(), key.to_string()),
             PolicyObject::Booking(workspace, name) => (PolicyKind::Booking, Some(workspace), name),
+        }
+    }
+
+    /// Returns the spelling that all names of this object share. Names of pools are case-insensitive.
+    pub(super) fn normalize(&self) -> PolicyObject {
+        match self {
+            PolicyObject::Pool(workspace, name) => {
+                PolicyObject::Pool(workspace.clone(), name.to_ascii_lowercase())
+            }
+            other => other.clone(),
         }
     }
 

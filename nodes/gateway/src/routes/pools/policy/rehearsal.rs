@@ -2,6 +2,7 @@
 
 use super::commands::{PolicyRequest, PolicyStep, reject};
 use super::objects::{PolicyObject, find_pool, list_objects};
+use super::owners;
 use crate::app::run_blocking;
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::pools::bookings::{apply_now, describe_refusal};
@@ -9,8 +10,8 @@ use crate::routes::pools::run_quotas::fork_with_time;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{PolicyItem, PolicyKind};
-use tidegate_scheduler::State;
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER, principal};
+use tidegate_scheduler::{Refusal, State};
 
 const MAX_ITEMS: usize = 10_000;
 /// The maximum number of passes over the items. The longest chain of dependencies is that of quotas of VMs, which have
@@ -22,7 +23,9 @@ pub(super) struct PolicyRehearsal {
     pub(super) after: State,
     /// The steps in the order in which they succeeded. One that changes nothing has no commands.
     pub(super) steps: Vec<PolicyStep>,
-    /// The index of the item that defines each object.
+    /// The owners of the cluster who can sign in afterwards.
+    pub(super) owners: Vec<String>,
+    /// The index of the item that defines each [normalized](PolicyObject::normalize) object.
     named: BTreeMap<PolicyObject, usize>,
 }
 
@@ -34,21 +37,54 @@ enum PolicyTask {
 impl PolicyRehearsal {
     pub(super) async fn run(request: &PolicyRequest<'_>) -> ApiResult<PolicyRehearsal> {
         let items = &request.policy.items;
-        if items.len() > MAX_ITEMS {
+        if items.len().max(request.policy.skipped.len()) > MAX_ITEMS {
             return Err(reject(format!("a policy has at most {MAX_ITEMS} items; apply it in parts")));
         }
         let (mut before, now) = request.app.read(fork_with_time).await?;
         apply_now(&mut before, now, None, None)?;
-        let mut rehearsal =
-            PolicyRehearsal { after: before.fork(), before, steps: Vec::new(), named: BTreeMap::new() };
+        let mut rehearsal = PolicyRehearsal {
+            after: before.fork(),
+            before,
+            steps: Vec::new(),
+            owners: Vec::new(),
+            named: BTreeMap::new(),
+        };
         let order = BTreeSet::from_iter(items.iter().enumerate().map(|(at, item)| (item.kind, at)));
         let mut tasks = Vec::from_iter(order.into_iter().map(|(_, at)| PolicyTask::Put(at)));
         let mut result = rehearsal.complete(request, &mut tasks).await;
         if request.policy.prune {
-            tasks.extend(rehearsal.list_deletions(request)?);
+            let deletions = rehearsal.list_deletions(request)?;
+            rehearsal.refuse_pruning_skipped(request, &deletions).await?;
+            tasks.extend(deletions.into_iter().map(|object| PolicyTask::Delete(Box::new(object))));
             result = rehearsal.complete(request, &mut tasks).await;
         }
-        result.map(|()| rehearsal)
+        result?;
+        rehearsal.owners = owners::check_remaining(request.app, &rehearsal.before, &rehearsal.after)?;
+        Ok(rehearsal)
+    }
+
+    pub(super) fn changes_nothing(&self) -> bool {
+        self.steps.iter().all(|step| step.commands.is_empty())
+    }
+
+    async fn refuse_pruning_skipped(
+        &self,
+        request: &PolicyRequest<'_>,
+        deletions: &[PolicyObject],
+    ) -> ApiResult<()> {
+        let deletions = BTreeSet::from_iter(deletions.iter().map(PolicyObject::normalize));
+        for (at, item) in request.policy.skipped.iter().enumerate() {
+            if let Some(object) = Box::pin(request.identify_skipped(&self.before, item)).await
+                && deletions.contains(&object.normalize())
+            {
+                object.check_visible(&self.before, request.caller.user())?;
+                let (kind, _, name) = object.identify();
+                let detail =
+                    format!("{} {name} would be pruned, although a skipped file defines it", kind.name());
+                return Err(reject(detail).at(format!("skipped[{at}]")));
+            }
+        }
+        Ok(())
     }
 
     /// Performs `tasks`, and leaves those that fail. A refused task is tried again after the others, because a booking or
@@ -73,11 +109,22 @@ impl PolicyRehearsal {
 
     async fn perform(&mut self, request: &PolicyRequest<'_>, task: &PolicyTask) -> ApiResult<()> {
         let mut step = match task {
-            PolicyTask::Delete(object) => PolicyStep::delete(PolicyObject::clone(object)),
+            PolicyTask::Delete(object) => {
+                let step = PolicyStep::delete(&self.after, PolicyObject::clone(object));
+                // The leader would refuse such a command only after the other steps had been applied.
+                if step.commands.iter().any(|command| command.since() > self.after.version()) {
+                    return Err(Refusal::NotUpgraded.into());
+                }
+                step
+            }
             PolicyTask::Put(at) => {
                 let step = request.translate(&self.after, &request.policy.items[*at]).await?;
-                if *self.named.entry(step.object.clone()).or_insert(*at) != *at {
-                    return Err(reject("it is defined twice; remove one definition"));
+                let first = *self.named.entry(step.object.normalize()).or_insert(*at);
+                if first != *at {
+                    let other = &request.policy.items[first].name;
+                    let is_same = *other == request.policy.items[*at].name;
+                    let spelling = if is_same { String::new() } else { format!(", also as {other:.300}") };
+                    return Err(reject(format!("it is defined twice{spelling}; remove one definition")));
                 }
                 PolicyStep { item: Some(*at), ..step }
             }
@@ -111,7 +158,7 @@ impl PolicyRehearsal {
 
     /// Lists what the policy does not name. Pools, users, roles and quotas of VMs are often managed elsewhere, so they are
     /// deleted only by a policy that has some.
-    fn list_deletions(&self, request: &PolicyRequest<'_>) -> ApiResult<Vec<PolicyTask>> {
+    fn list_deletions(&self, request: &PolicyRequest<'_>) -> ApiResult<Vec<PolicyObject>> {
         let covered = BTreeSet::from_iter(
             self.named.keys().map(PolicyObject::identify).map(|(kind, workspace, _)| (kind, workspace)),
         );
@@ -120,7 +167,10 @@ impl PolicyRehearsal {
             request.policy.items.iter().flat_map(list_mentioned_users).chain([caller, SERVER_USER]),
         );
         let mut deletions = Vec::new();
-        for object in list_objects(state).into_iter().rev().filter(|object| !self.named.contains_key(object))
+        for object in list_objects(state)
+            .into_iter()
+            .rev()
+            .filter(|object| !self.named.contains_key(&object.normalize()))
         {
             let (kind, workspace, _) = object.identify();
             let has_workspace = covered.iter().any(|(_, other)| *other == workspace);
@@ -152,7 +202,7 @@ impl PolicyRehearsal {
                 }
             };
             if is_deleted && object.describe(state)?.is_some() {
-                deletions.push(PolicyTask::Delete(Box::new(object)));
+                deletions.push(object);
             }
         }
         Ok(deletions)

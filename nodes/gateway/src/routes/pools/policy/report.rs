@@ -1,47 +1,79 @@
-//! Reports what a policy changes, and which runs that harms.
+//! Reports what a policy changes, and what follows from that.
 
 use super::commands::PolicyStep;
-use super::objects::PolicyObject;
+use super::objects::{PolicyObject, find_pool};
 use super::rehearsal::PolicyRehearsal;
+use super::{losses, outcomes};
 use crate::problem::ApiResult;
 use crate::routes::pools::{bookings, quotas, run_quotas};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use tidegate_api::{AffectedRunView, KeyDifference, PolicyApplied, PolicyChange, PolicyItemEffect};
-use tidegate_scheduler::Limits;
+use tidegate_api::{
+    AffectedRunView, KeyDifference, PolicyApplied, PolicyChange, PolicyConsequence, PolicyItemEffect,
+};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::forecast::{Fork, list_newly_blocked, list_newly_stopped};
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::{Limits, State};
 use tidegate_spec::hide_passwords_in;
 
-/// Reports the changes together with the affected runs that `user` may see.
-pub(super) fn preview(rehearsal: &PolicyRehearsal, limits: &Limits, user: &str) -> ApiResult<PolicyApplied> {
-    let (changes, PolicyRehearsal { before, after, steps, .. }) = (list_changes(rehearsal)?, rehearsal);
-    if steps.iter().all(|step| step.commands.is_empty()) {
-        return Ok(PolicyApplied { changes, ..PolicyApplied::default() });
+/// Reports the changes, and those of their consequences that `user` may see.
+pub(super) fn summarize(rehearsal: &PolicyRehearsal, user: &str) -> ApiResult<PolicyApplied> {
+    let PolicyRehearsal { before, after, .. } = rehearsal;
+    let mut applied = PolicyApplied { changes: list_changes(rehearsal)?, ..PolicyApplied::default() };
+    if before.users().role(user, None).is_some() {
+        applied.owners.clone_from(&rehearsal.owners);
     }
-    let describe = |runs: BTreeMap<RunId, String>| {
-        Vec::from_iter(runs.into_iter().filter_map(|(id, reason)| {
-            let run = before.run(id)?;
-            let workspace = before.workspace_name(run.workspace).to_owned();
-            before.users().role(user, Some(&workspace))?;
-            Some(AffectedRunView {
-                workspace,
-                name: run.name.to_string(),
-                owner: before.owner(id).to_owned(),
-                reason,
-            })
-        }))
-    };
-    let [old, new] = [before, after].map(|state| Fork::of_state(state, limits.clone()));
-    Ok(PolicyApplied {
-        changes,
-        stopped: describe(list_newly_stopped(&old, &new)),
-        blocked: describe(list_newly_blocked(before, after)),
-    })
+    if rehearsal.changes_nothing() {
+        return Ok(applied);
+    }
+    applied.irreversible = describe_items(before, user, losses::list(rehearsal));
+    applied.machines_without_pool = outcomes::list_pruned_pools(before, after);
+    applied.runs_without_rights =
+        describe_runs(before, user, outcomes::list_runs_without_rights(before, after));
+    applied.unused_quotas = describe_items(before, user, outcomes::list_unused_quotas(before, after));
+    Ok(applied)
 }
 
-pub(super) fn list_changes(rehearsal: &PolicyRehearsal) -> ApiResult<Vec<PolicyChange>> {
+/// Reports like [`summarize`], and also simulates which runs would be stopped or blocked.
+pub(super) fn preview(rehearsal: &PolicyRehearsal, limits: &Limits, user: &str) -> ApiResult<PolicyApplied> {
+    let PolicyRehearsal { before, after, .. } = rehearsal;
+    let mut applied = summarize(rehearsal, user)?;
+    if !rehearsal.changes_nothing() {
+        let [old, new] = [before, after].map(|state| Fork::of_state(state, limits.clone()));
+        applied.stopped = describe_runs(before, user, list_newly_stopped(&old, &new));
+        applied.blocked = describe_runs(before, user, list_newly_blocked(before, after));
+    }
+    Ok(applied)
+}
+
+fn describe_runs(state: &State, user: &str, runs: BTreeMap<RunId, String>) -> Vec<AffectedRunView> {
+    let describe = |(id, reason)| {
+        let run = state.run(id)?;
+        let workspace = state.workspace_name(run.workspace).to_owned();
+        state.users().role(user, Some(&workspace))?;
+        Some(AffectedRunView {
+            workspace,
+            name: run.name.to_string(),
+            owner: state.owner(id).to_owned(),
+            reason,
+        })
+    };
+    runs.into_iter().filter_map(describe).collect()
+}
+
+fn describe_items(state: &State, user: &str, items: Vec<(PolicyObject, String)>) -> Vec<PolicyConsequence> {
+    let mut visible = Vec::new();
+    for (object, detail) in items {
+        if object.check_visible(state, user).is_ok() {
+            let (kind, workspace, name) = object.identify();
+            visible.push(PolicyConsequence { kind, workspace, name, detail });
+        }
+    }
+    visible
+}
+
+fn list_changes(rehearsal: &PolicyRehearsal) -> ApiResult<Vec<PolicyChange>> {
     let describe = |step: &PolicyStep| {
         let (old, new) = (step.object.describe(&rehearsal.before)?, step.object.describe(&rehearsal.after)?);
         let effect = match (&old, &new) {
@@ -101,11 +133,26 @@ fn list_warnings(
         })),
         (Some(_), PolicyObject::Booking(workspace, name)) => match after.find_booking(workspace, name) {
             Some(stored) => bookings::view::build(after, stored, after.wall())?.warnings,
-            None => Vec::new(),
+            None => Vec::from_iter(warn_of_ended_maintenance(before, workspace, name)),
         },
+        (_, PolicyObject::Pool(workspace, name)) => warn_of_unknown_fallbacks(after, workspace, name),
         (Some(_), PolicyObject::User(name)) if step.item.is_none() => {
             vec![format!("the user's runs, schedules and personal bookings stay; `tidegate user delete {name} --purge` removes them")]
         }
         _ => Vec::new(),
     })
+}
+
+fn warn_of_ended_maintenance(before: &State, workspace: &str, name: &str) -> Option<String> {
+    let booking = &before.find_booking(workspace, name)?.booking;
+    let has_begun = booking.list_windows_from(before.wall()).first()?.from <= before.wall();
+    (booking.is_maintenance() && has_begun)
+        .then(|| "this ends a maintenance that has begun, so its machines get runs again".to_owned())
+}
+
+fn warn_of_unknown_fallbacks(after: &State, workspace: &str, name: &str) -> Vec<String> {
+    let Some((_, pool)) = find_pool(after, workspace, name) else { return Vec::new() };
+    let fallbacks = pool.settings.policy.fallbacks.iter();
+    let unknown = fallbacks.filter(|fallback| find_pool(after, workspace, fallback).is_none());
+    unknown.map(|fallback| format!("its fallback {fallback} is no pool, so no run moves there")).collect()
 }

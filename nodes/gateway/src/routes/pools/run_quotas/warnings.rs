@@ -18,7 +18,7 @@ pub(in crate::routes::pools) fn list_warnings(
     let Some(allowance) = change.allowance else { return Vec::new() };
     let key = &change.key;
     let pools: Vec<(PoolId, &Pool)> =
-        state.pools().filter(|(_, pool)| key.scope.covers(&pool.settings)).collect();
+        state.pools().filter(|(_, pool)| pool.is_open() && key.scope.covers(&pool.settings)).collect();
     let capacity = pools.iter().map(|(id, pool)| measure_capacity(state, *id, pool, change)).sum();
     let mut warnings = Vec::from_iter(warn_unknown_holder(state, key));
     match explain_no_pool(state, key, &pools, capacity) {
