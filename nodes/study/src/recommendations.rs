@@ -122,6 +122,10 @@ impl Study {
                 self.cases.push(self.case_of(best));
             }
         }
+        for purchase in results.iter().filter_map(Answer::find_advised_server) {
+            let scenario = purchase.scenario.clone();
+            self.cases.push(Case { name: purchase.what.clone(), scenario, ..self.cases[0].clone() });
+        }
     }
 
     /// Replaces the placeholder pool, which is used when no node count was given, with the first choice in `results`.

@@ -38,7 +38,11 @@ impl Study {
         let first = &self.cases[0];
         let seeds = settings.seeds(self.seeds);
         let cases: &[Case] = if depth == ReportDepth::Recommendations { &[] } else { &self.cases };
-        let steps = if depth == ReportDepth::Steps { steps(first) } else { Vec::new() };
+        let steps = if depth == ReportDepth::Steps {
+            steps(first, &|size| self.sizes.price_of_owning(size))
+        } else {
+            Vec::new()
+        };
         let results = simulate_all(&[cases, &steps].concat(), seeds, settings.threads(), settings.progress)?;
         let base = results.first();
         // Use the first seed's jobs as representative of all seeds.

@@ -228,9 +228,7 @@ impl RunQuotas {
     /// Returns `None` if no budget applies.
     pub(crate) fn find_next_period(&self, pool: &PoolSettings, now: Now) -> Option<Millis> {
         // Every period starts at midnight, so checking at the next midnight covers all of them.
-        self.list_meters(pool)
-            .any(Meter::has_budget)
-            .then(|| Period::Day.remaining(now.wall))
+        self.list_meters(pool).any(Meter::has_budget).then(|| Period::Day.remaining(now.wall))
     }
 
     /// Adds `holdings` to the usage of `subject`.

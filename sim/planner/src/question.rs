@@ -37,9 +37,8 @@ mod find_mix;
 mod find_nodes;
 mod findings;
 mod forms;
-mod headline;
+pub(crate) mod headline;
 mod kinds;
-mod largest;
 mod low_priority;
 mod measure;
 mod obstacle;
@@ -57,6 +56,7 @@ mod target;
 mod text;
 
 pub use answer::policies::{PolicyEffect, WorseOff};
+pub use answer::purchases::Purchase;
 pub use answer::servers::RankedServer;
 pub use answer::{Answer, Choice, CurvePoint};
 pub use baseline::NeverStart;
@@ -65,14 +65,14 @@ pub use duration::write as exact_span;
 pub use effort::{SearchProgress, SearchWatch};
 pub use figures::{ChoiceFigures, RequestedFigure};
 pub use forms::{FORMS, Form, Question, QuestionKind, QuotaChange, ServerChange, list_of_forms};
-pub use largest::LargestRuns;
+pub use headline::Headline;
 pub use offers::OfferedSize;
 pub use owning::Owning;
 pub use parse::QuestionError;
 pub use reply::{Inquiry, QuestionFailure, answer};
 pub use target::{JobsOf, Statistic, Target, TargetLimit};
 
-pub use super::summary::SeedBand;
+pub use super::summary::{LargestRuns, SeedBand};
 
 /// Converts a cost per week into a cost per month.
 fn monthly(weekly: f64) -> f64 {

@@ -166,6 +166,11 @@ impl Scenario {
         quotas.map(|quota| (quota.vcpu + quota.borrow) / u64::from(size.capacity.vcpu.max(1))).min()
     }
 
+    /// Returns `true` if all nodes exist already, and so cost nothing more.
+    pub(super) fn is_paid_for(&self) -> bool {
+        self.pools.iter().all(|pool| pool.is_paid && pool.commitment.is_none())
+    }
+
     /// Returns `true` if a search may choose the number of nodes of `pool`. Pools that are already paid for are fixed,
     /// unless there are no other pools. The server's own machine and pools with listed machines are always fixed.
     pub(super) fn can_resize(&self, pool: &PlannedPool) -> bool {

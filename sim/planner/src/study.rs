@@ -3,7 +3,8 @@
 //! All plans are simulated with one seed before the next seed starts, so that a study that is stopped early still
 //! compares like with like.
 
-use crate::summary::QueueTimes;
+use crate::summary::wait_profile::CountedWait;
+use crate::summary::{QueueTimes, WaitProfile};
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::ControlFlow;
@@ -99,6 +100,10 @@ pub struct Simulated {
     pub figures: Vec<SimulationFigures>,
     /// The queue times of short and of long runs in each simulation. They are `None` for reference policies.
     pub by_length: Vec<[Option<QueueTimes>; 2]>,
+    /// The waits until the first start in each simulation. Empty for reference policies.
+    pub first_waits: Vec<WaitProfile>,
+    /// The same for the time in the queue over all attempts.
+    pub queue_times: Vec<WaitProfile>,
     /// The nodes and demand of each pool over time, with the first seed. Empty for reference policies, which have no
     /// pools.
     pub supply: Vec<PoolSupply>,
@@ -121,6 +126,8 @@ pub enum StudyError {
 pub type StudyWatch<'a> = &'a (dyn Fn(f64) -> ControlFlow<()> + Sync);
 
 struct OneSimulation {
+    first_waits: Option<WaitProfile>,
+    queue_times: Option<WaitProfile>,
     by_length: [Option<QueueTimes>; 2],
     figures: SimulationFigures,
     supply: Vec<PoolSupply>,
@@ -199,6 +206,8 @@ fn gather(cases: usize, seeds: &[u64], simulations: Vec<(usize, OneSimulation)>)
         seeds: kept.iter().map(|at| seeds[*at]).collect(),
         figures: Vec::new(),
         by_length: Vec::new(),
+        first_waits: Vec::new(),
+        queue_times: Vec::new(),
         supply: Vec::new(),
         window: None,
         is_complete,
@@ -213,6 +222,8 @@ fn gather(cases: usize, seeds: &[u64], simulations: Vec<(usize, OneSimulation)>)
         if kept.binary_search(&(number / cases)).is_ok() {
             case.figures.push(simulation.figures);
             case.by_length.push(simulation.by_length);
+            case.first_waits.extend(simulation.first_waits);
+            case.queue_times.extend(simulation.queue_times);
         }
     }
     simulated
@@ -229,6 +240,8 @@ impl Case {
         let SimulatedBy::Tidegate = self.by else {
             let figures = reference::simulate(self, &workload, seed);
             return Ok(OneSimulation {
+                first_waits: None,
+                queue_times: None,
                 by_length: [None; 2],
                 figures,
                 supply: Vec::new(),
@@ -241,7 +254,10 @@ impl Case {
         let supply = if with_supply { supply::collect_supply(&self.scenario, &outcome) } else { Vec::new() };
         let figures = summarize_cluster(&workload, &self.scenario, &outcome);
         let by_length = QueueTimes::measure_by_length(&workload, &self.scenario, &outcome);
+        let measure = |counted| WaitProfile::measure(&workload, &self.scenario, &outcome, counted);
         Ok(OneSimulation {
+            first_waits: measure(CountedWait::UntilFirstStart),
+            queue_times: measure(CountedWait::OfAllAttempts),
             figures,
             supply,
             by_length,

@@ -6,19 +6,23 @@ mod by_length;
 mod change;
 mod figure;
 mod group;
+mod largest;
 mod of_cluster;
 mod of_policy;
 pub(crate) mod overload;
 pub(crate) mod rate;
 pub mod text;
+pub(crate) mod wait_profile;
 
 pub use band::SeedBand;
 pub use by_length::QueueTimes;
 pub use change::FigureChange;
 pub use figure::{Figure, Unit};
 pub use group::Group;
+pub use largest::LargestRuns;
 pub use of_cluster::summarize_cluster;
 pub use of_policy::summarize_policy;
+pub use wait_profile::{SizeWaits, WaitProfile};
 
 use std::collections::BTreeMap;
 

@@ -1,15 +1,18 @@
 //! The types that make up the answer to a question.
 
 pub(super) mod policies;
+pub(super) mod purchases;
 pub(super) mod servers;
 
 use serde::Serialize;
 
 use self::policies::PolicyEffect;
+use self::purchases::Purchase;
 use super::baseline::NeverStart;
 use super::commands::{QuotaRequest, SuggestedFile};
 use super::figures::ChoiceFigures;
 use super::forms::Question;
+use super::headline::Headline;
 use super::owning::Owning;
 use super::target::Target;
 use crate::cluster::CostWindow;
@@ -21,6 +24,8 @@ pub struct Answer {
     pub question: Question,
     /// The whole answer in one sentence: nodes, quota, cost and wait.
     pub sentence: String,
+    /// The answer for a person, with the waits that `sentence` does not show.
+    pub headline: Headline,
     /// Sentences about assumptions behind `sentence` that a reader may not expect. They are shown directly below it.
     pub caveats: Vec<String>,
     /// The cost and wait of scenarios near the answer, the longest wait first.
@@ -56,6 +61,15 @@ pub struct Answer {
     /// The priced servers that could join the scenario's own machines, the best value first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<servers::RankedServer>,
+    /// Today's machines, followed by `servers` and `best` in the order of their price. Empty if `servers` is.
+    #[serde(skip)]
+    pub purchases: Vec<Purchase>,
+    /// Whether `best` has fewer nodes than its jobs keep busy.
+    #[serde(skip)]
+    pub(super) is_overloaded: bool,
+    /// For a question about policies, a sentence on what time limits would gain.
+    #[serde(skip)]
+    pub(super) gain_of_time_limits: Option<String>,
     /// For each pool, the utilisation from which reserving or owning its nodes pays off.
     pub owning: Vec<Owning>,
     /// Sentences that a reader must know: assumptions, unknown prices, and figures that do not move as expected.
@@ -74,10 +88,31 @@ impl Answer {
         self.policies.iter().chain(&self.more_policies)
     }
 
+    pub(super) fn find_advised_policy(&self) -> Option<&PolicyEffect> {
+        self.list_policies().find(|effect| effect.is_recommended)
+    }
+
+    /// Returns the advised purchase, if it is one of `servers`.
+    pub fn find_advised_server(&self) -> Option<&Purchase> {
+        self.purchases.iter().find(|purchase| purchase.is_advised && purchase.offer.is_some())
+    }
+
+    /// Returns the name of the work by which waits are weighted, such as `GPU hours`.
+    pub fn name_work(&self) -> String {
+        let of_purchases = self.purchases.iter().flat_map(|purchase| &purchase.figures.waits);
+        let mut waits = of_purchases.chain(self.policies.iter().flat_map(|effect| &effect.waits));
+        format!("{} hours", waits.next().map_or("GPU", |waits| waits.unit))
+    }
+
+    /// Returns the headings and rows that rank the servers by their value, or nothing if there are none.
+    pub fn tabulate_ranking(&self) -> Vec<Vec<String>> {
+        if self.servers.is_empty() { Vec::new() } else { servers::tabulate(&self.servers) }
+    }
+
     /// Returns the headings and rows that compare policies or servers, or nothing if the answer compares neither.
     pub fn tabulate_comparison(&self) -> Vec<Vec<String>> {
         if !self.servers.is_empty() {
-            servers::tabulate(&self.servers)
+            purchases::tabulate(self)
         } else if !self.policies.is_empty() {
             policies::tabulate(self)
         } else {

@@ -1,17 +1,15 @@
 //! Summarises the simulations of several seeds as bands.
 
 use serde::Serialize;
-use tidegate_scheduler::sorting::CompactSort;
 
 use super::findings::band;
-use super::largest::LargestRuns;
 use super::measure::{SimulationFigures, pick};
 use super::simulations::{Simulations, TargetSet, limit};
 use super::target::{JobsOf, Statistic, Target};
 use crate::cluster::{Limit, UnpaidWork};
 use crate::outcome::{Measured, Waits};
 use crate::scenario::Scenario;
-use crate::summary::{SeedBand, rate};
+use crate::summary::{LargestRuns, SeedBand, WaitProfile, rate};
 
 /// The simulated figures of a choice. Times are in seconds, and costs are in dollars per week.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -28,6 +26,8 @@ pub struct ChoiceFigures {
     pub asked: Vec<RequestedFigure>,
     /// The waits of the largest runs, in the median seed.
     pub largest_runs: Option<LargestRuns>,
+    /// The waits of all runs, weighted by their work, and by their size.
+    pub waits: Option<WaitProfile>,
     /// The work that `cost` does not cover.
     pub unpaid_work: UnpaidWork,
     /// The weekly cost, or `None` if a price is unknown.
@@ -84,14 +84,14 @@ pub(super) fn choice_figures(
         SeedBand::of(all.map(|times| of(&times))).unwrap_or_default()
     };
     let costs: Option<Vec<f64>> = figures.iter().map(|simulation| simulation.cost).collect();
-    let mut largest: Vec<LargestRuns> = figures.iter().filter_map(|simulation| simulation.largest).collect();
-    largest.compact_sort_by(|one, other| one.p90_wait_seconds.total_cmp(&other.p90_wait_seconds));
+    let waits = WaitProfile::find_median(figures.iter().filter_map(|simulation| simulation.profile.as_ref()));
     let unpaid_work = UnpaidWork {
         never_starts: band(figures.iter().map(|simulation| simulation.unpaid.never_starts)).p50,
         still_waits: band(figures.iter().map(|simulation| simulation.unpaid.still_waits)).p50,
     };
     Some(ChoiceFigures {
-        largest_runs: largest.get(largest.len() / 2).copied(),
+        largest_runs: waits.as_ref().and_then(|waits| waits.largest_runs),
+        waits,
         unpaid_work,
         seeds: figures.len() as u32,
         met: figures.iter().filter(is_met).count() as u32,

@@ -1,23 +1,170 @@
-//! The headline of an answer: one sentence, and the curve of cost against wait.
+//! Builds the headline of every answer: one sentence, and what that sentence must not hide.
+
+mod screen;
+pub(crate) mod waits;
 
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use tidegate_scheduler::resources::Tier;
 use tidegate_sim_base::Micros;
 
+use super::answer::policies::PolicyEffect;
+use super::answer::purchases::Purchase;
 use super::answer::{Answer, Choice};
+use super::forms::QuestionKind;
 use super::simulations::{ONE_IN, limit};
-use super::target::{JobsOf, Statistic, TargetLimit};
-use super::text::{MAX_POOLS, columns};
+use super::target::{JobsOf, Statistic, Target, TargetLimit};
+use super::text::MAX_POOLS;
 use super::{duration, obstacle};
 use crate::scenario::PlannedPool;
 use crate::summary::text::{number, span, value};
 use crate::summary::{SeedBand, Unit, rate};
 use crate::workload::reading::MUCH_WORK;
+use waits::WaitReview;
 
-/// The length, in characters, of the bar for the longest wait.
-const BAR: f64 = 24.0;
 const DAY: f64 = 86_400.0;
+const EQUAL_SPEED: &str =
+    "All GPU models are assumed to be equally fast, so a faster model gets no credit for its speed.";
+
+/// What a person reads first of an answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Headline {
+    /// The answer in one sentence. Unlike [`Answer::sentence`], it describes a policy in words.
+    pub sentence: String,
+    /// What to know before acting on the sentence: who still waits, and what was assumed.
+    pub details: Vec<String>,
+}
+
+/// Gives a finished `answer` its sentence and its headline. `targets` are those that the question sets.
+pub(super) fn complete(answer: &mut Answer, targets: &[Target]) {
+    let mut headline = if let Some(today) = answer.policies.first() {
+        advise_policy(answer, today)
+    } else if let Some(purchase) = answer.find_advised_server() {
+        advise_purchase(answer, purchase, targets)
+    } else {
+        describe_choice(answer, targets)
+    };
+    let chooses_servers =
+        !answer.servers.is_empty() || matches!(answer.question.kind, QuestionKind::MoreServers(_));
+    let has_gpus = answer.best.iter().flat_map(|best| &best.figures.waits).any(|waits| waits.unit == "GPU");
+    if chooses_servers || (answer.question.kind == QuestionKind::Buy && has_gpus) {
+        headline.details.push(EQUAL_SPEED.to_owned());
+    }
+
+    // Programs read the keys of the advised policy from `sentence`.
+    let with_keys = answer.find_advised_policy().map(|best| {
+        format!(
+            "With {} under `tidegate:` in the pool files, {}.",
+            best.format_settings(),
+            compare_queue_times(best, &answer.policies[0])
+        )
+    });
+    answer.sentence = with_keys.unwrap_or_else(|| headline.sentence.clone());
+    answer.headline = headline;
+}
+
+fn compare_queue_times(best: &PolicyEffect, today: &PolicyEffect) -> String {
+    format!(
+        "runs would spend {} in the queue on average, instead of {}",
+        span(best.queue_mean),
+        span(today.queue_mean)
+    )
+}
+
+fn advise_policy(answer: &Answer, today: &PolicyEffect) -> Headline {
+    let best = answer.find_advised_policy();
+    let mean = span(today.queue_mean);
+    let sentence = match best {
+        Some(best) => format!("{}: {}.", best.describe(), compare_queue_times(best, today)),
+        None if answer.list_policies().any(|effect| effect.shortens_mean(today)) => format!(
+            "The policies that shorten the mean time in the queue, {mean}, all lengthen its 99th percentile; choose from the table."
+        ),
+        None => format!("No other policy shortens the mean time in the queue noticeably; it is {mean}."),
+    };
+
+    let mut details = Vec::new();
+    if let Some(best) = best {
+        details.push(format!("Set {} under `tidegate:` in the pool files.", best.format_settings()));
+        details.extend(best.describe_losers());
+    }
+    if let Some(waits) = &best.unwrap_or(today).waits {
+        let before = best.and(today.waits.as_ref());
+        details.extend(WaitReview { waits, today: before, targets: &[] }.describe(""));
+    }
+    details.extend(answer.gain_of_time_limits.clone());
+    Headline { sentence, details }
+}
+
+fn advise_purchase(answer: &Answer, purchase: &Purchase, targets: &[Target]) -> Headline {
+    let today = &answer.purchases[0];
+    let sentence = format!(
+        "Buy {} for {} a month: runs then wait {} on average, instead of {}.",
+        purchase.what,
+        purchase.format_price(),
+        span(purchase.figures.mean_wait.p50),
+        span(today.figures.mean_wait.p50)
+    );
+    let wanted = Vec::from_iter(targets.iter().map(Target::to_string)).join(", ");
+    let is_budget = targets.iter().all(Target::is_cost);
+    let why = if is_budget {
+        format!("which gives the shortest waits for {wanted}")
+    } else {
+        format!("the cheapest purchase that meets the target, {wanted}")
+    };
+    let exception = purchase.left_waiting.as_ref().map(|runs| format!(", but {runs} still wait"));
+    let mut details =
+        vec![format!("That is {}, {why}{}.", purchase.description, exception.unwrap_or_default())];
+    if let Some(waits) = &purchase.figures.waits {
+        details.extend(WaitReview { waits, today: today.figures.waits.as_ref(), targets }.describe(""));
+    }
+
+    if purchase.left_waiting.is_some() && !is_budget {
+        details.push(match answer.purchases.iter().find(|other| other.helps_all()) {
+            Some(other) => format!(
+                "To help runs of every size, buy {} for {} a month.",
+                other.what,
+                other.format_price()
+            ),
+            None => "No purchase that was tried helps runs of every size.".to_owned(),
+        });
+    }
+    if let left_out @ 1.. = answer.never_start.iter().map(|never| never.jobs).sum::<u64>() {
+        details.push(format!(
+            "Runs that can start on none of today's machines are in none of these figures: {left_out}."
+        ));
+    }
+    Headline { sentence, details }
+}
+
+/// Builds the headline of an answer that is about its best choice, or about the closest one if there is none.
+fn describe_choice(answer: &Answer, targets: &[Target]) -> Headline {
+    let changed = answer.others.first().filter(|_| answer.question.is_about_a_change());
+    let candidates = [
+        answer.best.as_ref(),
+        find_lucky_choice(answer),
+        changed,
+        answer.today.as_ref(),
+        answer.others.first(),
+    ];
+    let mut details = Vec::new();
+    if let Some(choice) = candidates.into_iter().flatten().next()
+        && let Some(waits) = &choice.figures.waits
+    {
+        let today = answer.today.as_ref().filter(|today| today.scenario != choice.scenario);
+        let today = today.and_then(|today| today.figures.waits.as_ref());
+        let subject = if answer.best.is_some() { String::new() } else { format!("With {}: ", choice.nodes) };
+        details = WaitReview { waits, today, targets }.describe(&subject);
+    }
+    Headline { sentence: build_sentence(answer), details }
+}
+
+/// Returns a choice that meets the question's targets in its seeds, although the search has not confirmed it.
+fn find_lucky_choice(answer: &Answer) -> Option<&Choice> {
+    let keeps =
+        |choice: &&Choice| choice.figures.met == choice.figures.seeds && !answer.question.targets.is_empty();
+    answer.today.iter().chain(&answer.others).find(keeps)
+}
 
 /// Describes the nodes of `pools`, such as `6 x D4s_v5 + 2 x NC6s_v3 low-priority`.
 pub(super) fn nodes(pools: &[&PlannedPool]) -> String {
@@ -57,14 +204,12 @@ pub(super) fn wait(choice: &Choice) -> (&str, SeedBand) {
 }
 
 /// Builds the answer's main sentence: what to buy, what quota to request, what it costs and what it achieves.
-pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
+fn build_sentence(answer: &Answer) -> String {
     let question = &answer.question;
     let Some(best) = &answer.best else {
         let why =
             answer.why_none.as_deref().unwrap_or("the search was stopped before it had found an answer");
-        let keeps =
-            |choice: &&Choice| choice.figures.met == choice.figures.seeds && !question.targets.is_empty();
-        let verdict = match answer.today.iter().chain(&answer.others).find(keeps) {
+        let verdict = match find_lucky_choice(answer) {
             _ if question.is_about_a_change() => "not advised".to_owned(),
             Some(other) => format!(
                 "{} keeps it in the seeds that were tried, but the search found no answer",
@@ -88,7 +233,7 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
             value(Unit::Part, left)
         ));
     }
-    if is_overloaded {
+    if answer.is_overloaded {
         text.push_str(", and the queue grows for as long as runs come");
     }
     match answer.never_start.iter().map(|never| never.jobs).sum::<u64>() + best.figures.never_start {
@@ -222,15 +367,11 @@ impl Answer {
         value(Unit::Dollars, per_month * months)
     }
 
-    /// Returns a sentence about the wait of the largest runs, or `None` if there is no such figure.
-    pub fn largest_runs(&self) -> Option<String> {
-        self.best.as_ref()?.figures.largest_runs.map(|largest| largest.to_string())
-    }
-
     /// Returns sentences that explain why runs or a price are missing from the answer, for a reader who sees no
     /// details.
     pub fn gaps(&self) -> Vec<String> {
-        let unpriced = self.best.iter().filter(|best| best.figures.cost.is_none());
+        let best = self.best.iter().filter(|_| self.find_advised_server().is_none());
+        let unpriced = best.filter(|best| best.figures.cost.is_none());
         let prices =
             unpriced.filter_map(|best| obstacle::unknown_price(&best.scenario, best.scenario.pools.iter()));
         self.never_start
@@ -238,33 +379,5 @@ impl Answer {
             .map(ToString::to_string)
             .chain(prices.map(|why| format!("Here {why}.")))
             .collect()
-    }
-
-    /// Formats the main sentence and the curve for a terminal.
-    pub fn headline(&self) -> String {
-        let sentences = [std::slice::from_ref(&self.sentence), self.largest_runs().as_slice(), &self.caveats]
-            .concat()
-            .join("\n");
-        let table = columns(&self.tabulate_comparison());
-        let sentences = if table.is_empty() { sentences } else { format!("{sentences}\n\n{table}") };
-        if self.curve.len() < 2 {
-            return format!("{sentences}\n");
-        }
-        let longest = self.curve.iter().map(|point| point.wait_seconds).fold(1.0, f64::max);
-        let rows = self.curve.iter().map(|point| {
-            let is_today = self.question.is_about_a_change()
-                && !point.is_answer
-                && self.today.as_ref().is_some_and(|today| today.nodes == point.what);
-            let today = if is_today { " (today)" } else { "" };
-            vec![
-                format!("{} {}{today}", if point.is_answer { '>' } else { ' ' }, point.what),
-                point.cost_per_month.map_or("unknown".to_owned(), |cost| self.dollars(cost)),
-                span(point.wait_seconds),
-                "█".repeat((point.wait_seconds / longest * BAR).ceil() as usize),
-            ]
-        });
-        let headings =
-            ["", &format!("cost {}", self.cost_is_for()), &self.curve_shows, ""].map(str::to_owned).to_vec();
-        format!("{sentences}\n\n{}", columns(&[headings].into_iter().chain(rows).collect::<Vec<_>>()))
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::demand::Spans;
-use super::largest::{JobWait, LargestRuns};
 use super::subject::{Group, Subject};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::cluster::{ClusterOutcome, Fate, Limit, SimulatedJob, UnpaidWork};
 use crate::outcome::{Figures, JobOutcome, Measured, Sample, Span, Waits};
+use crate::summary::wait_profile::{JobWait, WaitProfile, find_first_wait};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
@@ -23,7 +23,7 @@ pub(super) struct SimulationFigures {
     delays: BTreeMap<Group, Times>,
     /// The number of jobs that can never start in this scenario but could with more nodes, by pool index.
     pub(super) unfit: BTreeMap<usize, u64>,
-    pub(super) largest: Option<LargestRuns>,
+    pub(super) profile: Option<WaitProfile>,
     pub(super) unpaid: UnpaidWork,
     /// The number of jobs that were stopped again and again until the simulation gave up.
     pub(super) unended: u64,
@@ -104,7 +104,7 @@ impl SimulationFigures {
             has_started: one.has_started,
         };
         SimulationFigures {
-            largest: LargestRuns::of(&observed.iter().map(wait).collect::<Vec<_>>()),
+            profile: WaitProfile::of(&observed.iter().map(wait).collect::<Vec<_>>()),
             unpaid: outcome.unpaid_work(subject.workload),
             unended: if subject.free.length.is_some() {
                 0
@@ -202,14 +202,11 @@ fn use_of_nodes(subject: &Subject<'_>, outcome: &ClusterOutcome, pool: usize) ->
 }
 
 fn observe(number: usize, job: &WorkloadJob, simulated: &SimulatedJob, end: Micros) -> Observed {
-    let waited = Micros::millis(simulated.waits.total().0);
-    let Some(started) = simulated.outcome.started else {
-        let wait = waited.max(end.since(job.submitted));
+    let wait = find_first_wait(job, simulated, end);
+    if simulated.outcome.started.is_none() {
         return Observed { number, wait, delay: wait, has_started: false };
-    };
-    // Both values can overstate the first wait: `waited` includes waits after evictions, and the simulation may submit
-    // the job later than the workload does. Use the smaller value.
-    let wait = waited.min(started.since(job.submitted));
+    }
+    let waited = Micros::millis(simulated.waits.total().0);
     Observed { number, wait, delay: waited.after(Micros::millis(simulated.lost.0)), has_started: true }
 }
 

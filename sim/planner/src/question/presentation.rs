@@ -78,9 +78,13 @@ impl Presentation<'_> {
         let owning = advised.map(|best| compare_owning(self.inquiry, &simulations, &layout, pools, best));
         let curve = best.as_ref().map(|best| curve(&simulations, best, &around, advised.is_some()));
         let idle_gpus = advised.and_then(|best| self.idle_gpus(best, &simulations));
-        let mut answer = Answer {
+        Ok(Answer {
             question: self.question.clone(),
             sentence: String::new(),
+            headline: headline::Headline::default(),
+            purchases: Vec::new(),
+            is_overloaded: findings.is_overloaded,
+            gain_of_time_limits: None,
             caveats: idle_gpus.into_iter().chain(spot).collect(),
             curve: curve.unwrap_or_default(),
             curve_shows: best.as_ref().map(text::name_of_wait).unwrap_or_default(),
@@ -101,9 +105,7 @@ impl Presentation<'_> {
             simulations: effort.done.get(),
             ended_early: effort.ended_early.get(),
             is_complete: self.is_complete,
-        };
-        answer.sentence = headline::sentence(&answer, findings.is_overloaded);
-        Ok(answer)
+        })
     }
 
     /// Moves the recommendation in `findings` along its curve until no neighbour that meets the targets beats it.

@@ -12,6 +12,7 @@ use super::effort::{Halt, SearchEffort, SearchWatch};
 use super::find_nodes::NodeSearch;
 use super::findings::Findings;
 use super::forms::{Question, QuestionKind};
+use super::headline;
 use super::kinds::layouts;
 use super::offers::OfferedSize;
 use super::presentation::Presentation;
@@ -27,7 +28,7 @@ use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
 /// The target that is used if a question about what to buy names none.
-const DEFAULT_TARGET: Target = Target {
+pub(super) const DEFAULT_TARGET: Target = Target {
     limit: TargetLimit::Wait { statistic: Statistic::P90, below: Micros::seconds(3600) },
     jobs: JobsOf::All,
 };
@@ -123,6 +124,22 @@ struct QuestionSearch<'a> {
 /// # Errors
 /// The question names what is not there, the scenario is refused, or the search was stopped too early.
 pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, QuestionFailure> {
+    let mut answer = search_answer(question, inquiry)?;
+    headline::complete(&mut answer, &list_targets(question));
+    Ok(answer)
+}
+
+/// Returns the targets that `question` names or implies.
+fn list_targets(question: &Question) -> Vec<Target> {
+    if question.kind == QuestionKind::Buy && question.targets.is_empty() {
+        vec![DEFAULT_TARGET]
+    } else {
+        question.targets.clone()
+    }
+}
+
+/// Finds all of an answer except its headline.
+fn search_answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, QuestionFailure> {
     let scenario = inquiry.scenario;
     scenario.check().map_err(SimulationError::from)?;
     let workload = inquiry.jobs.for_seed(scenario.seeds.first)?;
@@ -212,13 +229,12 @@ impl<'a> QuestionSearch<'a> {
         change: Option<RequestedChange<'a>>,
         today: &Subject<'_>,
     ) -> (QuestionSearch<'a>, Vec<Scenario>, Vec<String>) {
-        let mut targets = question.targets.clone();
+        let targets = list_targets(question);
         let mut notes = Vec::new();
-        if question.kind == QuestionKind::Buy && targets.is_empty() {
+        if targets != question.targets {
             notes.push(format!(
                 "The target is {DEFAULT_TARGET}; `{question}, p95 wait < 10min` names another."
             ));
-            targets.push(DEFAULT_TARGET);
         }
         let mut buys =
             question.kind == QuestionKind::Buy || (inquiry.is_size_open && !question.needs_today());

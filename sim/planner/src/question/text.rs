@@ -195,6 +195,7 @@ impl fmt::Display for Answer {
             writeln!(f, "{}: what was tried", self.question)?;
         }
         f.write_str(&columns(&self.table()))?;
+        f.write_str(&columns(&self.tabulate_ranking()))?;
         self.remarks().iter().try_for_each(|remark| writeln!(f, "{remark}"))
     }
 }

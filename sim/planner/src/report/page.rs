@@ -107,7 +107,14 @@ fn cell(
     found: Option<&SeedBand>,
     change: Option<&FigureChange>,
 ) -> String {
-    let Some(found) = found else { return "<small>unknown</small>".to_owned() };
+    let is_cost = figure == Figure::CostPerWeek;
+    let Some(found) = found else {
+        let hint = if is_cost { "; <code>--prices</code> can give it" } else { "" };
+        return format!("<small>unknown{hint}</small>");
+    };
+    if is_cost && found.p95 == 0.0 && report.plans.first().is_some_and(|plan| plan.is_paid_for) {
+        return "<small>paid for already</small>".to_owned();
+    }
     let base = report.plans.first().and_then(|plan| plan.figure(figure));
     let change = change.zip(base).map(|(change, base)| {
         if change.is_clear {
@@ -242,7 +249,8 @@ fn render_groups(report: &PlanReport, kind: &str, title: &str, more_figures: &st
                     .map(|found| text::value(figure.unit(), found.p50))
             };
             let wait = text(Figure::WaitP90).unwrap_or_else(|| "-".to_owned());
-            let cost = text(Figure::CostPerWeek).map(|cost| format!("<br><small>{cost} a week</small>"));
+            let cost = if plan.is_paid_for { None } else { text(Figure::CostPerWeek) };
+            let cost = cost.map(|cost| format!("<br><small>{cost} a week</small>"));
             let hours = text(Figure::GpuHours).map(|hours| format!("<br><small>{hours} on GPUs</small>"));
             let stops =
                 part.and_then(|part| part.figures.get(&Figure::Stops)).filter(|stops| stops.p50 > 0.0);

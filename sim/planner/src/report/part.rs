@@ -111,6 +111,9 @@ pub struct PlanPart {
     /// would not add up.
     #[serde(skip)]
     middle_seed: BTreeMap<Figure, Measured<f64>>,
+    /// Whether all nodes exist already, and so cost nothing more.
+    #[serde(skip)]
+    pub(super) is_paid_for: bool,
     #[serde(skip)]
     pub reference: Option<Policy>,
     /// The date of the first moment of `supply`, in microseconds since 1970.
@@ -168,8 +171,11 @@ impl PlanPart {
             seeds.max_by_key(|seed| is_middle(seed, Figure::VmHours)).cloned().unwrap_or_default();
         PlanPart {
             middle_seed,
+            is_paid_for: case.scenario.is_paid_for(),
             window: simulated.window.map(|window| WindowPart::of(window, begins)),
-            verdict: simulated.window.map(|window| PlanVerdict::of(&case.scenario, &bands, window)),
+            verdict: simulated
+                .window
+                .map(|window| PlanVerdict::of(&case.scenario, &bands, window, &simulated.first_waits)),
             name: case.name.clone(),
             played_by: case.by.to_string(),
             knows_the_future: matches!(case.by, SimulatedBy::Reference(policy) if Policy::sees_run_times(policy)),

@@ -6,8 +6,9 @@ use tidegate_scheduler::resources::Tier;
 
 use super::text::{number, span, value};
 use crate::cluster::{CostWindow, Limit};
+use crate::question::headline::waits::WaitReview;
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
-use crate::summary::{Bands, Figure, Group, Unit, rate};
+use crate::summary::{Bands, Figure, Group, Unit, WaitProfile, rate};
 
 /// The maximum number of node kinds that are listed. A plan with more is described only by a count.
 const MAX_KINDS: usize = 3;
@@ -17,6 +18,8 @@ const MAX_KINDS: usize = 3;
 pub struct PlanVerdict {
     /// A sentence that gives the nodes, their cost, and the wait or the overload.
     pub sentence: String,
+    /// Sentences on who waits: all runs, the work, the largest runs, and each size that waits long.
+    pub waits: Vec<String>,
     /// A description of how much the worst pool is overloaded, or `None` if all pools keep up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overload: Option<String>,
@@ -34,7 +37,12 @@ struct JudgedPlan<'a> {
 }
 
 impl PlanVerdict {
-    pub(super) fn of(scenario: &Scenario, bands: &Bands, window: CostWindow) -> PlanVerdict {
+    pub(super) fn of(
+        scenario: &Scenario,
+        bands: &Bands,
+        window: CostWindow,
+        seeds: &[WaitProfile],
+    ) -> PlanVerdict {
         let plan = JudgedPlan { scenario, bands };
         let overloaded = plan.worst(|pool| plan.pool_figure(pool, Figure::Overload));
         let waits = |pool: &PlannedPool| {
@@ -43,7 +51,10 @@ impl PlanVerdict {
         let slowest = overloaded.or_else(|| plan.worst(waits));
         let needed =
             rate::nodes_needed(scenario, window, |at| plan.pool_figure(&scenario.pools[at], Figure::VmHours));
+        let profile = WaitProfile::find_median(seeds.iter());
+        let review = profile.as_ref().map(|waits| WaitReview { waits, today: None, targets: &[] });
         PlanVerdict {
+            waits: review.map(|review| review.describe("")).unwrap_or_default(),
             sentence: plan.sentence(overloaded.is_some(), window, needed.as_deref()),
             nodes_needed: needed,
             overload: overloaded.map(|pool| plan.overload(pool, window)),
@@ -67,9 +78,7 @@ impl<'a> JudgedPlan<'a> {
     fn sentence(&self, is_overloaded: bool, window: CostWindow, needed: Option<&str>) -> String {
         let all = |figure: Figure| self.bands.get(&Group::All)?.get(&figure);
         let cost = match all(Figure::CostPerWeek).zip(all(Figure::Cost)) {
-            _ if self.scenario.pools.iter().all(|pool| pool.is_paid && pool.commitment.is_none()) => {
-                "paid for already".to_owned()
-            }
+            _ if self.scenario.is_paid_for() => "paid for already".to_owned(),
             Some((cost, _)) if rate::has_rate(window, needed) => {
                 format!("{}{} a week", rate::cost_prefix(cost), value(Unit::Dollars, cost.p50))
             }

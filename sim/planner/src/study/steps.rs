@@ -10,7 +10,8 @@ use tidegate_scheduler::sorting::CompactSort;
 const MAX_POOLS: usize = 3;
 
 /// Returns, for each of the largest pools of `base`, a case with one node more and a case with one node less.
-pub fn steps(base: &Case) -> Vec<Case> {
+/// `find_price` gives the hourly price of owning a further machine.
+pub fn steps(base: &Case, find_price: &dyn Fn(&PricedSize) -> Option<u64>) -> Vec<Case> {
     let scenario = &base.scenario;
     let size = |pool: &PlannedPool| scenario.size(&pool.size);
     let mut pools: Vec<usize> = (0..scenario.pools.len()).collect();
@@ -26,7 +27,11 @@ pub fn steps(base: &Case) -> Vec<Case> {
         let last = pool.machines.get(pool.max_nodes as usize - 1).filter(|_| !more);
         let name =
             describe_step(pool, scenario.size(last.map_or(&pool.size, |machine| &machine.size))?, more);
-        Some(Case { name, scenario: apply_step(scenario, at, more)?, ..base.clone() })
+        Some(Case {
+            name,
+            scenario: apply_step(scenario, at, more, size(pool).and_then(find_price))?,
+            ..base.clone()
+        })
     };
     pools.into_iter().flat_map(|at| [changed(at, true), changed(at, false)]).flatten().collect()
 }
@@ -38,7 +43,7 @@ fn describe_step(pool: &PlannedPool, size: &PricedSize, more: bool) -> String {
 
 /// Returns `scenario` with one node added to pool `at` if `more`, or else removed. Each quota of the pool changes by
 /// the node's vCPUs. Returns `None` if the pool would have no node, or if the scenario would be invalid.
-fn apply_step(scenario: &Scenario, at: usize, more: bool) -> Option<Scenario> {
+fn apply_step(scenario: &Scenario, at: usize, more: bool, price: Option<u64>) -> Option<Scenario> {
     let mut changed = scenario.clone();
     let pool = &mut changed.pools[at];
     let nodes = if more { pool.max_nodes + 1 } else { pool.max_nodes - 1 };
@@ -47,9 +52,12 @@ fn apply_step(scenario: &Scenario, at: usize, more: bool) -> Option<Scenario> {
     }
     pool.min_nodes = pool.min_nodes.min(nodes);
     pool.max_nodes = nodes;
-    // Only today's machines are paid for, and the price of another one is unknown here.
+    // Only today's machines are paid for, so the price of the new one is averaged over the pool.
     if more && pool.is_paid && pool.commitment.is_none() {
-        pool.commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly: None });
+        pool.commitment = Some(Commitment {
+            kind: CommitmentKind::Owned,
+            hourly: price.map(|price| price / u64::from(nodes)),
+        });
     }
     let pool = scenario.pools.get(at)?;
     let size = scenario.size(&scenario.pools[at].size)?;

@@ -4,9 +4,8 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::summary::text::{number, span};
-use crate::workload::WorkloadJob;
-use tidegate_sim_base::Micros;
+use super::text::{number, span};
+use super::wait_profile::JobWait;
 
 /// At most one in this many runs counts among the largest, unless more runs than that have the very largest size.
 const ONE_IN: usize = 10;
@@ -26,24 +25,13 @@ pub struct LargestRuns {
     pub not_started: u64,
 }
 
-/// A job and its wait in a simulation.
-pub(super) struct JobWait<'a> {
-    pub(super) job: &'a WorkloadJob,
-    pub(super) wait: Micros,
-    pub(super) has_started: bool,
-}
-
 impl LargestRuns {
-    pub(super) fn of(waits: &[JobWait<'_>]) -> Option<LargestRuns> {
-        let (unit, each): (_, fn(&WorkloadJob) -> u32) =
-            if waits.iter().any(|one| one.job.needs.gpu_milli > 0) {
-                ("GPU", |job| job.needs.gpu_milli.div_ceil(1000))
-            } else if waits.iter().any(|one| one.job.whole_node) {
-                ("node", |job| job.whole_node.into())
-            } else {
-                ("vCPU", |job| job.needs.vcpu)
-            };
-        let size = |one: &JobWait<'_>| u64::from(each(one.job)) * u64::from(one.job.instances.max(1));
+    /// Measures the largest of `waits`, whose sizes `size` gives in `unit`.
+    pub(super) fn of(
+        waits: &[JobWait<'_>],
+        unit: &'static str,
+        size: &dyn Fn(&JobWait<'_>) -> u64,
+    ) -> Option<LargestRuns> {
         let mut sizes: Vec<u64> = waits.iter().map(size).filter(|size| *size > 0).collect();
         sizes.sort_unstable();
         let max = *sizes.last()?;

@@ -44,8 +44,8 @@ fn run_order(order: PlanOrder) -> Result<PlanAnswer, CliError> {
     };
     let failures = report.back_test.iter().flat_map(BackTest::list_failures);
     Ok(PlanAnswer {
-        sentence: result.sentence.clone(),
-        caveats: failures.chain(result.largest_runs()).chain(result.caveats.clone()).collect(),
+        sentence: result.headline.sentence.clone(),
+        caveats: failures.chain(result.headline.details.clone()).chain(result.caveats.clone()).collect(),
         commands: result.best.iter().flat_map(|best| best.commands.clone()).collect(),
         curve_shows: result.curve_shows.clone(),
         curve: result.curve.iter().map(point).collect(),

@@ -60,7 +60,9 @@ pub(super) fn summary(report: &PlanReport) -> String {
     }
     parts.push(String::new());
     if let Some(verdict) = report.plans[0].verdict.as_ref().filter(|_| report.answers.is_empty()) {
-        parts.push(format!("{}\n", crate::printable::one_line(&verdict.sentence)));
+        parts.push(crate::printable::one_line(&verdict.sentence).into_owned());
+        parts.extend(verdict.waits.iter().cloned());
+        parts.push(String::new());
     }
     parts.push(table(
         ["PLAN", "MEDIAN WAIT", "P90 WAIT", "MEAN WAIT", "COST A WEEK", "SIMULATED BY"],

@@ -12,13 +12,14 @@ use crate::question::answer::Answer;
 use crate::question::baseline::never_start;
 use crate::question::effort::{SearchEffort, SearchProgress};
 use crate::question::forms::Question;
+use crate::question::headline::Headline;
 use crate::question::reply::{Inquiry, QuestionFailure};
 use crate::question::simulations::is_random;
 use crate::question::subject::Subject;
 use crate::scenario::{Checkpoints, PlannedPool, Scenario, Seeds};
-use crate::study::{Case, Simulated, SimulatedBy, StudyError, simulate_cases};
+use crate::study::{Case, MissingTimeLimits, Simulated, SimulatedBy, StudyError, simulate_cases};
 use crate::summary::text::{number, span, value};
-use crate::summary::{Figure, FigureChange, Group, QueueTimes, Unit, bands};
+use crate::summary::{Figure, FigureChange, Group, QueueTimes, Unit, WaitProfile, bands};
 
 /// The fraction of today's mean queue time by which another mean must differ to count as a change.
 const MIN_CHANGE: f64 = 0.05;
@@ -32,21 +33,41 @@ const MAX_NAMES: usize = 3;
 struct WaitPolicy {
     /// The key and its value, as written under `tidegate` in a pool file.
     setting: &'static str,
+    /// The name of the policy in a table.
+    label: &'static str,
+    /// What the policy does, as advice.
+    advice: &'static str,
     /// Turns the policy on, unless it is on already.
     enable: fn(&mut PlannedPool),
 }
 
 const POLICIES: [WaitPolicy; 3] = [
-    WaitPolicy { setting: "backfill: predicted", enable: |pool| pool.policy.backfill = Backfill::Predicted },
+    WaitPolicy {
+        setting: "backfill: predicted",
+        label: "predicted run times",
+        advice: "fill gaps with runs that are predicted to fit",
+        enable: |pool| pool.policy.backfill = Backfill::Predicted,
+    },
     WaitPolicy {
         setting: "yield_after: 2h",
+        label: "long runs give way",
+        advice: "let long runs give way after two hours",
         enable: |pool| pool.options.yield_after = pool.options.yield_after.or(Some(Millis::seconds(7200))),
     },
-    WaitPolicy { setting: "defragment: true", enable: |pool| pool.options.defragments = true },
+    WaitPolicy {
+        setting: "defragment: true",
+        label: "runs move to make room",
+        advice: "move small runs together to make room for large ones",
+        enable: |pool| pool.options.defragments = true,
+    },
 ];
 
-const SHORT_FIRST: WaitPolicy =
-    WaitPolicy { setting: "short_first: true", enable: |pool| pool.options.short_first = true };
+const SHORT_FIRST: WaitPolicy = WaitPolicy {
+    setting: "short_first: true",
+    label: "short runs first",
+    advice: "start short runs first",
+    enable: |pool| pool.options.short_first = true,
+};
 
 /// The factor by which a recommended policy may raise the 99th percentile of the time in the queue.
 const MAX_P99_GROWTH: f64 = 1.1;
@@ -71,6 +92,10 @@ pub struct PolicyEffect {
     pub lost_work: f64,
     /// The users and teams whose runs would spend longer in the queue, those who lose most first.
     pub worse_for: Vec<WorseOff>,
+    /// The time in the queue weighted by work, of the largest runs, and of each size.
+    pub waits: Option<WaitProfile>,
+    /// Whether the answer advises these settings.
+    pub is_recommended: bool,
 }
 
 /// A user or a team whose mean time in the queue would grow.
@@ -108,7 +133,10 @@ pub(in crate::question) fn compare_policies(
     let results = simulate_sets(inquiry, subject, &today, &sets)?;
     let measure =
         |(set, result): (&&[WaitPolicy], &Simulated)| PolicyEffect::measure(set, result, &results[0]);
-    let policies: Vec<PolicyEffect> = sets.iter().zip(&results).map(measure).collect();
+    let mut policies: Vec<PolicyEffect> = sets.iter().zip(&results).map(measure).collect();
+    let best = choose_policy(&policies);
+    policies[best].is_recommended = best > 0;
+    let gain_of_time_limits = try_time_limits(inquiry, subject, &today, &results[0], &results[best])?;
     if subject.workload.jobs.iter().all(|job| job.user.is_none()) {
         notes.push(
             "No run names a user, so run times are predicted as if one user had submitted all.".to_owned(),
@@ -116,7 +144,11 @@ pub(in crate::question) fn compare_policies(
     }
     Ok(Answer {
         question: question.clone(),
-        sentence: recommend(&policies),
+        sentence: String::new(),
+        headline: Headline::default(),
+        purchases: Vec::new(),
+        is_overloaded: false,
+        gain_of_time_limits,
         caveats: policies.iter().map(PolicyEffect::to_string).chain(notes).collect(),
         curve: Vec::new(),
         curve_shows: String::new(),
@@ -148,6 +180,10 @@ fn enable(today: &Scenario, policies: &[WaitPolicy]) -> Scenario {
     changed
 }
 
+fn build_case(inquiry: &Inquiry<'_>, scenario: Scenario) -> Case {
+    Case { name: String::new(), by: SimulatedBy::Tidegate, scenario, jobs: inquiry.jobs.clone() }
+}
+
 /// Simulates today's pools with each set of policies, all with the same seeds.
 fn simulate_sets(
     inquiry: &Inquiry<'_>,
@@ -155,18 +191,16 @@ fn simulate_sets(
     today: &Scenario,
     sets: &[&[WaitPolicy]],
 ) -> Result<Vec<Simulated>, QuestionFailure> {
-    let build_case = |set: &&[WaitPolicy]| Case {
-        name: String::new(),
-        by: SimulatedBy::Tidegate,
-        scenario: enable(today, set),
-        jobs: inquiry.jobs.clone(),
-    };
-    let cases: Vec<Case> = sets.iter().map(build_case).collect();
+    let cases = Vec::from_iter(sets.iter().map(|set| build_case(inquiry, enable(today, set))));
     let effort = SearchEffort::new(&subject.workload.jobs, today.seeds.count, inquiry.threads, inquiry.watch);
     let count = if is_random(today) || inquiry.jobs.differ_by_seed() { effort.seeds_of_others } else { 1 };
     let all = f64::from(count) * cases.len() as f64;
     let watch = |part: f64| (inquiry.watch)(SearchProgress { done: part * all, left: (1.0 - part) * all });
-    match simulate_cases(&cases, Seeds { count, ..today.seeds }, inquiry.threads, &watch) {
+    require_complete(simulate_cases(&cases, Seeds { count, ..today.seeds }, inquiry.threads, &watch))
+}
+
+fn require_complete(results: Result<Vec<Simulated>, StudyError>) -> Result<Vec<Simulated>, QuestionFailure> {
+    match results {
         Ok(results) if results.iter().all(|result| result.is_complete) => Ok(results),
         Ok(_) => Err(QuestionFailure::Stopped),
         Err(StudyError::ClusterSimulation { error, .. }) => Err(error.into()),
@@ -174,35 +208,47 @@ fn simulate_sets(
     }
 }
 
-/// Returns a sentence that recommends the fewest settings that come close to the shortest mean queue time. `effects[0]`
-/// must be the effect of today's pools.
-fn recommend(effects: &[PolicyEffect]) -> String {
+/// Simulates the first seed of today's pools with time limits, if many jobs have none. Returns a sentence if that gains
+/// something. `best` is the result of the advised policy.
+fn try_time_limits(
+    inquiry: &Inquiry<'_>,
+    subject: &Subject<'_>,
+    scenario: &Scenario,
+    today: &Simulated,
+    best: &Simulated,
+) -> Result<Option<String>, QuestionFailure> {
+    let case = build_case(inquiry, scenario.clone());
+    let Some(case) = MissingTimeLimits::of(&case, subject.workload).and_then(|missing| missing.case(today))
+    else {
+        return Ok(None);
+    };
+    let watch = |_| (inquiry.watch)(SearchProgress { done: 1.0, left: 0.0 });
+    let results = require_complete(simulate_cases(&[case], Seeds { count: 1, ..scenario.seeds }, 1, &watch))?;
+    let means = [&results[0], today, best].map(|result| result.queue_times.first().map(|times| times.mean));
+    let [Some(with_limits), Some(today), Some(best)] = means else { return Ok(None) };
+    if today - with_limits <= MIN_CHANGE * today {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "Time limits would gain {}: if all runs stated twice their run time, they would spend {} in the queue on average, with today's settings.",
+        if with_limits < best { "more" } else { "something too" },
+        span(with_limits)
+    )))
+}
+
+/// Returns the index of the fewest settings that come close to the shortest mean queue time. `effects[0]` must be the
+/// effect of today's pools.
+fn choose_policy(effects: &[PolicyEffect]) -> usize {
     let today = effects[0].queue_mean;
     let is_safe =
-        |effect: &&PolicyEffect| effect.queue_p99 <= effects[0].queue_p99 * MAX_P99_GROWTH + MIN_SECONDS_LOST;
-    let shortest = effects.iter().filter(is_safe).map(|effect| effect.queue_mean).fold(today, f64::min);
-    let near =
-        effects.iter().filter(is_safe).filter(|effect| effect.queue_mean - shortest <= MIN_CHANGE * today);
-    let best = near.min_by(|one, other| {
+        |effect: &PolicyEffect| effect.queue_p99 <= effects[0].queue_p99 * MAX_P99_GROWTH + MIN_SECONDS_LOST;
+    let safe = || effects.iter().enumerate().filter(|(_, effect)| is_safe(effect));
+    let shortest = safe().map(|(_, effect)| effect.queue_mean).fold(today, f64::min);
+    let near = safe().filter(|(_, effect)| effect.queue_mean - shortest <= MIN_CHANGE * today);
+    let best = near.min_by(|(_, one), (_, other)| {
         one.settings.len().cmp(&other.settings.len()).then(one.queue_mean.total_cmp(&other.queue_mean))
     });
-    match best.filter(|best| !best.settings.is_empty()) {
-        None if effects.iter().any(|effect| today - effect.queue_mean > MIN_CHANGE * today) => {
-            format!(
-                "The policies that shorten the mean time in the queue, {}, all lengthen its 99th percentile; choose from the table.",
-                span(today)
-            )
-        }
-        None => {
-            format!("No other policy shortens the mean time in the queue noticeably; it is {}.", span(today))
-        }
-        Some(best) => format!(
-            "With {} under `tidegate:` in the pool files, runs would spend {} in the queue on average, instead of {}.",
-            best.format_settings(),
-            span(best.queue_mean),
-            span(today)
-        ),
-    }
+    best.map_or(0, |(at, _)| at)
 }
 
 impl PolicyEffect {
@@ -236,15 +282,51 @@ impl PolicyEffect {
             moves: get(Figure::Moves),
             lost_work: get(Figure::LostWork),
             worse_for,
+            waits: WaitProfile::find_median(simulated.queue_times.iter()),
+            is_recommended: false,
         }
+    }
+
+    fn list_policies(&self) -> Vec<WaitPolicy> {
+        let all = [SHORT_FIRST].into_iter().chain(POLICIES);
+        all.filter(|policy| self.settings.contains(&policy.setting)).collect()
     }
 
     /// Returns the name of the policy in a table or chart.
     pub fn format_label(&self) -> String {
-        if self.settings.is_empty() { "today".to_owned() } else { self.settings.join(", ") }
+        match self.settings.len() {
+            0 => "today".to_owned(),
+            1 | 2 => Vec::from_iter(self.list_policies().iter().map(|policy| policy.label)).join(", "),
+            _ => "the three above together".to_owned(),
+        }
     }
 
-    fn format_settings(&self) -> String {
+    /// Describes the settings in words, as the beginning of a sentence.
+    pub(in crate::question) fn describe(&self) -> String {
+        let mut text = Vec::from_iter(self.list_policies().iter().map(|policy| policy.advice)).join(", and ");
+        if let Some(first) = text.get_mut(..1) {
+            first.make_ascii_uppercase();
+        }
+        text
+    }
+
+    /// Returns a sentence that names the users and teams who would wait longer, or `None` if nobody would.
+    pub(in crate::question) fn describe_losers(&self) -> Option<String> {
+        let describe = |one: &WorseOff| {
+            format!("{} ({} instead of {})", one.who, span(one.seconds), span(one.today_seconds))
+        };
+        let mut names: Vec<String> = self.worse_for.iter().take(MAX_NAMES).map(describe).collect();
+        if self.worse_for.len() > MAX_NAMES {
+            names.push(format!("and {} more", self.worse_for.len() - MAX_NAMES));
+        }
+        (!names.is_empty()).then(|| format!("It is worse for {}.", names.join(", ")))
+    }
+
+    pub(in crate::question) fn shortens_mean(&self, today: &PolicyEffect) -> bool {
+        today.queue_mean - self.queue_mean > MIN_CHANGE * today.queue_mean
+    }
+
+    pub(in crate::question) fn format_settings(&self) -> String {
         self.settings.iter().map(|setting| format!("`{setting}`")).collect::<Vec<_>>().join(" and ")
     }
 }
@@ -267,28 +349,38 @@ impl fmt::Display for PolicyEffect {
                 value(Unit::Part, self.lost_work)
             )?;
         }
-        let describe = |one: &WorseOff| {
-            format!("{} ({} instead of {})", one.who, span(one.seconds), span(one.today_seconds))
-        };
-        let mut names: Vec<String> = self.worse_for.iter().take(MAX_NAMES).map(describe).collect();
-        names.extend(
-            (self.worse_for.len() > MAX_NAMES)
-                .then(|| format!("and {} more", self.worse_for.len() - MAX_NAMES)),
-        );
-        if names.is_empty() { f.write_str(".") } else { write!(f, ". It is worse for {}.", names.join(", ")) }
+        match self.describe_losers() {
+            Some(losers) => write!(f, ". {losers}"),
+            None => f.write_str("."),
+        }
     }
 }
 
 /// Returns the headings of the comparison, and a row for each policy.
-pub(super) fn tabulate(answer: &Answer) -> Vec<Vec<String>> {
-    let headings =
-        ["time in the queue", "mean", "p99", "runs up to 1h: mean", "p99", "longer runs: mean", "p99"];
-    let rows = answer.list_policies().map(|effect| {
-        let all = Some(QueueTimes { mean: effect.queue_mean, p99: effect.queue_p99 });
-        let cells = [all, effect.short_runs, effect.long_runs].into_iter().flat_map(|times| {
-            times.map_or_else(|| ["-"; 2].map(str::to_owned), |times| [times.mean, times.p99].map(span))
-        });
-        std::iter::once(effect.format_label()).chain(cells).collect()
-    });
-    std::iter::once(headings.map(str::to_owned).to_vec()).chain(rows).collect()
+pub(in crate::question) fn tabulate(answer: &Answer) -> Vec<Vec<String>> {
+    let weighted = format!("by {}", answer.name_work());
+    let headings = [
+        "time in the queue",
+        "mean",
+        "p99",
+        "up to 1h: mean",
+        "p99",
+        "longer: mean",
+        "p99",
+        "largest: p90",
+        &weighted,
+    ];
+    let mut rows = vec![headings.map(str::to_owned).to_vec()];
+    for effect in answer.list_policies() {
+        let mut times = vec![Some(effect.queue_mean), Some(effect.queue_p99)];
+        for runs in [effect.short_runs, effect.long_runs] {
+            times.extend([runs.map(|runs| runs.mean), runs.map(|runs| runs.p99)]);
+        }
+        let waits = effect.waits.as_ref();
+        times.push(waits.and_then(|waits| waits.largest_runs).map(|largest| largest.p90_wait_seconds));
+        times.push(waits.map(|waits| waits.weighted_mean));
+        let cells = times.into_iter().map(|time| time.map_or("-".to_owned(), span));
+        rows.push(std::iter::once(effect.format_label()).chain(cells).collect());
+    }
+    rows
 }

@@ -1,7 +1,7 @@
 //! Renders the questions that were asked, with what to buy.
 
 use super::super::PlanReport;
-use super::verdicts::with_code;
+use super::verdicts::{render_paragraphs, with_code};
 use super::{curve, escape, table};
 use crate::question::Answer;
 use crate::report::chart;
@@ -13,20 +13,24 @@ pub(super) fn headlines(report: &PlanReport) -> String {
         // The effect of a requested change is not a recommendation, so it is not shown in green.
         let class = match &answer.best {
             None if !answer.tabulate_comparison().is_empty() => "",
+            Some(_) if answer.find_advised_server().is_some() => "",
             None => " warning",
             Some(_) if answer.question.is_about_a_change() || !answer.never_start.is_empty() => "",
             Some(_) => " good",
         };
-        let sentence = with_code(&answer.sentence);
+        let sentence = with_code(&answer.headline.sentence);
         let caveat = |caveat: &String| format!("<p class=\"warning\">{}</p>\n", with_code(caveat));
         // The first caveats describe the policies, which the table and the chart show instead.
         let caveats: String =
             answer.caveats.iter().skip(answer.list_policies().count()).map(caveat).collect();
-        let caveats = render_rows(answer.tabulate_comparison()) + &chart_policies(answer) + &caveats;
-        let largest =
-            answer.largest_runs().map(|wait| format!("<p>{}</p>\n", escape(&wait))).unwrap_or_default();
+        let comparison = if answer.purchases.is_empty() {
+            render_rows(answer.tabulate_comparison()) + &chart_policies(answer)
+        } else {
+            curve::render_purchases(answer)
+        };
+        let details = render_paragraphs(&answer.headline.details);
         format!(
-            "<section><p class=\"sentence{class}\">{sentence}</p>\n{largest}{caveats}{}</section>\n",
+            "<section><p class=\"sentence{class}\">{sentence}</p>\n{details}{comparison}{caveats}{}</section>\n",
             curve::curve(answer)
         )
     };
@@ -48,6 +52,7 @@ fn answer(answer: &Answer) -> String {
         None => {}
     }
     text.push_str(&render_rows(answer.table()));
+    text.push_str(&render_rows(answer.tabulate_ranking()));
     let notes: String = answer
         .list_policies()
         .map(ToString::to_string)

@@ -11,7 +11,7 @@ pub(super) fn by_reason(report: &PlanReport) -> String {
     let max = costs.map(|cost| cost.p50).fold(0.0, f64::max);
     let of_plan = |plan: &PlanPart| {
         let hours = plan.weekly_hours()?;
-        let costs = plan.weekly_costs();
+        let costs = if plan.is_paid_for { None } else { plan.weekly_costs() };
         let part = |at: usize| {
             let cost = costs.as_ref().map(|costs| format!("<b>{}</b>", value(Unit::Dollars, costs[at])));
             format!(
@@ -31,7 +31,7 @@ pub(super) fn by_reason(report: &PlanReport) -> String {
         Some(format!(
             "<div class=\"stack\"><b>{}</b> <small>{}</small>{}<p class=\"legend\">{parts}</p></div>\n",
             escape(&plan.name),
-            whole.as_deref().unwrap_or("cost unknown"),
+            if plan.is_paid_for { "paid for already" } else { whole.as_deref().unwrap_or("cost unknown") },
             bar.unwrap_or_default()
         ))
     };

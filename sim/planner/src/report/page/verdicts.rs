@@ -7,7 +7,15 @@ pub(super) fn sentence(report: &PlanReport) -> String {
     let verdict = report.plans.first().and_then(|plan| plan.verdict.as_ref());
     let Some(verdict) = verdict.filter(|_| report.answers.is_empty()) else { return String::new() };
     let class = if verdict.overload.is_some() { "verdict overloaded" } else { "verdict" };
-    format!("<p class=\"{class}\">{}</p>\n", with_code(&verdict.sentence))
+    format!(
+        "<p class=\"{class}\">{}</p>\n{}",
+        with_code(&verdict.sentence),
+        render_paragraphs(&verdict.waits)
+    )
+}
+
+pub(super) fn render_paragraphs(lines: &[String]) -> String {
+    lines.iter().map(|line| format!("<p>{}</p>\n", with_code(line))).collect()
 }
 
 pub(super) fn binds(report: &PlanReport) -> String {

@@ -73,6 +73,12 @@ fn each_policy_is_reported_with_its_gain_and_who_loses() {
         workload([of("ann", gpu_job(0, 1, 10 * HOUR)), of("ben", gpu_job(130 * MINUTE, 1, 10 * MINUTE))]);
     let answer = query("which policy", &lab(&[("A100", 1)]), &jobs).expect("the question can be asked");
     assert!(answer.sentence.starts_with("With `yield_after: 2h` under"), "{}", answer.sentence);
+    assert!(
+        answer.headline().starts_with("Let long runs give way after two hours: "),
+        "{}",
+        answer.headline()
+    );
+    assert!(answer.headline.details[0].starts_with("Set `yield_after: 2h` under"));
     let means: Vec<f64> = answer.policies.iter().map(|effect| effect.queue_mean).collect();
     assert_eq!(means, [14_100.0, 14_100.0, 900.5, 14_100.0, 900.5]);
     let yielding = &answer.policies[2];
@@ -115,4 +121,62 @@ fn priced_servers_are_ranked_by_the_waits_that_they_end_for_their_money() {
     assert_eq!(advised, [false, true, false, false]);
     let budget = ask("cost < 3000/month").sentence;
     assert!(budget.starts_with("Buy +1 own:L40S:4"), "{budget}");
+}
+
+/// Builds a lab with one server of 8 GPUs, on which four trainings of a day queue up, and 60 short tests on one GPU.
+fn ask_mixed_lab(question: &str, offers: &[(&str, u32, u64)]) -> Answer {
+    let trainings = vec![gpu_job(0, 8, 24 * HOUR); 4];
+    let tests = (1..=60).map(|number| gpu_job(number * HOUR, 1, 10 * MINUTE));
+    let jobs = trace(&workload(Vec::from_iter(trainings.into_iter().chain(tests))));
+    let servers = Vec::from_iter(offers.iter().map(|(model, gpus, dollars)| OfferedSize {
+        owned: Some(dollars * 1_000_000),
+        ..OfferedSize::new(server(model, *gpus))
+    }));
+    let scenario = lab(&[("A100", 8)]);
+    let inquiry = Inquiry { servers: &servers, new_server: servers.first(), ..inquiry(&scenario, &jobs) };
+    answer(&question.parse().unwrap(), &inquiry).unwrap()
+}
+
+#[test]
+fn advice_names_the_runs_that_a_purchase_does_not_help() {
+    let answer = ask_mixed_lab("what should we buy", &[("RTX4090", 2, 1), ("A100", 8, 4)]);
+    let screen = answer.headline();
+    assert!(screen.starts_with("Buy +1 own:RTX4090:2"), "{screen}");
+
+    // The trainings wait 0, 1, 2 and 3 days, and have 768 of the 778 GPU hours.
+    let advised = answer.servers.iter().find(|server| server.is_recommended).unwrap();
+    let weighted = advised.waits.as_ref().unwrap().weighted_mean;
+    assert!((weighted - 1.5 * 86_400.0 * 768.0 / 778.0).abs() < 1.0, "{weighted}");
+    for text in [
+        "but runs with 8 GPUs still wait",
+        "Not helped: 4 runs with 8 GPUs, which have 99 % of the GPU hours. Mean wait 1d12h",
+        "yes, but runs with 8 GPUs wait",
+        "To help runs of every size, buy +4 own:A100:8",
+        "equally fast",
+        "> +1 own:RTX4090:2",
+    ] {
+        assert!(screen.contains(text), "{text}: {screen}");
+    }
+}
+
+#[test]
+fn every_headline_has_the_largest_runs_and_the_weighted_wait() {
+    for question in ["+1 own:RTX4090:2", "which policy", "worst wait < 1min", "cost < 1000/month", "nodes"] {
+        let details = ask_mixed_lab(question, &[("RTX4090", 2, 1)]).headline.details.join("\n");
+        for text in ["largest runs, with 8 GPUs", "Weighted by GPU hours", "4 runs with 8 GPUs"] {
+            assert!(details.contains(text), "{question}: {text}: {details}");
+        }
+    }
+}
+
+#[test]
+fn the_advised_count_is_the_fewest_that_meets_the_target() {
+    let servers = [OfferedSize { owned: Some(1_000_000), ..OfferedSize::new(server("L40S", 4)) }];
+    for needed in [5, 7, 11] {
+        let jobs = trace(&workload(vec![gpu_job(0, 4, 2 * HOUR); needed + 1]));
+        let scenario = lab(&[("A100", 4)]);
+        let inquiry = Inquiry { servers: &servers, ..inquiry(&scenario, &jobs) };
+        let sentence = answer(&"worst wait < 1h".parse().unwrap(), &inquiry).unwrap().sentence;
+        assert!(sentence.starts_with(&format!("Buy +{needed} own:L40S:4")), "{sentence}");
+    }
 }
