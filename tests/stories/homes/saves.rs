@@ -24,7 +24,7 @@ fn the_declared_saves_of_a_session_can_be_chosen_by_their_numbers() -> Result<()
         assert_eq!(ann.type_in(name, "cat model")?, expected);
     }
     ann.run("download desk --save 2 --out second")?.succeeded()?;
-    assert_eq!(std::fs::read_to_string(cluster.home().path().join("second/model"))?, "2\n");
+    assert_eq!(std::fs::read_to_string(cluster.home().path().join("second/checkpoint/model"))?, "2\n");
 
     ann.run("retry desk --save 3")?.succeeded()?;
     assert_eq!(wait::until("the retry", || ann.type_in("desk", "cat model").map(Some))?, "3\n");

@@ -40,6 +40,14 @@ pub(crate) async fn serve(link: Link, blobs: BlobStore, bulk: BlobResponses) {
     }
 }
 
+async fn send_blob(mut stream: BulkStream, len: u64, rest: &[u8]) -> Result<(), BulkError> {
+    stream.send.send_message(&BulkReply::Found { len }).await?;
+    for chunk in rest.chunks(MAX_DATA) {
+        stream.send.send_message(&BulkReply::Data(BlobData(chunk.to_vec()))).await?;
+    }
+    stream.send.wait_delivered().await
+}
+
 async fn respond(
     request: BulkRequest,
     mut stream: BulkStream,
@@ -54,14 +62,10 @@ async fn respond(
             None if blobs.quarantined(&digest).is_some() => BulkReply::Damaged { is_lost: true },
             None => BulkReply::Missing,
             Some(mut reader) => {
-                stream.send.send_message(&BulkReply::Found { len: reader.len() }).await?;
                 reader.skip_check();
                 let mut bytes = Vec::new();
                 reader.read_to_end(&mut bytes).unwrap();
-                for chunk in bytes[usize::try_from(offset).unwrap()..].chunks(MAX_DATA) {
-                    stream.send.send_message(&BulkReply::Data(BlobData(chunk.to_vec()))).await?;
-                }
-                return stream.send.wait_delivered().await;
+                return send_blob(stream, reader.len(), &bytes[usize::try_from(offset).unwrap()..]).await;
             }
         },
         BulkRequest::GetSmall { digests } => {
@@ -91,14 +95,9 @@ async fn respond(
             blobs.put_many(small.into_iter().map(|BlobData(bytes)| bytes).collect()).unwrap();
             BulkReply::Stored
         }
-        BulkRequest::CheckBlob { digest } => {
-            if blobs.check(&digest).unwrap() {
-                BulkReply::Stored
-            } else {
-                BulkReply::Missing
-            }
-        }
-        BulkRequest::ReadLog { .. }
+        BulkRequest::CheckBlob { digest } if blobs.check(&digest).unwrap() => BulkReply::Stored,
+        BulkRequest::CheckBlob { .. }
+        | BulkRequest::ReadLog { .. }
         | BulkRequest::PutBlob { .. }
         | BulkRequest::DropPart { .. }
         | BulkRequest::LocateStore
