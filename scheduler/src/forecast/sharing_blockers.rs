@@ -181,17 +181,7 @@ fn format_runs(runs: &[String], others: u64) -> String {
 /// Writes the sentence for a blocker that comes from sharing a pool.
 pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
     match blocker {
-        Blocker::PersonalShare { pool, team, user, shares } => {
-            let format = |share: &PersonShare| format!("{} has {}%", share.user, share.percent);
-            let (own, others): (Vec<_>, Vec<_>) = shares.iter().partition(|share| share.user == *user);
-            let group = if team.is_empty() { String::new() } else { format!(" of team {team}") };
-            let others = others.into_iter().map(format).collect::<Vec<_>>().join(", ");
-            write!(
-                f,
-                "in pool {pool}, the person{group} with the lowest share of its use goes next: {others}"
-            )?;
-            own.into_iter().try_for_each(|own| write!(f, "; {}", format(own)))
-        }
+        Blocker::PersonalShare { pool, team, user, shares } => write_shares(f, pool, team, user, shares),
         Blocker::OwnerFirst { pool, team, run } => write!(
             f,
             "it would borrow in pool {pool}, so it comes after run {run}, which is within the guarantee of team {team}"
@@ -248,6 +238,21 @@ pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
         ),
         _ => Ok(()),
     }
+}
+
+fn write_shares(
+    f: &mut fmt::Formatter<'_>,
+    pool: &str,
+    team: &str,
+    user: &str,
+    shares: &[PersonShare],
+) -> fmt::Result {
+    let format = |share: &PersonShare| format!("{} has {}%", share.user, share.percent);
+    let (own, others): (Vec<_>, Vec<_>) = shares.iter().partition(|share| share.user == user);
+    let group = if team.is_empty() { String::new() } else { format!(" of team {team}") };
+    let others = others.into_iter().map(format).collect::<Vec<_>>().join(", ");
+    write!(f, "in pool {pool}, the person{group} with the lowest share of its use goes next: {others}")?;
+    own.into_iter().try_for_each(|own| write!(f, "; {}", format(own)))
 }
 
 fn name_team(team: &str) -> String {

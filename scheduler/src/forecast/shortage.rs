@@ -13,6 +13,7 @@ use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// The node that comes closest to fitting one more element of a run, with the resources that it is missing.
 pub(super) struct ClosestNode {
@@ -106,13 +107,13 @@ pub(super) fn count_missing_machines(state: &State, id: RunId, run: &Run, pool: 
     missing.div_ceil(elements_per_node(pool.capacity(), &run.need).min(max).into())
 }
 
-/// Formats the fields of a [`Blocker::Shortage`] as a sentence.
-pub(super) fn format_shortage(
-    node: &str,
-    machine: Option<&str>,
-    is_gang: bool,
-    missing: &[MissingResource],
-) -> String {
+/// Writes the sentence for a [`Blocker::Shortage`].
+pub(super) fn write_shortage(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
+    let Blocker::Shortage { node, machine, gang, missing, .. } = blocker else { return Ok(()) };
+    f.write_str(&format_shortage(node, machine.as_deref(), *gang, missing))
+}
+
+fn format_shortage(node: &str, machine: Option<&str>, is_gang: bool, missing: &[MissingResource]) -> String {
     let names: Vec<&str> = missing
         .iter()
         .map(|missing| match missing.resource {

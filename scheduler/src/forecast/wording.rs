@@ -6,7 +6,7 @@ use super::gpu_blockers::{build_gpu_hint, write_gpu_reason};
 use super::misfits::{write_named, write_outdated};
 use super::quota_blockers::{build_raise_hint, write_quota_reason};
 use super::sharing_blockers::write_sharing_reason;
-use super::shortage::format_shortage;
+use super::shortage::write_shortage;
 use super::workspace_view::{OTHER_POOL, OTHER_RUN};
 use crate::action::{Hint, UserAction};
 use crate::command::{After, DependsOn};
@@ -159,9 +159,7 @@ impl Blocker {
             Self::Booked { .. } | Self::OwnBooking { .. } | Self::Deferred { .. } => {
                 write_booking_reason(f, self)
             }
-            Self::Shortage { node, machine, gang, missing, .. } => {
-                f.write_str(&format_shortage(node, machine.as_deref(), *gang, missing))
-            }
+            Self::Shortage { .. } => write_shortage(f, self),
             Self::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
             Self::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
             Self::NamedMachines { only, except, leaves_none } => write_named(f, only, except, *leaves_none),
