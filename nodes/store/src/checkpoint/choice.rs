@@ -373,8 +373,9 @@ impl<'a> JoinedSaves<'a> {
 
     /// Returns a note for each instance whose node could not tell whether its snapshot mixes two saves.
     fn describe_doubts(&self, records: &CurrentRecords<'_>) -> Vec<String> {
-        let newest =
-            records.iter().filter(|(rank, record)| self.saves.get(*rank).copied() == record.saves.first());
+        let newest = records.iter().filter(|(rank, record)| {
+            self.saves.get(*rank).copied() == record.saves.iter().find(|save| !save.status.is_unfinished())
+        });
         let doubts = newest.filter_map(|(_, record)| record.doubt.as_ref());
         doubts.map(|doubt| format!("the newest save may be incomplete: {doubt}")).collect()
     }

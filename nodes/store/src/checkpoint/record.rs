@@ -67,7 +67,7 @@ pub struct CheckpointRecord {
     /// The highest number that a save had before this attempt, or `None` if an earlier release has stored the record.
     #[serde(default)]
     pub last_number: Option<u32>,
-    /// The reason why the newest snapshot may mix two saves, although it is used.
+    /// The reason why the newest snapshot that is not skipped as unfinished may mix two saves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<String>,
     /// The file for which yields, moves and resizes wait, although the program has written others several times.
@@ -154,6 +154,14 @@ impl CheckpointRecord {
         let is_lost = |path: &str| !paths.contains(path) && !path.ends_with(INCOMPLETE_MARKER);
         state.is_subset(&newest)
             && newest.difference(&state).any(|gone| !before.contains(gone) && is_lost(gone.0))
+    }
+
+    /// Records the `doubt` about a new snapshot with `status`. If that snapshot is skipped, the doubt about the one before
+    /// stays.
+    pub fn set_doubt(&mut self, status: &SaveStatus, doubt: Option<String>) {
+        if !status.is_unfinished() {
+            self.doubt = doubt;
+        }
     }
 
     /// Adds the snapshot `save`, and forgets those that are no longer needed. One that only continues the newest

@@ -116,6 +116,10 @@ pub enum SaveStatus {
 }
 
 impl SaveStatus {
+    pub fn is_unfinished(&self) -> bool {
+        matches!(self, Self::Unfinished(_))
+    }
+
     /// Returns `true` if a program that fails to load the save may succeed with the one before.
     pub(super) fn is_doubtful(&self) -> bool {
         !matches!(self, Self::Settled | Self::Declared(_))

@@ -39,8 +39,8 @@ const MAX_YIELD_DELAY: i64 = 180_000_000_000;
 pub enum ProgramFate {
     /// It is running, or was killed without having saved in response to a notice.
     Interrupted,
-    /// The same, and the scheduler has stopped it for another run or another size.
-    Preempted,
+    /// The same, and the scheduler has told it at the time `noticed` to stop for another run or another size.
+    Preempted { noticed: i64 },
     /// It has ended when it wanted to.
     Finished,
 }
@@ -67,6 +67,8 @@ pub struct SaveWatch {
     /// When the slowest state was written, as long as the rest of that save is awaited.
     begun: Option<i64>,
     gap: Option<SaveGap>,
+    /// The path and the time of the last write of state, while other state has not been written since the stop point.
+    partial_write: Option<(String, i64)>,
     snapshots_since_stop: u32,
     /// The file that keeps the run from being stopped.
     awaited: Option<String>,
@@ -107,6 +109,10 @@ impl SaveWatch {
             track.snapshot > self.stop_snapshot && (track.times.len() > 1 || is_proven)
         };
         let lagging = required.iter().filter(|track| !is_rewritten(track)).min_by_key(|track| track.last());
+        let written = required.iter().filter(|track| track.snapshot > self.stop_snapshot);
+        let newest = written.max_by_key(|track| track.last());
+        self.partial_write = lagging.and(newest).map(|track| (track.path.to_owned(), track.last()));
+
         let awaited = lagging.map(|track| track.path).or(self.gap.as_ref().map(|gap| gap.awaited.as_str()));
         self.awaited = awaited.or(self.history.find_newest()).map(str::to_owned);
         if self.gap.is_some() || !context.is_at_rest {
@@ -128,17 +134,37 @@ impl SaveWatch {
         self.gap.as_ref()
     }
 
+    /// Returns the time of the last write, if the rest of its save may still be missing.
+    pub fn find_unfinished_write(&self) -> Option<i64> {
+        let before_gap = self.gap.as_ref().map(|gap| gap.written_at);
+        before_gap.max(self.partial_write.as_ref().map(|(_, time)| *time))
+    }
+
     /// Marks `snapshot`, which was observed last, as unfinished if it evidently mixes two saves at the time `now`. If that is
     /// only likely, returns the reason for a note.
     pub fn judge(&self, snapshot: &mut CheckpointSave, now: i64, fate: ProgramFate) -> Option<String> {
-        let gap = self.gap.as_ref()?;
         let is_guessed = matches!(snapshot.status, SaveStatus::Unknown | SaveStatus::Settled);
         if !is_guessed {
             return None;
         }
+
         // The scheduler meant to stop the run at the last stop point, so going back to it costs nothing that was promised.
-        let is_late_yield = fate == ProgramFate::Preempted
-            && self.stop_time.is_some_and(|time| now.saturating_sub(time) < MAX_YIELD_DELAY);
+        let is_near_stop_point = |time: i64| {
+            self.stop_time.is_some_and(|stop_time| time.saturating_sub(stop_time) < MAX_YIELD_DELAY)
+        };
+        let is_late_yield = matches!(fate, ProgramFate::Preempted { .. }) && is_near_stop_point(now);
+
+        // A save in response to the notice follows the last one so closely that the pauses say nothing about it.
+        if let ProgramFate::Preempted { noticed } = fate
+            && is_near_stop_point(noticed)
+            && let Some((path, written)) = &self.partial_write
+            && *written > noticed
+        {
+            snapshot.status = SaveStatus::Unfinished(path.clone());
+            return None;
+        }
+
+        let gap = self.gap.as_ref()?;
         let is_mixed = gap.certainty == GapCertainty::Evident || is_late_yield;
         if !is_mixed || fate == ProgramFate::Finished || now >= gap.expires {
             return Some(format!(

@@ -287,6 +287,7 @@ impl CheckpointSaver {
             let mut work = self.writes.select(&listing.stamps, WORK);
             work.find(|(path, stamp)| self.handled.get(*path) != Some(stamp)).map(|(path, _)| path.clone())
         });
+        self.warn_of_kept_cut_file(cut.as_deref(), has_succeeded, &snapshot.stamps);
         let status = match undeclared.or(cut) {
             _ if has_succeeded => SaveStatus::Settled,
             _ if is_declared => self.declare(),
@@ -300,7 +301,9 @@ impl CheckpointSaver {
             || has(&[SavedRole::Output]) && self.is_secondary_rank()
             || self.ledger.record.all().next().is_some();
         // How the command has ended may show whether a save with a gap is whole.
-        let has_news = snapshot.stamps != self.ledger.stamps || self.ledger.watch.gap().is_some();
+        let is_skipped = self.ledger.record.saves.first().is_some_and(|save| save.status.is_unfinished());
+        let has_news =
+            snapshot.stamps != self.ledger.stamps || self.ledger.watch.gap().is_some() || is_skipped;
         if is_used && (has_succeeded || is_declared || has_news) {
             let pending = self.classify(snapshot, status, self.checked, CommandState::Ended(ending));
             self.warn_of_cut_save(&pending);
@@ -310,6 +313,28 @@ impl CheckpointSaver {
         } else {
             Ok(None)
         }
+    }
+
+    /// Warns if the checkpoint keeps a half-written file: `cut` after a success, or one for which the node has stopped
+    /// waiting. `stamps` are the files that the command has left.
+    fn warn_of_kept_cut_file(&mut self, cut: Option<&str>, has_succeeded: bool, stamps: &FileStamps) {
+        let is_overdue =
+            self.ledger.record.saves.first().is_some_and(|save| save.status == SaveStatus::Overdue);
+        let has_same_state =
+            self.writes.select(stamps, STATE).eq(self.writes.select(&self.ledger.stamps, STATE));
+        let text = match cut {
+            Some(path) if has_succeeded => {
+                format!(
+                    "`{path}` in the checkpoint directory is truncated, although the command has succeeded"
+                )
+            }
+            None if is_overdue && has_same_state && !has_succeeded => {
+                "the last save may be incomplete: a file was still open or truncated when it was stored"
+                    .to_owned()
+            }
+            _ => return,
+        };
+        self.notes.insert("cut".to_owned(), Note::incomplete(text));
     }
 
     /// Tells those who download the checkpoint what is wrong with the files that the command has left.
@@ -356,7 +381,7 @@ impl CheckpointSaver {
         let is_declared = matches!(save.status, SaveStatus::Declared(_));
         let awaited_file = if is_declared { None } else { self.ledger.watch.find_awaited_file() };
         new.ledger.record.awaited_file = awaited_file.map(str::to_owned);
-        new.ledger.record.doubt = doubt;
+        new.ledger.record.set_doubt(&save.status, doubt);
         save.mark = mark;
         if !is_intentional && self.ledger.record.would_lose_state(&save) {
             tracing::debug!("not storing the checkpoint: it lacks state that the stored one has");

@@ -66,6 +66,17 @@ struct GivenNotice {
     written: i64,
 }
 
+impl GivenNotice {
+    /// Returns the fate of a command that does not finish its save.
+    fn to_fate(&self) -> ProgramFate {
+        if self.why == "preempted" {
+            ProgramFate::Preempted { noticed: self.written }
+        } else {
+            ProgramFate::Interrupted
+        }
+    }
+}
+
 impl CheckpointSaver {
     /// Notes which restored files the program has read. Call this before the node reads any itself.
     pub(super) fn check_reads(&mut self) -> std::io::Result<()> {
@@ -103,7 +114,9 @@ impl CheckpointSaver {
         let is_declared = matches!(outline.status, SaveStatus::Declared(_));
         let doubt = match command {
             CommandState::Running { .. } => {
-                self.ledger.watch.judge(&mut outline, read_clock(), ProgramFate::Interrupted)
+                // The command may be killed at any moment, and the next attempt may then fall back to this snapshot.
+                let fate = self.read_notice().map_or(ProgramFate::Interrupted, |notice| notice.to_fate());
+                self.ledger.watch.judge(&mut outline, read_clock(), fate)
             }
             CommandState::Ended(_) if self.ledger.record.is_final => None,
             CommandState::Ended(ending) => {
@@ -138,14 +151,12 @@ impl CheckpointSaver {
             return if was_killed { ProgramFate::Interrupted } else { ProgramFate::Finished };
         };
         // A program that writes after the notice, and ends in time, has saved what it needs.
-        let has_responded = self.ledger.watch.gap().is_some_and(|gap| gap.written_at > notice.written);
+        let has_responded = self.ledger.watch.find_unfinished_write() > Some(notice.written);
         let deadline = notice.written.saturating_add(notice.seconds.saturating_mul(SECOND));
         if has_responded && (ending.returned || ended < deadline) {
             ProgramFate::Finished
-        } else if notice.why == "preempted" {
-            ProgramFate::Preempted
         } else {
-            ProgramFate::Interrupted
+            notice.to_fate()
         }
     }
 
@@ -159,7 +170,11 @@ impl CheckpointSaver {
 
     /// Returns when the newest stored snapshot, which is skipped for a missing file, must be judged again.
     pub(super) fn find_review_time(&self) -> Option<i64> {
-        let is_skipped = matches!(self.ledger.record.saves.first()?.status, SaveStatus::Unfinished(_));
-        if is_skipped { self.ledger.watch.gap().map(|gap| gap.expires) } else { None }
+        let is_skipped = self.ledger.record.saves.first()?.status.is_unfinished();
+
+        // The end of a preempted command decides about its last save.
+        let is_preempted =
+            || self.read_notice().is_some_and(|notice| notice.to_fate() != ProgramFate::Interrupted);
+        if is_skipped && !is_preempted() { self.ledger.watch.gap().map(|gap| gap.expires) } else { None }
     }
 }

@@ -54,7 +54,7 @@ struct AwaitedSave {
 /// What is known about how a program writes its files.
 #[derive(Debug, Default)]
 pub(super) struct WriteWatch {
-    /// The roles of the logs and databases that were recognised by how they are used, and not by their names.
+    /// The roles of the files that were recognised by their content or their use, and not by their names.
     roles: BTreeMap<String, SavedRole>,
     awaited: Option<AwaitedSave>,
     streams: StreamWatch,
@@ -106,12 +106,15 @@ impl WriteWatch {
         });
         self.streams.forget_closed(&states);
         let (mut unfinished, mut closed) = (Vec::new(), Vec::new());
-        for file in changed.iter().filter(|file| SavedRole::of(file.path) == SavedRole::State) {
+        self.recognise_state(changed);
+        for file in changed {
             let access = open.get(&file.stamp.inode).copied();
-            match self.find_role(file, access) {
-                Some(role) => self.roles.insert(file.path.to_owned(), role),
-                None => self.roles.remove(file.path),
-            };
+            if SavedRole::of(file.path) == SavedRole::State {
+                match self.find_role(file, access) {
+                    Some(role) => self.roles.insert(file.path.to_owned(), role),
+                    None => self.roles.remove(file.path),
+                };
+            }
             if self.role(file.path) == SavedRole::State && (access.is_some() || is_truncated(file)) {
                 unfinished.push((file, access));
             } else if self.role(file.path) == SavedRole::State {
@@ -143,6 +146,16 @@ impl WriteWatch {
         // next save.
         self.roles.extend(open.into_iter().map(|(path, (_, access))| (path, access.to_lasting_role())));
         WriteVerdict::Overdue(first.path.to_owned())
+    }
+
+    /// Takes files that are named like logs, such as `model.out`, for state if they have the format of a model.
+    fn recognise_state(&mut self, changed: &[ChangedFile<'_>]) {
+        for file in changed {
+            let is_named_as_log = SavedRole::of(file.path) == SavedRole::Log;
+            if is_named_as_log && file.stamp.size > 0 && is_whole(&file.place, file.path).is_some() {
+                self.roles.insert(file.path.to_owned(), SavedRole::State);
+            }
+        }
     }
 
     fn find_role(&self, file: &ChangedFile<'_>, access: Option<WriteAccess>) -> Option<SavedRole> {
@@ -179,6 +192,7 @@ impl WriteWatch {
         changed: &[ChangedFile<'_>],
         ending: &AttemptEnding,
     ) -> Option<String> {
+        self.recognise_state(changed);
         let databases = changed.iter().filter(|file| is_sqlite(&file.place));
         self.roles.extend(databases.map(|file| (file.path.to_owned(), SavedRole::Database)));
         let was_killed = matches!(ending.end, End::Signaled { .. } | End::System { .. });

@@ -70,7 +70,7 @@ impl PlayedAgent {
         let stop_point = self.watch.observe(&save, context);
         let doubt = self.watch.judge(&mut save, now, fate);
         save.mark = self.record.find_new_mark(&save, self.checked);
-        self.record.doubt = doubt;
+        self.record.set_doubt(&save.status, doubt);
         self.record.add(save);
         stop_point
     }
@@ -192,7 +192,7 @@ impl PlayedRun {
             self.writes[..self.done].iter().rfind(|write| write.save.is_some()).map_or(0, |write| write.time);
         let lost = self.now - saved;
         let stopped = self.now + self.random.random_range(0..5 * SECOND);
-        Some((self.restart(stopped, ProgramFate::Preempted).0, lost))
+        Some((self.restart(stopped, ProgramFate::Preempted { noticed: stopped }).0, lost))
     }
 }
 
@@ -243,6 +243,46 @@ fn a_stop_at_any_time_resumes_from_the_last_whole_save_or_has_a_note() {
     println!("of {CASES} stops, with whether they have a note: {outcomes:?}");
     assert!(wrong.is_empty(), "{wrong:#?}");
     assert!(outcomes[&(ResumedState::LastSave, false)] > CASES / 2, "a note on every run would pass too");
+}
+
+#[test]
+fn a_save_at_a_yields_notice_is_used_only_if_it_ends() {
+    let names = ["model", "optimizer", "average"];
+    // The seconds between two files, and between the last save and the notice.
+    for (pause, delay) in [(2, 1), (2, 3), (20, 1), (20, 30)] {
+        for written in 1..=names.len() {
+            let mut agent = PlayedAgent::default();
+            let mut time = 0;
+            let mut fate = ProgramFate::Interrupted;
+            let mut times = Vec::new();
+            for (save, count) in [(1, names.len()), (2, names.len()), (3, written)] {
+                if save == 3 {
+                    fate = ProgramFate::Preempted { noticed: time + delay * SECOND - 1 };
+                }
+                for (index, name) in names[..count].iter().enumerate() {
+                    let before_save = if save == 3 { delay } else { 5 * pause };
+                    time += SECOND * if index == 0 { before_save } else { pause };
+                    agent.apply(&FileWrite {
+                        time,
+                        path: (*name).to_owned(),
+                        bytes: Some(1 << 20),
+                        save: Some(save),
+                    });
+                    agent.checked = time;
+                    agent.store(time, fate);
+                    times.push((time, save));
+                }
+            }
+            agent.store(time + 60 * SECOND, fate);
+
+            let found = resumable(&BTreeMap::from([(0, agent.record)]), 0);
+            let saves = BTreeMap::from_iter(times);
+            let resumed =
+                Vec::from_iter(found.checkpoints[0].entries.iter().map(|entry| saves[&entry.modified]));
+            let expected = if written == names.len() { 3 } else { 2 };
+            assert_eq!(resumed, [expected; 3], "pause {pause}, delay {delay}, {written} files");
+        }
+    }
 }
 
 /// Plays a program that writes `PATH@SECOND` in turn, and returns the seconds at which it can be stopped without loss.

@@ -279,6 +279,17 @@ save() { echo $2 > .new; touch -d "$3 seconds ago" .new; mv .new $1; }
 save model 1 1000; save optimizer 1 900; until [ -e $go ]; do sleep 0.05; done; save model 2 0; sleep 1000"#;
 
 #[actix_rt::test]
+async fn a_truncated_archive_is_named_whatever_its_extension_and_the_exit_code() {
+    let mut node = AgentNode::new().await;
+    for (fence, name, code) in [(1, "model.pt", 0), (2, "model.out", 0), (3, "model.log", 1)] {
+        node.run(fence, &format!(r"printf 'PK\003\004 half' > $TIDEGATE_CHECKPOINT_DIR/{name}; exit {code}"))
+            .await;
+        let ended = node.controller.wait_ended(fence).await;
+        assert!(ended.report.notes.iter().any(|note| note.contains(name)), "{ended:?}");
+    }
+}
+
+#[actix_rt::test]
 async fn a_stop_between_two_overwritten_files_resumes_from_the_save_before() {
     let mut node = AgentNode::new().await;
     node.run(1, HALF_SAVE).await;
