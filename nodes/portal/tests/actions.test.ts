@@ -84,7 +84,7 @@ test("a sweep that is a step offers its pipeline, and the form's command does th
   await page.getByText("All other settings").click();
   assert.equal(await page.getByLabel("jobs.fit.inputs.seed").inputValue(), SEED);
   await page.getByLabel("jobs.fit.inputs.share").fill("2.0");
-  await sh(`${await page.locator("form .command code", { hasText: "2.0" }).innerText()} --name typed --wait`);
+  await sh(`${await page.locator("form .command code", { hasText: "2.0" }).textContent()} --name typed --wait`);
   await visit(page, "/runs/typed");
   await fact(page, "Result")
     .getByRole("link", { name: /^piped:/ })
@@ -126,6 +126,7 @@ test("a run's files are those of all attempts, with the checkpoint at its path i
     "echo step $TIDEGATE_ATTEMPT > saved/state; echo try > try-$TIDEGATE_ATTEMPT; rm cpu.yml; test $TIDEGATE_ATTEMPT = 2";
   await sh(`tidegate submit --name resumed --pool cpu --wait --retries 1 --checkpoint-dir saved -- '${program}'`);
   const page = await openSignedIn(cluster, "/runs/resumed?tab=outputs&file=workdir/saved/state");
+  await page.getByText("From the command line").click();
   for (const text of ["step 2", "try-1", "The run deleted cpu.yml", "--workdir"]) await page.getByText(text).first().waitFor();
 });
 

@@ -42,6 +42,8 @@ test("an operator sets a quota, adds a user to a team, finds waste and drains a 
   await dialog.getByText("Above this limit: ben with 3.").waitFor();
   await dialog.getByLabel("Limit").fill("4");
   await dialog.getByLabel("Budget").fill("500");
+  assert.ok(await dialog.locator(".command").isHidden());
+  await dialog.getByText("From the command line").click();
   const command = await dialog.locator(".command code", { hasText: "500/month" }).innerText();
   await dialog.getByRole("button", { name: "Save" }).click();
   const row = page.getByRole("row", { name: "Each user GPUs 4 500 hours per month" });
@@ -50,6 +52,12 @@ test("an operator sets a quota, adds a user to a team, finds waste and drains a 
   await row.waitFor({ state: "detached" });
   await lab.sh(command);
   await row.waitFor();
+
+  // The form loads the present quota, so a new budget keeps the limit.
+  await page.getByRole("button", { name: "Set a quota" }).click();
+  await dialog.getByLabel("Budget").fill("600");
+  await dialog.getByText("at most 4, 600 hours per month").waitFor();
+  await dialog.getByRole("button", { name: "Close" }).click();
 
   await page.getByRole("link", { name: "Teams" }).click();
   await page.getByRole("button", { name: "Add a user" }).click();
@@ -65,6 +73,9 @@ test("an operator sets a quota, adds a user to a team, finds waste and drains a 
   await page.getByRole("button", { name: "Drain GPU 3" }).click();
   await page.getByRole("button", { name: "Drain GPU 3 of gpu1" }).click();
   await page.getByText("Out of service: 1 GPU").waitFor();
+  // The card of the viewer's sessions would be the eighth.
+  await page.getByText("Recent failures of others").waitFor();
+  assert.equal(await page.locator("main .card").count(), 7);
   await lab.sh("tidegate node resume gpu1 --gpu 3");
 });
 
@@ -84,7 +95,7 @@ test("a student books for Tuesday, submits, and sees the same start everywhere",
   await dialog.getByLabel("Until").fill(`${tuesday}T11:00`);
   await dialog.getByText(/This keeps .* Tue, .*09:00.*11:00/).waitFor();
   await assert.rejects(lab.runAs("ann", "tidegate booking apply --gpus 2 --at tuesday --for 2h"), /needs a name/);
-  await lab.runAs("ann", `${await dialog.locator(".command code").innerText()} --dry-run`);
+  await lab.runAs("ann", `${await dialog.locator(".command code").textContent()} --dry-run`);
   await dialog.getByRole("button", { name: "Book", exact: true }).click();
   await page.getByText(/^Booked ann-/).waitFor();
   await visit(page, "/bookings");
@@ -92,10 +103,15 @@ test("a student books for Tuesday, submits, and sees the same start everywhere",
 
   await visit(page, "/start?tool=command");
   await page.getByLabel("Command").fill("true");
+  for (const [gpus, lack] of Object.entries({ 16: "16 GPUs", "V100:1": "a GPU of the model V100" })) {
+    await page.getByLabel("GPUs").fill(gpus);
+    await page.getByText(`No machine has ${lack}. The lab has 4 × A100.`).waitFor();
+  }
   await page.getByLabel("GPUs").fill("A100:2");
   await page.getByLabel("Time limit").fill("01:30:00");
   await page.getByLabel("Name").fill("wide");
   await page.getByText(/It should start in about/).waitFor();
+  assert.equal(await page.getByText("default pool").count(), 0);
   await page.getByRole("button", { name: "Submit" }).click();
   await page.getByText("1 h 30 min", { exact: true }).waitFor();
   await visit(page, "/");
@@ -103,6 +119,8 @@ test("a student books for Tuesday, submits, and sees the same start everywhere",
   await page.getByRole("link", { name: /^Free A100 1 of 4 next in about/ }).waitFor();
   await page.getByRole("img", { name: / of 500 GPU-hours left this month/ }).waitFor();
   assert.equal(await page.getByText("Out of service").count(), 0);
+  await page.getByText("Your runs have waited the longest.").waitFor();
+  assert.equal(await page.getByRole("link", { name: "wide", exact: true }).count(), 1);
   assert.match(await lab.sh("tidegate list --state Queued"), /it lacks GPUs; starts in about/);
   await visit(page, "/gpus");
   await page
@@ -122,7 +140,7 @@ test("a student books for Tuesday, submits, and sees the same start everywhere",
   assert.equal((await lab.query("run show narrow")).need.gpus, 1);
 
   await visit(page, "/notifications");
-  await page.getByRole("checkbox", { name: /^run\.saved/ }).check();
+  await page.getByRole("checkbox", { name: "A run saves a checkpoint" }).check();
   await page.getByRole("button", { name: "Save" }).click();
   await dialog.getByRole("button", { name: "Save your notifications" }).click();
   await page.getByText("Your notifications are saved").waitFor();
@@ -139,6 +157,7 @@ test("the files of a terminal outlast it, and an unused session stops", async ()
   await lab.sh("tidegate run cancel shell");
   await page.getByRole("link", { name: "Continue with its files" }).click();
   await page.getByLabel("Name").fill("later");
+  await page.locator("form").getByText("From the command line").click();
   const command = await page.locator("form .command code", { hasText: "later" }).innerText();
   await lab.runAs("ann", command.replace("--idle-timeout 1h", "--idle-timeout 1s"));
   await lab.waitFor("later", "Completed");

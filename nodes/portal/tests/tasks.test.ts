@@ -32,10 +32,26 @@ test("task by keyboard: the command that starts a run is copied and run", async 
   const page = await openSignedIn(cluster);
   const use = person(page, "keyboard");
   await use(page.getByRole("link", { name: "second" }));
-  await use(page.locator(".suggestion", { hasText: "Raise the quota" }).getByRole("button", { name: "Copy" }));
+  const suggestion = page.locator(".suggestion", { hasText: "Raise the quota" });
+  await use(suggestion.getByText("From the command line"));
+  await use(suggestion.getByRole("button", { name: "Copy" }));
   await page.getByText("Copied").waitFor();
   await sh(await page.evaluate(() => navigator.clipboard.readText()));
   await page.locator(".page-head").getByText("Completed").waitFor();
+});
+
+test("a failed run shows the error and the advice of the server's summary", async () => {
+  await sh("tidegate submit --name warned --wait -- 'echo FutureWarning: old >&2; echo loss is NaN; exit 1' || true");
+  const { advice } = await cluster.request("/api/v1/runs/warned/outcome");
+  const page = await openSignedIn(cluster);
+  await page
+    .getByRole("row", { name: /^warned loss is NaN/ })
+    .getByRole("link")
+    .click();
+  await page.getByRole("alert").getByText("loss is NaN").waitFor();
+  await page.getByRole("region", { name: "stderr" }).getByText("FutureWarning").waitFor();
+  await page.getByText("From the command line").click();
+  await page.getByText(advice[0].text.replaceAll("`", "")).waitFor();
 });
 
 test("a pool that is allowed more nodes keeps its other settings", async () => {

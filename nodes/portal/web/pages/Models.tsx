@@ -4,9 +4,9 @@ import { useState } from "preact/hooks";
 import {
   Action,
   Card,
-  Command,
   command,
   Empty,
+  Equivalent,
   escapeInvisible,
   Facts,
   Field,
@@ -188,7 +188,7 @@ export function Model({ name }: { name: string }) {
             },
           ]}
         >
-          <Command text={command("model", "download", versionId(chosen.data), ...inWorkspace(workspace.value))} />
+          <Equivalent commands={[command("model", "download", versionId(chosen.data), ...inWorkspace(workspace.value))]} />
         </Files>
       )}
     </Page>

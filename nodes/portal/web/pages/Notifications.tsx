@@ -8,6 +8,7 @@ import {
   Field,
   may,
   Page,
+  plural,
   type Schema,
   Sentence,
   Show,
@@ -21,7 +22,7 @@ type Settings = Schema<"NotificationsView">;
 
 const FORMATS: [string, string][] = [
   ["", "None"],
-  ["slack", "Slack"],
+  ["slack", "Slack, Discord or Mattermost"],
   ["teams", "Teams"],
   ["json", "JSON"],
 ];
@@ -74,22 +75,28 @@ function SettingsForm({ saved }: { saved: Settings }) {
   const isSameFormat = form.format === (saved.webhook_format ?? "");
   const webhook =
     (form.format && form.url) || !isSameFormat ? { url: form.format && form.url, format: form.format || "json" } : undefined;
+  // Events that are sent back unchanged would count as named, and no longer follow the defaults.
+  const hasOtherEvents = events.toSorted().join() !== saved.events.toSorted().join();
   const places = [form.email, form.format && `your ${form.format} webhook`].filter(Boolean).join(" and ");
   const effect = places
-    ? `Messages go to ${places}. You are told of: ${[...events, ...(form.report === "off" ? [] : ["waste, weekly"])].join(", ") || "nothing"}.`
+    ? `Messages go to ${places}. You are told of ${plural(events.length, "kind")} of event${form.report === "off" ? "" : ", and get a weekly report of waste"}.`
     : "Nothing is sent, because you have given no address.";
   const options = [
     "--email",
     form.email || "none",
     ...(webhook ? ["--webhook", form.format || "none"] : []),
-    "--events",
-    form.events || "none",
+    ...(hasOtherEvents ? ["--events", form.events || "none"] : []),
     "--weekly-report",
     form.report,
   ];
   const save = async () => {
     if (form.format && webhook && !webhook.url) throw new ApiError(400, "Enter the webhook's URL.");
-    await send("PUT", "/notifications", { email: form.email, webhook, events, weekly_report: form.report });
+    await send("PUT", "/notifications", {
+      email: form.email,
+      webhook,
+      events: hasOtherEvents ? events : undefined,
+      weekly_report: form.report,
+    });
     bind("url").onChange("");
     return "Your notifications are saved";
   };
@@ -109,10 +116,10 @@ function SettingsForm({ saved }: { saved: Settings }) {
         <Field label="Weekly report of waste" options={REPORTS.slice(0, may("operator") ? 3 : 2)} {...bind("report")} />
       </div>
       <fieldset class="options">
-        <legend>Events</legend>
+        <legend>Tell me when</legend>
         {saved.known_events.map(({ name, description }) => (
-          <label key={name}>
-            <input type="checkbox" checked={events.includes(name)} onChange={() => toggle(name)} /> <b>{name}</b>{" "}
+          <label key={name} title={name}>
+            <input type="checkbox" checked={events.includes(name)} onChange={() => toggle(name)} />
             <Sentence text={description} />
           </label>
         ))}

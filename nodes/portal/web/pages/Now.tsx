@@ -19,6 +19,7 @@ import {
   Table,
   Time,
   useGet,
+  user,
   workspace,
 } from "../parts";
 import {
@@ -35,7 +36,7 @@ import {
   secondsBetween,
   WaitReason,
 } from "./run/cells";
-import { useNotebooks } from "./start/OpenLinks";
+import { SESSION_COMMAND, useNotebooks } from "./start/OpenLinks";
 
 /** A controller that is more log entries behind the leader gets a warning. */
 const MAX_NORMAL_LAG = 1000;
@@ -52,6 +53,11 @@ export function Now() {
   const gpus = useGet<Paged<Schema<"GpuView">>>("/gpus", { workspace: workspace.value, limit: 1 }, { live: 10 });
   const status = useGet<Schema<"StatusView">>("/status", {}, { every: 10 });
   const hasNotebooks = useNotebooks().data?.notebooks;
+  const isLab = !!gpus.data?.items.length;
+  // A run has one place on this page, and so one reason. The viewer's own come first.
+  const isShownAbove = (run: RunRow) =>
+    run.owner === user.value?.name &&
+    (isLab || (!!hasNotebooks && run.state === "Queued" && !!run.command?.includes(SESSION_COMMAND)));
   return (
     <Page title="Overview" about="What is running, what is queued and why, and what has failed">
       <Show of={status}>
@@ -59,10 +65,11 @@ export function Now() {
           <>
             <Troubles status={cluster} />
             {hasNotebooks && <OwnSessions />}
-            <Show of={gpus}>{({ items }) => items.length > 0 && <LabOverview />}</Show>
+            <Show of={gpus}>{() => isLab && <LabOverview />}</Show>
+            {isLab && <h2>All runs</h2>}
             <Figures status={cluster} />
             {cluster.open_runs + cluster.ended_runs > 0 ? (
-              <Activity />
+              (gpus.data || gpus.error) && <Activity isLab={isLab} isShownAbove={isShownAbove} />
             ) : (
               <Card>
                 <Empty title="No runs yet" commands={FIRST_STEPS}>
@@ -113,7 +120,7 @@ function Figures({ status }: { status: Schema<"StatusView"> }) {
   const { running, idle, coming, unusable } = status.nodes;
   const others = [coming && `${count(coming)} booting`, unusable && `${count(unusable)} unusable`];
   return (
-    <div class="stats">
+    <div class="stats figures">
       <Stat
         label="Running"
         value={shown(all, started)}
@@ -149,135 +156,178 @@ function Figures({ status }: { status: Schema<"StatusView"> }) {
   );
 }
 
-function Activity() {
-  const scope = { workspace: workspace.value, details: true };
-  const waiting = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Queued", sort: "submitted", limit: 10 }, { live: 2 });
-  const running = useGet<Paged<RunRow>>("/runs", { ...scope, state: ON_NODES, limit: 5 }, { every: 10 });
-  const failed = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Failed", last_errors: true, limit: 5 }, { live: 3 });
-  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 2 });
-  const day = useGet<Readings>("/series", { workspace: workspace.value, since: "24h" }, { live: false, every: 60 });
-  const viewAll = (path: string, state?: string) => <a href={link(path, { state })}>View all</a>;
+type ListProps = { isLab: boolean; isShownAbove: (run: RunRow) => boolean };
+
+const viewAll = (path: string, state?: string) => <a href={link(path, { state })}>View all</a>;
+
+/** In a lab, the cards above already show what runs, and how full the machines are. */
+function Activity(props: ListProps) {
+  if (props.isLab) {
+    return (
+      <>
+        <Queue {...props} />
+        <Failures {...props} />
+      </>
+    );
+  }
   return (
     <>
-      <Card title="Longest in the queue" actions={viewAll("/runs", "Queued")}>
-        <Show of={waiting}>
-          {({ items }) =>
-            items.length === 0 ? (
-              <p class="muted">No runs are queued.</p>
-            ) : (
-              <Table
-                label="Longest in the queue"
-                rows={items}
-                rowKey={runKey}
-                columns={[
-                  nameColumn,
-                  { title: "Reason", kind: "text", cell: (run) => <WaitReason run={run} /> },
-                  { title: "Pool", minor: true, cell: (run) => run.pool },
-                  {
-                    title: "Queued for",
-                    kind: "number",
-                    minor: true,
-                    cell: (run) => duration(secondsBetween(run.submitted_at) ?? 0),
-                  },
-                ]}
-              />
-            )
-          }
-        </Show>
-      </Card>
+      <Queue {...props} />
       <div class="columns">
         <div class="stack wide">
-          <Card title="Running" actions={viewAll("/runs", ON_NODES)}>
-            <Show of={running}>
-              {({ items }) =>
-                items.length === 0 ? (
-                  <p class="muted">Nothing is running.</p>
-                ) : (
-                  <Table
-                    label="Running"
-                    rows={items}
-                    rowKey={runKey}
-                    columns={[
-                      nameColumn,
-                      { title: "Progress", kind: "text", cell: (run) => <Progress run={run} /> },
-                      { title: "Duration", kind: "number", cell: formatRunDuration },
-                    ]}
-                  />
-                )
-              }
-            </Show>
-          </Card>
-          <Card title="Recent failures" actions={viewAll("/runs", "Failed")}>
-            <Show of={failed}>
-              {({ items }) =>
-                items.length === 0 ? (
-                  <p class="muted">No run has failed.</p>
-                ) : (
-                  <Table
-                    label="Recent failures"
-                    rows={items}
-                    rowKey={runKey}
-                    columns={[
-                      nameColumn,
-                      {
-                        title: "Cause",
-                        kind: "text",
-                        cell: (run) => (run.result ? <Cause run={run} /> : <Progress run={run} />),
-                      },
-                      { title: "Ended", kind: "number", minor: true, cell: (run) => <Time at={run.ended_at} /> },
-                    ]}
-                  />
-                )
-              }
-            </Show>
-          </Card>
+          <Running />
+          <Failures {...props} />
         </div>
         <div class="stack wide">
-          <Card title="Commands in the last 24 hours">
-            <Show of={day}>
-              {(readings) =>
-                readings.values.queued?.some((value) => value !== null) ? (
-                  <Chart
-                    label="Running and queued commands"
-                    kind="area"
-                    series={[
-                      buildSeries(readings, "running", "Running", "busy"),
-                      buildSeries(readings, "queued", "Queued", "wait"),
-                    ]}
-                  />
-                ) : (
-                  <p class="muted">The first reading comes within a minute.</p>
-                )
-              }
-            </Show>
-          </Card>
-          <Card title="Pools with the longest queues" actions={viewAll("/pools")}>
-            <Show of={pools}>
-              {({ items }) => (
-                <Table
-                  label="Pools"
-                  rows={items.toSorted((a, b) => b.queued_elements - a.queued_elements).slice(0, 5)}
-                  rowKey={runKey}
-                  columns={[
-                    {
-                      title: "Pool",
-                      kind: "name",
-                      cell: (pool) => <a href={link(route`/pools/${pool.name}`, { workspace: pool.workspace })}>{pool.name}</a>,
-                    },
-                    { title: "Queued", kind: "number", cell: (pool) => count(pool.queued_elements) },
-                    {
-                      title: "Busy nodes",
-                      kind: "number",
-                      cell: (pool) => `${count(pool.nodes.running)} of ${count(pool.max_instances)}`,
-                    },
-                    { title: "Evictions", kind: "number", minor: true, cell: (pool) => count(pool.evictions ?? 0) },
-                  ]}
-                />
-              )}
-            </Show>
-          </Card>
+          <LastDay />
+          <BusiestPools />
         </div>
       </div>
     </>
+  );
+}
+
+function Queue({ isLab, isShownAbove }: ListProps) {
+  const query = { workspace: workspace.value, details: true, state: "Queued", sort: "submitted", limit: 20 };
+  const waiting = useGet<Paged<RunRow>>("/runs", query, { live: 2 });
+  const title = isLab ? "Others in the queue" : "Longest in the queue";
+  return (
+    <Card title={title} actions={viewAll("/runs", "Queued")}>
+      <Show of={waiting}>
+        {({ items }) => {
+          const rows = items.filter((run) => !isShownAbove(run)).slice(0, isLab ? 5 : 10);
+          if (rows.length === 0)
+            return <p class="muted">{items.length > 0 ? "Your runs have waited the longest." : "No runs are queued."}</p>;
+          return (
+            <Table
+              label={title}
+              rows={rows}
+              rowKey={runKey}
+              columns={[
+                nameColumn,
+                { title: "Reason", kind: "text", cell: (run) => <WaitReason run={run} isBrief={isLab} /> },
+                isLab
+                  ? { title: "User", minor: true, cell: (run) => run.owner }
+                  : { title: "Pool", minor: true, cell: (run) => run.pool },
+                {
+                  title: "Queued for",
+                  kind: "number",
+                  minor: true,
+                  cell: (run) => duration(secondsBetween(run.submitted_at) ?? 0),
+                },
+              ]}
+            />
+          );
+        }}
+      </Show>
+    </Card>
+  );
+}
+
+function Failures({ isLab, isShownAbove }: ListProps) {
+  const query = { workspace: workspace.value, details: true, state: "Failed", last_errors: true, limit: isLab ? 15 : 5 };
+  const failed = useGet<Paged<RunRow>>("/runs", query, { live: 3 });
+  const title = isLab ? "Recent failures of others" : "Recent failures";
+  return (
+    <Card title={title} actions={viewAll("/runs", "Failed")}>
+      <Show of={failed}>
+        {({ items }) => {
+          const rows = items.filter((run) => !isShownAbove(run)).slice(0, 5);
+          if (rows.length === 0)
+            return <p class="muted">{items.length > 0 ? "The latest failures are all yours." : "No run has failed."}</p>;
+          return (
+            <Table
+              label={title}
+              rows={rows}
+              rowKey={runKey}
+              columns={[
+                nameColumn,
+                { title: "Cause", kind: "text", cell: (run) => <Cause run={run} /> },
+                { title: "Ended", kind: "number", minor: true, cell: (run) => <Time at={run.ended_at} /> },
+              ]}
+            />
+          );
+        }}
+      </Show>
+    </Card>
+  );
+}
+
+function Running() {
+  const query = { workspace: workspace.value, details: true, state: ON_NODES, limit: 5 };
+  const running = useGet<Paged<RunRow>>("/runs", query, { every: 10 });
+  return (
+    <Card title="Running" actions={viewAll("/runs", ON_NODES)}>
+      <Show of={running}>
+        {({ items }) =>
+          items.length === 0 ? (
+            <p class="muted">Nothing is running.</p>
+          ) : (
+            <Table
+              label="Running"
+              rows={items}
+              rowKey={runKey}
+              columns={[
+                nameColumn,
+                { title: "Progress", kind: "text", cell: (run) => <Progress run={run} /> },
+                { title: "Duration", kind: "number", cell: formatRunDuration },
+              ]}
+            />
+          )
+        }
+      </Show>
+    </Card>
+  );
+}
+
+function LastDay() {
+  const day = useGet<Readings>("/series", { workspace: workspace.value, since: "24h" }, { live: false, every: 60 });
+  return (
+    <Card title="Commands in the last 24 hours">
+      <Show of={day}>
+        {(readings) =>
+          readings.values.queued?.some((value) => value !== null) ? (
+            <Chart
+              label="Running and queued commands"
+              kind="area"
+              series={[buildSeries(readings, "running", "Running", "busy"), buildSeries(readings, "queued", "Queued", "wait")]}
+            />
+          ) : (
+            <p class="muted">The first reading comes within a minute.</p>
+          )
+        }
+      </Show>
+    </Card>
+  );
+}
+
+function BusiestPools() {
+  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 2 });
+  return (
+    <Card title="Pools with the longest queues" actions={viewAll("/pools")}>
+      <Show of={pools}>
+        {({ items }) => (
+          <Table
+            label="Pools"
+            rows={items.toSorted((a, b) => b.queued_elements - a.queued_elements).slice(0, 5)}
+            rowKey={runKey}
+            columns={[
+              {
+                title: "Pool",
+                kind: "name",
+                cell: (pool) => <a href={link(route`/pools/${pool.name}`, { workspace: pool.workspace })}>{pool.name}</a>,
+              },
+              { title: "Queued", kind: "number", cell: (pool) => count(pool.queued_elements) },
+              {
+                title: "Busy nodes",
+                kind: "number",
+                cell: (pool) => `${count(pool.nodes.running)} of ${count(pool.max_instances)}`,
+              },
+              { title: "Evictions", kind: "number", minor: true, cell: (pool) => count(pool.evictions ?? 0) },
+            ]}
+          />
+        )}
+      </Show>
+    </Card>
   );
 }

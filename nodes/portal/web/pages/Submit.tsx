@@ -6,9 +6,9 @@ import {
   asError,
   bytes,
   Card,
-  Command,
   command,
   duration,
+  Equivalent,
   Facts,
   Failure,
   Field,
@@ -206,7 +206,7 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
         </details>
         {files.data?.own && <small>The session continues with the files of {original}.</small>}
         {files.data && !files.data.own && <Warnings texts={[`${original} has no stored files that you may read.`]} />}
-        <Command text={command("submit", "--like", original, ...options)} />
+        <Equivalent commands={[command("submit", "--like", original, ...options)]} />
         <div class="row end">
           <small>Ctrl+Enter</small>
           <button type="submit" class="primary" aria-busy={isBusy} disabled={!may("contributor") || !isReady}>

@@ -22,6 +22,7 @@ export { Waste } from "./lab/Waste";
 export { Model, Models } from "./Models";
 export { Notifications } from "./Notifications";
 export { Metrics, MetricsOfChildren } from "./run/Metrics";
+export { Outcome } from "./run/Outcome";
 export { Sweep } from "./run/Sweep";
 export { Schedule, Schedules } from "./Schedules";
 export { Submit } from "./Submit";

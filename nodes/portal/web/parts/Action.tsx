@@ -1,4 +1,4 @@
-// Buttons that change state. Each button first explains its effect, and shows the equivalent CLI command.
+// Buttons that change state. Each button first explains its effect, and offers the equivalent CLI command.
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
@@ -6,7 +6,7 @@ import { type ApiError, asError, type Schema } from "../frame/api";
 import { refresh } from "../frame/live";
 import { address } from "../frame/router";
 import { may, readOnly } from "../frame/session";
-import { Command } from "./badges";
+import { Equivalent } from "./badges";
 import { escapeInvisible } from "./format";
 import { Icon } from "./Icon";
 import { Failure } from "./states";
@@ -119,10 +119,7 @@ export function Confirmation({ title, label, look, commands, run, disabled, onCl
     <Dialog title={title} onClose={onClose}>
       <form class="stack" onSubmit={confirm}>
         {children}
-        {commands.length > 0 && <p class="muted">From the command line:</p>}
-        {commands.map((text) => (
-          <Command key={text} text={text} />
-        ))}
+        <Equivalent commands={commands} />
         {state.error && <Failure error={state.error} />}
         <div class="row end">
           <button type="submit" class={look ?? "primary"} aria-busy={state.isBusy} disabled={disabled}>

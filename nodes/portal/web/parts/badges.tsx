@@ -76,6 +76,21 @@ export function Sentence({ text }: { text: string }) {
   );
 }
 
+/** Results name the time limit by its key in a job file, which users of the forms have never seen. */
+export const nameTimeLimit = (result: string) => result.replaceAll("than limits.timeout", "than its time limit");
+
+/** A result that may go on with a tool's whole output. It shows the first and the last line, on two lines at most. */
+export function Brief({ text }: { text?: string | null }) {
+  const [first = "", ...rest] = nameTimeLimit(text ?? "")
+    .trim()
+    .split("\n");
+  return (
+    <span class="brief">
+      <Sentence text={rest.length > 0 ? `${first} … ${rest.at(-1)?.trim()}` : first} />
+    </span>
+  );
+}
+
 /** A user's text. It is a link if it is an address of the web. */
 export function UserText({ text }: { text: string }) {
   if (!/^https?:\/\/[!-~]+$/.test(text)) return <>{escapeInvisible(text)}</>;
@@ -113,6 +128,21 @@ export function Command({ text }: { text: string }) {
         <span aria-live="polite">{message || "Copy"}</span>
       </button>
     </div>
+  );
+}
+
+/** The commands that do the same as a form or a button. They are folded away, since many people use no command line. */
+export function Equivalent({ commands }: { commands: string[] }) {
+  if (commands.length === 0) return null;
+  return (
+    <details class="equivalent">
+      <summary>From the command line</summary>
+      <div class="stack">
+        {commands.map((text) => (
+          <Command key={text} text={text} />
+        ))}
+      </div>
+    </details>
   );
 }
 

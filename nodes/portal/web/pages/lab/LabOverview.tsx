@@ -47,7 +47,7 @@ export function LabOverview() {
         const gpus = machines.flatMap((machine) => machine.gpus);
         return (
           <>
-            <div class="stats">
+            <div class="stats figures">
               <FreeGpus gpus={gpus} />
             </div>
             <div class="with-aside">
@@ -58,7 +58,6 @@ export function LabOverview() {
               <Tiles machines={machines} />
             </Card>
             {may("operator") && <Faults gpus={gpus} />}
-            <h2>All runs</h2>
           </>
         );
       }}
@@ -70,15 +69,13 @@ function OwnRuns() {
   const scope = { workspace: workspace.value, mine: true };
   // Ask separately, so that queued runs do not hide those that are running.
   const useOpenRuns = (state: string) =>
-    useGet<Paged<RunRow>>("/runs", { ...scope, state, details: true, limit: 8 }, { live: 2, every: 30 });
+    useGet<Paged<RunRow>>("/runs", { ...scope, state, details: true, limit: state === "Queued" ? 5 : 8 }, { live: 2, every: 30 });
   const started = useOpenRuns(ON_NODES);
   const queued = useOpenRuns("Queued").data?.items ?? [];
   const hasSessionList = useNotebooks().data?.notebooks;
-  const ended = useGet<Paged<RunRow>>(
-    "/runs",
-    { ...scope, state: "Completed,Failed", since: "7d", last_errors: true, limit: 3 },
-    { live: 5 },
-  );
+  const useEndedRuns = (state: string, limit: number) =>
+    useGet<Paged<RunRow>>("/runs", { ...scope, state, since: "7d", last_errors: true, limit }, { live: 5 }).data?.items ?? [];
+  const ended = [...useEndedRuns("Failed", 3), ...useEndedRuns("Completed", 2)];
   const describe = (run: RunRow) => {
     if (run.state === "Queued") return <WaitReason run={run} isBrief />;
     if (run.state === "Failed") return <Cause run={run} />;
@@ -95,7 +92,7 @@ function OwnRuns() {
       <Show of={started}>
         {({ items }) => {
           const open = [...items, ...queued].filter((run) => !(hasSessionList && run.command?.includes(SESSION_COMMAND)));
-          const rows = [...new Map([...open, ...(ended.data?.items ?? [])].map((run) => [runKey(run), run])).values()];
+          const rows = [...new Map([...open, ...ended].map((run) => [runKey(run), run])).values()];
           return rows.length === 0 ? (
             <p class="muted">You have no recent runs.</p>
           ) : (

@@ -1,4 +1,5 @@
 // The quotas on what runs hold, and the form that sets one.
+import { useState } from "preact/hooks";
 import {
   ActionButton,
   Card,
@@ -19,6 +20,7 @@ import {
   useGet,
   workspace,
 } from "../../parts";
+import { shortenModel } from "./machines";
 
 type Quota = Schema<"RunQuotaView">;
 
@@ -83,27 +85,63 @@ function describeAllowance({ nominal = 0, borrowing_limit, budget }: Partial<Sch
   return parts.filter(Boolean).join(", ") || "no quota of its own";
 }
 
+type Amounts = ReturnType<typeof listAmounts>;
+
+function listAmounts(quota?: Quota) {
+  return {
+    limit: String(quota?.limit ?? ""),
+    nominal: String(quota?.allowance?.nominal || ""),
+    hours: String(quota?.budget?.hours ?? ""),
+    period: String(quota?.budget?.period ?? "month"),
+  };
+}
+
+/** Lists the lab's users, teams, pools and units, for the form to offer. */
+function useKnownNames(quotas: Quota[]) {
+  const useItems = <Item,>(path: string, query = {}) => useGet<Paged<Item>>(path, query, { live: false }).data?.items ?? [];
+  const scope = { workspace: workspace.value ?? "default" };
+  const listNames = (items: { name: string }[]) => items.map(({ name }) => name);
+  const models = useItems<Schema<"PoolShareView">>("/shares", scope).flatMap((pool) => pool.gpu_models);
+  const units = [
+    ...Object.keys(UNITS),
+    ...quotas.map(({ unit }) => unit),
+    ...models.map(({ model }) => `gpus:${shortenModel(model)}`),
+  ];
+  return {
+    users: listNames(useItems<Schema<"UserView">>("/users")),
+    teams: listNames(useItems<Schema<"TeamView">>("/teams", scope)),
+    pools: listNames(useItems<Schema<"PoolView">>("/pools", scope)),
+    units: [...new Set(units)],
+  };
+}
+
 function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) {
-  const [form, bind] = useFields(() => ({
+  const [who, bindWho] = useFields(() => ({
     unit: quota?.unit ?? "gpus",
     holder: quota?.team ? "team" : quota?.user ? "user" : quota && !quota.each_user ? "" : "each-user",
     name: quota?.team ?? quota?.user ?? "",
     pool: quota?.pool ?? "",
-    limit: String(quota?.limit ?? ""),
-    nominal: String(quota?.allowance?.nominal || ""),
-    hours: String(quota?.budget?.hours ?? ""),
-    period: quota?.budget?.period ?? "month",
   }));
-  const isNamed = form.holder === "team" || form.holder === "user";
+  const isNamed = who.holder === "team" || who.holder === "user";
   const key = {
-    unit: form.unit,
-    pool: form.pool || undefined,
+    unit: who.unit,
+    pool: who.pool || undefined,
     class: quota?.class,
-    each_user: form.holder === "each-user",
-    ...(isNamed && { [form.holder]: form.name }),
+    each_user: who.holder === "each-user",
+    ...(isNamed && { [who.holder]: who.name }),
   };
   const related = quotas.filter((other) => scopeKey(other) === scopeKey(key));
-  const before = related.find((other) => nameHolder(other) === nameHolder(key))?.allowance ?? undefined;
+  const present = related.find((other) => nameHolder(other) === nameHolder(key));
+  const inherited = who.holder === "user" ? related.find((other) => other.each_user) : undefined;
+  const before = present?.allowance ?? undefined;
+  // A field that the user has not touched follows the present quota of the chosen holder.
+  const [typed, setTyped] = useState<Partial<Amounts>>({});
+  const form = { ...who, ...listAmounts(present ?? inherited), ...typed };
+  const bind = (field: keyof Amounts) => ({
+    value: form[field],
+    onChange: (text: string) => setTyped({ ...typed, [field]: text }),
+  });
+  const known = useKnownNames(quotas);
   const nominal = form.holder === "team" ? Number(form.nominal) : 0;
   const check = (text: string) => (/^\d*$/.test(text) ? undefined : "Enter a whole number");
   const limitProblem =
@@ -168,11 +206,18 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
                 ["team", "A team"],
                 ["", "Everyone together"],
               ]}
-              {...bind("holder")}
+              {...bindWho("holder")}
             />
-            {isNamed && <Field label={form.holder === "team" ? "Team" : "User"} required {...bind("name")} />}
-            <Field label="Counts" suggestions={Object.keys(UNITS)} required {...bind("unit")} />
-            <Field label="Pool" placeholder="All pools" {...bind("pool")} />
+            {isNamed && (
+              <Field
+                label={form.holder === "team" ? "Team" : "User"}
+                suggestions={form.holder === "team" ? known.teams : known.users}
+                required
+                {...bindWho("name")}
+              />
+            )}
+            <Field label="Counts" options={known.units.map((unit) => [unit, nameUnit(unit)])} {...bindWho("unit")} />
+            <Field label="Pool" options={["", ...known.pools].map((pool) => [pool, pool || "All pools"])} {...bindWho("pool")} />
           </>
         )}
         <Field label="Limit" placeholder="None" problem={limitProblem} {...bind("limit")} />

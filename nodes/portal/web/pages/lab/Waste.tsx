@@ -2,10 +2,10 @@
 import {
   Card,
   Chips,
-  Command,
   command,
   count,
   duration,
+  Equivalent,
   inWorkspace,
   Page,
   param,
@@ -19,7 +19,7 @@ import {
   workspace,
 } from "../../parts";
 import { sum } from "../cluster/shared";
-import { type Gpu, isIdle, listOwners, measureIdleTime } from "./machines";
+import { type Gpu, isIdle, measureIdleTime } from "./machines";
 import { useMachines } from "./Tiles";
 
 type Row = Schema<"WasteRow">;
@@ -32,10 +32,14 @@ export function findMonth(monthsAgo = 0) {
 }
 
 export function IdleRuns({ gpus, limit }: { gpus: Gpu[]; limit?: number }) {
-  const groups = Map.groupBy(gpus.filter(isIdle), (gpu) => `${gpu.workspace}/${gpu.holders[0]?.run}`);
-  const rows = [...groups].flatMap(([key, held]) =>
-    held[0] ? { key, gpu: held[0], held: held.length, idle: measureIdleTime(held[0], Date.now()) ?? 0 } : [],
-  );
+  // A shared GPU without load is idle for each run on it.
+  const shares = gpus.filter(isIdle).flatMap((gpu) => gpu.holders.map((holder) => ({ gpu, holder })));
+  const rows = [...Map.groupBy(shares, ({ gpu, holder }) => `${gpu.workspace}/${holder.run}`)].flatMap(([key, held]) => {
+    if (!held[0]) return [];
+    const { gpu, holder } = held[0];
+    const idle = measureIdleTime(gpu, Date.now(), holder.run) ?? 0;
+    return { key, gpu, holder, held: sum(held, (share) => share.holder.share), idle };
+  });
   if (rows.length === 0) return <p class="muted">No reserved GPU is known to be idle.</p>;
   return (
     <Table
@@ -43,9 +47,9 @@ export function IdleRuns({ gpus, limit }: { gpus: Gpu[]; limit?: number }) {
       rows={rows.sort((a, b) => b.idle * b.held - a.idle * a.held).slice(0, limit)}
       rowKey={({ key }) => key}
       columns={[
-        { title: "Run", kind: "name", cell: ({ gpu }) => <RunLink name={gpu.holders[0]?.run ?? ""} workspace={gpu.workspace} /> },
-        { title: "User", kind: "text", cell: ({ gpu }) => listOwners(gpu) },
-        { title: "Idle GPUs", kind: "number", cell: ({ held }) => held },
+        { title: "Run", kind: "name", cell: ({ gpu, holder }) => <RunLink name={holder.run} workspace={gpu.workspace} /> },
+        { title: "User", kind: "text", cell: ({ holder }) => holder.owner },
+        { title: "Idle GPUs", kind: "number", cell: ({ held }) => count(held) },
         { title: "Idle time", kind: "number", cell: ({ idle }) => duration(idle) },
       ]}
     />
@@ -94,7 +98,7 @@ export function Waste() {
           </>
         )}
       </Show>
-      <Command text={command("usage", "--waste", "--month", month, ...inWorkspace(workspace.value))} />
+      <Equivalent commands={[command("usage", "--waste", "--month", month, ...inWorkspace(workspace.value))]} />
     </Page>
   );
 }

@@ -47,11 +47,9 @@ export function findRelease(gpu: Gpu, now: number): number {
   return holding.reduce((end, span) => (span.from <= end + HANDOVER ? Math.max(end, span.until) : end), now);
 }
 
-const findRunning = (gpu: Gpu) => gpu.spans.find((span) => span.kind === "running");
-
-/** Returns the seconds for which the present run has held the GPU without using it, if that was measured. */
-export function measureIdleTime(gpu: Gpu, now: number): number | undefined {
-  const span = findRunning(gpu);
+/** Returns the seconds for which `run`, or else the first present run, has held the GPU without using it, if that was measured. */
+export function measureIdleTime(gpu: Gpu, now: number, run?: string): number | undefined {
+  const span = gpu.spans.find((span) => span.kind === "running" && (!run || span.name === run));
   return span?.mean_load_percent == null ? undefined : (Math.max(now - span.from, 0) / 1000) * (1 - span.mean_load_percent / 100);
 }
 

@@ -3,6 +3,7 @@ import { useLayoutEffect, useRef } from "preact/hooks";
 import {
   Action,
   ApiError,
+  Brief,
   Card,
   Chips,
   colour,
@@ -118,7 +119,7 @@ export function Elements({ run }: Props) {
                       cell: ({ element }) => escapeInvisible(value(element) ?? ""),
                     },
                     { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
-                    { title: "Result", kind: "text", cell: ({ result }) => result },
+                    { title: "Result", kind: "text", cell: ({ result }) => <Brief text={result} /> },
                     { title: "Node", minor: true, cell: ({ node }) => node && <a href={link(route`/nodes/${node}`)}>{node}</a> },
                     { title: "Duration", kind: "number", minor: true, cell: formatRunDuration },
                   ]}
@@ -223,7 +224,7 @@ function Causes({ run, summary }: Props & { summary: Summary }) {
             title: "Cause",
             cell: (group) => (
               <strong>
-                {count(group.count)} × <Sentence text={group.result} />
+                {count(group.count)} × <Sentence text={group.result.split("\n")[0] ?? ""} />
               </strong>
             ),
             kind: "text",

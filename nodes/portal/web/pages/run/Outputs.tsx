@@ -1,5 +1,5 @@
 // The files of a run: its outputs, artifacts and logged models in one tree.
-import { Card, Choice, Command, command, Empty, hasEnded, inWorkspace, param, Show, useLoad } from "../../parts";
+import { Card, Choice, command, Empty, Equivalent, hasEnded, inWorkspace, param, Show, useLoad } from "../../parts";
 import { Files } from "../files/Files";
 import { parseIndices } from "./indices";
 import { type AnyRun, chosenElement, fetchDirectories, isJob } from "./run-files";
@@ -43,7 +43,7 @@ export function Outputs({ run }: { run: AnyRun }) {
         {({ directories }) =>
           directories.length > 0 ? (
             <Files roots={directories}>
-              <Command text={command("run", "download", run.name, ...options)} />
+              <Equivalent commands={[command("run", "download", run.name, ...options)]} />
             </Files>
           ) : (
             <Card>

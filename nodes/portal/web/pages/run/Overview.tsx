@@ -1,9 +1,9 @@
 // The first tab of a job: why it is queued, its timeline, attempts and details.
 import { lazyView } from "../../frame/later";
 import {
+  Brief,
   bytes,
   Card,
-  count,
   duration,
   escapeInvisible,
   Facts,
@@ -14,6 +14,7 @@ import {
   ModelLink,
   money,
   Notice,
+  nameTimeLimit,
   type Paged,
   type Paint,
   plural,
@@ -33,7 +34,7 @@ import {
 import { SESSION_COMMAND } from "../start/OpenLinks";
 import { flatten, formatRunDuration, Progress, secondsBetween } from "./cells";
 import { Goodput } from "./Goodput";
-import { FailureLines, LastLines } from "./LastLines";
+import { LastLines } from "./LastLines";
 import { collectTags, EditTags, Keep } from "./Manage";
 import { useModelLinks, useResultRuns } from "./Register";
 import { Saves } from "./Saves";
@@ -43,6 +44,7 @@ import { Why } from "./Why";
 
 type Props = { run: Schema<"RunDetails"> };
 
+const Outcome = lazyView("Outcome");
 const SessionCard = lazyView("SessionCard");
 const Sweep = lazyView("Sweep");
 
@@ -50,18 +52,14 @@ export function Overview({ run }: Props) {
   const kind = flatten(run.job).type;
   const isSession = !!flatten(run.job).command?.includes(SESSION_COMMAND);
   // A session's log has only the set-up of its environment and Jupyter's messages, which matter until it runs.
-  const showsLog = run.attempts.length > 0 && run.state !== "Failed" && !(isSession && run.state === "Running");
+  const showsLog =
+    run.attempts.length > 0 && run.state !== "Failed" && !run.elements.failed && !(isSession && run.state === "Running");
+  const isDependent = run.state === "Canceled" && !!run.after?.length;
+  const hasFailures = run.state === "Failed" || run.elements.failed > 0 || isDependent;
   const waits = !hasEnded(run.state) && (run.elements.queued > 0 || run.state === "Queued" || !!run.children?.queued);
   return (
     <>
-      {run.state === "Failed" && (
-        <Notice tone="bad">
-          <strong>It failed: </strong>
-          <Sentence text={run.result ?? `${count(run.elements.failed)} of ${plural(run.count, "element")}`} />{" "}
-          {run.count > 1 && <a href={linkWithParams({ tab: "elements" })}>See which elements</a>}
-        </Notice>
-      )}
-      {run.state === "Failed" && <FailureLines run={run} />}
+      {hasFailures && <Outcome run={run} />}
       {isSession && !hasEnded(run.state) && <SessionCard run={run} />}
       <Stall run={run} />
       {run.notes.map((note) => (
@@ -154,7 +152,7 @@ function Attempts({ run }: Props) {
             ? [{ title: "Instances", kind: "number" as const, cell: ({ instances }: Schema<"AttemptView">) => instances }]
             : []),
           { title: "Node", minor: true, cell: ({ node }) => <MachineLink node={node} /> },
-          { title: "Result", kind: "text", cell: ({ stop_reason, result }) => <Sentence text={stop_reason ?? result ?? ""} /> },
+          { title: "Result", kind: "text", cell: ({ stop_reason, result }) => <Brief text={stop_reason ?? result} /> },
           { title: "Duration", kind: "number", minor: true, cell: formatRunDuration },
           {
             title: "Peak memory",
@@ -178,7 +176,7 @@ function Events({ run }: Props) {
           <ol class="events">
             {items.map(({ at, text }) => (
               <li key={at + text}>
-                <Sentence text={text} />
+                <Sentence text={text.split("\n")[0] ?? ""} />
                 <Time at={at} />
               </li>
             ))}
@@ -243,7 +241,7 @@ function About({ run }: Props) {
       <Facts
         items={[
           ["Progress", (run.count > 1 || run.children || (run.progress && !hasEnded(run.state))) && <Progress run={run} />],
-          ["Result", run.result && withModelLinks(run.result)],
+          ["Result", run.result && withModelLinks(nameTimeLimit(run.result.split("\n")[0] ?? ""))],
           ["Registered as", models],
           ["Endpoint", endpoint && <a href={link(route`/endpoints/${endpoint}`)}>{escapeInvisible(endpoint)}</a>],
           ["Command", job.command && <pre>{escapeInvisible(job.command)}</pre>],

@@ -1,6 +1,7 @@
 // Shows a pipeline's steps as a left-to-right graph and as a table.
 import {
   Badge,
+  Brief,
   Card,
   escapeInvisible,
   link,
@@ -11,7 +12,6 @@ import {
   RunLink,
   route,
   type Schema,
-  Sentence,
   Show,
   Table,
   useGet,
@@ -66,7 +66,7 @@ export function Steps({ run }: { run: Schema<"RunDetails"> }) {
                         reused from <RunLink name={step.reused_from} />
                       </>
                     ) : (
-                      <Sentence text={step.result ?? ""} />
+                      <Brief text={step.result} />
                     ),
                 },
                 { title: "Pool", minor: true, cell: (step) => step.pool },

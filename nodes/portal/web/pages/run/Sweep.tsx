@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { parseExact, toText, WrittenNumber } from "../../frame/json";
 import {
+  Brief,
   Card,
   Chart,
   Choice,
@@ -220,7 +221,7 @@ function TrialTable({ sweep, paints, selection, setSelection }: TrialTableProps)
               kind: "text",
               minor: true,
               cell: ({ reused_from, state, result }) =>
-                reused_from ? `reused from ${reused_from}` : state !== "Completed" && <Sentence text={result ?? ""} />,
+                reused_from ? `reused from ${reused_from}` : state !== "Completed" && <Brief text={result} />,
             },
             {
               title: "Logs",

@@ -3,9 +3,9 @@
 import {
   Action,
   Card,
-  Command,
   count,
   duration,
+  Equivalent,
   get,
   LOCAL_TIME,
   link,
@@ -160,9 +160,7 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
           </div>
           <Runs before="It would preempt" names={stops} />
           <Runs before="It would delay" names={delays} />
-          {commands.map((line) => (
-            <Command key={line} text={line} />
-          ))}
+          <Equivalent commands={commands} />
         </div>
       ))}
     </>

@@ -1,6 +1,7 @@
 // The table cells for a run, shared by every page that lists runs.
 import {
   Badge,
+  Brief,
   type Column,
   clock,
   count,
@@ -112,9 +113,9 @@ export function Progress({ run }: { run: RunRow }) {
   );
 }
 
-/** Why a run has failed: the last line of its errors, or else its result. */
+/** Why a run has failed: the error in its log, or else its result or its failed parts. */
 export function Cause({ run }: { run: RunRow }) {
-  if (!run.last_error) return <Sentence text={run.result ?? ""} />;
+  if (!run.last_error) return run.result ? <Brief text={run.result} /> : <Progress run={run} />;
   return (
     <code class="last-error" title={escapeInvisible(`${run.result}: ${run.last_error}`)}>
       {escapeInvisible(run.last_error)}

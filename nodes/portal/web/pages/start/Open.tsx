@@ -17,7 +17,8 @@ import {
   workspace,
 } from "../../parts";
 import { flatten, RunState } from "../run/cells";
-import { FailureLines, LastLines } from "../run/LastLines";
+import { LastLines } from "../run/LastLines";
+import { Outcome } from "../run/Outcome";
 import { Why } from "../run/Why";
 import { SESSION_COMMAND } from "./OpenLinks";
 
@@ -50,16 +51,18 @@ export function Open({ name }: { name: string }) {
         {(run) => (
           <>
             {hasEnded(run.state) ? (
-              <Notice tone="bad">
-                <Sentence text={`The run has ended: ${run.result ?? run.state}`} />
-              </Notice>
+              run.state !== "Failed" && (
+                <Notice tone="bad">
+                  <Sentence text={`The run has ended: ${run.result ?? run.state}`} />
+                </Notice>
+              )
             ) : error && !isStarting ? (
               <Failure error={error} />
             ) : (
               <Notice>It opens in this tab as soon as it is ready.</Notice>
             )}
             {run.state === "Queued" && <Why run={run} />}
-            {run.state === "Failed" ? <FailureLines run={run} /> : run.attempts.length > 0 && <LastLines run={run} />}
+            {run.state === "Failed" ? <Outcome run={run} /> : run.attempts.length > 0 && <LastLines run={run} />}
           </>
         )}
       </Show>

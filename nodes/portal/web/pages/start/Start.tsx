@@ -5,15 +5,17 @@ import {
   bytes,
   Card,
   Chips,
-  Command,
   command,
   Empty,
+  Equivalent,
+  escapeInvisible,
   Failure,
   Field,
   get,
   inWorkspace,
   linkWithParams,
   may,
+  Notice,
   Page,
   type Paged,
   param,
@@ -32,6 +34,7 @@ import { normalizeTime, splitGpus, warnOfBareTime } from "../run/changes";
 import { Forecast, problemAt, useSubmission } from "../Submit";
 import { Cautions } from "./Cautions";
 import { buildCodeRequest, describeFiles, EXPERIMENT, HOME, HomeNotes, listFileOptions, loadFileChoices } from "./Files";
+import { describeLab, matchGpus } from "./hardware";
 import { SESSION_COMMAND, useNotebooks } from "./OpenLinks";
 
 const IDLE_TIMES: [string, string][] = [
@@ -49,28 +52,28 @@ type Form = ReturnType<typeof fillForm>;
 async function loadChoices(signal: AbortSignal) {
   const scope = { workspace: workspace.value ?? "default" };
   const list = async <Item,>(path: string) => (await get<Paged<Item>>(path, scope, signal)).items;
-  const [pools, shares, environments, files] = await Promise.all([
+  const [pools, { gpus }, environments, files] = await Promise.all([
     list<Schema<"PoolView">>("/pools"),
-    list<Schema<"PoolShareView">>("/shares"),
+    get<Schema<"GpuTimeline">>("/gpu-timeline", { ...scope, past_hours: 0, future_hours: 1 }, signal),
     list<Schema<"AssetView">>("/environments"),
     loadFileChoices(signal),
   ]);
   return {
     pools,
-    models: shares.flatMap((pool) => pool.gpu_models),
+    gpus,
     environments: environments.filter(({ latest }) => latest),
     files,
   };
 }
 
-function fillForm({ models, files, environments }: Choices, tool: string) {
+function fillForm({ gpus, files, environments }: Choices, tool: string) {
   const last: Record<string, string> = JSON.parse(remembered.value || "{}")[tool] ?? {};
   const isOffered =
     !last.environment?.endsWith("@latest") || environments.some(({ name }) => `${name}@latest` === last.environment);
   return {
     name: "",
     script: "",
-    gpus: last.gpus ?? (models.length > 0 ? "1" : ""),
+    gpus: last.gpus ?? (gpus.length > 0 ? "1" : ""),
     time: last.time ?? (tool === "command" ? "" : "4h"),
     pool: "",
     cpus: "",
@@ -184,7 +187,8 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
   // The name is the idempotency key of a submission, so it is chosen here.
   const suggested = useMemo(() => `${tool === "command" ? "run" : tool}-${Math.random().toString(36).slice(2, 8)}`, []);
   const name = form.name.trim() || suggested;
-  const { job, options } = buildJob(form, tool, choices);
+  const match = form.pool ? {} : matchGpus(form.gpus, choices.gpus, choices.pools);
+  const { job, options } = buildJob({ ...form, pool: match.pool ?? form.pool }, tool, choices);
   const isSession = tool !== "command";
   const scope = { workspace: workspace.value };
   const wanted = !isSession && form.from ? buildCodeRequest(choices.files, form.from, form.directory) : undefined;
@@ -211,10 +215,12 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
     ["image", "A container image"],
     ...choices.environments.map((known): [string, string] => [`${known.name}@latest`, known.name]),
   ];
-  const models = new Set(choices.models.map(({ model }) => `${shortenModel(model)}:1`));
+  const models = new Set(choices.gpus.flatMap(({ model }) => (model ? `${shortenModel(model)}:1` : [])));
+  const lack = error && match.lack;
   return (
     <div class="columns">
       <form class="card" onSubmit={start}>
+        {choices.gpus.length > 0 && <small>{escapeInvisible(describeLab(choices.gpus))}</small>}
         <div class="fields">
           {tool === "command" && (
             <Field
@@ -230,7 +236,7 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
             label="GPUs"
             placeholder="None; or 2, 0.5, A100:1"
             suggestions={[...models]}
-            problem={problemAt("resources.gpus", error)}
+            problem={lack ? "The lab has no such machine" : problemAt("resources.gpus", error)}
             {...bind("gpus")}
           />
           <Field
@@ -271,7 +277,7 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
           </div>
         </details>
         <small>{describeFiles(choices.files, form.from, isSession)}</small>
-        <Command text={command("submit", "--name", name, ...options)} />
+        <Equivalent commands={[command("submit", "--name", name, ...options)]} />
         <div class="row end">
           <button type="submit" class="primary" aria-busy={isBusy} disabled={!may("contributor")}>
             {tool === "command" ? "Submit" : "Start"}
@@ -290,6 +296,8 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
           <p class="muted">Starting work needs the role contributor.</p>
         ) : !job.command ? (
           <p class="muted">Enter a command to see when it would start.</p>
+        ) : lack ? (
+          <Notice tone="bad">{escapeInvisible(lack)}</Notice>
         ) : error ? (
           <Failure error={error} />
         ) : (
