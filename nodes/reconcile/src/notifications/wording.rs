@@ -9,7 +9,7 @@ use crate::runs::outcome::{self, LogAccess, OutcomeRequest};
 use crate::runs::{history, sessions};
 use crate::services::Services;
 use crate::waste::{self, WasteFilter};
-use tidegate_api::{RunOutcome, WasteRow, format_wall};
+use tidegate_api::{RunOutcome, RunState, WasteRow, format_wall};
 use tidegate_controller::{KeptLines, MessageSection, MessageText, summarize_event};
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::allowance::Period;
@@ -159,7 +159,7 @@ impl MessageDraft<'_> {
     }
 
     fn add_outcome(&mut self, outcome: RunOutcome) {
-        let RunOutcome { name, result, usage, best_trial, failures, log, advice, .. } = outcome;
+        let RunOutcome { name, state, result, usage, best_trial, failures, log, advice } = outcome;
         if let Some(result) = result {
             self.reason = result;
         }
@@ -177,8 +177,11 @@ impl MessageDraft<'_> {
             self.advice.push(format!("`{command}` fetches the outputs of the best trial"));
         }
 
-        let error = log.as_ref().and_then(|log| log.error.clone());
-        self.add_section("Error", Vec::from_iter(error), KeptLines::All);
+        // A sweep that completes despite a failed trial leads with its best one.
+        if state != RunState::Completed {
+            let error = log.as_ref().and_then(|log| log.error.clone());
+            self.add_section("Error", Vec::from_iter(error), KeptLines::All);
+        }
         self.add_section("Best trial", Vec::from_iter(best_trial.map(|best| best.text)), KeptLines::All);
         self.add_section(
             "Failures",
