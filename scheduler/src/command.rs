@@ -24,7 +24,7 @@ pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingL
 pub use tidegate_types::settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
 pub use tree::{LoanOffer, RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};
 pub use webhook::{
-    DeliveryFailure, FailedStep, MessageQueueId, NotificationCommand, PersonalChannel, Reminder,
+    DeliveryFailure, DeliveryStep, MessageQueueId, NotificationCommand, PersonalChannel, Reminder,
     RunAnnouncement, Subscription, TroubleKey, WebhookCommand, WebhookEvent,
 };
 

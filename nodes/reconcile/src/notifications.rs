@@ -21,7 +21,7 @@ use tidegate_api::WebhookFormat;
 use tidegate_controller::{PersonalError, PersonalMessage};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::{
-    ClientCommand, DeliveryFailure, FailedStep, MessageQueueId, NotificationCommand, PersonalChannel,
+    ClientCommand, DeliveryFailure, DeliveryStep, MessageQueueId, NotificationCommand, PersonalChannel,
     Subscription, WebhookCommand, WebhookEvent,
 };
 use tidegate_scheduler::sorting::CompactSort;
@@ -163,7 +163,7 @@ async fn deliver(app: &Services, due: DueMessage) -> bool {
 fn describe_failure(due: &DueMessage, error: &NotificationError) -> DeliveryFailure {
     let queue = MessageQueueId::Personal { user: due.user.clone(), channel: due.channel };
     let reason = format!("{:.500}", error.to_string());
-    let mut failure = DeliveryFailure::new(queue, due.number, FailedStep::Message, reason);
+    let mut failure = DeliveryFailure::new(queue, due.number, DeliveryStep::Message, reason);
     if let NotificationError::Delivery(error) = error {
         failure.step = error.find_step();
         failure.min_pause = error.find_min_pause();

@@ -79,7 +79,7 @@ pub enum MessageQueueId {
 
 /// The step at which a delivery has failed. It decides which messages must wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FailedStep {
+pub enum DeliveryStep {
     /// The mail server takes no email from anyone, or a webhook takes no message.
     Server,
     /// The mail server takes nothing for this address.
@@ -95,7 +95,7 @@ pub struct DeliveryFailure {
     pub queue: MessageQueueId,
     /// The number of the message. A webhook's test message has the number 0.
     pub number: u64,
-    pub step: FailedStep,
+    pub step: DeliveryStep,
     pub reason: String,
     /// The minimum time until the next try, as from a `Retry-After` header.
     pub min_pause: Millis,
@@ -105,7 +105,7 @@ pub struct DeliveryFailure {
 
 impl DeliveryFailure {
     /// Creates a failure after which the message is retried with the normal back-off.
-    pub fn new(queue: MessageQueueId, number: u64, step: FailedStep, reason: String) -> DeliveryFailure {
+    pub fn new(queue: MessageQueueId, number: u64, step: DeliveryStep, reason: String) -> DeliveryFailure {
         DeliveryFailure { queue, number, step, reason, min_pause: Millis(0), is_final: false }
     }
 

@@ -6,7 +6,7 @@ mod back_off;
 mod people;
 mod reminders;
 
-pub use back_off::{DeliveryBackOff, MailOutage};
+pub use back_off::{BackOffSubject, DeliveryBackOff, MailOutage};
 pub use people::Subscriber;
 
 use super::State;

@@ -8,8 +8,9 @@ use tidegate_scheduler::access::{AccessRole, Act, UserChange};
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_scheduler::booking::{BookedResources, BookingCommand, BookingHolder};
 use tidegate_scheduler::command::{
-    AssetChange, ClientCommand, Command, ConfigCommand, DependsOn, Entry, ExpectedAsset, Observation,
-    OnDisconnect, PlanCommand, QueueOrder, ReleaseReason, RentalCommand, TreeCommand, WebhookCommand,
+    AssetChange, ClientCommand, Command, ConfigCommand, DeliveryStep, DependsOn, Entry, ExpectedAsset,
+    MessageQueueId, Observation, OnDisconnect, PlanCommand, QueueOrder, ReleaseReason, RentalCommand,
+    TreeCommand, WebhookCommand,
 };
 use tidegate_scheduler::consensus::{EntryKind, HardState, LogEntry, MembershipChange, Role, SnapshotPoint};
 use tidegate_scheduler::controllers::DesiredRole;
@@ -30,6 +31,7 @@ use tidegate_scheduler::state::quota::Period;
 use tidegate_scheduler::state::runs::Band;
 use tidegate_scheduler::state::scarce::Source;
 use tidegate_scheduler::state::usage::GpuSource;
+use tidegate_scheduler::state::webhooks::BackOffSubject;
 use tidegate_scheduler::{Outcome, Refusal, State};
 
 /// Enums that cannot be traced by their type, because they are private or in the standard library.
@@ -54,6 +56,7 @@ fn trace_stored_types() -> Registry {
     trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange, OwnedThing);
     trace!(NodeChange, Outcome, Refusal, ResumeFrom, RunSetting, Admits, RentalCommand);
     trace!(tidegate_scheduler::command::PersonalChannel, tidegate_scheduler::command::NotificationCommand);
+    trace!(BackOffSubject, DeliveryStep, MessageQueueId);
     trace!(ConfigCommand, WebhookCommand, tidegate_scheduler::command::TrialVerdict, TreeCommand);
     trace!(StallKind, StallAction, OutcomeKind, GpuSource, PoolSelector, QuotaHolder, QuotaUnit);
     trace!(BookedResources, BookingHolder, BookingCommand, GpuHealth, tidegate_scheduler::job::Milestone);

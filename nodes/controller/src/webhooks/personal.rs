@@ -11,7 +11,7 @@ use crate::trust::secrets::SecretError;
 use std::time::Duration;
 use thiserror::Error;
 use tidegate_api::PersonalWebhook;
-use tidegate_scheduler::command::FailedStep;
+use tidegate_scheduler::command::DeliveryStep;
 use tidegate_scheduler::state::webhooks::WebhookMessage;
 use tidegate_scheduler::time::Millis;
 use tidegate_transport::error::SealError;
@@ -53,24 +53,24 @@ pub enum PersonalError {
     #[error("{0}; the list is `notifications.allow_hosts` in the controller's file")]
     Host(HostRefusal),
     #[error("{cause}")]
-    Webhook { cause: Box<dyn std::error::Error + Send + Sync>, step: FailedStep, min_pause: Millis },
+    Webhook { cause: Box<dyn std::error::Error + Send + Sync>, step: DeliveryStep, min_pause: Millis },
 }
 
 impl PersonalError {
     /// Returns whether the server, the recipient or only this message must back off.
-    pub fn find_step(&self) -> FailedStep {
+    pub fn find_step(&self) -> DeliveryStep {
         match self {
             // A server can close the connection (421), or report the sender's daily limit (5.4.5), at any step.
-            PersonalError::Smtp { code: None | Some(421), .. } => FailedStep::Server,
-            PersonalError::Smtp { reply, .. } if reply.contains(" 5.4.5 ") => FailedStep::Server,
+            PersonalError::Smtp { code: None | Some(421), .. } => DeliveryStep::Server,
+            PersonalError::Smtp { reply, .. } if reply.contains(" 5.4.5 ") => DeliveryStep::Server,
             PersonalError::Smtp { step: SmtpStep::Recipient, .. }
             | PersonalError::Refused(AddressRefusal::Domain { .. } | AddressRefusal::Malformed(_))
-            | PersonalError::Removed => FailedStep::Recipient,
+            | PersonalError::Removed => DeliveryStep::Recipient,
             PersonalError::Smtp { step: SmtpStep::Content, .. } | PersonalError::Content(_) => {
-                FailedStep::Message
+                DeliveryStep::Message
             }
             PersonalError::Webhook { step, .. } => *step,
-            _ => FailedStep::Server,
+            _ => DeliveryStep::Server,
         }
     }
 
@@ -88,7 +88,7 @@ impl PersonalError {
         match self {
             PersonalError::Refused(AddressRefusal::Domain { .. }) => true,
             PersonalError::Smtp { code: Some(550 | 551 | 553), reply, .. } => {
-                self.find_step() == FailedStep::Recipient && !is_policy_refusal(reply)
+                self.find_step() == DeliveryStep::Recipient && !is_policy_refusal(reply)
             }
             _ => false,
         }
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_refusal_is_sorted_by_its_step() {
-        use FailedStep::{Message, Recipient, Server};
+        use DeliveryStep::{Message, Recipient, Server};
         for (step, code, reply, sorted, is_bad_recipient) in [
             (SmtpStep::Connection, 421, "4.7.0 Try again later, closing connection. (EHLO)", Server, false),
             (SmtpStep::Login, 535, "5.7.8 Username and Password not accepted", Server, false),

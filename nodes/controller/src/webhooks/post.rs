@@ -8,7 +8,7 @@ use ring::hmac;
 use std::time::{Duration, SystemTime};
 use thiserror::Error;
 use tidegate_api::WebhookFormat;
-use tidegate_scheduler::command::FailedStep;
+use tidegate_scheduler::command::DeliveryStep;
 use tidegate_scheduler::state::webhooks::WebhookMessage;
 use tidegate_scheduler::time::Millis;
 use tidegate_transport::host_list::{HostList, HostRefusal};
@@ -41,10 +41,10 @@ pub(super) enum DeliveryError {
 
 impl DeliveryError {
     /// Returns whether the receiver has refused only this message, or takes none at present.
-    pub(super) fn find_step(&self) -> FailedStep {
+    pub(super) fn find_step(&self) -> DeliveryStep {
         match self {
-            DeliveryError::Status { status: 400 | 413 | 422, .. } => FailedStep::Message,
-            _ => FailedStep::Server,
+            DeliveryError::Status { status: 400 | 413 | 422, .. } => DeliveryStep::Message,
+            _ => DeliveryStep::Server,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Decides which messages wait after a failed delivery: those of a whole server, of one recipient, or only one.
 
 use super::{WebhookMessage, WebhookQueue};
-use crate::command::{DeliveryFailure, FailedStep, MessageQueueId, PersonalChannel, WebhookEvent};
+use crate::command::{DeliveryFailure, DeliveryStep, MessageQueueId, PersonalChannel, WebhookEvent};
 use crate::limits::agreed;
 use crate::state::State;
 use crate::time::{Millis, WallMicros};
@@ -32,7 +32,8 @@ pub struct MailOutage {
 
 /// The messages of a queue to which a back-off applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum BackOffSubject {
+pub enum BackOffSubject {
+    /// The message with this number.
     Message(u64),
     /// An address that a job has given, or `None` for the person's own.
     Recipient(Option<String>),
@@ -113,9 +114,9 @@ impl WebhookQueue {
     /// Holds back the messages that `failure` concerns.
     fn back_off(&mut self, failure: &DeliveryFailure, now: Millis) {
         let subject = match (failure.step, self.messages.get(&failure.number)) {
-            (FailedStep::Server, _) => return self.pause(now, failure.min_pause),
-            (FailedStep::Recipient, Some(message)) => find_recipient(message),
-            (FailedStep::Message, Some(_)) => BackOffSubject::Message(failure.number),
+            (DeliveryStep::Server, _) => return self.pause(now, failure.min_pause),
+            (DeliveryStep::Recipient, Some(message)) => find_recipient(message),
+            (DeliveryStep::Message, Some(_)) => BackOffSubject::Message(failure.number),
             (_, None) => return,
         };
         if self.back_offs.0.len() >= MAX_BACK_OFFS && !self.back_offs.0.contains_key(&subject) {
@@ -134,7 +135,7 @@ impl State {
     pub(super) fn record_delivery_failure(&mut self, failure: &DeliveryFailure) {
         let is_email =
             matches!(failure.queue, MessageQueueId::Personal { channel: PersonalChannel::Email, .. });
-        let is_outage = is_email && failure.step == FailedStep::Server;
+        let is_outage = is_email && failure.step == DeliveryStep::Server;
         let notifications = &mut self.webhooks.notifications;
         if is_outage {
             let outage = notifications.mail_outage.get_or_insert_default();

@@ -12,8 +12,8 @@ use tidegate_scheduler::allowance::{Allowance, Budget, Period};
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::booking::{BookedResources, Booking, BookingCommand, BookingHolder, BookingWindow};
 use tidegate_scheduler::command::{
-    After, AssetChange, AssetCommand, ClientCommand, DeliveryFailure, DependsOn, FailedStep, MessageQueueId,
-    NotificationCommand, PersonalChannel, Subscription, WebhookCommand, WebhookEvent,
+    After, AssetChange, AssetCommand, ClientCommand, DeliveryFailure, DeliveryStep, DependsOn,
+    MessageQueueId, NotificationCommand, PersonalChannel, Subscription, WebhookCommand, WebhookEvent,
 };
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::policy::Preemption;
@@ -234,15 +234,15 @@ fn a_refusal_holds_back_only_the_messages_that_it_concerns() {
     };
 
     // The odd numbers go to the first address.
-    refuse(&mut cluster, 1, FailedStep::Message, 60);
+    refuse(&mut cluster, 1, DeliveryStep::Message, 60);
     assert_eq!(list_due(&cluster), [2, 3, 4].into());
-    refuse(&mut cluster, 2, FailedStep::Recipient, 0);
+    refuse(&mut cluster, 2, DeliveryStep::Recipient, 0);
     assert_eq!(list_due(&cluster), [3].into());
     cluster.advance(Millis::seconds(59));
     assert_eq!(list_due(&cluster), [2, 3, 4].into());
     assert_eq!(cluster.core.state().find_mail_outage(), None);
 
-    refuse(&mut cluster, 3, FailedStep::Server, 900);
+    refuse(&mut cluster, 3, DeliveryStep::Server, 900);
     let retry_at = cluster.core.state().now().after(Millis::seconds(900));
     cluster.crash();
     assert_eq!(cluster.core.state().find_mail_outage().unwrap().back_off.retry_at, retry_at);
