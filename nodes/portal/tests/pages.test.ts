@@ -150,6 +150,7 @@ test("a run is submitted again with a change, after a preview that names a wrong
   await page.getByLabel("Input rate").fill("0.05");
   await page.getByLabel("Name", { exact: true }).fill("resnet-mid");
   await page.getByText("Standard_D8s_v5").waitFor();
+  await page.locator("form").getByText("From the command line").click();
   await page.getByText("tidegate submit --like resnet-fast --name resnet-mid --set inputs.rate=0.05").waitFor();
   await page.keyboard.press("Control+Enter");
   await page.locator(".page-head").getByText("Completed").waitFor();

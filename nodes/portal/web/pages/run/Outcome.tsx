@@ -32,8 +32,8 @@ export function Outcome({ run }: { run: Details }) {
       {(found) => (
         <>
           <Cause run={run} summary={found} />
-          {found.advice.length > 0 && <Advice run={run} advice={found.advice} />}
           <Output run={run} summary={found} />
+          {found.advice.length > 0 && <Advice run={run} advice={found.advice} />}
         </>
       )}
     </Show>
@@ -52,7 +52,7 @@ function Cause({ run, summary: { state, result, log, failures, usage } }: { run:
     });
   return (
     <Notice tone={state === "Failed" ? "bad" : "warn"}>
-      <div class="stack outcome">
+      <div class="stack compact">
         <p>
           <strong>{lead}</strong>
           <Sentence text={nameTimeLimit(result?.split("\n")[0] ?? "")} />
@@ -75,6 +75,13 @@ function translate(kind: string, run: Details): ComponentChildren {
   if (run.steps != null && kind !== "retry") return undefined;
   if (kind === "memory") return <>It needs more memory. {again} from the start, with a larger value under Memory.</>;
   if (kind === "time") return <>It needs more time. {again} from the start, with a longer time limit.</>;
+  if (kind === "packages")
+    return (
+      <>
+        It lacks a package. In <a href={link("/start", { tool: "command" })}>Start work</a>, choose the environment Python
+        packages, and name it.
+      </>
+    );
   if (kind === "cancel") return "The other elements go on. If they would fail too, click Cancel above.";
   if (kind !== "retry") return undefined;
   if (run.state === "Canceled") return "Retry the run that it depends on, and then click Retry in place.";
@@ -120,7 +127,7 @@ function Output({ run, summary: { result, log } }: { run: Details; summary: Summ
       {log.streams.map(({ stream, lines }) => {
         const label = stream === "stderr" ? "Errors and warnings (stderr)" : "Output (stdout)";
         return (
-          <div key={stream} class="stack outcome">
+          <div key={stream} class="stack compact">
             <small>{label}</small>
             <OutputBox label={label} text={lines.join("\n")} />
           </div>

@@ -205,6 +205,8 @@ function About({ run }: Props) {
   const tags = collectTags(run, tracked);
   const models = useModelLinks(results, run.workspace);
   const inputs = Object.entries(tracked?.params ?? {}).filter(([name]) => tracked?.input_params?.includes(name));
+  // The record of the submitting shell only serves the advice after a failure.
+  const properties = Object.entries(run.properties).filter(([key]) => !key.startsWith("tidegate.shell."));
   const endpoint = run.tags["tidegate.endpoint"];
   const timeLimit = run.timeout ?? Number(job["limits.timeout"]);
   const node = need.gpus > 0 || need.whole_node ? run.attempts.at(-1)?.node : undefined;
@@ -290,7 +292,7 @@ function About({ run }: Props) {
           ["Expires", expiry(run.removed_after ?? run.keep_until)],
           ["Outputs expire", expiry(run.outputs_removed_after)],
           ["Tags", Object.keys(tags).length > 0 && <Tags tags={tags} />],
-          ...Object.entries(run.properties).map(([key, value]): [string, preact.ComponentChildren] => [
+          ...properties.map(([key, value]): [string, preact.ComponentChildren] => [
             key,
             value && (key.startsWith("tidegate.model.") ? <ModelLink id={value} /> : <UserText text={value} />),
           ]),
