@@ -5,6 +5,7 @@ import {
   escapeInvisible,
   get,
   link,
+  linkWithParams,
   Notice,
   nameTimeLimit,
   param,
@@ -55,7 +56,8 @@ function Cause({ run, summary: { state, result, log, failures, usage } }: { run:
       <div class="stack compact">
         <p>
           <strong>{lead}</strong>
-          <Sentence text={nameTimeLimit(result?.split("\n")[0] ?? "")} />
+          <Sentence text={nameTimeLimit(result?.split("\n")[0] ?? "")} />{" "}
+          {run.count > 1 && <a href={linkWithParams({ tab: "elements" })}>See which elements</a>}
         </p>
         {log?.error && <code class="last-error">{escapeInvisible(log.error)}</code>}
         {failures.map((part) => (
