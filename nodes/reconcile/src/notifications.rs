@@ -167,8 +167,14 @@ fn describe_failure(due: &DueMessage, error: &NotificationError) -> DeliveryFail
     if let NotificationError::Delivery(error) = error {
         failure.step = error.find_step();
         failure.min_pause = error.find_min_pause();
+        let of_job = due.queued.event.data.get(WebhookEvent::RECIPIENT);
+        if let Some(address) = of_job
+            && failure.step != DeliveryStep::Server
+        {
+            failure.reason = format!("for {address}, {}", failure.reason);
+        }
         // People can correct their own address, but not that of a submitted job.
-        let is_of_job = due.queued.event.data.contains_key(WebhookEvent::RECIPIENT);
+        let is_of_job = of_job.is_some();
         failure.is_final = matches!(error, PersonalError::Removed) || (error.is_bad_recipient() && is_of_job);
     }
     failure

@@ -157,6 +157,14 @@ fn all_views_agree_on_a_cancellation_and_on_a_failed_dependency() -> Result<()> 
         ensure!(mailed.contains(&format!("it depends on run {first}")), "{mailed}");
         ensure!(mailed.contains(&format!("`tidegate run retry {second}`")), "{mailed}");
     }
+
+    // In a chain, only the first run can be retried at once.
+    for (name, options) in [("a", &["--hold"][..]), ("b", &["--after", "a"]), ("c", &["--after", "b"])] {
+        lab.submit("single", name, job.clone(), options)?;
+    }
+    lab.cluster.tidegate(["cancel", "a"])?.succeeded()?;
+    let (_, mailed) = lab.compare("c", "was cancelled")?;
+    ensure!(mailed.contains("depends on run b") && mailed.contains("retry run a first"), "{mailed}");
     Ok(())
 }
 

@@ -11,8 +11,19 @@ use utoipa::{IntoParams, ToSchema};
 
 const MAX_LINE_LENGTH: usize = 500;
 /// Words, in lower case, by which a line of a log reports an error.
-const ERROR_SIGNS: [&str; 10] =
-    ["error", "exception", "fatal", "fail", "cannot", "not found", "no such", "denied", "killed", "abort"];
+const ERROR_SIGNS: [&str; 11] = [
+    "error",
+    "exception",
+    "fatal",
+    "fail",
+    "cannot",
+    "not found",
+    "no such",
+    "denied",
+    "killed",
+    "abort",
+    "giving up",
+];
 
 /// The query parameters for the outcome of a run.
 #[derive(Clone, Debug, Default, Deserialize, IntoParams)]
@@ -152,16 +163,23 @@ impl StreamEnd {
 
     /// Returns the line of `streams` that most likely says why a command has given up.
     ///
-    /// An error at the end of standard error wins, because programs tidy up on standard output afterwards. Otherwise it
-    /// is the last line that is no warning. A program that writes only to standard output must call its line an error,
-    /// or its last report of progress would pass for the cause.
+    /// Programs and libraries tidy up after an error, so a line that reports one wins over later lines. Otherwise it is
+    /// the last line that is no warning. A program that writes only to standard output must call its line an error, or
+    /// its last report of progress would pass for the cause.
     pub fn find_error(streams: &[StreamEnd]) -> Option<&str> {
-        let Some(stderr) = streams.iter().find(|end| end.stream == "stderr") else {
-            return streams.last()?.find_last_statement().filter(|line| has_error_sign(line));
-        };
-        let stated = stderr.find_last_statement().filter(|line| has_error_sign(line));
+        let stderr = streams.iter().find(|end| end.stream == "stderr");
         let latest = streams.iter().rev().find_map(StreamEnd::find_last_statement);
-        stated.or(latest).or(stderr.lines.last().map(|line| line.trim()))
+        let last_lines = [stderr.and_then(StreamEnd::find_last_statement), latest];
+        if let Some(line) = last_lines.into_iter().flatten().find(|line| has_error_sign(line)) {
+            return Some(line);
+        }
+
+        let mut lines = streams.iter().flat_map(|end| &end.lines);
+        if let Some(line) = lines.rfind(|line| starts_with_error_label(line)) {
+            return Some(line.trim());
+        }
+        let last_warning = stderr?.lines.last().map(|line| line.trim());
+        latest.or(last_warning)
     }
 
     /// Returns the last line that has words, and is no part of a warning.
@@ -179,6 +197,12 @@ impl StreamEnd {
         }
         None
     }
+}
+
+/// Returns whether `line` begins like `ValueError: ...`, `torch.OutOfMemoryError: ...` or `fatal: ...`.
+fn starts_with_error_label(line: &str) -> bool {
+    let label = line.split(' ').next().unwrap_or_default().to_lowercase();
+    ["error:", "exception:", "fatal:"].iter().any(|end| label.ends_with(end))
 }
 
 fn has_error_sign(line: &str) -> bool {
@@ -213,6 +237,9 @@ mod tests {
             (vec![("stderr", "50%|##"), ("stdout", "diverged")], Some("diverged")),
             (vec![("stdout", "cannot open data.csv")], Some("cannot open data.csv")),
             (vec![("stdout", "step 5")], None),
+            (vec![("stderr", "ValueError: shape\nwandb: Find logs at: .")], Some("ValueError: shape")),
+            (vec![("stdout", "RuntimeError: CUDA"), ("stderr", "tidying up")], Some("RuntimeError: CUDA")),
+            (vec![("stderr", "OSError: retrying\nloaded"), ("stdout", "giving up")], Some("giving up")),
         ] {
             let ends: Vec<_> =
                 streams.iter().filter_map(|(name, text)| StreamEnd::from_text(name, text)).collect();

@@ -17,10 +17,12 @@ use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_spec::{hide_passwords, short_number};
-use tidegate_store::{EventFilter, RunRow};
+use tidegate_store::{EventFilter, RunHistory, RunRow};
 
 /// The number of a run's latest events that are searched for the reason of its cancellation.
 const SEARCHED_EVENTS: u32 = 10;
+/// The maximum number of runs that are followed along a chain of dependencies.
+const MAX_CHAIN: usize = 1000;
 
 /// Whether a summary may have what a run has printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,10 +71,9 @@ pub async fn load(app: &Services, run: LiveRun, request: &OutcomeRequest) -> Rec
     let run = RecordedRun::load(app, run).await?;
     let failures = Box::pin(reader.load_failures(&run)).await?;
     let log = Box::pin(reader.load_log(&run, &failures)).await?;
-    let prerequisite = reader.find_unmet_prerequisite(&run).await?;
-    let advice =
-        Box::pin(reader.build_advice(&run, &failures, log.as_ref(), prerequisite.as_deref())).await?;
-    let result = match prerequisite {
+    let prerequisites = reader.list_unmet_prerequisites(&run).await?;
+    let advice = Box::pin(reader.build_advice(&run, &failures, log.as_ref(), &prerequisites)).await?;
+    let result = match prerequisites.first() {
         Some(name) => Some(format!("it depends on run {name}, which did not end as required")),
         None => reader.describe_result(&run, &failures),
     };
@@ -138,28 +139,37 @@ impl OutcomeReader<'_> {
         run.row.reason.as_deref().map(|reason| hide_passwords(reason).into_owned()).or(reported)
     }
 
-    /// Returns the name of the run whose end has cancelled `run`, if there is one.
-    async fn find_unmet_prerequisite(&self, run: &RecordedRun) -> ReconcileResult<Option<String>> {
+    /// Returns the name of the run whose end has cancelled `run`, then that of the run that has cancelled that one, and
+    /// so on.
+    async fn list_unmet_prerequisites(&self, run: &RecordedRun) -> ReconcileResult<Vec<String>> {
         if run.live.state != RunState::Canceled {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let id = run.live.id;
+        let mut id = run.live.id;
         history::query(self.app, move |history| {
-            for event in history.list_events(EventFilter::Run(id), None, SEARCHED_EVENTS)?.items {
-                match event.what {
-                    What::PrerequisiteNotMet { after, .. } => {
-                        return Ok(Some(
-                            history.run(after)?.map_or_else(|| after.to_string(), |row| row.submit.name),
-                        ));
-                    }
-                    What::Retried { .. } => break,
-                    _ => {}
-                }
+            let mut names = Vec::new();
+            while names.len() < MAX_CHAIN
+                && let Some(after) = find_unmet_prerequisite(history, id)?
+            {
+                names.push(history.run(after)?.map_or_else(|| after.to_string(), |row| row.submit.name));
+                id = after;
             }
-            Ok(None)
+            Ok(names)
         })
         .await
     }
+}
+
+/// Returns the run whose end has cancelled `run`, unless `run` has been retried since.
+fn find_unmet_prerequisite(history: &RunHistory, run: RunId) -> ReconcileResult<Option<RunId>> {
+    for event in history.list_events(EventFilter::Run(run), None, SEARCHED_EVENTS)?.items {
+        match event.what {
+            What::PrerequisiteNotMet { run: dependent, after } if dependent == run => return Ok(Some(after)),
+            What::Retried { .. } => break,
+            _ => {}
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the failed steps or trials of `run`. A trial that its sweep has stopped has not failed.

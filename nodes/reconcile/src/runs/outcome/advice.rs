@@ -21,23 +21,25 @@ const RAISES: [u64; 3] = [200, 150, 125];
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl OutcomeReader<'_> {
-    /// Returns the ways to go on with `run`. `prerequisite` is the run whose end has cancelled it.
+    /// Returns the ways to go on with `run`. `prerequisites` is the chain of runs that has cancelled it, the nearest first.
     pub(super) async fn build_advice(
         &self,
         run: &RecordedRun,
         failures: &RunFailures,
         log: Option<&LogExcerpt>,
-        prerequisite: Option<&str>,
+        prerequisites: &[String],
     ) -> ReconcileResult<Vec<RunAdvice>> {
         let option = &self.workspace_option;
         let target = format!("{}{option}", run.live.name);
         // A run that was to handle a failure is rightly cancelled if there is none.
         let id = run.live.id;
-        if let Some(first) = prerequisite
+        if let Some(first) = prerequisites.last()
             && self.app.read(move |core| core.state().run(id).is_some_and(|run| !run.is_not_needed())).await?
         {
-            let text =
-                format!("retry run {first} first; `tidegate run retry {target}` then queues this run again");
+            let between = if prerequisites.len() > 1 { ", and then the runs in between" } else { "" };
+            let text = format!(
+                "retry run {first} first{between}; `tidegate run retry {target}` then queues this run again"
+            );
             return Ok(vec![RunAdvice::new("retry", text)]);
         }
 

@@ -16,6 +16,8 @@ const MAX_ELEMENTS: u64 = 5000;
 
 #[derive(Default)]
 struct UseTotals {
+    /// Whether an element has had several attempts, so that the duration includes the time between them.
+    has_restarted: bool,
     peak_memory_kib: u64,
     gpu_seconds: f64,
     /// The sum of each GPU's mean load in percent, weighted by `measured_millis`.
@@ -104,6 +106,7 @@ pub(super) async fn describe(app: &Services, run: &RecordedRun) -> ReconcileResu
                     && row.node != NodeId::NONE
                     && result.is_ok()
                 {
+                    totals.has_restarted |= row.attempt > 1;
                     result = totals.add(report, need);
                 }
             })?;
@@ -111,7 +114,9 @@ pub(super) async fn describe(app: &Services, run: &RecordedRun) -> ReconcileResu
         result.map(|()| totals)
     });
 
-    let mut phrases = vec![format!("took {}", span(ended.0.saturating_sub(started.0) as f64 / 1e6))];
-    phrases.extend(totals.await?.list_phrases());
+    let totals = totals.await?;
+    let since = if totals.has_restarted { " from its first start" } else { "" };
+    let mut phrases = vec![format!("took {}{since}", span(ended.0.saturating_sub(started.0) as f64 / 1e6))];
+    phrases.extend(totals.list_phrases());
     Ok(Some(phrases.join(", ")))
 }

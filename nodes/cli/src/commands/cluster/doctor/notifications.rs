@@ -17,7 +17,9 @@ pub(super) fn describe_failures(channels: &[ChannelStatus]) -> Vec<(String, &'st
         let waiting: u64 = group.iter().map(|status| status.waiting).sum();
         let remedy = match channel {
             "email" => "check the mail server and `notifications.smtp`, then `tidegate notify test`",
-            _ => "its owner can replace the address with `tidegate notify set`",
+            _ => {
+                "it is retried; if the address is wrong, its owner can replace it with `tidegate notify set`"
+            }
         };
         (format!("the {channel} of {who} fails, with {waiting} waiting: {failure}"), remedy)
     });
