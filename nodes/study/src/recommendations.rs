@@ -124,7 +124,8 @@ impl Study {
         }
         for purchase in results.iter().filter_map(Answer::find_advised_server) {
             let scenario = purchase.scenario.clone();
-            self.cases.push(Case { name: purchase.what.clone(), scenario, ..self.cases[0].clone() });
+            let name = format!("with {}", purchase.what);
+            self.cases.push(Case { name, scenario, ..self.cases[0].clone() });
         }
     }
 

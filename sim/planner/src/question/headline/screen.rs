@@ -45,7 +45,7 @@ impl Answer {
         rows[0].insert(bar_column, String::new());
         rows[0][0].insert_str(0, "  ");
         for ((row, purchase), waits) in rows[1..].iter_mut().zip(purchases).zip(waits) {
-            let [mean, weighted] = waits.map(|wait| measure_bar(wait.round(), longest, SHORT_BAR));
+            let [mean, weighted] = waits.map(|wait| measure_bar(wait.floor(), longest, SHORT_BAR));
             row.insert(bar_column, "█".repeat(mean) + &"░".repeat(weighted.saturating_sub(mean)));
             row[0].insert_str(0, if purchase.is_advised { "> " } else { "  " });
         }

@@ -64,11 +64,17 @@ impl WaitReview<'_> {
             lines.push(format!("Also still waiting: runs with {}.", self.format_sizes(others)));
         }
         if left.is_empty() && sizes.len() > 1 && !self.targets.iter().all(Target::is_cost) {
-            let worst = sizes.iter().map(|size| size.worst).fold(0.0, f64::max);
-            lines.push(format!(
-                "Runs of every size meet the target for waits. The longest single wait is {}.",
-                span(worst)
-            ));
+            lines.push("Runs of every size meet the target for waits.".to_owned());
+        }
+
+        // A size can meet a target for nine of ten runs, and still have the run that waits longest.
+        let slowest = sizes.iter().max_by(|one, other| one.worst.total_cmp(&other.worst));
+        if let Some(size) = slowest
+            && sizes.len() > 1
+            && size.worst >= SHORT_WAIT
+        {
+            let runs = self.format_sizes(&[size]);
+            lines.push(format!("The longest single wait is {}, of a run with {runs}.", span(size.worst)));
         }
         lines
     }
@@ -103,11 +109,19 @@ impl WaitReview<'_> {
         size.mean >= SHORT_WAIT && self.find_today(size).is_some_and(|today| size.mean > NO_HELP * today.mean)
     }
 
+    fn judge_size(&self, size: &SizeWaits) -> &'static str {
+        if !self.is_not_helped(size) {
+            return "Still waiting";
+        }
+        let is_worse = self.find_today(size).is_some_and(|today| today.mean < NO_HELP * size.mean);
+        if is_worse { "Worse off" } else { "Not helped" }
+    }
+
     fn describe_size(&self, size: &SizeWaits) -> String {
         let today = self.find_today(size).map(|today| format!(" (today {})", span(today.mean)));
         let mut text = format!(
             "{}: {} {} with {}, which {} {} of the {} hours. Mean wait {}{}, p90 {}",
-            if self.is_not_helped(size) { "Not helped" } else { "Still waiting" },
+            self.judge_size(size),
             number(size.runs as f64),
             if size.runs == 1 { "run" } else { "runs" },
             self.format_sizes(&[size]),
