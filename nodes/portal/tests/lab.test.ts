@@ -225,6 +225,7 @@ test("a command gets the files of a home, and a session that is run again gets i
   await page.getByLabel("Name").fill("from-home");
   await page.getByText("Left out: .env").waitFor();
   await page.getByRole("button", { name: "Submit", exact: true }).click();
+  await page.getByText("Submitted from-home").waitFor();
   await lab.waitFor("from-home", "Completed");
   assert.match(await lab.sh("tidegate run logs from-home"), /^large\n.*train\.sh/s);
 
@@ -233,6 +234,7 @@ test("a command gets the files of a home, and a session that is run again gets i
   await again.getByText("continues with the files of apart").waitFor();
   await again.getByLabel("Name", { exact: true }).fill("apart-again");
   await again.getByRole("button", { name: "Submit", exact: true }).click();
+  await again.getByText("Submitted apart-again").waitFor();
   await lab.waitFor("apart-again", "Running");
   assert.match(await lab.sh("tidegate run exec apart-again -- sh -c 'cat $TIDEGATE_CHECKPOINT_DIR/note'"), /own/);
 
