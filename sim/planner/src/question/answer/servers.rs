@@ -209,6 +209,7 @@ impl ServerSearch<'_, '_> {
     fn try_counts(&mut self, offer: &ServerOffer<'_>) -> Result<(), Halt> {
         let mut last = self.purchases[0].clone();
         let mut last_count = 0;
+        let mut was_useful = true;
         for count in self.list_counts(offer) {
             let purchase = self.simulate_purchase(offer, count)?;
             let mut is_useful = self.gains(&last, &purchase);
@@ -225,9 +226,12 @@ impl ServerSearch<'_, '_> {
             if is_useful || count == 1 {
                 self.purchases.push(purchase.clone());
             }
-            if !is_useful || (purchase.helps_all() && !self.is_budget()) {
+            // Waits do not fall evenly, so one count without a gain does not end the search for a missed target.
+            let tries_again = was_useful && !self.is_budget() && !purchase.meets_targets;
+            if !(is_useful || tries_again) || (purchase.helps_all() && !self.is_budget()) {
                 break;
             }
+            was_useful = is_useful;
             last = purchase;
             last_count = count;
         }
@@ -238,10 +242,14 @@ impl ServerSearch<'_, '_> {
     fn gains(&self, smaller: &Purchase, purchase: &Purchase) -> bool {
         let before = smaller.find_mean_waits();
         let after = purchase.find_mean_waits();
-        // Even a small gain brings a missed target nearer. Otherwise it is not worth the money.
-        let is_needed = !self.is_budget() && !smaller.meets_targets;
-        let scale = if is_needed { before } else { self.purchases[0].find_mean_waits() };
-        (0..after.len()).any(|at| before[at] - after[at] > MIN_GAIN * scale[at])
+        if !self.is_budget() && !smaller.meets_targets {
+            // Any gain brings a missed target nearer. A percentile can fall while large runs keep the mean up.
+            let mut asked = smaller.figures.asked.iter().zip(&purchase.figures.asked);
+            return before[0] - after[0] > 1.0
+                || asked.any(|(old, new)| old.seconds.p50 - new.seconds.p50 > 1.0);
+        }
+        let today = self.purchases[0].find_mean_waits();
+        (0..after.len()).any(|at| before[at] - after[at] > MIN_GAIN * today[at])
     }
 
     /// Lists the counts to try. With a budget, they end with the most that it buys and with one more.

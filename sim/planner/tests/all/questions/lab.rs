@@ -180,3 +180,16 @@ fn the_advised_count_is_the_fewest_that_meets_the_target() {
         assert!(sentence.starts_with(&format!("Buy +{needed} own:L40S:4")), "{sentence}");
     }
 }
+
+#[test]
+fn small_servers_are_tried_on_although_large_runs_keep_the_mean_wait_up() {
+    // Each further server ends less than 2% of all waiting, and five of them start all tests at once.
+    let trainings = vec![gpu_job(0, 8, 200 * HOUR); 10];
+    let tests = (0..100).map(|number| gpu_job((1 + number / 10 * 24) * HOUR, 1, 2 * HOUR));
+    let jobs = trace(&workload(Vec::from_iter(trainings.into_iter().chain(tests))));
+    let servers = [OfferedSize { owned: Some(1_000_000), ..OfferedSize::new(server("RTX4090", 2)) }];
+    let scenario = lab(&[("A100", 8)]);
+    let inquiry = Inquiry { servers: &servers, ..inquiry(&scenario, &jobs) };
+    let sentence = answer(&"what should we buy".parse().unwrap(), &inquiry).unwrap().sentence;
+    assert!(sentence.starts_with("Buy +5 own:RTX4090:2"), "{sentence}");
+}
