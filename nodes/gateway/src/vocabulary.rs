@@ -66,6 +66,9 @@ pub(crate) fn node_state(core: &Core, id: NodeId, node: &Node) -> (NodeState, Op
         NodePhase::Leaving => NodeState::Leaving,
         NodePhase::Cordoned { with_pool, reason } => {
             let pool = core.state().pool(node.pool).filter(|_| *with_pool);
+            if pool.is_some_and(|pool| pool.is_pruned) {
+                return (NodeState::Drained, Some(reason.clone()));
+            }
             let ends = match pool {
                 Some(pool) => {
                     let ends = format!("`tidegate pool resume {}` ends this", pool.settings.name);

@@ -92,7 +92,7 @@ impl ApplyArgs {
             }
         }
         policy.take_items(&mut items);
-        let checked = policy.is_whole().then(|| policy.send(&client, true)).transpose();
+        let checked = policy.is_whole().then(|| policy.check(&client)).transpose();
         let checked =
             checked.inspect_err(|_| note(format_args!("{changes}, because not all files can be applied")))?;
         let earlier = checked.iter().flat_map(|checked| policy.list_reports(checked)).collect();

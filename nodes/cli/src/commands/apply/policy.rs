@@ -22,19 +22,49 @@ pub(super) struct PolicyFiles {
     paths: Vec<PathBuf>,
     /// The file of each skipped item, and the reason why that file is not applied.
     skipped_files: Vec<Skipped>,
+    /// A skipped file that cannot be parsed, and so may define anything.
+    broken_file: Option<Skipped>,
     has_files: bool,
 }
 
 impl PolicyFiles {
     pub(super) fn new(prune: bool) -> PolicyFiles {
         let body = PolicyPut { prune, ..PolicyPut::default() };
-        PolicyFiles { body, paths: Vec::new(), skipped_files: Vec::new(), has_files: false }
+        PolicyFiles {
+            body,
+            paths: Vec::new(),
+            skipped_files: Vec::new(),
+            broken_file: None,
+            has_files: false,
+        }
     }
 
     /// Keeps `items`, which the skipped `file` defines, from being pruned.
     pub(super) fn protect(&mut self, file: &Skipped, items: Vec<PolicyItem>) {
         self.body.skipped.extend(items);
         self.skipped_files.resize(self.body.skipped.len(), file.clone());
+    }
+
+    /// Keeps everything from being pruned, because the items of the skipped `file` are unknown.
+    pub(super) fn protect_all(&mut self, file: &Skipped) {
+        self.broken_file = Some(file.clone());
+    }
+
+    /// Sends a dry run, and fails if it deletes something that a broken file may define.
+    pub(super) fn check(&self, client: &Client) -> Result<PolicyApplied, CliError> {
+        let checked = self.send(client, true)?;
+        if let Some(Skipped { file, reason }) = &self.broken_file
+            && let Some(change) =
+                checked.changes.iter().find(|change| change.effect == PolicyItemEffect::Deleted)
+        {
+            return Err(CliError::Usage(format!(
+                "{} {} would be pruned, although a skipped file may define it: {file} ({reason}); correct that, or move \
+                 the file out of the directory",
+                name_kind(change.kind),
+                change.name
+            )));
+        }
+        Ok(checked)
     }
 
     /// Returns whether any file has `type: policy`.

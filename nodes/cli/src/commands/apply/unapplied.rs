@@ -16,6 +16,22 @@ use tidegate_spec::{FileKind, POLICY_TYPE, detect_file_kind, read_keys};
 
 /// The maximum number of directory entries to look at, since a directory may also have data.
 const MAX_ENTRIES: usize = 10_000;
+/// The size of the largest file that can be applied.
+const MAX_BYTES: u64 = 1 << 20;
+/// The beginnings of lines by which a file that cannot be parsed is taken for policy.
+const MARKERS: [&str; 11] = [
+    "type: policy",
+    "type: amlcompute",
+    "type: booking",
+    "users:",
+    "roles:",
+    "pools:",
+    "teams:",
+    "bookings:",
+    "quotas:",
+    "vm_quotas:",
+    "workspaces:",
+];
 
 /// Adds the items of all unapplied files in the directories among `paths` to `policy`, and those files to `skipped`.
 pub(super) fn protect(
@@ -38,9 +54,27 @@ pub(super) fn protect(
                 let file = Skipped { file: path.display().to_string(), reason: explain(&path).to_owned() };
                 policy.protect(&file, items);
                 skipped.push(file);
+            } else if is_broken_policy(&path) {
+                let reason = format!("{}, and it is not valid YAML", explain(&path));
+                let file = Skipped { file: path.display().to_string(), reason };
+                policy.protect_all(&file);
+                skipped.push(file);
             }
         }
     }
+}
+
+/// Returns whether the file at `path` looks like a policy file or a pool file, but cannot be parsed.
+fn is_broken_policy(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let is_small = path.metadata().is_ok_and(|about| about.len() <= MAX_BYTES);
+    if !(name.contains(".yml") || name.contains(".yaml")) || !is_small || read_keys(path).is_ok() {
+        return false;
+    }
+    let has_policy =
+        |text: String| text.lines().any(|line| MARKERS.iter().any(|start| line.starts_with(start)));
+    // An editor's swap file is not text, and so is no policy.
+    std::fs::read_to_string(path).is_ok_and(has_policy)
 }
 
 fn explain(path: &Path) -> &'static str {
@@ -138,6 +172,8 @@ fn read_sections(sections: &Map<String, Value>, workspace: Option<&str>) -> Vec<
                 }
                 continue;
             }
+            // The name of the section may be misspelled too.
+            _ if content[0].get("unit").is_some() => PolicyKind::Quota,
             _ => continue,
         };
         for name in content.as_object().into_iter().flat_map(Map::keys) {

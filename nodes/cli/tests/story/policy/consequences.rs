@@ -92,6 +92,10 @@ fn what_a_skipped_file_defines_is_not_pruned() {
         fs::remove_file(path).unwrap();
     }
 
+    let path = home.write("lab/quotas.YML", &format!("{typed}  - {{unit: runs, limit: 3\n"));
+    assert_refused(&home.run("apply lab --prune"), "a skipped file may define it: lab/quotas.YML");
+    fs::remove_file(path).unwrap();
+
     // A skipped file that defines something else is no obstacle.
     home.write("lab/old/teams.yml", "{type: policy, teams: {vision: {}}}");
     assert!(home.run("apply lab --prune").ok().contains("deleted"));

@@ -2,6 +2,7 @@
 
 use super::objects::{PolicyObject, find_pool};
 use super::rehearsal::PolicyRehearsal;
+use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::ids::{DEFAULT_POOL, PoolId};
 use tidegate_scheduler::run_quota::QuotaHolder;
 use tidegate_scheduler::state::quota::Spending;
@@ -35,7 +36,15 @@ fn is_deleted(after: &State, id: PoolId) -> bool {
 }
 
 fn list_user_losses(before: &State, after: &State, name: &str) -> Vec<String> {
-    if before.users().get(name).is_none() || after.users().get(name).is_some() {
+    if before.users().get(name).is_none() && name != SERVER_USER {
+        return Vec::new();
+    }
+    if before.users().unix_user(name).is_none() && after.users().unix_user(name).is_some() {
+        return vec![
+            "files without `unix_user` keep the new one; only `unix_user: none` removes it".to_owned(),
+        ];
+    }
+    if name == SERVER_USER || after.users().get(name).is_some() {
         return Vec::new();
     }
     let mut losses = vec![

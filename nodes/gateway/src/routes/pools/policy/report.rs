@@ -86,7 +86,10 @@ fn list_changes(rehearsal: &PolicyRehearsal) -> ApiResult<Vec<PolicyChange>> {
         let mut differences = Vec::new();
         compare("", &old.unwrap_or_default(), &new.unwrap_or_default(), &mut differences);
         let (kind, workspace, name) = step.object.identify();
-        let warnings = [step.warnings.clone(), list_warnings(rehearsal, step)?].concat();
+        let mut warnings = [step.warnings.clone(), list_warnings(rehearsal, step)?].concat();
+        if effect == PolicyItemEffect::Created {
+            warnings.extend(warn_of_similar_name(&rehearsal.after, &step.object));
+        }
         Ok(PolicyChange {
             item: step.item.map(|at| at as u32),
             kind,
@@ -155,4 +158,18 @@ fn warn_of_unknown_fallbacks(after: &State, workspace: &str, name: &str) -> Vec<
     let fallbacks = pool.settings.policy.fallbacks.iter();
     let unknown = fallbacks.filter(|fallback| find_pool(after, workspace, fallback).is_none());
     unknown.map(|fallback| format!("its fallback {fallback} is no pool, so no run moves there")).collect()
+}
+
+/// Warns of a user or team whose name differs from another's only in case. Unlike pools, these are two.
+fn warn_of_similar_name(after: &State, object: &PolicyObject) -> Option<String> {
+    let (name, all) = match object {
+        PolicyObject::User(name) => (name, Vec::from_iter(after.users().iter().map(|(other, _)| other))),
+        PolicyObject::Team(workspace, name) => {
+            (name, Vec::from_iter(after.list_teams(workspace).map(|(other, _)| other)))
+        }
+        _ => return None,
+    };
+    let similar =
+        all.into_iter().find(|other| *other != name.as_str() && other.eq_ignore_ascii_case(name))?;
+    Some(format!("it is not the same as {similar}, because these names are case-sensitive"))
 }
