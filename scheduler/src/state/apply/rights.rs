@@ -248,7 +248,6 @@ impl State {
         let contributor = |workspace: &'a str| within(AccessRole::Contributor, workspace);
         let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
         let operator = |workspace| Right { workspace, ..cluster(AccessRole::Operator) };
-        let on_node = |node: &NodeId| operator(self.workspace_of_node(*node));
         Some(match command {
             ClientCommand::Submit(submit) => contributor(&submit.workspace),
             ClientCommand::SubmitJob(job) => contributor(&job.submit.workspace),
@@ -284,7 +283,7 @@ impl State {
             | ClientCommand::SetGpuDrain { node, .. }
             | ClientCommand::ResumeNode { node }
             | ClientCommand::MachineStopped { node }
-            | ClientCommand::RevokeMachine { node } => on_node(node),
+            | ClientCommand::RevokeMachine { node } => operator(self.workspace_of_node(*node)),
             ClientCommand::AddJoinToken { token, .. } => right_for_token(Some(token)),
             ClientCommand::RemoveJoinToken { id } => right_for_token(self.machines.token(id)),
             ClientCommand::SetWorkspace { .. }

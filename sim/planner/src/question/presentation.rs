@@ -62,10 +62,7 @@ impl Presentation<'_> {
                 others.extend(self.build_choice(&mut simulations, Some(other), pools, targets, few)?);
             }
         }
-        for Contender { simulations, baseline, findings, .. } in contenders.iter_mut().take(RUNNERS_UP) {
-            let found = findings.best.as_ref();
-            others.extend(self.build_choice(simulations, found, &baseline.pools, &findings.targets, 0)?);
-        }
+        others.extend(self.list_runners_up(&mut contenders)?);
         if findings.around.is_empty() {
             around.extend([&one_less, &today].into_iter().flatten().chain(&others).cloned());
         }
@@ -106,6 +103,15 @@ impl Presentation<'_> {
             ended_early: effort.ended_early.get(),
             is_complete: self.is_complete,
         })
+    }
+
+    fn list_runners_up(&mut self, contenders: &mut [Contender<'_>]) -> Result<Vec<Choice>, QuestionFailure> {
+        let mut choices = Vec::new();
+        for Contender { simulations, baseline, findings, .. } in contenders.iter_mut().take(RUNNERS_UP) {
+            let found = findings.best.as_ref();
+            choices.extend(self.build_choice(simulations, found, &baseline.pools, &findings.targets, 0)?);
+        }
+        Ok(choices)
     }
 
     /// Moves the recommendation in `findings` along its curve until no neighbour that meets the targets beats it.

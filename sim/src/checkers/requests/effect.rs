@@ -6,6 +6,7 @@ use super::lookup::{find, find_pool, prerequisites, selected_elements};
 use super::{bookings, cascade, control, machines, reasons, serverless, sharing};
 use crate::naive;
 use crate::naive::runs::is_gang;
+use ClientCommand as Cmd;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{
@@ -23,7 +24,6 @@ use tidegate_scheduler::time::WallMicros;
 
 /// Returns the effect of a command, or an error if it is not exactly what was requested.
 pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> Judged {
-    use ClientCommand as Cmd;
     let differs = Difference::between(before, after);
     let judge_sharing = || sharing::judge(command, &differs, before, after);
     match command {

@@ -3,6 +3,7 @@
 use super::lookup::{find, find_pool, find_submitted_pool, fits, prerequisites, selected_elements};
 use super::{bookings, cascade, serverless, sharing};
 use crate::naive::runs::is_gang;
+use ClientCommand as Cmd;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, RunSelector, Submit};
 use tidegate_scheduler::controllers::DesiredRole;
@@ -22,7 +23,6 @@ use tidegate_scheduler::state::runs::Run;
 /// A joining machine may be refused because its token is missing. No machine leaves in a simulation, and the CA is
 /// never renewed.
 pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
-    use ClientCommand as Cmd;
     match command {
         Cmd::Submit(submit) => may_refuse_run(submit, state),
         Cmd::SubmitJob(job) => may_refuse_run(&job.submit, state),
