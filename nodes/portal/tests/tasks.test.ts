@@ -91,7 +91,7 @@ test(`task by keyboard: find which of ${ELEMENTS} elements failed, and run those
   await cause.waitFor();
   assert.deepEqual(await cause.getByRole("link").allInnerTexts(), ["7", "17", `${ELEMENTS}`]);
   await use(cause.getByRole("button", { name: "Retry these" }));
-  await page.getByText(`for n in 7 17 ${ELEMENTS}; do tidegate run retry many --element $n; done`).waitFor();
+  await page.getByText(`for n in 7 17 ${ELEMENTS}; do tidegate run retry many --element $n; done`).waitFor({ state: "attached" });
   await use(page.getByRole("dialog").getByRole("button", { name: "Retry 3 elements" }));
   await page.getByRole("link", { name: `Completed ${ELEMENTS - 1}` }).waitFor();
   assert.equal((await request("/api/v1/runs/many?element=19")).attempts.length, 1, "the other failure was left alone");

@@ -16,6 +16,7 @@ import {
   useLoad,
 } from "../../parts";
 import { capitalize } from "../cluster/shared";
+import { parseIndices } from "./indices";
 import { OutputBox } from "./LastLines";
 
 type Details = Schema<"RunDetails">;
@@ -112,15 +113,25 @@ function Advice({ run, advice }: { run: Details; advice: Summary["advice"] }) {
   );
 }
 
-function Output({ run, summary: { result, log } }: { run: Details; summary: Summary }) {
+function Output({ run, summary: { state, result, failures, log } }: { run: Details; summary: Summary }) {
   // The result of a failed build goes on with the output of its tool.
   const details = result?.split("\n").slice(1).join("\n");
-  if (!log) {
-    return details ? (
+  if (!log && details) {
+    return (
       <Card title="Details of the failure">
         <OutputBox label="Details of the failure" text={details} />
       </Card>
-    ) : null;
+    );
+  }
+  if (!log) {
+    const element = param("element") ? run.element : failures[0]?.element;
+    // Without an attempt or a failed element, no command has had the chance to print.
+    if (element == null && (state !== "Failed" || run.attempts.length === 0 || run.steps != null)) return null;
+    return (
+      <Card title={element == null ? "Last lines" : `Last lines: element ${parseIndices(run).index(element)}`}>
+        <p class="muted">No output.</p>
+      </Card>
+    );
   }
   const whose = [log.run !== run.name && log.run, log.element_name].filter(Boolean).join(", ");
   const whole = link(route`/runs/${log.run}`, { workspace: run.workspace, element: log.element || undefined, tab: "logs" });
