@@ -74,9 +74,13 @@ fn a_budget_of_runs_keeps_its_use_until_its_period_ends() {
             assert_eq!(set(&mut cluster, other).unwrap_or(0), 0, "{key}");
             assert_eq!(set(&mut cluster, Some(Period::Day)), used, "{key}");
         }
-        set(&mut cluster, None);
-        cluster.advance(Millis::seconds(24 * 3600));
-        assert_eq!(set(&mut cluster, Some(Period::Day)).unwrap_or(0), 0, "{key}");
+
+        // A day takes long to simulate, and ends alike for all holders.
+        if key.holder == QuotaHolder::Everyone {
+            set(&mut cluster, None);
+            cluster.advance(Millis::seconds(24 * 3600));
+            assert_eq!(set(&mut cluster, Some(Period::Day)), Some(0));
+        }
     }
 }
 

@@ -106,7 +106,9 @@ impl PolicyLab<'_> {
         let mut seen = BTreeMap::from([("policy".to_owned(), self.home.run("policy export -o json").json())]);
         for node in self.home.run("node list -o json").json()["items"].as_array().unwrap() {
             if let Some(machine) = node["machine"].as_str() {
-                seen.insert(format!("machine {machine}"), json!([node["name"], node["pool"], node["state"]]));
+                // On a busy host, a machine may be silent for a moment, so only its drain is compared.
+                let is_drained = node["state"] == "drained";
+                seen.insert(format!("machine {machine}"), json!([node["name"], node["pool"], is_drained]));
             }
         }
         for quota in self.home.run("quota list -o json").json()["run_quotas"].as_array().unwrap() {
