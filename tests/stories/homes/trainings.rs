@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
+use tidegate_tests::wait;
 
 use super::{Student, ensure_says, start_lab};
 
@@ -119,8 +120,13 @@ fn code_from_a_running_session_has_the_file_that_was_just_saved() -> Result<()> 
     for (name, options, wanted) in [("home", "--home", json!({})), ("plain", "", json!({"session": "plain"}))]
     {
         ann.start(name, options)?;
+
+        // In the first moment of a session, its node cannot copy its files yet.
+        ann.type_in(name, "echo 1 >train.py")?;
+        wait::until("the first copy", || Ok((create_code(&ann, &wanted)?["files"] == 1).then_some(())))?;
+
         // A log is otherwise copied only after ten seconds.
-        ann.type_in(name, "echo 1 >train.py; echo 22 >results.csv")?;
+        ann.type_in(name, "echo 22 >results.csv")?;
         let code = create_code(&ann, &wanted)?;
         assert_eq!(json!([code["files"], code["bytes"]]), json!([2, 5]), "{code}");
     }
