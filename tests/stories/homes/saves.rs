@@ -1,4 +1,4 @@
-//! A session without a home keeps numbered saves, and uses one only if somebody names it.
+//! A session without a home keeps numbered saves, and uses one only if the user names it.
 
 use anyhow::Result;
 use tidegate_tests::wait;

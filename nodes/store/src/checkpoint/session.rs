@@ -1,7 +1,7 @@
 //! The records of sessions, which hold a person's files and not a program's saves.
 //!
 //! In the newest snapshot of such a record, each file is as it was last copied, and a session always resumes from it. The
-//! numbered saves before it are used only if somebody names one.
+//! numbered saves before it are used only if the user names one.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -61,7 +61,7 @@ const FILES: [&str; 29] = [
     "/rclone.conf",
 ];
 
-/// The path suffixes of the histories of shells, which hold every token that somebody has typed or exported.
+/// The path suffixes of the histories of shells, which hold every token that the user has typed or exported.
 const HISTORIES: [&str; 9] = [
     "/.bash_history",
     "/.ipython/profile_default/history.sqlite",

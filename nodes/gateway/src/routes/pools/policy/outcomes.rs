@@ -79,7 +79,7 @@ fn list_missing_rights(state: &State, id: RunId, run: &Run) -> Vec<String> {
     missing
 }
 
-/// Lists the quotas that applied to somebody `before`, and remain without doing so `after`, each with the reason.
+/// Lists the quotas that applied to a user `before`, and apply to no user `after`, each with the reason.
 pub(super) fn list_unused_quotas(before: &State, after: &State) -> Vec<(PolicyObject, String)> {
     let mut unused = Vec::new();
     for account in after.run_quota().list_accounts(after.moment()) {
@@ -104,7 +104,7 @@ fn has_pool(state: &State, key: &QuotaKey) -> bool {
     state.pools().any(|(_, pool)| pool.is_open() && pool.account().keys().contains(key))
 }
 
-/// Returns the reason why the quota `key` applies to nobody, or `None` if it applies to somebody.
+/// Returns the reason why the quota `key` applies to no user, or `None` if it applies to one.
 fn explain_unused(state: &State, key: &RunQuotaKey) -> Option<String> {
     let pools = state.pools().filter(|(_, pool)| pool.is_open() && key.scope.covers(&pool.settings));
     let pools = Vec::from_iter(pools);
