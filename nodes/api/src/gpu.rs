@@ -41,6 +41,9 @@ pub struct GpuView {
     pub reason: Option<String>,
     /// Whether an operator has drained the GPU. An unhealthy GPU can be drained too.
     pub is_drained: bool,
+    /// Whether the GPU admits only one process, and so holds one run at a time. Absent if it is false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_exclusive: bool,
     /// The fraction of the GPU that is free, from 0 to 1. A foreign GPU is not free.
     pub free: f64,
     /// The runs that hold the GPU, or a fraction of it.

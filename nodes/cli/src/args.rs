@@ -231,7 +231,11 @@ pub(crate) enum HelperCommand {
     /// Check whether CUDA initialises; started by nodes
     #[command(hide = true)]
     #[cfg(feature = "server")]
-    CheckCuda,
+    CheckCuda {
+        /// Also create a context on the first visible GPU
+        #[arg(long)]
+        with_context: bool,
+    },
     /// Move and mount the data of a run; started by nodes
     #[command(hide = true)]
     #[cfg(feature = "server")]
@@ -257,7 +261,7 @@ impl HelperCommand {
             #[cfg(feature = "server")]
             Self::Contained(contained) => contained.run(),
             #[cfg(feature = "server")]
-            Self::CheckCuda => check_cuda::run(),
+            Self::CheckCuda { with_context } => check_cuda::run(with_context),
             #[cfg(feature = "server")]
             Self::Transfer(transfer) => transfer.run(),
             Self::FindCredentials(find) => find.run(),

@@ -17,7 +17,8 @@ use tidegate_scheduler::{Core, State};
 /// with this function. A foreign GPU is not free, even if its pool gives it out as a last resort.
 pub(crate) fn count_free_milli(state: &State, id: NodeId, node: &Node, device: usize) -> u32 {
     let free = node.gpus.free().get(device).filter(|_| find_issue(state, id, device).is_none());
-    free.copied().map_or(0, u32::from)
+    let free = free.copied().map_or(0, u32::from);
+    if free < 1000 && state.find_exclusive_gpus(id).contains(device) { 0 } else { free }
 }
 
 /// Lists the GPUs of a node that are unhealthy, drained or foreign.
@@ -50,11 +51,14 @@ pub(crate) fn list_gpus(app: &App, core: &Core, id: NodeId, node: &Node) -> Vec<
     let now = tidegate_controller::wall();
     let build = |device: usize| {
         let record = state.gpu_records(id).get(device);
+        let is_exclusive = record.is_some_and(|record| record.is_exclusive);
         let holders: Vec<GpuHolderView> =
             attempts.iter().filter_map(|attempt| find_holder(state, attempt, device)).collect();
         let (gpu_state, reason) = match find_issue(state, id, device) {
             Some(issue) => (issue.state, issue.reason),
-            None if !holders.is_empty() => (GpuState::Busy, None),
+            None if !holders.is_empty() => {
+                (GpuState::Busy, is_exclusive.then(|| "it admits only one process".to_owned()))
+            }
             None if takes_runs => (GpuState::Free, describe_gpu_booking(state, id, device, now)),
             None => (GpuState::Unavailable, Some(explain_unavailable(state, id, &condition, now))),
         };
@@ -73,6 +77,7 @@ pub(crate) fn list_gpus(app: &App, core: &Core, id: NodeId, node: &Node) -> Vec<
             state: gpu_state,
             reason,
             is_drained: state.gpu_drain(id, device).is_some(),
+            is_exclusive,
             free: if takes_runs { gpus(count_free_milli(state, id, node, device)) } else { 0.0 },
             holders,
             load_percent: None,

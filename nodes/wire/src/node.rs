@@ -79,6 +79,9 @@ pub const STALLS_PROTOCOL: u32 = 7;
 /// `GpuReading::device`.
 pub const GPU_RECORDS_PROTOCOL: u32 = 8;
 
+/// The first protocol version of a link in which a controller understands `GpuRecord::is_exclusive`.
+pub const EXCLUSIVE_GPUS_PROTOCOL: u32 = 10;
+
 /// The first protocol version of a link in which the controller understands `GpuReading::sensors`,
 /// `GpuUsage::throttled` and `NodeSample::lone_trainers`.
 pub const GPU_SENSORS_PROTOCOL: u32 = 9;

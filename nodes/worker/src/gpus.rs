@@ -46,7 +46,7 @@ use crate::{
     machine::{GpuList, LIMITING, gpu_devices, nvidia_listing},
 };
 pub(crate) use check::{GpuCheck, GpuCheckScope};
-pub use cuda::CudaStart;
+pub use cuda::{CudaStart, CudaTest};
 use inventory::NodeGpuInventory;
 pub(crate) use probe::{GpuProbe, GpuProbeError};
 pub(crate) use readings::QueriedGpu;

@@ -71,7 +71,7 @@ pub use actors::{ExitReason, RenewCertificates};
 pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig};
 pub use data::run_transfers;
 pub use error::WorkerError;
-pub use gpus::CudaStart;
+pub use gpus::{CudaStart, CudaTest};
 pub use health::HealthCheckSettings;
 pub use host::boot;
 pub use link::{controller_urls, own_address};

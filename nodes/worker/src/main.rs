@@ -7,7 +7,7 @@ use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
 
 use tidegate_keeper::KeeperConfig;
 use tidegate_launch::container::run_contained;
-use tidegate_worker::{CudaStart, WorkerConfig, run, run_transfers};
+use tidegate_worker::{CudaStart, CudaTest, WorkerConfig, run, run_transfers};
 
 fn main() -> ExitCode {
     let level = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
@@ -17,8 +17,9 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["agent", config] => end(WorkerConfig::load(Path::new(config)).and_then(run)),
-        ["check-cuda"] => {
-            let result = CudaStart::try_in_process();
+        ["check-cuda", options @ ..] => {
+            let test = if options == ["--with-context"] { CudaTest::Context } else { CudaTest::Init };
+            let result = CudaStart::try_in_process(test);
             println!("{result}");
             std::process::exit(result.to_exit_code())
         }

@@ -22,6 +22,7 @@ impl Core {
         records.truncate(count);
         for record in &mut records {
             record.links = record.links.intersection(Devices::first(count));
+            record.is_exclusive &= self.state.version() >= version::EXCLUSIVE_GPUS;
             let reason =
                 if let GpuHealth::Unhealthy(reason) = &mut record.health { Some(reason) } else { None };
             for text in

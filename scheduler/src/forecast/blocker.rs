@@ -70,6 +70,8 @@ pub enum GpuOutageCause {
     Unhealthy,
     Drained,
     Foreign,
+    /// The GPU has room for the run's share, but admits only one process.
+    Exclusive,
 }
 
 /// The current or next window of a booking.

@@ -50,11 +50,23 @@ fn list_blocking_gpus(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<(N
     };
     let mut found = Vec::new();
     for node in nodes.iter().copied().filter(is_short) {
-        let blocked =
-            state.find_blocked_gpus(node).intersection(state.find_matching_gpus(node, capacity.who.run));
+        let blocked = state.find_blocked_gpus(node).union(find_taken_gpus(capacity, node));
+        let blocked = blocked.intersection(state.find_matching_gpus(node, capacity.who.run));
         found.extend(blocked.iter().map(|device| (node, device)));
     }
     found
+}
+
+/// Returns the GPUs of `node` that have room for the run's share, but hold another run and admit only one.
+fn find_taken_gpus(capacity: &UsableCapacity<'_>, node: NodeId) -> Devices {
+    let state = capacity.view.input.state;
+    let (Some(share), Some(known)) = (capacity.who.find_share(), state.node(node)) else {
+        return Devices::NONE;
+    };
+    let has_room = |device: &usize| {
+        known.gpus.free().get(*device).is_some_and(|free| (share..Gpus::WHOLE).contains(free))
+    };
+    state.find_exclusive_gpus(node).iter().filter(has_room).collect()
 }
 
 /// Returns a blocker, with the cause, for each of the first few out-of-service GPUs that the run could otherwise use.
@@ -62,13 +74,14 @@ fn list_blocking_gpus(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<(N
 pub(super) fn find_gpu_outages(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<Blocker> {
     let (state, gpus) = (capacity.view.input.state, list_blocking_gpus(capacity, nodes));
     let describe = |(at, &(node, device)): (usize, &(NodeId, usize))| {
-        let (cause, why) = match state.find_gpu_outage(node, device)? {
-            GpuOutage::Unhealthy(why) => (GpuOutageCause::Unhealthy, why),
-            GpuOutage::Drained(why) => (GpuOutageCause::Drained, why),
-            GpuOutage::Foreign(process) => (GpuOutageCause::Foreign, process),
-            _ => unreachable_variant(),
+        let (cause, why) = match state.find_gpu_outage(node, device) {
+            Some(GpuOutage::Unhealthy(why)) => (GpuOutageCause::Unhealthy, why),
+            Some(GpuOutage::Drained(why)) => (GpuOutageCause::Drained, why),
+            Some(GpuOutage::Foreign(process)) => (GpuOutageCause::Foreign, process),
+            Some(_) => unreachable_variant(),
+            None => (GpuOutageCause::Exclusive, ""),
         };
-        Some(Blocker::GpuOutOfService {
+        Blocker::GpuOutOfService {
             pool: capacity.view.pool.settings.name.clone(),
             node: node.to_string(),
             machine: state.machines().node(node).map(|machine| machine.name.to_string()),
@@ -76,9 +89,9 @@ pub(super) fn find_gpu_outages(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) 
             cause,
             why: why.to_owned(),
             others: if at + 1 == NAMED_GPUS { (gpus.len() - NAMED_GPUS) as u64 } else { 0 },
-        })
+        }
     };
-    gpus.iter().take(NAMED_GPUS).enumerate().filter_map(describe).collect()
+    gpus.iter().take(NAMED_GPUS).enumerate().map(describe).collect()
 }
 
 /// Returns the blocker for a run that would fit on `hosts` if its GPUs could be of several models.
@@ -121,6 +134,7 @@ pub(super) fn write_gpu_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) ->
             match cause {
                 GpuOutageCause::Unhealthy => write!(f, "is unhealthy{why}")?,
                 GpuOutageCause::Drained => write!(f, "is drained{why}")?,
+                GpuOutageCause::Exclusive => write!(f, "admits only one process, and another run holds it")?,
                 GpuOutageCause::Foreign => {
                     write!(f, "is used outside Tidegate{why}, and pool {pool} excludes such GPUs")?;
                 }

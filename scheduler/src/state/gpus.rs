@@ -129,6 +129,12 @@ impl State {
         (0..records.len()).filter(|device| records[*device].foreign_use.is_some()).collect()
     }
 
+    /// Returns the GPUs of a node that hold only one run at a time.
+    pub fn find_exclusive_gpus(&self, node: NodeId) -> Devices {
+        let records = self.gpu_records(node);
+        (0..records.len()).filter(|device| records[*device].is_exclusive).collect()
+    }
+
     pub(crate) fn find_gpu_names(&self, node: NodeId) -> GpuNames<'_> {
         let label = self.machines.node(node).and_then(|machine| machine.labels.get(GPU_LABEL));
         GpuNames {

@@ -151,8 +151,11 @@ impl State {
         let booked = self.find_gpus_booked_for_others(offer.child, lender);
         let booked = booked.union(self.find_gpus_limited_by_bookings(offer.child, lender));
         let usable = self.find_usable_gpus(lender.node, offer.child).difference(booked);
+        let exclusive = self.find_exclusive_gpus(lender.node);
+        let has_room =
+            |device: usize| unused[device] >= if exclusive.contains(device) { Gpus::WHOLE } else { each };
         let mut devices: Vec<usize> =
-            (0..free.len()).filter(|device| unused[*device] >= each && usable.contains(*device)).collect();
+            (0..free.len()).filter(|device| has_room(*device) && usable.contains(*device)).collect();
         let own = lender.granted_devices();
         devices.compact_sort_by_key(|device| (Reverse(free[*device]), !own.contains(*device), *device));
         let is_within_quota = |chosen: &[usize], shared: Devices| {

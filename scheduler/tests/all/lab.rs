@@ -3,6 +3,7 @@
 mod bookings;
 mod devices;
 mod elastic;
+mod exclusive_gpus;
 mod explained_resources;
 mod explanations;
 mod gpu_failures;

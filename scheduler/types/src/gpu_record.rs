@@ -21,6 +21,9 @@ pub struct GpuRecord {
     pub health: GpuHealth,
     /// A description of the process outside Tidegate that holds the GPU's memory, if there is one.
     pub foreign_use: Option<String>,
+    /// Whether the GPU admits only one process, so that it holds one run even if that needs only a share of it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_exclusive: bool,
 }
 
 /// The result of the checks of one GPU.

@@ -338,6 +338,9 @@ pub const SIGN_OUTS: u32 = 7;
 /// a [minimum](crate::job::JobSettings::min_agent_protocol).
 pub const AGENT_PROTOCOLS: u32 = 6;
 
+/// The first machine version that records which GPUs [admit only one process](crate::gpu_record::GpuRecord::is_exclusive).
+pub const EXCLUSIVE_GPUS: u32 = 7;
+
 /// The highest machine version that this build supports. The build also supports all earlier versions.
 pub const NEWEST: u32 = 7;
 

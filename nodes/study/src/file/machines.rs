@@ -29,7 +29,7 @@ pub(super) fn add_machines(
             let what = format!("lists {listed} GPUs, but {} has {count}; name the model of each", entry.size);
             return Err(refuse("gpu_models", what).into());
         }
-        let to_gpu = |model: &String| PlannedGpu { model: canonical(model), memory_mib: 0 };
+        let to_gpu = |model: &String| PlannedGpu::of_model(canonical(model));
         let gpus: Vec<PlannedGpu> = entry.gpu_models.iter().map(to_gpu).collect();
         let size = scenario.add_size(size);
         machines.extend(list_names(entry).map(|name| PlannedMachine {

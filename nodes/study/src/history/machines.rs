@@ -75,9 +75,9 @@ fn fetch_gpus(client: &Client, pool: &PoolView) -> Result<BTreeMap<String, Vec<P
         };
         for gpu in page.items {
             let model = canonical(gpu.model.as_deref().unwrap_or_default());
-            gpus.entry(gpu.node)
-                .or_default()
-                .push(PlannedGpu { model, memory_mib: gpu.total_memory_mib.unwrap_or(0) });
+            let memory_mib = gpu.total_memory_mib.unwrap_or(0);
+            let planned = PlannedGpu { model, memory_mib, is_exclusive: gpu.is_exclusive };
+            gpus.entry(gpu.node).or_default().push(planned);
         }
         cursor = page.next_cursor;
         if cursor.is_none() {
@@ -86,16 +86,16 @@ fn fetch_gpus(client: &Client, pool: &PoolView) -> Result<BTreeMap<String, Vec<P
     }
 }
 
-/// Lists `nodes` as the machines of the pool at index `number` if they differ or are booked. Other nodes remain a node count, which a
-/// question may change.
+/// Lists `nodes` as the machines of the pool at index `number` if they differ, are booked or have exclusive GPUs. Other
+/// nodes remain a node count, which a question may change.
 fn describe_pool(scenario: &mut Scenario, number: usize, mut nodes: Vec<NodeHardware>) {
     nodes.compact_sort_by_key(|node| Reverse((node.capacity.gpu_milli, node.capacity)));
     let (Some(first), Some(of_pool)) = (nodes.first(), scenario.size(&scenario.pools[number].size).cloned())
     else {
         return;
     };
-    if first.name.is_none() && first.list_models().len() <= 1 && nodes.iter().all(|node| node.is_like(first))
-    {
+    let is_plain = first.list_models().len() <= 1 && !first.gpus.iter().any(|gpu| gpu.is_exclusive);
+    if first.name.is_none() && is_plain && nodes.iter().all(|node| node.is_like(first)) {
         let size = scenario.sizes.iter_mut().filter(|size| size.name == of_pool.name);
         size.for_each(|size| size.gpu_model = first.find_only_model());
         return;
@@ -121,7 +121,7 @@ impl NodeHardware {
         NodeHardware {
             name: None,
             capacity: Resources { vcpu: node.vcpu, memory_mib: node.memory_mib, gpu_milli: count * 1000 },
-            gpus: gpus.unwrap_or_else(|| vec![PlannedGpu { model, memory_mib: 0 }; count as usize]),
+            gpus: gpus.unwrap_or_else(|| vec![PlannedGpu::of_model(model); count as usize]),
         }
     }
 

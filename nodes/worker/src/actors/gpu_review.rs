@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::agent::{AgentActor, AgentEvent};
 use crate::{
     folder::AttemptFolder,
-    gpus::GpuCheck,
+    gpus::{CudaTest, GpuCheck},
     threads::{run_detached, spawn_blocking},
 };
 
@@ -26,6 +26,7 @@ const PEER_WAIT: Duration = Duration::from_secs(3);
 pub(super) struct GpuReview {
     check: GpuCheck,
     devices: Devices,
+    test: CudaTest,
     has_peers: bool,
     agent: Addr<AgentActor>,
 }
@@ -40,6 +41,7 @@ impl AgentActor {
         (!assignment.devices.is_empty()).then(|| GpuReview {
             check: self.gpu_check.clone(),
             devices: assignment.devices,
+            test: if assignment.resources.gpu_milli >= 1000 { CudaTest::Context } else { CudaTest::Init },
             has_peers: assignment.gang.as_ref().is_some_and(|gang| gang.addresses.len() > 1),
             agent: agent.clone(),
         })
@@ -49,9 +51,9 @@ impl AgentActor {
 impl GpuReview {
     /// Checks the GPUs, and sends their records to the leader.
     pub(super) async fn run(self) {
-        let GpuReview { check, devices, has_peers, agent } = self;
+        let GpuReview { check, devices, test, has_peers, agent } = self;
         let started = Instant::now();
-        if let Err(error) = run_detached(move || check.check_after_failure(devices)).await {
+        if let Err(error) = run_detached(move || check.check_after_failure(devices, test)).await {
             tracing::warn!(%error, "cannot check the GPUs of a failed attempt");
         }
         agent.do_send(AgentEvent::GpusMeasured);
@@ -75,7 +77,8 @@ impl GpuReview {
                     .is_ok_and(|_acting| RanksFiles::new(folder.files()).read_report().note.is_some())
             };
             if matches!(spawn_blocking(has_failed).await, Ok(true)) {
-                return self.run().await;
+                // The attempt's own processes may still use its GPUs.
+                return Self { test: CudaTest::Init, ..self }.run().await;
             }
         }
     }

@@ -8,7 +8,8 @@ use tidegate_transport::{close::CloseCode, endpoint::Endpoint, link::Link};
 use tidegate_types::message::FromWorker;
 use tidegate_wire::gpu_faults::GpuFaultFallback;
 use tidegate_wire::node::{
-    CONFIGURE_PROTOCOL, FromNode, GPU_RECORDS_PROTOCOL, SAVES_PROTOCOL, STALLS_PROTOCOL,
+    CONFIGURE_PROTOCOL, EXCLUSIVE_GPUS_PROTOCOL, FromNode, GPU_RECORDS_PROTOCOL, SAVES_PROTOCOL,
+    STALLS_PROTOCOL,
 };
 use tokio::sync::watch;
 
@@ -326,6 +327,12 @@ impl Handler<SendToLeader> for ControllerLinksActor {
             FromNode::Say(message) if protocol < GPU_RECORDS_PROTOCOL => {
                 let Some(message) = self.gpu_fallback.translate(message) else { return };
                 FromNode::Say(message)
+            }
+            FromNode::Say(FromWorker::Gpus(mut records)) if protocol < EXCLUSIVE_GPUS_PROTOCOL => {
+                for record in &mut records {
+                    record.is_exclusive = false;
+                }
+                FromNode::Say(FromWorker::Gpus(records))
             }
             message => message,
         };

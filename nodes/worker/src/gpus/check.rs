@@ -13,7 +13,7 @@ use tidegate_wire::gpu_faults::describe_gpu_fault;
 
 use super::{
     NodeGpus,
-    cuda::{CudaStart, NO_FABRIC},
+    cuda::{CudaStart, CudaTest, NO_FABRIC},
     probe::{GpuProbeError, SLOW_ADVICE},
     smi_output::{SmiFault, parse_links},
     verdict::{SLICE_ADVICE, check_access, fill_identity},
@@ -104,7 +104,9 @@ impl GpuCheck {
 
     /// Checks `devices`, on which a run has just failed, and updates their records. On a healthy machine, this usually
     /// takes as long as one call of `nvidia-smi`. Blocks.
-    pub(crate) fn check_after_failure(&self, devices: Devices) {
+    ///
+    /// `test` may create a context only if the run's command has ended, and the run still holds all of its GPUs.
+    pub(crate) fn check_after_failure(&self, devices: Devices, test: CudaTest) {
         let gpus = &self.gpus;
         let list = gpus.list();
         // A local node may offer GPUs that its machine does not have.
@@ -129,7 +131,7 @@ impl GpuCheck {
                 .is_some_and(|state| state.cuda_trusted_until < Some(started))
         };
         let due: Devices = devices.iter().filter(is_due).collect();
-        self.try_cuda(due);
+        self.try_cuda(due, test);
         for device in due.iter() {
             let until = Instant::now() + started.elapsed() * CUDA_PAUSE_FACTOR;
             gpus.lock_inventory().devices[device].cuda_trusted_until = Some(until);
@@ -169,13 +171,14 @@ impl GpuCheck {
         let own = gpus.select_own(list);
         if list.is_nvidia() {
             gpus.query_details(&own);
-            let has_failed =
-                gpus.lock_inventory().devices.iter().any(|gpu| matches!(gpu.cuda, CudaStart::Failed(_)));
             let awaits_fabric = gpus.lock_inventory().details.values().any(|found| found.awaits_fabric);
             // Initialising CUDA takes seconds, so test it only on the first check or when a fault is suspected.
-            if is_first || is_suspect || has_failed || awaits_fabric {
-                self.try_cuda(Devices::first(gpus.offered));
-            }
+            let is_doubted = is_first || is_suspect || awaits_fabric;
+            let has_failed = |device: usize| {
+                gpus.lock_inventory().devices.get(device).is_some_and(|state| state.failed_test.is_some())
+            };
+            let due = (0..gpus.offered).filter(|device| is_doubted || has_failed(*device));
+            self.try_cuda(due.collect(), CudaTest::Init);
             if is_first && own.count() > 1 {
                 self.update_links(&own);
             }
@@ -211,9 +214,9 @@ impl GpuCheck {
         }
     }
 
-    /// Tries to start CUDA with those of the GPUs in `wanted` that have no other fault. If that fails, tries each GPU alone
-    /// to find the broken ones.
-    fn try_cuda(&self, wanted: Devices) {
+    /// Tries to start CUDA with those of the GPUs in `wanted` that have no other fault. Each is tried alone, because
+    /// CUDA starts as long as one of its visible GPUs works.
+    fn try_cuda(&self, wanted: Devices, test: CudaTest) {
         let own = self.gpus.select_own(&self.gpus.list());
         let is_candidate = |gpu: &ListedGpu| {
             let inventory = self.gpus.lock_inventory();
@@ -221,26 +224,33 @@ impl GpuCheck {
                 |uuid: &String| inventory.faults.contains_key(uuid) || inventory.silent.contains(uuid);
             !gpu.is_missing && inventory.driver_fault.is_none() && !gpu.uuids.iter().any(is_broken)
         };
-        let candidates =
-            own.iter().enumerate().filter(|(device, gpu)| wanted.contains(*device) && is_candidate(gpu));
-        let (devices, uuids): (Vec<usize>, Vec<&str>) =
-            candidates.filter_map(|(device, gpu)| Some((device, gpu.uuids.last()?.as_str()))).unzip();
-        let try_with = |visible: &str| CudaStart::try_in_child(&self.program, visible, &self.gpus.probe.gate);
-        let results = match (!uuids.is_empty()).then(|| try_with(&uuids.join(","))) {
-            Some(CudaStart::Failed(_)) if uuids.len() > 1 => thread::scope(|scope| {
-                let tries: Vec<_> = uuids.iter().map(|uuid| scope.spawn(move || try_with(uuid))).collect();
-                tries.into_iter().map(|thread| thread.join().unwrap_or_default()).collect()
-            }),
-            together => vec![together.unwrap_or_default(); uuids.len()],
-        };
-        for (device, result) in devices.into_iter().zip(results) {
-            // An inconclusive test clears no earlier failure.
-            if let Some(state) = self.gpus.lock_inventory().devices.get_mut(device)
-                && (result != CudaStart::Unknown || state.cuda == CudaStart::Works)
-            {
-                state.cuda = result;
+        thread::scope(|scope| {
+            for (device, gpu) in own.iter().enumerate() {
+                if let Some(uuid) = gpu.uuids.last()
+                    && wanted.contains(device)
+                    && is_candidate(gpu)
+                {
+                    scope.spawn(move || self.try_alone(device, uuid, test));
+                }
             }
+        });
+    }
+
+    fn try_alone(&self, device: usize, uuid: &str, test: CudaTest) {
+        // A GPU that has failed with a context has had no run since, so another context disturbs none.
+        let failed = self.gpus.lock_inventory().devices.get(device).and_then(|state| state.failed_test);
+        let test = if failed == Some(CudaTest::Context) { CudaTest::Context } else { test };
+        let result = CudaStart::try_in_child(&self.program, uuid, test, &self.gpus.probe.gate);
+
+        let mut inventory = self.gpus.lock_inventory();
+        let Some(state) = inventory.devices.get_mut(device) else { return };
+        // A test that is inconclusive, or weaker than one that has failed meanwhile, clears nothing.
+        let is_weaker = state.failed_test == Some(CudaTest::Context) && test == CudaTest::Init;
+        if is_weaker || result == CudaStart::Unknown && state.failed_test.is_some() {
+            return;
         }
+        state.failed_test = matches!(result, CudaStart::Failed(_)).then_some(test);
+        state.cuda = result;
     }
 
     fn update_links(&self, own: &GpuList) {

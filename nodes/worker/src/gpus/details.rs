@@ -57,7 +57,14 @@ impl NodeGpus {
         } else if is_complete {
             inventory.faults.remove(uuid);
         }
-        found.minor = found.minor.or(inventory.details.get(uuid).and_then(|known| known.minor));
+        if let Some(known) = inventory.details.get(uuid) {
+            found.minor = found.minor.or(known.minor);
+            // An answer that is cut short may lack the modes.
+            if !is_complete {
+                found.has_mig_mode = known.has_mig_mode;
+                found.compute_mode = known.compute_mode;
+            }
+        }
         inventory.details.insert(uuid.to_owned(), found);
         is_complete
     }

@@ -7,10 +7,10 @@ use tidegate_types::{gpu_record::GpuHealth, gpus::Devices};
 use super::{
     GpuCheck, GpuCheckScope,
     check::ONLY_INTEGRATED,
-    cuda::NO_FABRIC,
+    cuda::{CudaTest, NO_FABRIC},
     mock_tests::{DETAILS, MockDriver, change_detail, check_health},
     smi_output::{LOADS, SmiFault},
-    verdict::SLICE_ADVICE,
+    verdict::{NO_SLICES, PROHIBITED, SLICE_ADVICE},
 };
 
 const ONE_GPU: &str = "GPU 0: NVIDIA A100-SXM4-80GB (UUID: GPU-a)\n";
@@ -94,7 +94,7 @@ fn the_check_after_a_failed_run_finds_each_kind_of_fault() {
     let check = start_with_eight_gpus(&driver);
     check_health(&check);
     let fail_on = |device: usize| {
-        check.check_after_failure(Devices::one(device).unwrap());
+        check.check_after_failure(Devices::one(device).unwrap(), CudaTest::Init);
         list_unhealthy(&check)
     };
     assert!(fail_on(0).is_empty());
@@ -158,4 +158,65 @@ fn a_machine_that_joined_with_integrated_graphics_stays_in_service() {
     assert_eq!(check.find_problem(), None);
     let health = &check.gpus.collect_records().unwrap()[0].health;
     assert_eq!(*health, GpuHealth::Unhealthy(ONLY_INTEGRATED.to_owned()));
+}
+
+#[test]
+fn a_gpu_is_not_cleared_by_neighbours_that_work() {
+    let driver = MockDriver::new("");
+    let check = start_with_eight_gpus(&driver);
+    // Like the real library, this one fails only if no visible GPU works.
+    driver.write("check-cuda", "#!/bin/sh\n[ $CUDA_VISIBLE_DEVICES != GPU-5 ] || exit 70\n");
+    for _ in 0..2 {
+        check_health(&check);
+        assert_eq!(list_unhealthy(&check), [5]);
+        check.gpus.mark_suspect();
+    }
+}
+
+#[test]
+fn the_modes_of_a_gpu_are_part_of_its_record() {
+    let driver = MockDriver::new("");
+    let check = start_with_eight_gpus(&driver);
+    driver.write("check-cuda", "#!/bin/sh\n");
+    driver.write("details-0", "    MIG Mode\n        Current : Enabled");
+    driver.write("details-1", "    MIG Mode\n        Current : Disabled\n        Pending : Enabled");
+    driver.write("details-2", "    Compute Mode : Prohibited");
+    driver.write("details-3", "    Compute Mode : Exclusive_Process");
+    assert_eq!(check_health(&check)[..4], [NO_SLICES, "ok", PROHIBITED, "ok"]);
+    let exclusive: Vec<bool> =
+        check.gpus.collect_records().unwrap().iter().map(|gpu| gpu.is_exclusive).collect();
+    assert_eq!(exclusive[..5], [false, false, false, true, false]);
+
+    for device in 0..4 {
+        driver.write(&format!("details-{device}"), "");
+    }
+    assert_eq!(check_health(&check), ["ok"; 8]);
+    assert!(!check.gpus.collect_records().unwrap()[3].is_exclusive);
+}
+
+#[test]
+fn a_context_is_created_only_on_the_gpu_of_a_failed_run_and_until_it_works() {
+    let driver = MockDriver::new("");
+    let check = start_with_eight_gpus(&driver);
+    let answer_contexts = |code: u32| {
+        let script =
+            format!("#!/bin/sh\n[ $2 ] || exit 0\necho $CUDA_VISIBLE_DEVICES >>$0.log\nexit {code}\n");
+        driver.write("check-cuda", &script);
+    };
+    answer_contexts(70);
+    assert_eq!(check_health(&check), ["ok"; 8]);
+    check.check_after_failure(Devices::one(2).unwrap(), CudaTest::Context);
+    for (code, expected) in [(70, &[2][..]), (69, &[2]), (0, &[]), (70, &[])] {
+        answer_contexts(code);
+        check.gpus.mark_suspect();
+        check_health(&check);
+        assert_eq!(list_unhealthy(&check), expected, "{code}");
+    }
+
+    // The GPU is busy.
+    answer_contexts(69);
+    check.check_after_failure(Devices::one(3).unwrap(), CudaTest::Context);
+    assert!(list_unhealthy(&check).is_empty());
+    let contexts = std::fs::read_to_string(driver.0.path().join("check-cuda.log")).unwrap();
+    assert_eq!(contexts, "GPU-2\n".repeat(4) + "GPU-3\n");
 }

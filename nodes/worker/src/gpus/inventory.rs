@@ -18,7 +18,7 @@ use tidegate_wire::{
 
 use super::{
     NodeGpus,
-    cuda::CudaStart,
+    cuda::{CudaStart, CudaTest},
     foreign::ForeignUse,
     smi_output::{NO_HANDLE, SmiDetails},
 };
@@ -55,6 +55,8 @@ pub(super) struct GpuDeviceState {
     pub(super) record: GpuRecord,
     pub(super) foreign: ForeignUse,
     pub(super) cuda: CudaStart,
+    /// The test that CUDA has failed, which only the same test can clear.
+    pub(super) failed_test: Option<CudaTest>,
     /// The time before which another failed run does not wait for a test of CUDA.
     pub(super) cuda_trusted_until: Option<Instant>,
 }

@@ -189,7 +189,7 @@ fn lost_gpu_disables_only_itself_on_a_machine_but_a_whole_rented_vm() {
 }
 
 #[test]
-fn cuda_is_tested_per_gpu_after_the_combined_test_fails() {
+fn cuda_is_tested_per_gpu() {
     let driver = MockDriver::new(&format_listing(&[(0, 'a'), (1, 'b')]));
     let check = driver.start_agent(&[0, 1], 2, GpuCheckScope::Machine);
     driver.write(

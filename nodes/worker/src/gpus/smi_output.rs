@@ -31,6 +31,18 @@ pub(crate) struct SmiDetails {
     pub(crate) is_partial: bool,
     /// The reasons for which the clocks are lowered, as NVML's bit mask.
     pub(crate) throttling: Option<u64>,
+    /// Whether the GPU is in MIG mode, in which only its slices run programs.
+    pub(crate) has_mig_mode: bool,
+    pub(crate) compute_mode: ComputeMode,
+}
+
+/// How many processes may use a GPU at a time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum ComputeMode {
+    #[default]
+    Shared,
+    Exclusive,
+    Prohibited,
 }
 
 /// The faults of a GPU, in ascending order of precedence: symptoms, the driver's verdicts, and what no reset can cure.
@@ -150,6 +162,11 @@ impl SmiDetails {
         match (keys, value) {
             (["GPU UUID"], _) if value.starts_with("GPU-") => self.uuid = clean_text(value),
             (["Minor Number"], _) => self.minor = value.parse().ok(),
+            (["MIG Mode", "Current"], "Enabled") => self.has_mig_mode = true,
+            (["Compute Mode"], "Prohibited") => self.compute_mode = ComputeMode::Prohibited,
+            (["Compute Mode"], _) if value.starts_with("Exclusive") => {
+                self.compute_mode = ComputeMode::Exclusive
+            }
             (["Fabric", "State"], "In Progress" | "Not Started") => self.awaits_fabric = true,
             (["Fabric", "Status"], _) if !["Success", "N/A", "Not Supported"].contains(&value) => {
                 self.awaits_fabric = true;

@@ -12,12 +12,16 @@ use super::{
     inventory::NodeGpuInventory,
     probe::SLOW_ADVICE,
     readings::read_amd_attribute,
-    smi_output::{SmiFault, clean_text},
+    smi_output::{ComputeMode, SmiDetails, SmiFault, clean_text},
 };
 use crate::machine::ListedGpu;
 
 pub(super) const SLICE_ADVICE: &str =
     "MIG slices do not survive a reboot; create them again with `nvidia-smi mig`, or join again without them";
+
+pub(super) const NO_SLICES: &str =
+    "it is in MIG mode without slices; create some and join again, or run `nvidia-smi -mig 0`";
+pub(super) const PROHIBITED: &str = "its compute mode is Prohibited; run `nvidia-smi -c DEFAULT`";
 
 impl NodeGpus {
     /// Updates the health in the record of each of the node's GPUs.
@@ -39,9 +43,13 @@ impl NodeGpus {
                     gpu.name
                 )),
                 Some(file) => check_access(file).map_or(GpuHealth::Healthy, GpuHealth::Unhealthy),
-                None => inventory.judge_nvidia_gpu(device, gpu.uuids.first().map_or("", String::as_str)),
+                None => inventory.judge_nvidia_gpu(device, gpu),
             };
+            let is_exclusive = inventory
+                .find_whole_details(gpu)
+                .is_some_and(|details| details.compute_mode == ComputeMode::Exclusive);
             let record = &mut inventory.devices[device].record;
+            record.is_exclusive = is_exclusive;
             if let GpuHealth::Unhealthy(reason) = &health
                 && record.health != health
             {
@@ -53,7 +61,16 @@ impl NodeGpus {
 }
 
 impl NodeGpuInventory {
-    fn judge_nvidia_gpu(&self, device: usize, uuid: &str) -> GpuHealth {
+    /// Returns the driver's details of `gpu`, unless it is a MIG slice, to which the modes of its GPU do not apply.
+    fn find_whole_details(&self, gpu: &ListedGpu) -> Option<&SmiDetails> {
+        if gpu.profile.is_some() {
+            return None;
+        }
+        self.details.get(gpu.uuids.first()?)
+    }
+
+    fn judge_nvidia_gpu(&self, device: usize, gpu: &ListedGpu) -> GpuHealth {
+        let uuid = gpu.uuids.first().map_or("", String::as_str);
         if let Some(fault) = self.faults.get(uuid).or(self.driver_fault.as_ref()) {
             return GpuHealth::Unhealthy(fault.clone());
         }
@@ -61,6 +78,14 @@ impl NodeGpuInventory {
             return GpuHealth::Unhealthy(format!(
                 "it does not answer `nvidia-smi -q`; restart the machine, or {SLOW_ADVICE}"
             ));
+        }
+        if let Some(details) = self.find_whole_details(gpu) {
+            if details.has_mig_mode {
+                return GpuHealth::Unhealthy(NO_SLICES.to_owned());
+            }
+            if details.compute_mode == ComputeMode::Prohibited {
+                return GpuHealth::Unhealthy(PROHIBITED.to_owned());
+            }
         }
         match (self.details.get(uuid), &self.devices[device].cuda) {
             // A GPU that is passed through to a VM may work without its NVLink fabric.

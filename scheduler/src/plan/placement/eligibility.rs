@@ -8,7 +8,7 @@ use super::node_timeline::Window;
 use super::timeline::{PoolInPass, PoolTimeline};
 use crate::command::Place;
 use crate::demand::Demand;
-use crate::gpus::Devices;
+use crate::gpus::{Devices, GpuNeed};
 use crate::ids::{FNV_OFFSET, NodeId, RunId, fnv1a};
 use crate::plan::assertions::must_exist;
 use crate::resources::{Need, Resources};
@@ -81,6 +81,12 @@ impl Eligibility {
     /// Returns the eligibility of further members of a run that has started.
     pub(crate) fn for_further_members(self) -> Eligibility {
         Eligibility { is_started: true, ..self }
+    }
+
+    /// Returns the thousandths of a GPU that each member needs, if that is less than a whole one.
+    pub(crate) fn find_share(&self) -> Option<u16> {
+        let Need::Part(part) = self.need else { return None };
+        if let Some(GpuNeed::Share(share)) = part.gpus() { Some(share) } else { None }
     }
 
     /// Returns whether all GPUs of the run must be of one model.
@@ -178,6 +184,9 @@ impl PoolTimeline {
 
         if who.has_requirement && state.holds_one_member(node, who.run) {
             window = window.keep_one_place();
+        }
+        if let Some(share) = who.find_share() {
+            window = window.keep_one_share(state.find_exclusive_gpus(node), share);
         }
         window.keep_gpus(who.select_gpus(state, node, window.gpus()))
     }

@@ -135,6 +135,8 @@ pub(crate) struct Window {
     gpus: Devices,
     /// Whether the run may have only one member on the node.
     is_for_one: bool,
+    /// The exclusive GPUs whose free amount is already cut down to one share.
+    unshared: Devices,
 }
 
 impl Window {
@@ -145,6 +147,7 @@ impl Window {
             is_empty,
             gpus: Devices::first(free.gpus.free().len()),
             is_for_one: false,
+            unshared: Devices::NONE,
         }
     }
 
@@ -186,6 +189,17 @@ impl Window {
     #[must_use]
     pub(crate) fn close(self) -> Window {
         Window { free: None, is_empty: false, ..self }
+    }
+
+    /// Leaves room for one `share` on each of the `exclusive` GPUs that is unused, and for none on the others.
+    #[must_use]
+    pub(crate) fn keep_one_share(mut self, exclusive: Devices, share: u16) -> Window {
+        if let Some(free) = &mut self.free {
+            for device in exclusive.difference(self.unshared).iter() {
+                free.gpus[device] = if free.gpus[device] >= Gpus::WHOLE { share } else { 0 };
+            }
+        }
+        Window { unshared: self.unshared.union(exclusive), ..self }
     }
 
     /// Leaves out all places but one.
@@ -291,7 +305,13 @@ impl NodeTimeline {
     pub(crate) fn find_window(&self, holds: &[Hold], from: Millis, to: Millis) -> Window {
         let overlapping = || holds.iter().filter(|hold| hold.overlaps(from, to));
         if overlapping().any(|hold| hold.amount.is_none()) {
-            return Window { free: None, is_empty: false, gpus: self.list_gpus(), is_for_one: false };
+            return Window {
+                free: None,
+                is_empty: false,
+                gpus: self.list_gpus(),
+                is_for_one: false,
+                unshared: Devices::NONE,
+            };
         }
 
         let free_at = |time: Millis| {
@@ -310,6 +330,7 @@ impl NodeTimeline {
             is_empty: is_vacated && overlapping().next().is_none(),
             gpus: self.list_gpus(),
             is_for_one: false,
+            unshared: Devices::NONE,
         }
     }
 

@@ -85,6 +85,8 @@ struct OpeningsKey {
     time: Millis,
     require: u64,
     needs_cpus: bool,
+    /// The run's share of a GPU, if the pool has GPUs that hold only one run.
+    share: Option<u16>,
     /// For each booking, whether it excludes the run.
     exclusions: Vec<bool>,
     /// The positions of the reservations that do not bind the run.
@@ -191,10 +193,12 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             self.timeline.bookings.iter().map(|booking| booking.excludes(state, who, now)).collect();
         let exemptions =
             self.timeline.reservations().iter().enumerate().filter(|(_, other)| !other.binds(state, who.run));
+        let has_exclusive_gpus = !self.timeline.list_exclusive_nodes(self.view(), who).is_empty();
         let key = OpeningsKey {
             time: self.timeline.normalize_time(demand.time, now),
             require: demand.require,
             needs_cpus: demand.need.on(self.pool.capacity()).vcpu > 0,
+            share: if has_exclusive_gpus { who.find_share() } else { None },
             exclusions,
             exemptions: exemptions.map(|(position, _)| position).collect(),
         };

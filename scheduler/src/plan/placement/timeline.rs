@@ -113,6 +113,8 @@ pub(crate) struct PoolTimeline {
     started_ends: BTreeSet<(Millis, NodeId)>,
     cache: RefCell<NodeMap<Rc<NodeTimeline>>>,
     scarcity: OnceCell<Option<ModelScarcity>>,
+    /// The ready nodes that have a GPU which holds only one run.
+    exclusive_nodes: OnceCell<Vec<NodeId>>,
     /// The stated ends of the pool's attempts, once the pass no longer relies on predictions.
     stated_ends: Option<BTreeSet<(Millis, NodeId)>>,
 }
@@ -218,6 +220,17 @@ impl PoolTimeline {
             return None;
         }
         self.scarcity.get_or_init(|| ModelScarcity::measure(view)).as_ref()
+    }
+
+    /// Lists the nodes on which the share of the run `who` may not fit although the index has room for it.
+    pub(crate) fn list_exclusive_nodes(&self, view: PoolInPass<'_>, who: &Eligibility) -> &[NodeId] {
+        if who.find_share().is_none() {
+            return &[];
+        }
+        self.exclusive_nodes.get_or_init(|| {
+            let is_exclusive = |node: &NodeId| !view.input.state.find_exclusive_gpus(*node).is_empty();
+            view.list_ready_nodes().into_iter().filter(is_exclusive).collect()
+        })
     }
 
     /// Records an element that the pass has started. The index already counts its resources as taken.
@@ -401,6 +414,7 @@ impl PoolTimeline {
             };
             restricted.extend(view.list_ready_nodes().into_iter().filter(is_uneven));
         }
+        restricted.extend(self.list_exclusive_nodes(view, who));
 
         // Bar each of these nodes, and record what the run can still use of it.
         let mut limited = BTreeMap::new();

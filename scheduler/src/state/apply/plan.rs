@@ -123,6 +123,10 @@ impl State {
             return None;
         }
         let (free, gpus) = before.unwrap_or((node.free, node.gpus));
+        let exclusive = place.devices.intersection(self.find_exclusive_gpus(place.node));
+        if exclusive.iter().any(|device| gpus.free().get(device) != Some(&Gpus::WHOLE)) {
+            return None;
+        }
         let need = run.need.on(node.capacity(self.pools.get(&node.pool)?));
         Some((free.minus(&need)?, gpus.minus(need.gpus()?, place.devices)?))
     }

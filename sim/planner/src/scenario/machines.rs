@@ -30,6 +30,9 @@ pub struct PlannedGpu {
     pub model: String,
     /// The GPU's memory in MiB, or 0 if it is known only from the model.
     pub memory_mib: u64,
+    /// Whether the GPU admits only one process, and so holds one run at a time.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_exclusive: bool,
 }
 
 impl PlannedMachine {
@@ -43,17 +46,23 @@ impl PlannedMachine {
         if !self.gpus.is_empty() {
             return self.gpus.clone();
         }
-        let gpu = PlannedGpu { model: size.gpu_model.clone().unwrap_or_default(), memory_mib: 0 };
+        let gpu = PlannedGpu::of_model(size.gpu_model.clone().unwrap_or_default());
         vec![gpu; (size.capacity.gpu_milli / 1000) as usize]
     }
 }
 
 impl PlannedGpu {
+    /// Creates a GPU that runs can share, and whose memory is given by its model.
+    pub fn of_model(model: impl Into<String>) -> PlannedGpu {
+        PlannedGpu { model: model.into(), ..PlannedGpu::default() }
+    }
+
     /// Returns what an agent would report about the GPU.
     pub(crate) fn to_record(&self) -> GpuRecord {
         let mut record = GpuRecord::default();
         record.model.clone_from(&self.model);
         record.memory_mib = self.memory_mib;
+        record.is_exclusive = self.is_exclusive;
         record
     }
 }

@@ -68,14 +68,24 @@ fn a_job_keeps_its_gpu_model_if_the_pool_has_it() {
 #[test]
 fn each_gpu_of_a_machine_has_its_own_model_and_memory() {
     let mut scenario = lab(&[("H100", 2)]);
-    scenario.pools[0].machines[0].gpus =
-        ["H100", "A4000"].map(|model| PlannedGpu { model: model.into(), memory_mib: 0 }).to_vec();
+    scenario.pools[0].machines[0].gpus = ["H100", "A4000"].map(PlannedGpu::of_model).to_vec();
     let large = WorkloadJob { gpu_memory_mib: 40 << 10, ..gpu_job(0, 1, HOUR) };
     let small = WorkloadJob { gpu_model: Some("A4000".into()), ..gpu_job(0, 1, HOUR) };
     assert_eq!(list_start_hours(&workload([large.clone(), large.clone(), small]), &scenario), [0, 1, 0]);
     let gang = workload([WorkloadJob { instances: 2, ..large }, gpu_job(0, 4, HOUR)]);
     let fates: Vec<Fate> = simulated(&gang, &scenario, 1).jobs.iter().map(|job| job.fate).collect();
     assert_eq!(fates, [Misfit::TooManyAtOnce, Misfit::TooLarge].map(Fate::NeverFits));
+}
+
+#[test]
+fn shares_take_turns_on_an_exclusive_gpu() {
+    let needs = Resources { vcpu: 1, memory_mib: 0, gpu_milli: 500 };
+    let jobs = workload(vec![WorkloadJob { needs, ..job(0, 1, HOUR) }; 2]);
+    let mut scenario = lab(&[("H100", 1)]);
+    assert_eq!(list_start_hours(&jobs, &scenario), [0, 0]);
+    scenario.pools[0].machines[0].gpus =
+        vec![PlannedGpu { is_exclusive: true, ..PlannedGpu::of_model("H100") }];
+    assert_eq!(list_start_hours(&jobs, &scenario), [0, 1]);
 }
 
 #[test]
