@@ -3,7 +3,7 @@
 use crate::command::ClientCommand;
 use crate::consensus::{PeerMessage, SnapshotPoint};
 use crate::controllers::{ControllerCard, FileSurvey};
-use crate::ids::{ClientToken, ContentId, ControllerId, NodeId, RequestKey};
+use crate::ids::{ClientToken, ContentId, ControllerId, Fence, NodeId, RequestKey};
 use crate::leader_view::LeaderView;
 use crate::loaded::Loaded;
 use crate::message::{FromWorker, Report};
@@ -186,4 +186,7 @@ pub enum ProviderEvent {
     /// The provider has terminated the VM because its runs exceeded a limit. The runs would do the same elsewhere, so
     /// they fail.
     Overused { reason: String },
+    /// The VM has ended because its runs took all its memory. The `suspects` were above their requests, so they fail, and
+    /// the other attempts are lost. An attempt that was alone on the VM always fails.
+    OutOfMemory { reason: String, suspects: Vec<Fence> },
 }

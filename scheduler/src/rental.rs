@@ -17,5 +17,5 @@ mod reconciler;
 mod responses;
 mod zones;
 
-pub use calls::{CallFailure, CloudAnswer, CloudCall, FailureKind, ListedVm, Pacing, VmState};
+pub use calls::{CallFailure, CloudAnswer, CloudCall, FailureKind, ListedVm, Pacing, VmOveruse, VmState};
 pub use reconciler::{Reconciled, Reconciler, RentingPool};

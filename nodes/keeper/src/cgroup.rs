@@ -112,7 +112,7 @@ impl CgroupRoot {
         match self {
             Self::V1(root) => root.group(number).map(Cgroup::V1),
             Self::V2(root) => root.group(number).map(Cgroup::V2),
-            Self::None => Ok(Cgroup::None(none::Cgroup)),
+            Self::None => none::Cgroup::open().map(Cgroup::None),
         }
     }
 
@@ -149,7 +149,8 @@ impl Cgroup {
         match self {
             Self::V1(group) => group.limit(limits),
             Self::V2(group) => group.limit(limits),
-            Self::None(_) => Ok(()),
+            // Earlier kills in the container are not those of the next command.
+            Self::None(group) => group.new_oom_kills().map(drop),
         }
     }
 
@@ -232,7 +233,7 @@ impl Cgroup {
         match self {
             Self::V1(group) => group.new_oom_kills(),
             Self::V2(group) => group.new_oom_kills(),
-            Self::None(_) => Ok(0),
+            Self::None(group) => group.new_oom_kills(),
         }
     }
 

@@ -176,10 +176,14 @@ fn wait_for_end(
     let ended_unix_us = unix_us();
     let (outcome, cause, used) = reap(run, started.pid);
     let cause = if cause == Cause::Natural { stop_signals::cause(keeper, &outcome) } else { cause };
-    let oom_killed = slot.group.new_oom_kills().unwrap_or_else(|error| {
+    let has_oom_kills = slot.group.new_oom_kills().unwrap_or_else(|error| {
         tracing::warn!(fence, %error, "cannot tell whether the kernel killed a run for lack of memory");
         0
     }) > 0;
+    // Without a cgroup of its own, the kill may have hit another run. A shell reports its child's signal in its exit code.
+    let was_killed =
+        cause == Cause::Natural && matches!(outcome, CommandOutcome::Signal(9) | CommandOutcome::Code(137));
+    let oom_killed = has_oom_kills && (keeper.root.contains_processes() || was_killed);
     started.output.finish();
     if !started.output.is_silent() {
         run.logs.enforce();

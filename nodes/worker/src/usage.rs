@@ -2,6 +2,7 @@
 
 mod lone_training;
 mod machine_load;
+mod memory_suspects;
 
 use std::{
     collections::BTreeMap,
@@ -16,6 +17,7 @@ use tidegate_wire::usage::{AttemptUsage, GpuUsage, MAX_ATTEMPTS, MAX_GPUS, NodeS
 
 use crate::gpus::{GpuProbeError, QueriedGpu};
 use machine_load::MachineLoad;
+use memory_suspects::MemorySuspects;
 
 /// The maximum time, in milliseconds, that one reading counts for in a mean, since the usage while no agent ran is
 /// unknown.
@@ -27,6 +29,8 @@ pub(crate) struct MeasuredCommand {
     pub(crate) fence: u64,
     pub(crate) pid: i32,
     pub(crate) keeper: i32,
+    /// The memory that the command has requested, or 0 if it has no limit.
+    pub(crate) memory_mib: u64,
     /// The GPUs that are reserved for the command, by the node's numbers.
     pub(crate) gpus: Vec<usize>,
     /// Whether no other run has a share of the GPUs in `gpus`.
@@ -52,6 +56,7 @@ pub(crate) struct NodeMeter {
     pub(crate) sample: NodeSample,
     attempts: BTreeMap<u64, AttemptMeter>,
     machine: MachineLoad,
+    suspects: MemorySuspects,
     file: PathBuf,
 }
 
@@ -65,7 +70,13 @@ impl NodeMeter {
             BTreeMap::new()
         });
         let sample = NodeSample { attempts, ..NodeSample::default() };
-        NodeMeter { sample, attempts: BTreeMap::new(), machine: MachineLoad::new(), file }
+        NodeMeter {
+            sample,
+            attempts: BTreeMap::new(),
+            machine: MachineLoad::new(),
+            suspects: MemorySuspects::default(),
+            file,
+        }
     }
 
     /// Writes what a later agent needs to continue. Blocks.
@@ -78,6 +89,7 @@ impl NodeMeter {
         self.sample.machine = self.machine.read();
         let mut known = std::mem::take(&mut self.attempts);
         let table = MachineProcesses::default();
+        let mut suspects = Vec::new();
         for command in commands.into_iter().take(MAX_ATTEMPTS) {
             let fence = command.fence;
             let mut meter = known.remove(&fence).unwrap_or_else(|| AttemptMeter {
@@ -92,6 +104,9 @@ impl NodeMeter {
                 let millis = reading.millis.min(LONGEST_READING_MS);
                 usage.cpu_milli.add(Some(reading.cpu_milli), millis);
                 usage.memory_mib.add(Some(reading.memory_bytes.div_ceil(1 << 20)), millis);
+                if (1..reading.memory_bytes >> 20).contains(&meter.command.memory_mib) {
+                    suspects.push(fence);
+                }
                 let has_new_pids = meter.pids != reading.pids;
                 if (std::mem::replace(&mut meter.had_new_pids, has_new_pids) || has_new_pids)
                     && meter.command.has_peers
@@ -104,6 +119,7 @@ impl NodeMeter {
             }
             self.attempts.insert(fence, meter);
         }
+        self.suspects.update(suspects);
         self.sample.attempts.retain(|fence, _| self.attempts.contains_key(fence));
         self.sample.lone_trainers.retain(|fence| self.attempts.contains_key(fence));
         self.sample.idle_gpus.retain(|fence, _| self.attempts.contains_key(fence));

@@ -137,4 +137,10 @@ pub enum Observation {
         node: NodeId,
         protocol: u32,
     },
+    /// The VM has ended because its runs took all its memory. The `suspects` were above their requests.
+    NodeOutOfMemory {
+        node: NodeId,
+        reason: String,
+        suspects: Vec<Fence>,
+    },
 }

@@ -71,9 +71,14 @@ impl Core {
             ProviderEvent::Overused { reason } if self.state.version() >= version::OVERUSED_NODES => {
                 Observation::NodeOverused { node, reason }
             }
-            ProviderEvent::Failed { reason } | ProviderEvent::Overused { reason } => {
-                Observation::NodeFailed { node, reason }
+            ProviderEvent::OutOfMemory { reason, suspects }
+                if self.state.version() >= version::EXHAUSTED_NODES =>
+            {
+                Observation::NodeOutOfMemory { node, reason, suspects }
             }
+            ProviderEvent::Failed { reason }
+            | ProviderEvent::Overused { reason }
+            | ProviderEvent::OutOfMemory { reason, .. } => Observation::NodeFailed { node, reason },
             ProviderEvent::Gone => Observation::NodeGone { node },
         });
     }

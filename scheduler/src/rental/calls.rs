@@ -1,6 +1,6 @@
 //! The calls to a cloud, their responses, and the limits on how often they may be made.
 
-use crate::ids::NodeId;
+use crate::ids::{Fence, NodeId};
 use crate::mutants::{self, Mutant};
 use crate::time::Millis;
 
@@ -60,8 +60,17 @@ pub struct ListedVm {
     pub address: String,
     /// The time until the VM's eviction, if the listing announces one.
     pub notice: Option<Millis>,
-    /// The cloud's message, if the cloud has terminated the VM for exceeding one of the VM's limits.
-    pub overuse: Option<String>,
+    /// The limit of the VM for which the cloud has terminated it, if it has.
+    pub overuse: Option<VmOveruse>,
+}
+
+/// The limit for which a cloud has terminated a VM.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VmOveruse {
+    /// The runs wrote too much. Holds the cloud's message.
+    Storage(String),
+    /// The runs took too much memory. Holds the attempts that the agent had last seen above their requests.
+    Memory(Vec<Fence>),
 }
 
 /// The state of a VM in its cloud.

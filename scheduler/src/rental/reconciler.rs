@@ -1,6 +1,6 @@
 //! Compares the nodes of the state with the VMs that are known, and takes the next step for each.
 
-use super::calls::{CallLimiter, CloudCall, ListedVm, Pacing, VmState};
+use super::calls::{CallLimiter, CloudCall, ListedVm, Pacing, VmOveruse, VmState};
 use super::known_vm::KnownVm;
 use super::zones::{Market, ZoneHistory, market};
 use crate::command::PoolSettings;
@@ -432,11 +432,8 @@ impl Reconciler {
         // A terminated duplicate may be listed before the VM that joined, so also check that no live VM could be the
         // node.
         let ended = joined.filter(|vm| vm.state != VmState::Live && rented.live().all(is_duplicate));
-        if let Some((vm, message)) = ended.and_then(|vm| Some((vm, vm.overuse.as_ref()?))) {
-            let message: String = message.chars().filter(|c| !c.is_control()).take(agreed::REASON).collect();
-            let reason = format!("VM {} was ended for what its runs used: {message}", vm.id);
-            self.rental(rented.id).failure = Some(reason.clone());
-            self.notify(rented.id, ProviderEvent::Overused { reason });
+        if let Some((vm, overuse)) = ended.and_then(|vm| Some((vm, vm.overuse.as_ref()?))) {
+            self.report_overuse(rented.id, &vm.id, overuse);
         } else if let Some(vm) = ended {
             let reason = format!("VM {} was stopped or deleted in its cloud", vm.id);
             match rented.settings.tier {
@@ -447,6 +444,24 @@ impl Reconciler {
                 }
             }
         }
+    }
+
+    fn report_overuse(&mut self, node: NodeId, vm: &str, overuse: &VmOveruse) {
+        let event = match overuse {
+            VmOveruse::Storage(message) => {
+                let message: String =
+                    message.chars().filter(|c| !c.is_control()).take(agreed::REASON).collect();
+                let reason = format!("VM {vm} was ended for what its runs used: {message}");
+                self.rental(node).failure = Some(reason.clone());
+                ProviderEvent::Overused { reason }
+            }
+            VmOveruse::Memory(suspects) => {
+                let reason = format!("VM {vm} ran out of memory");
+                self.rental(node).failure = Some(reason.clone());
+                ProviderEvent::OutOfMemory { reason, suspects: suspects.clone() }
+            }
+        };
+        self.notify(node, event);
     }
 
     fn release(&mut self, now: Millis, rented: &NodeVms<'_>) {

@@ -13,6 +13,11 @@ pub const MACHINES_REGION: &str = "machines";
 /// The label that names a machine's GPU model.
 pub const GPU_LABEL: &str = "gpu";
 
+/// The start of a Pod's termination message, in which its agent lists the attempts that use more memory than they
+/// requested.
+#[doc(hidden)]
+pub const OVER_MEMORY_PREFIX: &str = "attempts above their memory requests: ";
+
 /// The label that names a machine's rack or switch. It becomes the [domain](crate::policy::Topology) of its nodes.
 pub const DOMAIN_LABEL: &str = "tidegate.domain";
 

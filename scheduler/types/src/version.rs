@@ -341,6 +341,9 @@ pub const AGENT_PROTOCOLS: u32 = 6;
 /// The first machine version that records which GPUs [admit only one process](crate::gpu_record::GpuRecord::is_exclusive).
 pub const EXCLUSIVE_GPUS: u32 = 7;
 
+/// The first machine version in which a VM that has run out of memory fails only the attempts that took too much.
+pub const EXHAUSTED_NODES: u32 = 7;
+
 /// The highest machine version that this build supports. The build also supports all earlier versions.
 pub const NEWEST: u32 = 7;
 

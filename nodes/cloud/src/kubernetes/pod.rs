@@ -14,7 +14,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tidegate_os::env_vars;
 use tidegate_scheduler::gpus::Gpus;
-use tidegate_scheduler::rental::VmState;
+use tidegate_scheduler::ids::Fence;
+use tidegate_scheduler::machine::OVER_MEMORY_PREFIX;
+use tidegate_scheduler::rental::{VmOveruse, VmState};
 use tidegate_scheduler::resources::{Resources, Tier, VmSize};
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::MemorySize;
@@ -27,6 +29,7 @@ const BOOT: &str = "/tidegate-boot";
 /// The annotation that names the agent's container, which is needed because a webhook may insert other containers
 /// before it.
 const AGENT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
+const KILLED_EXIT_CODE: u64 = 137;
 const NVIDIA_GPU: &str = "nvidia.com/gpu";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The reasons for waiting that mean that a container will never start. A kubelet would retry such a container for
@@ -264,6 +267,27 @@ pub(super) fn troubles(pod: &Value) -> String {
         .collect()
 }
 
+/// Returns the limit of its own for which `pod` was ended, if it was.
+fn find_overuse(pod: &Value) -> Option<VmOveruse> {
+    let status = &pod["status"];
+    if let Some(report) = find_storage_overuse(status) {
+        let advice = "Write less, or raise `disk_gb` of the pool and `ephemeral_storage` of its size";
+        return Some(VmOveruse::Storage(format!("{report} {advice}")));
+    }
+
+    // The runtime also gives this reason to a container that has survived an earlier kill, and is now evicted or exits.
+    let is_disrupted = !text(&status["reason"]).is_empty() || !pod["metadata"]["deletionTimestamp"].is_null();
+    let agent = containers(pod).find(|container| container["name"] == agent_container(pod))?;
+    let end = &agent["state"]["terminated"];
+    if is_disrupted || end["reason"] != "OOMKilled" || end["exitCode"] != KILLED_EXIT_CODE {
+        return None;
+    }
+    let suspects = text(&end["message"]).strip_prefix(OVER_MEMORY_PREFIX).unwrap_or_default();
+    Some(VmOveruse::Memory(
+        suspects.split_whitespace().filter_map(|fence| fence.parse().ok()).map(Fence).collect(),
+    ))
+}
+
 pub(super) fn as_vm(pod: &Value) -> Option<TaggedVm> {
     let metadata = &pod["metadata"];
     let status = &pod["status"];
@@ -283,9 +307,7 @@ pub(super) fn as_vm(pod: &Value) -> Option<TaggedVm> {
     let mut tagged = TaggedVm::of(&id, state, |label| metadata["labels"][label].as_str())?;
     tagged.vm.zone = text(&pod["spec"]["nodeSelector"][ZONE_LABEL]).to_owned();
     tagged.vm.address = text(&status["podIP"]).to_owned();
-    tagged.vm.overuse = find_storage_overuse(status).map(|report| {
-        format!("{report} Write less, or raise `disk_gb` of the pool and `ephemeral_storage` of its size")
-    });
+    tagged.vm.overuse = find_overuse(pod);
     let end = OffsetDateTime::parse(text(&metadata["deletionTimestamp"]), &Rfc3339).ok();
     tagged.vm.notice =
         end.map(|end| Millis((end - OffsetDateTime::now_utc()).whole_milliseconds().max(0) as u64));
@@ -340,7 +362,21 @@ mod tests {
                 "status": {"phase": "Failed", "reason": "Evicted", "message": message},
             });
             let overuse = as_vm(&pod).unwrap().vm.overuse;
-            assert_eq!(overuse.is_some_and(|text| text.starts_with(message)), is_own, "{message}");
+            let is_reported = matches!(overuse, Some(VmOveruse::Storage(text)) if text.starts_with(message));
+            assert_eq!(is_reported, is_own, "{message}");
+        }
+    }
+
+    #[test]
+    fn a_pod_is_out_of_memory_only_if_that_has_killed_its_agent() {
+        let build = |container: &str, code: u64, reason: &str| {
+            let end = json!({"reason": "OOMKilled", "exitCode": code, "message": format!("{OVER_MEMORY_PREFIX}7 9\n")});
+            let statuses = json!([{"name": container, "state": {"terminated": end}}]);
+            json!({"metadata": {"annotations": {AGENT_CONTAINER: "node"}}, "status": {"reason": reason, "containerStatuses": statuses}})
+        };
+        assert_eq!(find_overuse(&build("node", 137, "")), Some(VmOveruse::Memory(vec![Fence(7), Fence(9)])));
+        for pod in [build("sidecar", 137, ""), build("node", 0, ""), build("node", 137, "Evicted")] {
+            assert_eq!(find_overuse(&pod), None, "{pod}");
         }
     }
 }

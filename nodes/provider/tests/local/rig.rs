@@ -168,7 +168,7 @@ impl Rig {
     pub(crate) fn failure(&self, node: u64) -> Option<&str> {
         match self.last(node)? {
             ProviderEvent::Failed { reason } | ProviderEvent::Overused { reason } => Some(reason),
-            ProviderEvent::Refused { reason, .. } => Some(reason),
+            ProviderEvent::Refused { reason, .. } | ProviderEvent::OutOfMemory { reason, .. } => Some(reason),
             ProviderEvent::Booting
             | ProviderEvent::Created { .. }
             | ProviderEvent::Placed { .. }

@@ -294,6 +294,7 @@ impl Handler<ListMeasured> for AgentActor {
             fence: assignment.fence.0,
             pid: pid as i32,
             keeper: keeper as i32,
+            memory_mib: assignment.resources.memory_mib,
             gpus: assignment.devices.iter().collect(),
             has_whole_gpus: assignment.resources.gpu_milli >= 1000,
             has_peers: assignment.gang.as_ref().is_some_and(|gang| gang.addresses.len() > 1),

@@ -3,13 +3,15 @@
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Observation;
 use crate::event::{NodeChange, What};
-use crate::ids::{NodeId, PoolId};
-use crate::message::{Report, ToWorker};
+use crate::ids::{Fence, NodeId, PoolId};
+use crate::message::{End, Report, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::resources::Tier;
 use crate::state::nodes::NodePhase;
 use crate::time::Millis;
 use crate::version;
+
+const SIGKILL: i32 = 9;
 
 impl State {
     pub(super) fn apply_observed(&mut self, observation: &Observation, context: &mut ApplyContext<'_>) {
@@ -51,6 +53,9 @@ impl State {
             Observation::SaveCaptured { fence, age } => self.on_save_captured(*fence, *age, context),
             Observation::NodeFailed { node, reason } => self.on_node_failed(*node, reason, context),
             Observation::NodeOverused { node, reason } => self.on_node_overused(*node, reason, context),
+            Observation::NodeOutOfMemory { node, reason, suspects } => {
+                self.on_node_out_of_memory(*node, reason, suspects, context);
+            }
             Observation::GpusReported { node, records } => self.on_gpus_reported(*node, records, context),
             Observation::Outage { span } => self.book_outage(*span),
             Observation::Stalls { node, stalls } => self.on_stalls_reported(*node, stalls, context),
@@ -161,7 +166,37 @@ impl State {
 
     fn on_node_overused(&mut self, id: NodeId, reason: &str, context: &mut ApplyContext<'_>) {
         for fence in self.fences_on(id) {
-            self.fail_killed_attempt(fence, reason, context);
+            self.fail_killed_attempt(
+                fence,
+                End::Signaled { signal: SIGKILL, out_of_memory: false },
+                reason,
+                context,
+            );
+        }
+        self.on_node_failed(id, reason, context);
+    }
+
+    fn on_node_out_of_memory(
+        &mut self,
+        id: NodeId,
+        reason: &str,
+        suspects: &[Fence],
+        context: &mut ApplyContext<'_>,
+    ) {
+        let mut culprits = self.fences_on(id);
+        if culprits.len() > 1 {
+            culprits.retain(|fence| suspects.contains(fence));
+        }
+        for fence in culprits {
+            let Some(attempt) = self.attempt(fence) else { continue };
+            let reason =
+                format!("out of memory: it may use {} MiB, and {reason}", attempt.granted().memory_mib);
+            self.fail_killed_attempt(
+                fence,
+                End::Signaled { signal: SIGKILL, out_of_memory: true },
+                &reason,
+                context,
+            );
         }
         self.on_node_failed(id, reason, context);
     }

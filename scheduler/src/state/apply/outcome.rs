@@ -112,9 +112,13 @@ impl State {
     }
 
     /// Ends an attempt that was killed along with its agent, through its own fault. This uses up one of the run's retries.
-    pub(super) fn fail_killed_attempt(&mut self, fence: Fence, reason: &str, context: &mut ApplyContext<'_>) {
-        const SIGKILL: i32 = 9;
-        let end = End::Signaled { signal: SIGKILL, out_of_memory: false };
+    pub(super) fn fail_killed_attempt(
+        &mut self,
+        fence: Fence,
+        end: End,
+        reason: &str,
+        context: &mut ApplyContext<'_>,
+    ) {
         self.finish_attempt(fence, &end, EndSource::Lost(reason), context);
     }
 

@@ -1,5 +1,6 @@
 //! `tidegate doctor` requests the vitals of every controller, and prints the problems that it finds.
 
+mod cgroups;
 mod checks;
 mod clocks;
 mod damage;

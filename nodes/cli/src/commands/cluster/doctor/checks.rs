@@ -1,5 +1,6 @@
 //! Finds problems in the vitals that the controllers report, and gives a remedy for each.
 
+use super::cgroups;
 use crate::commands::capacity::cost::describe_spent_budget;
 use crate::table::{count, size, span};
 use serde::Serialize;
@@ -410,12 +411,11 @@ impl Examination<'_> {
             "free space there; `tidegate node drain NODE` keeps runs away meanwhile",
             |node| Some((Warning, shortage(node.disk)?)),
         );
-        self.each_node("cgroups", "start Tidegate there as root, or by its systemd unit", |node| {
-            Some((
-                Warning,
-                format!("a run can take all memory: {}", node.unlimited.as_ref()?.split(';').next()?),
-            ))
-        });
+        for (are_pods, remedy) in cgroups::REMEDIES {
+            self.each_node("cgroups", remedy, |node| {
+                Some((Warning, cgroups::describe(cluster, node, are_pods)?))
+            });
+        }
     }
 
     fn check_capacity(&mut self) {
