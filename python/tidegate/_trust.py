@@ -1,8 +1,10 @@
 """Accepts the HTTPS servers of a cluster as the commands do: by the cluster's CA, at any address."""
 
 import hashlib
+import importlib
 import re
 import ssl
+import sys
 from collections.abc import Iterable
 from typing import Any
 
@@ -72,7 +74,10 @@ async def fetch_authority(mode: Blocking | Awaiting, server: str, fingerprint: s
 def trust(authority: str | None) -> ssl.SSLContext:
     """Trusts the CA with this certificate; without one, what this machine trusts, or `SSL_CERT_FILE`."""
     if authority is None:
-        return ssl.create_default_context()
+        # The Python of python.org for macOS knows no CA until its extra installer has run. httpx brings certifi.
+        paths = ssl.get_default_verify_paths()
+        lacks_store = sys.platform == "darwin" and not paths.cafile and not paths.capath
+        return ssl.create_default_context(cafile=importlib.import_module("certifi").where() if lacks_store else None)
     context = _ClusterTrust(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(cadata=authority)

@@ -1,5 +1,9 @@
 //! Prints results on standard output and messages on standard error.
 
+mod console;
+
+pub(crate) use console::ConsoleWriter;
+
 use crate::error::CliError;
 use crate::printable;
 use clap::ValueEnum;

@@ -93,10 +93,23 @@ impl<'a> DraftFile<'a> {
 
     /// Renames the draft to its target, with the guarantee of [`Durability::Unsynced`].
     pub fn publish(mut self) -> io::Result<()> {
-        fs::rename(&self.path, self.target)?;
+        rename(&self.path, self.target)?;
         self.is_published = true;
         Ok(())
     }
+}
+
+/// Renames a file. On Windows, a virus scanner often holds a new file for a moment, so that is tried for two seconds.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    // These are `ERROR_ACCESS_DENIED`, `ERROR_SHARING_VIOLATION` and `ERROR_LOCK_VIOLATION`.
+    let is_held = |error: &io::Error| cfg!(windows) && matches!(error.raw_os_error(), Some(5 | 32 | 33));
+    for _ in 0..40 {
+        match fs::rename(from, to) {
+            Err(error) if is_held(&error) => std::thread::sleep(std::time::Duration::from_millis(50)),
+            result => return result,
+        }
+    }
+    fs::rename(from, to)
 }
 
 impl Drop for DraftFile<'_> {

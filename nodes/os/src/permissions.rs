@@ -32,10 +32,34 @@ pub fn is_marked_executable(_path: &Path, metadata: &Metadata) -> bool {
     metadata.permissions().mode() & 0o100 != 0
 }
 
-/// Returns `true` if the file at `path` is to be executable on the nodes. Windows has no such bit, so scripts and Linux
-/// programs are recognised by their names and first bytes, as in Cygwin.
+/// Returns `true` if the file at `path` is to be executable on the nodes. Windows has no such bit.
 #[cfg(windows)]
 pub fn is_marked_executable(path: &Path, _metadata: &Metadata) -> bool {
+    looks_executable(path)
+}
+
+/// Returns `true` if the content of the file is only in a cloud, such as OneDrive or iCloud, so that opening it would
+/// download it.
+pub fn is_only_in_cloud(metadata: &Metadata) -> bool {
+    #[cfg(windows)]
+    {
+        // These are `FILE_ATTRIBUTE_OFFLINE`, `_RECALL_ON_OPEN` and `_RECALL_ON_DATA_ACCESS`.
+        std::os::windows::fs::MetadataExt::file_attributes(metadata) & 0x0044_1000 != 0
+    }
+    #[cfg(target_os = "macos")]
+    {
+        // This is `SF_DATALESS`.
+        std::os::macos::fs::MetadataExt::st_flags(metadata) & 0x4000_0000 != 0
+    }
+    #[cfg(not(any(windows, target_os = "macos")))]
+    {
+        let _has_no_such_flag = metadata;
+        false
+    }
+}
+
+/// Recognises scripts and Linux programs by their names and first bytes, as Cygwin does.
+pub fn looks_executable(path: &Path) -> bool {
     use std::io::Read;
     let mut head = Vec::new();
     // An error is reported later, when the file's content is read.

@@ -15,6 +15,7 @@ pub(crate) enum FoundEntry {
     Folder,
     File {
         size: u64,
+        /// Whether the file has the executable bit, which Windows lacks.
         executable: bool,
     },
     Link,

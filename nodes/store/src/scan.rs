@@ -8,6 +8,7 @@ mod follow;
 mod git_excludes;
 mod git_ignores;
 mod ignore_file;
+mod normal_form;
 mod stored_code;
 mod walk;
 

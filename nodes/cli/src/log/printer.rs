@@ -4,7 +4,7 @@
 use super::rank_filter::RankFilter;
 use super::{LogTarget, tail_start};
 use crate::error::CliError;
-use crate::output;
+use crate::output::{self, ConsoleWriter};
 use std::io::{self, IsTerminal};
 use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
 
@@ -24,11 +24,11 @@ pub(super) struct LogPrinter<'a> {
 /// Selects, labels and writes the lines of a stream.
 struct PrintedLines<'a> {
     target: LogTarget<'a>,
-    stream: RunOutputStream,
     only: Option<RankFilter>,
     is_within_line: bool,
     /// The start of a labelled line. It is buffered until the line ends, because other logs may be printed meanwhile.
     partial_line: Vec<u8>,
+    writer: ConsoleWriter,
 }
 
 /// The last part of a log, and the offset of that part's first byte.
@@ -47,10 +47,13 @@ impl<'a> LogPrinter<'a> {
             log: RunLogReader::new(client, (target.name, target.element), target.attempts, stream),
             lines: PrintedLines {
                 target,
-                stream,
                 only: None,
                 is_within_line: false,
                 partial_line: Vec::new(),
+                writer: match stream {
+                    RunOutputStream::Stdout => ConsoleWriter::new(io::stdout()),
+                    RunOutputStream::Stderr => ConsoleWriter::new(io::stderr()),
+                },
             },
             is_at_terminal: is_terminal && target.attempts != LogAttempts::All,
             has_printed_present: false,
@@ -148,10 +151,7 @@ impl PrintedLines<'_> {
             self.partial_line.drain(..ended);
         }
         let bytes = if self.target.label.is_some() { &labelled } else { bytes };
-        match self.stream {
-            RunOutputStream::Stdout => output::write_bytes(bytes, &mut io::stdout()),
-            RunOutputStream::Stderr => output::write_bytes(bytes, &mut io::stderr()),
-        }
+        output::write_bytes(bytes, &mut self.writer)
     }
 }
 

@@ -8,7 +8,7 @@ use std::os::windows::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use tidegate_os::permissions::is_marked_executable;
+use tidegate_os::atomic_file;
 
 use super::{FoundEntry, split};
 
@@ -69,7 +69,7 @@ pub(crate) fn inspect(folder: &OpenFolder, path: &OsStr) -> io::Result<FoundEntr
     } else if found.is_dir() {
         FoundEntry::Folder
     } else {
-        FoundEntry::File { size: found.len(), executable: is_marked_executable(&path, &found) }
+        FoundEntry::File { size: found.len(), executable: false }
     })
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn rename(folder: &OpenFolder, from: &str, to: &str, may_replace: boo
     if !may_replace && fs::symlink_metadata(&to).is_ok() {
         return Err(io::ErrorKind::AlreadyExists.into());
     }
-    fs::rename(folder.0.join(from), to)
+    atomic_file::rename(&folder.0.join(from), &to)
 }
 
 /// Returns the modification time of `path` in nanoseconds since 1970. With `is_link`, it is that of the link itself.

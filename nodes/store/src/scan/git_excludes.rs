@@ -25,7 +25,7 @@ pub(super) fn read(repository: &Path) -> Result<Gitignore, ScanError> {
     for file in files.into_iter().flatten() {
         for line in read_text(&file)?.lines() {
             // As in git, an invalid pattern matches nothing.
-            let _invalid = rules.add_line(None, line);
+            let _invalid = rules.add_line(None, &super::normal_form::compose(line));
         }
     }
     rules.build().map_err(|error| {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use ignore::gitignore::Gitignore;
 use tidegate_os::command::exchange_up_to;
 
+use super::normal_form::{compose, compose_path};
 use super::{ScanError, git_excludes};
 
 /// The timeout of `git status`. It is long enough for a large repository on a network file system.
@@ -60,6 +61,7 @@ impl GitIgnores {
     /// Returns `true` if git ignores `path`. The parent folder of `path` must not be ignored.
     pub(super) fn has(&self, path: &str, is_folder: bool) -> bool {
         let path = self.folder.join(path);
+        let composed = compose_path(&path);
         let mut known = self.known.borrow_mut();
         // Git does not follow symlinks, so it knows nothing about the files behind one.
         let mut is_followed = is_folder && path.is_symlink();
@@ -69,12 +71,12 @@ impl GitIgnores {
             let rules = known.entry(folder.to_owned()).or_insert_with(|| self.read(folder));
             is_followed |= rules.is_link;
             if let Some(listed) = rules.listed.as_ref().filter(|_| !is_followed) {
-                return listed.contains(&path);
+                return listed.contains(&composed);
             }
-            let matched = rules.patterns.matched(&path, is_folder);
+            let matched = rules.patterns.matched(&composed, is_folder);
             anywhere = anywhere.or((!matched.is_none()).then(|| matched.is_ignore()));
             if rules.is_repository {
-                return anywhere.unwrap_or_else(|| rules.excludes.matched(&path, is_folder).is_ignore());
+                return anywhere.unwrap_or_else(|| rules.excludes.matched(&composed, is_folder).is_ignore());
             }
             if folder == self.folder {
                 inside = anywhere;
@@ -86,9 +88,12 @@ impl GitIgnores {
 
     fn read(&self, folder: &Path) -> FolderIgnores {
         let is_repository = folder.join(".git").exists();
-        // As in git, an invalid pattern matches nothing.
+        // As in git, an unreadable file or an invalid pattern matches nothing.
         let mut patterns = super::ignore_file::build_patterns(folder);
-        let _invalid = patterns.add(folder.join(".gitignore"));
+        let text = std::fs::read(folder.join(".gitignore")).unwrap_or_default();
+        for line in String::from_utf8_lossy(&text).trim_start_matches('\u{feff}').lines() {
+            let _invalid = patterns.add_line(None, &compose(line));
+        }
         let patterns = patterns.build().unwrap_or_else(|_| Gitignore::empty());
         // Disregard an enclosing repository that ignores everything, such as one in a home directory: it is unrelated
         // to the scanned directory.
@@ -150,8 +155,8 @@ impl GitIgnores {
         let ignored = ignored.map(<std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes);
         #[cfg(windows)]
         let ignored = ignored.filter_map(|path| str::from_utf8(path).ok());
-        let listed: HashSet<PathBuf> = ignored.map(|path| repository.join(path)).collect();
+        let listed: HashSet<PathBuf> = ignored.map(|path| compose_path(&repository.join(path))).collect();
         // If the scanned directory is ignored as a whole, git lists none of its files, so the list is useless.
-        Ok((!start.ancestors().any(|folder| listed.contains(folder))).then_some(listed))
+        Ok((!start.ancestors().any(|folder| listed.contains(&compose_path(folder)))).then_some(listed))
     }
 }

@@ -9,6 +9,7 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
 use super::default_ignores::DOWNLOAD;
 use super::git_ignores::GitIgnores;
+use super::normal_form::{compose, compose_path};
 use super::{CodeRules, ScanError};
 use crate::beneath::split;
 
@@ -121,6 +122,7 @@ impl IgnoreFile {
     /// does not show that the user meant this file.
     pub(super) fn includes_by_name(&self, path: &str) -> bool {
         let Some(rules) = &self.0 else { return false };
+        let path = &*compose(path);
         let matched = rules.patterns.matched(path, false);
         matched.is_whitelist() && matched.inner().is_some_and(|glob| glob.original().contains(split(path).1))
     }
@@ -173,7 +175,7 @@ impl IgnoreFile {
             }
             let line = std::str::from_utf8(line)
                 .map_err(|error| pattern(number + 1, format!("{error}; save the file as UTF-8")))?;
-            let line = line.trim_end_matches('\r');
+            let line = &*compose(line.trim_end_matches('\r'));
             patterns.add_line(None, line).map_err(|error| pattern(number + 1, error.to_string()))?;
             lines.insert(line.trim_end().to_owned(), number + 1);
         }
@@ -200,7 +202,8 @@ impl IgnoreFile {
         // Only `.amlignore` rules inherit the parent's verdict. With git's rules, files in an ignored directory are
         // never visited.
         let above = if rules.file == AZURE { above } else { IgnoreVerdict::default() };
-        let matched = rules.patterns.matched(path, is_folder);
+        let composed = &*compose(path);
+        let matched = rules.patterns.matched(composed, is_folder);
         let matched_rule = matched.inner().map(|glob| {
             let text = glob.original().trim_end();
             (rules.lines.get(text).copied().unwrap_or(usize::MAX), matched.is_ignore())
@@ -215,7 +218,7 @@ impl IgnoreFile {
         }
         // A generic pattern such as `!*/`, which many ignore files have, must not re-include caches that are ignored by
         // default.
-        let is_named = || matched.inner().is_some_and(|glob| glob.original().contains(split(path).1));
+        let is_named = || matched.inner().is_some_and(|glob| glob.original().contains(split(composed).1));
         let wholly = |left_out| left_out && !rules.looks_inside;
         match matched_rule {
             Some((line, false)) if is_default && is_named() => {
@@ -251,7 +254,7 @@ impl IgnoreFile {
 
 /// Returns a builder of patterns that ignore letter case where git does by default: on macOS and Windows.
 pub(super) fn build_patterns(root: &Path) -> GitignoreBuilder {
-    let mut builder = GitignoreBuilder::new(root);
+    let mut builder = GitignoreBuilder::new(compose_path(root));
     builder.case_insensitive(crate::local_names::IGNORES_CASE).expect("this setting never fails");
     builder
 }

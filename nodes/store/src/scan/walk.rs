@@ -9,6 +9,7 @@ use super::ignore_file::{IgnoreFile, IgnoreVerdict, IgnoredPath};
 use super::{ScanError, UnsupportedFiles};
 use crate::beneath::{FoundEntry, OpenFolder, inspect, list_names, open_folder, read_link};
 use crate::tree::{MAX_ENTRIES, TreeEntry, TreeError, TreeKind, check_path};
+use tidegate_os::permissions::looks_executable;
 use tidegate_types::sorting::CompactSort;
 
 /// A regular file whose content has not been read yet.
@@ -93,6 +94,8 @@ impl Walk<'_> {
         match kind {
             FoundEntry::Folder => self.visit_subfolder(folder, name, path, verdict),
             FoundEntry::File { size, executable } => {
+                // This opens the file, which makes OneDrive download it, so it must come after the ignore rules.
+                let executable = executable || cfg!(windows) && looks_executable(&self.folder.join(&path));
                 self.found.files.push(FoundFile { path, size, executable, followed: false });
                 Ok(())
             }

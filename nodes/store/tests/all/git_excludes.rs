@@ -38,3 +38,23 @@ fn git_exclude_files_are_read_directly_with_a_warning_if_git_fails() {
         assert!(matches!(&scanned.warnings[..], [warning] if warning.contains("git cannot say")));
     }
 }
+
+#[test]
+fn ignore_rules_match_a_name_in_either_form_of_unicode() {
+    let forms = ["donn\u{e9}es", "donne\u{301}es"];
+    for (file, as_git) in [(".amlignore", false), (".gitignore", false), (".gitignore", true)] {
+        for [rule, name] in [forms, [forms[1], forms[0]]] {
+            let temp = tempfile::tempdir().unwrap();
+            let project = temp.path().join(name);
+            fs::create_dir(&project).unwrap();
+            fs::write(project.join(file), format!("/{rule}.csv\n*.txt\n!{rule}.txt\n.*\n")).unwrap();
+            for extension in ["csv", "txt"] {
+                fs::write(project.join(format!("{name}.{extension}")), "").unwrap();
+            }
+            let rules = CodeRules { as_git, ..CodeRules::default() };
+            let tree = scan_folder_by(&project, &ScanOptions::CODE, rules).unwrap().tree;
+            let uploaded: Vec<&str> = tree.files().map(|(path, ..)| path).collect();
+            assert_eq!(uploaded, [format!("{name}.txt")], "{file} {as_git}");
+        }
+    }
+}

@@ -104,12 +104,22 @@ fn without_browser(server: &str) -> String {
     format!("this machine has no display; open the link in a browser within five minutes.{tunnel}")
 }
 
+/// Returns the file for the page that redirects. A browser that is installed as a snap cannot read hidden directories.
+fn choose_page_file() -> anyhow::Result<PathBuf> {
+    let has_snap =
+        |home: &Path| ["firefox", "chromium"].iter().any(|name| home.join("snap").join(name).is_dir());
+    if let Some(home) = std::env::home_dir().filter(|home| has_snap(home)) {
+        return Ok(home.join("tidegate-open-portal.html"));
+    }
+    let folder = user_folder(env_vars::XDG_CONFIG_HOME, ".config")?;
+    std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    Ok(folder.join("open-portal.html"))
+}
+
 /// Opens `url` in `browser`. The browser gets a private file that redirects to the URL, because other users can read
 /// the arguments of a process.
 pub(super) fn open(browser: &Path, url: &str) -> anyhow::Result<()> {
-    let folder = user_folder(env_vars::XDG_CONFIG_HOME, ".config")?;
-    std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    let file = folder.join("open-portal.html");
+    let file = choose_page_file()?;
     let url = url.replace('&', "&amp;").replace('"', "&quot;");
     let page = format!(
         "<!doctype html><title>Tidegate</title><meta http-equiv=\"refresh\" content=\"0;url={url}\"><a href=\"{url}\">Continue</a>\n"

@@ -2,7 +2,7 @@
 
 use crate::error::CliError;
 use crate::exec::{CommandStreams, LocalSignals, PartOptions, RawTerminal, exec, terminal_here};
-use crate::output::OutputFormat;
+use crate::output::{ConsoleWriter, OutputFormat};
 use clap::Args;
 use std::io::{self, IsTerminal};
 use tidegate_api::ExecStart;
@@ -49,8 +49,8 @@ impl CommandStreams {
     pub(crate) fn own() -> CommandStreams {
         CommandStreams {
             input: Box::new(io::stdin()),
-            stdout: Box::new(io::stdout()),
-            stderr: Box::new(io::stderr()),
+            stdout: Box::new(ConsoleWriter::new(io::stdout())),
+            stderr: Box::new(ConsoleWriter::new(io::stderr())),
             reports_end: true,
         }
     }

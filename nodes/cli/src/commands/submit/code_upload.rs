@@ -16,6 +16,7 @@ use crate::upload::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_client::{Client, CodeOptions};
+use tidegate_os::permissions::is_only_in_cloud;
 use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::shell_record::{GIT_DIRECTORY, ShellRecord, UnusedEnvironment};
 use tidegate_spec::{CommandJob, LocalPathRole};
@@ -123,7 +124,7 @@ fn note_ignored_settings(code: &Path, ignored: &[IgnoredPath]) {
         name == ".env" || name.starts_with(".env.")
     };
     let by_user = ignored.iter().filter(|out| !out.is_default).map(|out| out.path.as_str());
-    let mut files: Vec<&str> = by_user.filter(is_settings).collect();
+    let mut files: Vec<&str> = by_user.filter(is_settings).filter(|path| is_on_disk(code, path)).collect();
     if files.is_empty() {
         return;
     }
@@ -137,6 +138,11 @@ fn note_ignored_settings(code: &Path, ignored: &[IgnoredPath]) {
             first_few(&files)
         ));
     }
+}
+
+/// Returns `false` for an ignored file that a look for credentials would download from OneDrive or iCloud.
+fn is_on_disk(code: &Path, path: &str) -> bool {
+    !code.join(path).metadata().is_ok_and(|found| found.is_file() && is_only_in_cloud(&found))
 }
 
 /// Warns if an ignored directory of results has numbered experiments. Such directories are not listed as missing, but a
@@ -218,6 +224,7 @@ fn list_left_out(code: &Path, ignored: &[IgnoredPath]) -> Vec<String> {
     let mut paths: Vec<&str> = merged.iter().map(String::as_str).collect();
     paths.compact_sort_by_key(|path| Path::new(path).components().count());
     paths.truncate(MAX_RECORDED_PATHS);
+    paths.retain(|path| is_on_disk(code, path));
     // If the files cannot be checked for credentials, list none of them.
     let Ok(credentials) = find_credentials(code, &paths) else { return Vec::new() };
     paths.into_iter().filter(|path| !credentials.contains(*path)).map(str::to_owned).collect()
