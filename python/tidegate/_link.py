@@ -72,6 +72,8 @@ class Link:
         self._context: str | None = None
         self._authority: str | None = None
         self._learns = False
+        #: The URL of the context's proxy, which may have a password.
+        self.proxy: str | None = None
         self._restored: dict[str, str] = {}
         self._pool: tuple[object, Any] = (None, None)
         if server and token and not context and not fingerprint and all(url.startswith("http://") for url in server.split(",")):
@@ -95,6 +97,7 @@ class Link:
             self._token = self._token or found.get("token")
         self._context = found.get("context") if self._token == found.get("token") else None
         self._authority = found.get("authority")
+        self.proxy = found.get("proxy")
         self._learns = bool(self._context and self._authority)
         self.servers = found["servers"]
 
@@ -156,7 +159,7 @@ class Link:
             verify = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if is_plain else trust(self._authority)
             # The server closes a connection that is idle for five seconds.
             limits = httpx.Limits(max_connections=None, max_keepalive_connections=20, keepalive_expiry=4)
-            http = self.mode.http(verify=verify, trust_env=False, limits=limits)
+            http = self.mode.http(verify=verify, trust_env=False, limits=limits, proxy=self.proxy)
             self._pool = owner, http
         return http
 

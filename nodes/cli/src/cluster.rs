@@ -140,6 +140,7 @@ async fn serve(
         token,
         data: Some(data.to_owned()),
         name: None,
+        proxy: None,
         fingerprint: fingerprint.map(|fingerprint| fingerprint.0),
     };
     if saves_context {

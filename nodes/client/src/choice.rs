@@ -30,7 +30,8 @@ impl Client {
         notify: impl Fn(String) + Send + Sync + 'static,
     ) -> Result<Client, ClientError> {
         let ChosenCluster { servers, token, context } = choose(choice)?;
-        let mut client = Client::of(servers, token).notifying(notify);
+        let proxy = context.as_ref().and_then(|context| context.proxy.clone());
+        let mut client = Client::through(proxy, servers, token).notifying(notify);
         let Some(context) = context else { return Ok(client) };
         client.sender.data = context.data.clone();
         let Some(known) = context.fingerprint else { return Ok(client) };

@@ -1,6 +1,7 @@
 //! The `Client` type, and its untyped requests to any API path.
 
 use crate::error::ClientError;
+use crate::proxy::Proxy;
 use crate::request::{ApiRequest, OpenedBody, RequestBody};
 use crate::retry::RETRY_TIMEOUT;
 use crate::send::{READY_TIMEOUT, RequestSender, agent};
@@ -31,10 +32,16 @@ pub struct Client {
 impl Client {
     /// Creates a client for `servers`, without reading any saved context.
     pub fn of(servers: Servers, token: Option<String>) -> Client {
+        Client::through(None, servers, token)
+    }
+
+    /// Creates a client like [`Client::of`], whose connections go through `proxy` if there is one.
+    pub fn through(proxy: Option<Proxy>, servers: Servers, token: Option<String>) -> Client {
         let trust = WebTrust::System;
         let sender = RequestSender {
-            agent: agent(trust.clone(), Arc::new(|_| {})),
+            agent: agent(trust.clone(), Arc::new(|_| {}), proxy.as_ref()),
             trust,
+            proxy,
             servers: Arc::new(servers),
             token,
             data: None,
@@ -90,6 +97,10 @@ impl Client {
     /// use `default`.
     pub fn in_workspace(&self, workspace: Option<String>) -> Client {
         Client { workspace, ..self.clone() }
+    }
+
+    pub fn proxy(&self) -> Option<&Proxy> {
+        self.sender.proxy.as_ref()
     }
 
     pub fn token(&self) -> Option<&str> {

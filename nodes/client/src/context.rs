@@ -7,6 +7,7 @@
 use crate::error::ContextError;
 use crate::fingerprint::{InvalidFingerprint, parse_fingerprint};
 use crate::known_servers::KnownServers;
+use crate::proxy::{InvalidProxy, Proxy};
 use crate::servers::joined;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -38,6 +39,8 @@ pub struct Context {
     pub name: Option<String>,
     /// The fingerprint of the CA of the HTTPS servers. If `None`, this machine must already trust their certificate.
     pub fingerprint: Option<[u8; 32]>,
+    /// The proxy through which the servers are reached.
+    pub proxy: Option<Proxy>,
 }
 
 impl Context {
@@ -78,27 +81,39 @@ struct ContextFile {
     name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fingerprint: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    proxy: Option<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum InvalidContextValue {
+    #[error(transparent)]
+    Fingerprint(#[from] InvalidFingerprint),
+    #[error(transparent)]
+    Proxy(#[from] InvalidProxy),
 }
 
 impl TryFrom<ContextFile> for Context {
-    type Error = InvalidFingerprint;
+    type Error = InvalidContextValue;
 
-    fn try_from(written: ContextFile) -> Result<Context, InvalidFingerprint> {
-        let ContextFile { server, servers, token, data, name, fingerprint } = written;
+    fn try_from(written: ContextFile) -> Result<Context, InvalidContextValue> {
+        let ContextFile { server, servers, token, data, name, fingerprint, proxy } = written;
         let servers = if servers.is_empty() { vec![server] } else { servers };
         let data = Some(data).filter(|data| !data.as_os_str().is_empty());
         let fingerprint = fingerprint.as_deref().map(parse_fingerprint).transpose()?;
-        Ok(Context { servers, token, data, name, fingerprint })
+        let proxy = proxy.as_deref().map(str::parse).transpose()?;
+        Ok(Context { servers, token, data, name, fingerprint, proxy })
     }
 }
 
 impl From<Context> for ContextFile {
     fn from(context: Context) -> ContextFile {
-        let Context { servers, token, data, name, fingerprint } = context;
+        let Context { servers, token, data, name, fingerprint, proxy } = context;
         let fingerprint = fingerprint.map(|bytes| Fingerprint(bytes).to_string());
         let server = servers.first().cloned().unwrap_or_default();
         let data = data.unwrap_or_default();
-        ContextFile { server, servers, token, data, name, fingerprint }
+        let proxy = proxy.as_ref().map(Proxy::to_secret_url);
+        ContextFile { server, servers, token, data, name, fingerprint, proxy }
     }
 }
 
@@ -297,7 +312,14 @@ mod tests {
 
     fn context(servers: &[&str]) -> Context {
         let servers = servers.iter().map(|server| (*server).to_owned()).collect();
-        Context { servers, token: "t".into(), data: Some("/d".into()), name: None, fingerprint: None }
+        Context {
+            servers,
+            token: "t".into(),
+            data: Some("/d".into()),
+            name: None,
+            fingerprint: None,
+            proxy: None,
+        }
     }
 
     fn find(contexts: &Contexts, server: &str) -> Option<Context> {

@@ -1,5 +1,6 @@
 //! The error types of the client.
 
+use crate::proxy::{Proxy, find_proxy_variable};
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
@@ -140,9 +141,24 @@ pub enum ConnectAdvice {
         "; compare the new fingerprint with that of `tidegate status` on a controller, and repeat `tidegate login {0}`"
     )]
     LoginAgain(String),
+    /// The variable with this name is set.
+    #[error(
+        "; {0} is set, but has no effect here: if the server is behind that proxy, use `tidegate login URL --proxy env`"
+    )]
+    UnusedProxy(String),
     /// Advice from a caller that has more context.
     #[error("; {0}")]
     Custom(&'static str),
+}
+
+impl ConnectAdvice {
+    /// Returns advice if no proxy is `used`, although a variable names one.
+    pub(crate) fn about_proxy(used: Option<&Proxy>) -> Option<ConnectAdvice> {
+        if used.is_some() {
+            return None;
+        }
+        find_proxy_variable().map(|(name, _)| ConnectAdvice::UnusedProxy(name))
+    }
 }
 
 /// An error in reading or writing the saved contexts.

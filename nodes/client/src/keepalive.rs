@@ -1,11 +1,15 @@
 //! TCP connections that fail when the server's machine is gone. The HTTP library sets no keep-alive, so a request that
 //! waits for a log or a run would otherwise never notice a power cut, a reboot or a route change.
 
+use crate::proxy::Proxy;
 use crate::send::CONNECT_TIMEOUT;
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
+use ureq::config::Config;
+use ureq::http::Uri;
+use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
 };
@@ -21,7 +25,17 @@ const UPLOAD_DEAD_MS: u32 = 120_000;
 pub(crate) const UPLOAD_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
-pub(crate) struct KeepaliveConnector;
+pub(crate) struct KeepaliveConnector(pub(crate) Option<Proxy>);
+
+/// The resolver for connections through a proxy, which resolves names itself. This machine may not know them.
+#[derive(Debug)]
+pub(crate) struct ProxiedNames;
+
+impl Resolver for ProxiedNames {
+    fn resolve(&self, _: &Uri, _: &Config, _: NextTimeout) -> Result<ResolvedSocketAddrs, ureq::Error> {
+        Ok(self.empty())
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct KeepaliveTransport {
@@ -39,26 +53,36 @@ impl Connector for KeepaliveConnector {
         details: &ConnectionDetails<'_>,
         _: Option<()>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
-        // Split the timeout evenly among the resolved addresses.
-        let limit = details.timeout.not_zero().map_or(CONNECT_TIMEOUT, |limit| *limit);
-        let per_address = (limit / details.addrs.len().max(1) as u32).max(Duration::from_millis(10));
-        let mut connected = Err(io::Error::from(ErrorKind::AddrNotAvailable));
-        for address in details.addrs.iter() {
-            connected = match (connected, TcpStream::connect_timeout(address, per_address)) {
-                // Keep a "connection refused" error, which is more informative than an unroutable second address.
-                (Err(earlier), Err(_)) if earlier.kind() == ErrorKind::ConnectionRefused => Err(earlier),
-                (_, latest) => latest,
-            };
-            if connected.is_ok() {
-                break;
+        let stream = match &self.0 {
+            Some(proxy) => {
+                let port = details.uri.port_u16().unwrap_or(if details.needs_tls() { 443 } else { 80 });
+                proxy.connect(details.uri.host().unwrap_or_default(), port)?
             }
-        }
-        let stream = connected?;
+            None => connect_resolved(details)?,
+        };
         keep_alive(&stream)?;
         let buffers =
             LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
         Ok(Some(KeepaliveTransport { stream, buffers, unacknowledged: 0 }))
     }
+}
+
+fn connect_resolved(details: &ConnectionDetails<'_>) -> io::Result<TcpStream> {
+    // Split the timeout evenly among the resolved addresses.
+    let limit = details.timeout.not_zero().map_or(CONNECT_TIMEOUT, |limit| *limit);
+    let per_address = (limit / details.addrs.len().max(1) as u32).max(Duration::from_millis(10));
+    let mut connected = Err(io::Error::from(ErrorKind::AddrNotAvailable));
+    for address in details.addrs.iter() {
+        connected = match (connected, TcpStream::connect_timeout(address, per_address)) {
+            // Keep a "connection refused" error, which is more informative than an unroutable second address.
+            (Err(earlier), Err(_)) if earlier.kind() == ErrorKind::ConnectionRefused => Err(earlier),
+            (_, latest) => latest,
+        };
+        if connected.is_ok() {
+            break;
+        }
+    }
+    connected
 }
 
 fn keep_alive(stream: &TcpStream) -> io::Result<()> {

@@ -28,6 +28,7 @@ mod known_servers;
 mod lend;
 mod log_reader;
 mod open_tries;
+mod proxy;
 mod request;
 mod retry;
 mod run_port;
@@ -50,6 +51,7 @@ pub use error::{ClientError, ConnectAdvice, ConnectFailure, ContextError, Upload
 pub use fingerprint::{InvalidFingerprint, parse_fingerprint};
 pub use lend::LendingGuard;
 pub use log_reader::{LogAttempts, RunLogReader, RunOutputStream};
+pub use proxy::{InvalidProxy, Proxy, find_proxy_variable};
 pub use request::new_key;
 pub use run_port::{RunPortError, log_from_run};
 pub use servers::Servers;

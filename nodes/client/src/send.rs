@@ -1,8 +1,9 @@
 //! Sends a request to the servers of a cluster until one of them responds.
 
 use crate::error::{ClientError, ConnectAdvice, ConnectFailure};
-use crate::keepalive::{KeepaliveConnector, UPLOAD_BYTES};
+use crate::keepalive::{KeepaliveConnector, ProxiedNames, UPLOAD_BYTES};
 use crate::open_tries::{LATE_RESPONSE_TIMEOUT, OpenTries, TryResult};
+use crate::proxy::Proxy;
 use crate::request::ApiRequest;
 use crate::retry::{RetryState, RetryStep};
 use crate::servers::Servers;
@@ -32,15 +33,18 @@ const PROXY_FAILURES: [StatusCode; 3] =
 type ResponseHandler<'a> = dyn FnMut(Response<Body>) -> Result<(), ureq::Error> + 'a;
 
 /// Creates an HTTP agent with Tidegate's settings, keep-alive and TLS.
-pub(crate) fn agent(trust: WebTrust, learn: LearnAuthority) -> Agent {
+pub(crate) fn agent(trust: WebTrust, learn: LearnAuthority, proxy: Option<&Proxy>) -> Agent {
     let config = Agent::config_builder()
         .http_status_as_error(false)
         .timeout_connect(Some(CONNECT_TIMEOUT))
         .proxy(None)
         .max_redirects(0)
         .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
-    let connector = KeepaliveConnector.chain(HttpsConnector::new(trust, learn));
-    Agent::with_parts(config.build(), connector, DefaultResolver::default())
+    let connector = KeepaliveConnector(proxy.cloned()).chain(HttpsConnector::new(trust, learn));
+    match proxy {
+        Some(_) => Agent::with_parts(config.build(), connector, ProxiedNames),
+        None => Agent::with_parts(config.build(), connector, DefaultResolver::default()),
+    }
 }
 
 fn run(
@@ -59,6 +63,7 @@ pub(crate) struct RequestSender {
     pub(crate) agent: Agent,
     /// The trust settings of `agent`, kept for connections that `agent` cannot make.
     pub(crate) trust: WebTrust,
+    pub(crate) proxy: Option<Proxy>,
     pub(crate) servers: Arc<Servers>,
     pub(crate) token: Option<String>,
     /// The data folder of the servers, if they were started by this user.
@@ -168,7 +173,11 @@ impl RequestSender {
             }
             let reason = self.explain_no_response(&retry, busy.clone(), failure);
             let RetryStep::TryNext { pause, notify } = step else {
-                let advice = if retry.all_refuse() { self.advice() } else { ConnectAdvice::None };
+                let advice = match self.advice() {
+                    advice if retry.all_refuse() => advice,
+                    advice @ ConnectAdvice::UnusedProxy(_) if busy.is_none() => advice,
+                    _ => ConnectAdvice::None,
+                };
                 return Err(ClientError::Unreachable { reason, advice });
             };
             if notify {
@@ -304,7 +313,9 @@ impl RequestSender {
     fn advice(&self) -> ConnectAdvice {
         match &self.data {
             Some(data) => ConnectAdvice::Restart(data.clone()),
-            None if self.servers.has_https() => ConnectAdvice::CheckAddress,
+            None if self.servers.has_https() => {
+                ConnectAdvice::about_proxy(self.proxy.as_ref()).unwrap_or(ConnectAdvice::CheckAddress)
+            }
             None => ConnectAdvice::Start,
         }
     }
@@ -317,6 +328,12 @@ impl RequestSender {
             ureq::Error::Http(_) | ureq::Error::BadUri(_) => ServerFailure::Final,
             ureq::Error::Io(ref error) if error.kind() == ErrorKind::ConnectionRefused => {
                 ServerFailure::ConnectionRefused
+            }
+            // Repeating a wrong password could lock the user's account at the proxy.
+            ureq::Error::Io(ref error)
+                if self.proxy.is_some() && error.kind() == ErrorKind::PermissionDenied =>
+            {
+                return ServerFailure::Final(ClientError::unreachable(server, error.to_string()));
             }
             _ => ServerFailure::Unreachable,
         };

@@ -342,5 +342,5 @@ fn server_of_another_cluster_fails_the_request_immediately() {
         "{failure}"
     );
     assert!(since.elapsed() < retry::RETRY_TIMEOUT / 2 && received.try_recv().is_err(), "no token was sent");
-    assert_eq!(untrusted_ca(&one).unwrap(), Some(other.fingerprint().0));
+    assert_eq!(untrusted_ca(&one, None).unwrap(), Some(other.fingerprint().0));
 }

@@ -1,9 +1,9 @@
 //! Decides which HTTPS servers a client accepts. By default, it accepts those whose certificate this machine trusts.
 
 use crate::client::Client;
-use crate::error::ClientError;
-use crate::send::{CONNECT_TIMEOUT, agent};
-use std::net::{TcpStream, ToSocketAddrs};
+use crate::error::{ClientError, ConnectAdvice};
+use crate::proxy::{Proxy, connect_directly};
+use crate::send::agent;
 use std::sync::Arc;
 use tidegate_transport::error::WebError;
 use tidegate_transport::tls::web::{LearnAuthority, WebClient, WebTrust, fetch_authority};
@@ -36,7 +36,7 @@ impl Client {
             ServerTrust::Ca(pem) => WebTrust::Authority(CaCert::from_pem(&pem)?),
             ServerTrust::Fingerprint(bytes) => WebTrust::Fingerprint(Fingerprint(bytes)),
         };
-        self.sender.agent = agent(trust.clone(), learn);
+        self.sender.agent = agent(trust.clone(), learn, self.proxy());
         self.sender.trust = trust;
         Ok(self)
     }
@@ -44,24 +44,16 @@ impl Client {
 
 /// Returns the fingerprint of the CA that the `https` server presents, or `None` if this machine already trusts the
 /// server's certificate. No token is sent.
-pub fn untrusted_ca(server: &str) -> Result<Option<[u8; 32]>, ClientError> {
+pub fn untrusted_ca(server: &str, proxy: Option<&Proxy>) -> Result<Option<[u8; 32]>, ClientError> {
     let uri: Uri = server.parse().map_err(|error: InvalidUri| ClientError::unreachable(server, error))?;
     let host = uri.host().unwrap_or_default();
     let port = uri.port_u16().unwrap_or(443);
     let connect = || {
-        let mut refused = std::io::Error::other("the name has no address");
-        for address in (host.trim_matches(['[', ']']), port).to_socket_addrs()? {
-            match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
-                Ok(stream) => {
-                    stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
-                    return Ok(stream);
-                }
-                Err(error) => refused = error,
-            }
-        }
-        Err(refused)
+        let connected = proxy.map_or_else(|| connect_directly(host, port), |proxy| proxy.connect(host, port));
+        let advice = ConnectAdvice::about_proxy(proxy).unwrap_or(ConnectAdvice::None);
+        connected.map_err(|error| ClientError::unreachable(server, error).with_advice(advice))
     };
-    let stream = connect().map_err(|error| ClientError::unreachable(server, error))?;
+    let stream = connect()?;
     let trusted = WebClient::new(WebTrust::System).and_then(|client| client.connect(host, stream));
     match trusted {
         Ok(_) => return Ok(None),
@@ -70,7 +62,7 @@ pub fn untrusted_ca(server: &str) -> Result<Option<[u8; 32]>, ClientError> {
         }
         Err(_) => {}
     }
-    let stream = connect().map_err(|error| ClientError::unreachable(server, error))?;
+    let stream = connect()?;
     fetch_authority(host, stream)
         .map(|found| Some(found.0))
         .map_err(|error| ClientError::untrusted(server, error))

@@ -3,6 +3,7 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
+use crate::proxy::Proxy;
 use crate::request::segment;
 use crate::send::CONNECT_TIMEOUT;
 use actix_codec::{Decoder, Encoder};
@@ -60,7 +61,7 @@ impl Client {
         let head = head.map_err(|error| ClientError::unreachable(server, error))?;
         let uri = head.uri();
         let key = BASE64.encode(&rand::random::<[u8; 16]>());
-        let stream = connect(uri, &self.sender.trust);
+        let stream = connect(uri, &self.sender.trust, self.proxy());
         let mut stream = match timeout(CONNECT_TIMEOUT, stream).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(WebError::Io(error))) => return Err(ClientError::unreachable(server, error)),
@@ -108,11 +109,16 @@ impl Client {
 async fn connect(
     uri: &Uri,
     trust: &tidegate_transport::tls::web::WebTrust,
+    proxy: Option<&Proxy>,
 ) -> Result<Box<dyn Duplex>, WebError> {
     let host = uri.host().unwrap_or_default();
     let is_secure = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-    let stream = TcpStream::connect((host.trim_matches(['[', ']']), port)).await.map_err(WebError::Io)?;
+    let stream = match proxy {
+        Some(proxy) => open_tunnel(proxy.clone(), host.to_owned(), port).await,
+        None => TcpStream::connect((host.trim_matches(['[', ']']), port)).await,
+    };
+    let stream = stream.map_err(WebError::Io)?;
     // Disable Nagle's algorithm, so that each keystroke is sent immediately.
     stream.set_nodelay(true).map_err(WebError::Io)?;
     Ok(if is_secure {
@@ -120,6 +126,12 @@ async fn connect(
     } else {
         Box::new(stream)
     })
+}
+
+async fn open_tunnel(proxy: Proxy, host: String, port: u16) -> io::Result<TcpStream> {
+    let stream = tokio::task::spawn_blocking(move || proxy.connect(&host, port)).await??;
+    stream.set_nonblocking(true)?;
+    TcpStream::from_std(stream)
 }
 
 struct UpgradeResponse {

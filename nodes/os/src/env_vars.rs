@@ -126,6 +126,8 @@ names! {
     CONTAINERS_CONF, CONTAINERS_STORAGE_CONF, CONTAINERS_REGISTRIES_CONF, REGISTRY_AUTH_FILE, DOCKER_HOST, DOCKER_CONFIG;
     /// Passed on to the programs that fetch packages.
     HTTP_PROXY, HTTPS_PROXY, NO_PROXY, REQUESTS_CA_BUNDLE, CURL_CA_BUNDLE, MAMBARC, PIP_INDEX_URL, PIP_EXTRA_INDEX_URL;
+    /// Like `HTTPS_PROXY`, a proxy that `tidegate login --proxy env` saves. Neither has an effect on other commands.
+    ALL_PROXY;
     /// The CAs that a machine trusts. Passed on to builds, and to runs that execute on the host as the agent's user.
     SSL_CERT_FILE, SSL_CERT_DIR;
     /// Set for uv, pip or conda while they build an environment.

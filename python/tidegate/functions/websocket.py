@@ -5,8 +5,10 @@ import logging
 import socket
 import ssl
 import time
+from base64 import b64encode
 from contextlib import suppress
-from urllib.parse import urlencode
+from http.client import HTTPConnection
+from urllib.parse import unquote, urlencode, urlsplit
 
 from websockets.client import ClientProtocol
 from websockets.frames import Frame, Opcode
@@ -30,12 +32,24 @@ _log = logging.getLogger("tidegate.websocket")
 _log.setLevel(logging.INFO)
 
 
+def _connect(host: str, port: int, proxy: str | None) -> socket.socket:
+    if proxy is None:
+        return socket.create_connection((host, port), SILENCE)
+    url = urlsplit(proxy)
+    login = b64encode(unquote(f"{url.username}:{url.password or ''}").encode()).decode()
+    tunnel = HTTPConnection(url.hostname or "", url.port, timeout=SILENCE)
+    tunnel.set_tunnel(host, port, {"Proxy-Authorization": f"Basic {login}"} if url.username else {})
+    tunnel.connect()
+    connection: socket.socket = tunnel.sock
+    return connection
+
+
 def _open(client: Client, run: str) -> tuple[socket.socket, ClientProtocol]:
     server, headers, tls = finish(client._link.endpoint())
     query = urlencode({"workspace": client._link.workspace or "default"})
     url = parse_uri(f"ws{server.removeprefix('http')}/api/v1/runs/{segment(run)}/exec?{query}")
     protocol = ClientProtocol(url, max_size=MAX_RECEIVED, logger=_log)
-    connection = socket.create_connection((url.host, url.port), SILENCE)
+    connection = _connect(url.host, url.port, client._link.proxy)
     try:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls:

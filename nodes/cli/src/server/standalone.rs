@@ -51,6 +51,7 @@ async fn announce(
         token: server.token.clone(),
         data: Some(data.to_owned()),
         name: None,
+        proxy: None,
         fingerprint: server.url.starts_with("https://").then_some(ca.0),
     };
     if saves_context {

@@ -7,7 +7,7 @@ use crate::table::table;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tidegate_api::Page;
-use tidegate_client::{Context, Contexts};
+use tidegate_client::{Context, Contexts, Proxy};
 use tidegate_transport::tls::Fingerprint;
 
 #[derive(Debug, Subcommand)]
@@ -44,6 +44,8 @@ pub(crate) struct ContextView {
     current: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     fingerprint: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proxy: Option<String>,
 }
 
 impl ContextView {
@@ -53,6 +55,7 @@ impl ContextView {
             servers: context.servers.clone(),
             current,
             fingerprint: context.fingerprint.map(|bytes| Fingerprint(bytes).to_string()),
+            proxy: context.proxy.as_ref().map(ToString::to_string),
         }
     }
 }
@@ -94,6 +97,9 @@ struct ExportedCluster<'a> {
     /// The value of `--context` that selects this cluster. Absent if the servers or the token came from options or
     /// environment variables.
     context: Option<&'a String>,
+    /// The URL of the proxy, with its password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proxy: Option<String>,
 }
 
 /// Prints the servers, the token and the CA that commands currently use, as JSON. `contexts` is `None` if the user has
@@ -118,6 +124,7 @@ fn export(global: &GlobalOptions, contexts: Option<Contexts>) -> Result<(), CliE
         token: client.token(),
         authority: authority.map(|authority| authority.certificate),
         context: chosen.and_then(|context| context.servers.first()),
+        proxy: client.proxy().map(Proxy::to_secret_url),
     };
     OutputFormat::Json.print(&cluster, |_| String::new())
 }

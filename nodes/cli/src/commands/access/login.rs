@@ -14,8 +14,8 @@ use std::io::{IsTerminal, stdin};
 use std::net::IpAddr;
 use tidegate_api::IssuerView;
 use tidegate_client::{
-    Client, ClientError, ClusterChoice, Context, Contexts, ServerTrust, Servers, parse_fingerprint,
-    untrusted_ca,
+    Client, ClientError, ClusterChoice, Context, Contexts, Proxy, ServerTrust, Servers, find_proxy_variable,
+    parse_fingerprint, untrusted_ca,
 };
 use tidegate_transport::tls::Fingerprint;
 
@@ -32,6 +32,9 @@ pub(crate) struct LoginArgs {
     /// Authentication method [default: a given token, else single sign-on]
     #[arg(long, value_name = "METHOD")]
     with: Option<LoginMethod>,
+    /// HTTP proxy for this cluster: a URL, `env` for the one in HTTPS_PROXY, or `none`
+    #[arg(long, value_name = "URL")]
+    proxy: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -48,15 +51,16 @@ impl LoginArgs {
         let contexts = Contexts::of_user()?;
         let replaced = contexts.find(servers.all())?;
         self.refuse_name_of_another(&contexts, servers.all())?;
+        let proxy = self.choose_proxy(servers.all(), replaced.as_ref())?;
         let fingerprint = match self.fingerprint {
             Some(known) => Some(known),
-            None => confirm_authority(servers.all())?,
+            None => confirm_authority(servers.all(), proxy.as_ref())?,
         };
-        let token = self.obtain_token(global, &connect(servers.all(), None, fingerprint)?)?;
+        let token = self.obtain_token(global, &connect(servers.all(), None, fingerprint, proxy.as_ref())?)?;
         if token.is_empty() {
             return Err(CliError::Usage("the token is empty; nothing was saved".to_owned()));
         }
-        let mut client = connect(servers.all(), Some(token.clone()), fingerprint)?;
+        let mut client = connect(servers.all(), Some(token.clone()), fingerprint, proxy.as_ref())?;
         // This request validates the token before it is saved.
         let status = client.status()?;
         // Save the CA's current fingerprint. During a CA renewal the previous fingerprint is still accepted, but not
@@ -70,6 +74,7 @@ impl LoginArgs {
             data,
             name: self.name.or(name),
             fingerprint,
+            proxy,
         };
         contexts.write(&context)?;
         // Delete the old context only if its first URL differs. Otherwise it has the same file, which was just
@@ -85,6 +90,32 @@ impl LoginArgs {
         }
         note(format_args!("commands now use {}, at {}", context.label(), client.server()));
         format.print(&ContextView::of(&context, true), |_| String::new())
+    }
+
+    /// Returns the proxy that `--proxy` names, or else that of the login which this one replaces.
+    fn choose_proxy(
+        &self,
+        servers: &[String],
+        replaced: Option<&Context>,
+    ) -> Result<Option<Proxy>, CliError> {
+        let refuse = |why: String| CliError::Usage(format!("--proxy: {why}"));
+        let proxy: Proxy = match self.proxy.as_deref() {
+            None => return Ok(replaced.and_then(|known| known.proxy.clone())),
+            Some("none") => return Ok(None),
+            Some("env") => {
+                let (name, url) =
+                    find_proxy_variable().ok_or_else(|| refuse("HTTPS_PROXY is not set".to_owned()))?;
+                url.parse().map_err(|error| refuse(format!("{name}: {error}")))?
+            }
+            Some(url) => url.parse().map_err(|error| refuse(format!("{error}")))?,
+        };
+        if proxy.has_login() && self.proxy.as_deref() != Some("env") {
+            return Err(refuse("others can read a password in a command line; put the URL into HTTPS_PROXY, and use `--proxy env`".to_owned()));
+        }
+        if let Some(plain) = servers.iter().find(|server| !server.starts_with("https://")) {
+            return Err(refuse(format!("the proxy could read the token for {plain}; use https://")));
+        }
+        Ok(Some(proxy))
     }
 
     /// Returns the given token, or signs in to get one. Without a terminal, a sign-in happens only if `--with` requests
@@ -150,8 +181,9 @@ fn connect(
     servers: &[String],
     token: Option<String>,
     fingerprint: Option<[u8; 32]>,
+    proxy: Option<&Proxy>,
 ) -> Result<Client, CliError> {
-    let client = Client::of(Servers::parse(&servers.join(","))?, token).notifying(note);
+    let client = Client::through(proxy.cloned(), Servers::parse(&servers.join(","))?, token).notifying(note);
     match fingerprint {
         Some(fingerprint) => Ok(client.trusting(ServerTrust::Fingerprint(fingerprint))?),
         None => Ok(client),
@@ -192,10 +224,10 @@ fn refuse_readable_tokens(servers: &[String]) -> Result<(), CliError> {
 
 /// Returns the fingerprint of the CA of the first server that responds, once the user has confirmed it. Returns `None`
 /// if the CA needs no confirmation.
-fn confirm_authority(servers: &[String]) -> Result<Option<[u8; 32]>, CliError> {
+fn confirm_authority(servers: &[String], proxy: Option<&Proxy>) -> Result<Option<[u8; 32]>, CliError> {
     let mut failure = None;
     for server in servers.iter().filter(|server| server.starts_with("https://")) {
-        let fingerprint = match untrusted_ca(server) {
+        let fingerprint = match untrusted_ca(server, proxy) {
             Ok(None) => return Ok(None),
             Ok(Some(fingerprint)) => fingerprint,
             Err(error @ ClientError::Unreachable { .. }) => {

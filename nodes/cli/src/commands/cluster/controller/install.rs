@@ -135,6 +135,7 @@ fn log_in(servers: &[String], installed: &InstalledController) -> Result<(), Cli
             token: installed.token.clone(),
             data: None,
             name: None,
+            proxy: None,
             fingerprint,
         };
         contexts.write(&context)?;
