@@ -76,7 +76,7 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: cargo build --release --locked -p tidegate --no-default-features
       - run: python packaging/client_wheel.py dist --program "$TIDEGATE_CLIENT_BIN"
-      # These runners can start no server. `make test-laptop` has the tests that need one.
+      # These runners can start no server, so they upload to a mock and read its log. `make test-laptop` uses a real one.
       - run: |
           python -m pip install pytest dist/*.whl
           tidegate --version

@@ -56,7 +56,7 @@ class Laptop:
     def _run(self, command: list[str], code: int, stdin: str) -> str:
         command = [str(PACKAGING / "wine.sh"), *command] if IS_WINE else command
         pipes = {"input": stdin, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-        ended = subprocess.run(command, env=self._variables, encoding="utf-8", check=False, **pipes)
+        ended = subprocess.run(command, env=self._variables, encoding="utf-8", errors="surrogateescape", check=False, **pipes)
         assert ended.returncode == code, ended.stdout
         return ended.stdout
 

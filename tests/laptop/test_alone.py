@@ -1,8 +1,9 @@
-"""What the installed client does without a server. The release workflow also runs this on macOS and Windows."""
+"""What the installed client does without a real server. The release workflow also runs this on macOS and Windows."""
 
 import json
 from pathlib import Path
 
+import mock_server
 from conftest import IS_LINUX, to_laptop_path
 
 
@@ -44,3 +45,14 @@ print([path.name for path in list_uploadable(Path.cwd()) if path.is_file()])
 def test_a_compiled_module_of_another_system_gets_a_warning(laptop):
     script = "from tidegate.functions.modules import zipped; zipped({'fast.pyd': b''})"
     assert ("cannot import it on Linux" in laptop.python("-c", script)) != IS_LINUX
+
+
+def test_a_file_is_uploaded_and_a_log_reaches_a_pipe_unchanged(laptop):
+    Path(".gitignore").write_text("/donn\u00e9es.csv\n", encoding="utf-8")
+    Path("donne\u0301es.csv").write_bytes(b"private")
+    Path("größe.py").write_bytes(b"print(1)\r\n")
+    with mock_server.serve() as server:
+        cluster = [f"--server={server.url}", "--token=unchecked"]
+        laptop.tidegate(*cluster, "submit", "--name=first", "--", "true")
+        assert b"print(1)\r\n" in server.blobs and b"private" not in server.blobs
+        assert laptop.tidegate(*cluster, "logs", "first").encode(errors="surrogateescape") == mock_server.LOG
