@@ -1,4 +1,4 @@
-"""Pods as nodes, on Kubernetes' own control plane. The controllers are installed by the commands of the manual."""
+"""Pods as nodes, on a real control plane and kubelet. The controllers are installed by the commands of the manual."""
 
 import base64
 import json
@@ -13,6 +13,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kube_cluster import SIGNALS
+from kube_images import TIDEGATE
+from kube_machine import HOST
 
 ROOT = Path(__file__).parents[2]
 NODES = "kubectl -n tidegate-nodes"
@@ -22,6 +25,14 @@ sizes.huge = {cpus = 64, memory = "1Gi"}
 sizes.disk = {cpus = 4, memory = "1Gi", ephemeral_storage = "2Gi"}
 sizes.fpga = {cpus = 1, memory = "1Gi", gpus = 2, gpu_resource = "example.com/fpga"}
 """
+# It is seen above its request for some seconds, and then takes all memory.
+HOG = "(head -c 300M /dev/zero; sleep 5; cat /dev/zero) | tail"
+# With cgroup v2, Kubernetes has the kernel kill all processes of a container together. This imitates that with v1.
+GROUP_KILL = """cd /sys/fs/cgroup/memory/kubepods/pod{pod}
+echo 1 | tee memory.oom_control {container}/memory.oom_control
+touch ~/../signals/{signal}.end
+until grep -q 'under_oom 1' {container}/memory.oom_control; do sleep 0.1; done
+kill -9 $(cat {container}/cgroup.procs) || true"""
 
 
 class Cluster:
@@ -52,11 +63,11 @@ class Cluster:
         (self.folder / "pool.yml").write_text(json.dumps(pool | {"tidegate": {"provider": "kubernetes", **settings}}))
         self.sh("tidegate pool apply pool.yml")
 
-    def submit(self, name: str, command: str, count: int = 1) -> None:
-        """Submits a run to the pool of the same name. In its command, `hold` blocks until `finish` is called."""
-        hold = f"hold() {{ until [ -e /image/{name}.end ]; do sleep 0.1; done; }}; "
+    def submit(self, name: str, command: str, count: int = 1, options: str = "") -> None:
+        """Submits a run to the pool of the same name, unless `options` name another. In its command, `hold` blocks until `finish` is called."""
+        hold = f"hold() {{ until curl -fs {SIGNALS}/{name}.end; do sleep 0.5; done; }}; "
         (self.folder / "job.yml").write_text(json.dumps({"command": hold + command, "compute": name}))
-        self.sh(f"tidegate submit job.yml --name {name}" + (f" --count {count}" if count > 1 else ""))
+        self.sh(f"tidegate submit job.yml --name {name} {options}" + (f" --count {count}" if count > 1 else ""))
 
     def running(self, pool: str, count: int) -> Any:
         self.until(f"tidegate pool show {pool}", lambda shown: shown["nodes"]["running"] == count)
@@ -64,7 +75,7 @@ class Cluster:
 
     def finish(self, name: str, state: str = "Completed") -> Any:
         """Lets a run end, and waits until nothing of it is left."""
-        (self.folder / "image" / f"{name}.end").touch()
+        (self.folder / "signals" / f"{name}.end").touch()
         run = self.until(f"tidegate run show {name}", lambda run: run["state"] in ("Completed", "Failed", "Canceled"))
         assert run["state"] == state, run
         self.until("tidegate node list", lambda nodes: not nodes["items"])
@@ -85,24 +96,21 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         "-B",
         ROOT / "tests/clouds/kube_cluster.py",
         folder,
-        os.environ["KUBE_BIN"],
+        os.environ["KUBE_TOOLS"],
         os.environ["TIDEGATE_BIN"],
     ]
-    with subprocess.Popen(start, stdout=subprocess.PIPE, text=True) as server:
-        try:
-            assert server.stdout and server.stdout.readline() == "ready\n"
-            manifests = shutil.copytree(ROOT / "packaging/kubernetes", folder / "packaging/kubernetes")
-            (manifests / "providers.toml").write_text((manifests / "providers.toml").read_text() + SETTINGS)
-            cluster = Cluster(folder)
-            page = (ROOT / "docs/operate/kubernetes.md").read_text()
-            cluster.sh("".join(re.findall(r"`make test-kubernetes` runs it -->\n```sh\n(.*?)```", page, re.DOTALL)))
-            yield cluster
-        finally:
-            server.kill()
+    with subprocess.Popen(start, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as server:
+        assert server.stdout and server.stdout.readline() == "ready\n"
+        manifests = shutil.copytree(ROOT / "packaging/kubernetes", folder / "packaging/kubernetes")
+        (manifests / "providers.toml").write_text((manifests / "providers.toml").read_text() + SETTINGS)
+        cluster = Cluster(folder)
+        page = (ROOT / "docs/operate/kubernetes.md").read_text()
+        cluster.sh("".join(re.findall(r"`make test-kubernetes` runs it -->\n```sh\n(.*?)```", page, re.DOTALL)))
+        yield cluster
 
 
 def test_a_pool_scales_up_and_back_to_zero_and_survives_a_failover(cluster: Cluster) -> None:
-    cluster.pool("three", image="tidegate")
+    cluster.pool("three", image=TIDEGATE)
     cluster.submit("three", '[ "$NVIDIA_VISIBLE_DEVICES" = void ] && [ ! -e /var/run/secrets ] && hold', 3)
     pods = cluster.running("three", 3)
     assert [pod["spec"]["containers"][0]["resources"]["limits"] for pod in pods] == [{"cpu": "2", "memory": "4Gi"}] * 3
@@ -112,8 +120,49 @@ def test_a_pool_scales_up_and_back_to_zero_and_survives_a_failover(cluster: Clus
     assert len(cluster.finish("three")["attempts"]) == 1
 
 
+def test_a_run_continues_through_a_rolling_restart_of_the_controllers(cluster: Cluster) -> None:
+    cluster.pool("rolling", image=TIDEGATE)
+    cluster.submit("rolling", "hold")
+    cluster.running("rolling", 1)
+    cluster.sh("kubectl -n tidegate rollout restart statefulset controller")
+    cluster.sh("kubectl -n tidegate rollout status statefulset controller --timeout 5m")
+    assert len(cluster.finish("rolling")["attempts"]) == 1
+
+
+def test_the_template_runs_under_restricted_pod_security_and_doctor_advises_on_pods(cluster: Cluster) -> None:
+    enforce = "kubectl label --overwrite namespace tidegate-nodes pod-security.kubernetes.io/enforce="
+    cluster.sh(f"{enforce}restricted")
+    cluster.pool("restricted", image=TIDEGATE)
+    cluster.submit("restricted", "grep -q 'CapEff:.0*$' /proc/self/status && grep -q 'Seccomp:.2' /proc/self/status && hold")
+    report = cluster.until("tidegate doctor", lambda report: any(item["check"] == "cgroups" for item in report["items"]))
+    [finding] = [item for item in report["items"] if item["check"] == "cgroups"]
+    assert "Pod" in finding["remedy"] and "systemd" not in finding["remedy"]
+    cluster.finish("restricted")
+    cluster.sh(f"{enforce}baseline")
+
+
+@pytest.mark.parametrize(("name", "attempts_of_neighbour"), [("single", 1), ("group", 2)])
+def test_only_the_run_that_takes_a_pods_memory_fails(cluster: Cluster, name: str, attempts_of_neighbour: int) -> None:
+    cluster.pool(name, "disk", image=TIDEGATE)
+    share = f"--pool {name} --cpus 1 --memory 200Mi"
+    cluster.submit(f"{name}-neighbour", "hold", options=share)
+    cluster.submit(name, f"hold; {HOG}", options=share)
+    for run in name, f"{name}-neighbour":
+        cluster.until(f"tidegate run show {run}", lambda run: run["state"] == "Running")
+    [pod] = cluster.running(name, 1)
+    if name == "group":
+        container = pod["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
+        cluster.sh(GROUP_KILL.format(pod=pod["metadata"]["uid"], container=container, signal=name))
+    else:
+        (cluster.folder / "signals" / f"{name}.end").touch()
+
+    hog = cluster.until(f"tidegate run show {name}", lambda run: run["state"] == "Failed")
+    assert len(hog["attempts"]) == 1 and hog["result"].startswith("out of memory"), hog
+    assert len(cluster.finish(f"{name}-neighbour")["attempts"]) == attempts_of_neighbour
+
+
 def test_a_secret_whose_pod_was_never_created_is_removed(cluster: Cluster) -> None:
-    cluster.pool("left", image="tidegate")
+    cluster.pool("left", image=TIDEGATE)
     cluster.submit("left", "hold")
     labels = cluster.running("left", 1)[0]["metadata"]["labels"]
     cluster.finish("left")
@@ -125,7 +174,7 @@ def test_a_secret_whose_pod_was_never_created_is_removed(cluster: Cluster) -> No
 
 
 def test_a_pod_eviction_gives_the_run_notice_to_checkpoint(cluster: Cluster) -> None:
-    cluster.pool("train", image="tidegate")
+    cluster.pool("train", image=TIDEGATE)
     save = "grep -q evicted $TIDEGATE_NOTICE_FILE && touch .new && mv .new saved; exit 1"
     cluster.submit("train", f"cd $TIDEGATE_CHECKPOINT_DIR; [ -e saved ] && exit; trap '{save}' TERM; echo armed; sleep 600 & wait")
     name = cluster.running("train", 1)[0]["metadata"]["name"]
@@ -136,21 +185,21 @@ def test_a_pod_eviction_gives_the_run_notice_to_checkpoint(cluster: Cluster) -> 
 
 
 def test_a_run_that_overfills_its_volume_fails_with_the_message_of_the_kubelet(cluster: Cluster) -> None:
-    cluster.pool("full", "disk", image="tidegate", disk_gb=8)
-    cluster.submit("full", "hold; truncate -s 9G large; sleep 600")
+    cluster.pool("full", "disk", image=TIDEGATE, disk_gb=8)
+    cluster.submit("full", "hold; fallocate -l 9G large; sleep 600")
     assert cluster.running("full", 1)[0]["spec"]["containers"][0]["resources"]["requests"]["ephemeral-storage"] == "2Gi"
     run = cluster.finish("full", "Failed")
     assert len(run["attempts"]) == 1 and "Usage of EmptyDir volume" in run["result"]
 
 
 def test_a_run_finds_the_driver_where_gke_mounts_it(cluster: Cluster) -> None:
-    cluster.pool("driver", "gpu", image="tidegate")
+    cluster.pool("driver", "gpu", image=TIDEGATE)
     cluster.submit("driver", 'nvidia-smi -L && [ "$LD_LIBRARY_PATH" = /usr/local/nvidia/lib64 ]')
     cluster.finish("driver")
 
 
 def test_an_unschedulable_pod_triggers_the_fallback_pool_after_a_failover(cluster: Cluster) -> None:
-    cluster.pool("other", image="tidegate")
+    cluster.pool("other", image=TIDEGATE)
     cluster.pool("huge", "huge", fallbacks=["other"])
     cluster.submit("huge", "true")
     cluster.until(f"{NODES} get pods", lambda pods: bool(pods["items"]))
@@ -176,7 +225,7 @@ def test_a_serverless_run_gets_the_smallest_size_if_none_has_a_price(cluster: Cl
 
 @pytest.mark.parametrize(("key", "value", "message"), [("image", "missing", "ImagePullBackOff"), ("setup", "ls /nope", "/nope")])
 def test_a_waiting_run_reports_why_no_pod_joins(cluster: Cluster, key: str, value: str, message: str) -> None:
-    cluster.pool(key, **{"image": "tidegate", key: value})
+    cluster.pool(key, **{"image": TIDEGATE, key: value})
     cluster.submit(key, "true")
     cluster.until(f"tidegate run explain {key}", lambda why: message in str(why))
     cluster.sh(f"tidegate run cancel {key}")
@@ -186,7 +235,7 @@ def test_a_waiting_run_reports_why_no_pod_joins(cluster: Cluster, key: str, valu
 def test_a_kubernetes_resource_quota_is_treated_as_quota(cluster: Cluster) -> None:
     cluster.sh(f"{NODES} create quota team --hard=requests.cpu=2500m")
     cluster.until(f"{NODES} get quota team", lambda quota: "used" in quota["status"])
-    cluster.pool("quota", image="tidegate")
+    cluster.pool("quota", image=TIDEGATE)
     cluster.submit("quota", "hold", 2)
     cluster.until("tidegate run explain quota", lambda why: "exceeded quota: team" in str(why))
     assert len(cluster.running("quota", 1)) == 1
@@ -231,7 +280,7 @@ def test_a_server_outside_the_cluster_validates_kubeconfigs_and_pod_templates(cl
         file += f"[providers.p{n}]\nkind = 'kubernetes'\nnamespace = 'tidegate-nodes'\ncredentials.kubeconfig = 'k{n}'\n"
         file += f"template = 't{n}'\nsizes.s = {{cpus = 1, memory = '1Gi', gpus = 1}}\n"
     (cluster.folder / "outside.toml").write_text(file)
-    cluster.sh(f"""export HOME=$PWD/outside; tidegate up --config outside.toml --http 10.96.0.1:0 -o json >up.json &
+    cluster.sh(f"""export HOME=$PWD/outside; tidegate up --config outside.toml --http {HOST}:0 -o json >up.json &
         trap 'kill $!; wait' EXIT; until [ -s up.json ]; do kill -0 $!; sleep 0.1; done
         for n in $(seq 0 {len(cases) - 1}); do tidegate provider check p$n >said$n 2>&1 || true; done""")
     for n, (*_, message) in enumerate(cases):

@@ -34,8 +34,9 @@ SOAK_NEXTEST_PARTS := $(addprefix soak-,$(SOAK_PLACES) others)
 SOAK_PARTS := soak-simulator soak-portal soak-kubernetes soak-cloud-init soak-trainers soak-serving $(SOAK_NEXTEST_PARTS)
 .PHONY: soak test-kubernetes test-trainers test-serving $(SOAK_PARTS)
 
-# The control plane of Kubernetes, from conda-forge.
-KUBERNETES := $(TOOLS)/kubernetes/installed
+# Kubernetes from conda-forge, and Debian's container runtime.
+KUBERNETES := $(TOOLS)/kubelet/installed
+CONTAINER_RUNTIME := containerd runc containernetworking-plugins
 # Azurite, and Debian's programs for NFS.
 SOAK_STORES := $(TOOLS)/azurite/installed $(TOOLS)/nfs/installed
 AUTOML_TOOLS := $(PYTHON_TOOLS) $(TOOLS)/automl/installed
@@ -104,12 +105,12 @@ $(SOAK_NEXTEST_PARTS): soak-%: $(PROGRAM) test-build $(TOOLS)/nextest
 	TIDEGATE_BIN=$(abspath $(PROGRAM)) cargo nextest run $(SOAK_BUILD) --tests --profile soak \
 		-E '$(SOAK_FILTER.$*)'
 
-test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## test: Install the manifests on a control plane of Kubernetes, and make Pods nodes; needs root
-	.ci/needs test kubernetes
-	if [ $$(id -u) = 0 ] && [ -e $(KUBERNETES) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
-		KUBE_BIN=$(TOOLS)/kubernetes/bin TIDEGATE_BIN=$(TARGET)/debug/tidegate $(PYTHON_BIN)/pytest -x -p no:cacheprovider tests/clouds/test_kubernetes.py; \
+test-kubernetes: $(if $(NAMED_PROGRAM),,program) $(KUBERNETES) $(PYTHON_TOOLS) ## test: Install the manifests on Kubernetes with a real kubelet, and make Pods nodes; needs root and cgroup v1
+	.ci/needs test
+	if [ $$(id -u) = 0 ] && [ -e $(KUBERNETES) ] && [ -d /sys/fs/cgroup/memory ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
+		KUBE_TOOLS=$(TOOLS)/kubelet TIDEGATE_BIN=$(FULL_PROGRAM) $(PYTHON_BIN)/pytest -x -p no:cacheprovider tests/clouds/test_kubernetes.py; \
 	else \
-		echo "tests/clouds/test_kubernetes.py: it needs root, and Kubernetes from micromamba" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
+		echo "tests/clouds/test_kubernetes.py: it needs root, cgroup v1, Kubernetes from micromamba and Debian's containerd" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
 
 test-trainers: program $(TOOLS)/trainers/installed ## test: Evict trainings with the real Trainer, Lightning, torchrun, Keras, Optuna and Orbax (ONLY=lightning selects some)
@@ -132,8 +133,10 @@ $(TOOLS)/serving/installed: tests/requirements-serving.txt | $(PYTHON_TOOLS)
 
 $(KUBERNETES):
 	micromamba create --quiet --yes --prefix $(@D) --override-channels --channel conda-forge \
-		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 && touch $@ || \
-		echo "Kubernetes cannot be installed by micromamba; its test is skipped" >&2
+		kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-node=1.34.3 etcd=3.4.16 python=3.12 grpcio=1.80.0 && \
+		cd $(@D) && { apt-get download -qq $(CONTAINER_RUNTIME) || { apt-get update -qq && apt-get download -qq $(CONTAINER_RUNTIME); }; } && \
+		for package in *.deb; do dpkg-deb --extract $$package .; done && touch installed || \
+		echo "Kubernetes or its container runtime cannot be fetched; its test is skipped" >&2
 
 $(TOOLS)/cloud-image/installed: tests/clouds/cloud_init/make_image.sh | $(PYTHON_TOOLS)
 	.ci/needs cloud-image
