@@ -42,9 +42,10 @@ CLIENT_STORIES := binary(stories) and test(/^(runs|transfers|interactive_access|
 FULL_PROGRAM := $(abspath $(or $(NAMED_PROGRAM),$(TARGET)/debug/tidegate))
 LAPTOP_TESTS := TIDEGATE_BIN=$(FULL_PROGRAM) $(PYTHON_BIN)/pytest -p no:cacheprovider -c python/pyproject.toml tests/laptop
 
-test-laptop-stories: client test-build $(TOOLS)/nextest
+test-laptop-stories: client $(if $(NAMED_PROGRAM),,program) $(TOOLS)/nextest
 	.ci/needs test
-	TIDEGATE_BIN=$(FULL_PROGRAM) TIDEGATE_CLIENT_BIN=$(LINUX_CLIENT) $(NEXTEST_RUN) -E '$(CLIENT_STORIES)'
+	TIDEGATE_BIN=$(FULL_PROGRAM) TIDEGATE_CLIENT_BIN=$(LINUX_CLIENT) \
+		cargo nextest run --locked --workspace --test stories --test-threads $(TEST_THREADS) -E '$(CLIENT_STORIES)'
 
 test-laptop-linux: client $(if $(NAMED_PROGRAM),,program) $(PYTHON_TOOLS)
 	TIDEGATE_CLIENT_BIN=$(LINUX_CLIENT) $(LAPTOP_TESTS)
