@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tidegate_tests::wait;
 
 use super::{Student, ensure_says, start_lab};
 
@@ -121,9 +120,9 @@ fn code_from_a_running_session_has_the_file_that_was_just_saved() -> Result<()> 
     {
         ann.start(name, options)?;
 
-        // In the first moment of a session, its node cannot copy its files yet.
         ann.type_in(name, "echo 1 >train.py")?;
-        wait::until("the first copy", || Ok((create_code(&ann, &wanted)?["files"] == 1).then_some(())))?;
+        let code = create_code(&ann, &wanted)?;
+        assert_eq!(code["files"], 1, "in the first moment of the session: {code}");
 
         // A log is otherwise copied only after ten seconds.
         ann.type_in(name, "echo 22 >results.csv")?;

@@ -510,7 +510,9 @@ pub(super) struct RequestCopy(pub(super) Fence);
 impl Handler<RequestCopy> for AgentActor {
     type Result = MessageResult<RequestCopy>;
 
-    fn handle(&mut self, RequestCopy(fence): RequestCopy, _: &mut Context<AgentActor>) -> Self::Result {
+    fn handle(&mut self, RequestCopy(fence): RequestCopy, ctx: &mut Context<AgentActor>) -> Self::Result {
+        // A command that has started since the last tick has nothing yet that would copy its files.
+        self.watch_running(&ctx.address());
         MessageResult(self.preparer.checkpoints.request_copy(fence))
     }
 }
