@@ -104,7 +104,7 @@ pub(crate) async fn load_interruptions(app: &App, slot: Slot) -> Result<Interrup
             Some(ElementState::Waiting(tries)) => (tries, None),
             Some(ElementState::Placed(fence)) => match core.state().attempt(fence) {
                 Some(attempt) => {
-                    let saved = Some(attempt.saved).filter(|saved| *saved != attempt.placed);
+                    let saved = attempt.find_stored_save();
                     (attempt.tries, saved.map(|saved| core.cluster_now().since(saved)))
                 }
                 None => return Interruptions::default(),

@@ -410,6 +410,9 @@ pub struct Attempt {
     /// Whether an operator has ended the grace period.
     #[serde(default)]
     pub is_killed: bool,
+    /// The time at which the last save was stored, if the node has given that save an earlier time.
+    #[serde(default)]
+    pub stored: Option<Millis>,
 }
 
 impl Attempt {

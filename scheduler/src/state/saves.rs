@@ -34,6 +34,12 @@ impl Run {
 }
 
 impl Attempt {
+    /// Returns the time at which the attempt's last save was stored. Use this to report on saves: a node makes a save seem
+    /// older if no run should be stopped at it.
+    pub fn find_stored_save(&self) -> Option<Millis> {
+        self.stored.or((self.saved > self.placed).then_some(self.saved))
+    }
+
     /// Returns the time of the attempt's last save, even if that is still being uploaded: a stop lets the upload finish.
     pub(crate) fn find_last_save(&self) -> Option<Millis> {
         self.captured.or((self.saved > self.placed).then_some(self.saved))

@@ -110,7 +110,7 @@ impl State {
         let Some(attempt) = self.attempt(fence) else { return SpentTime::default() };
         let lengths = self.stalls.get(&fence).map(|stalls| stalls.lengths(attempt.saved, now.max(self.now)));
         let lengths = lengths.unwrap_or_default();
-        let saved = (attempt.saved > attempt.placed).then(|| self.wall_of(attempt.saved));
+        let saved = attempt.find_stored_save().map(|stored| self.wall_of(stored));
         SpentTime { saved, stalled: lengths.total, stalled_since_save: lengths.since_save }
     }
 

@@ -102,6 +102,7 @@ layout!(Attempt always { slot, node, resources, devices, tries, placed, until, s
     stated_until if stated_until.is_some(),
     captured if captured.is_some(),
     is_killed if *is_killed,
+    stored if stored.is_some(),
 });
 
 layout!(Checkpoint always { fence, content } then {

@@ -325,6 +325,9 @@ pub const SORTED_REFUSALS: u32 = 7;
 /// The first machine version in which people have [homes](crate::asset::AssetKind::HOME) for their sessions.
 pub const SESSION_HOMES: u32 = 7;
 
+/// An attempt has the time at which its last save was stored, besides the time that its node gives the save.
+pub const STORED_SAVE_TIMES: u32 = 7;
+
 /// The first machine version in which a pruned pool keeps its machines, and a removed budget keeps its period's use.
 pub const REVERSIBLE_POLICIES: u32 = 7;
 

@@ -206,6 +206,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) {
         let now = self.now;
+        let keeps_stored_time = self.version() >= version::STORED_SAVE_TIMES;
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
         let previous @ Attempt { slot, node, .. } = attempt.clone();
         let Some(run) = self.runs.get_mut(slot.run) else { return };
@@ -221,6 +222,7 @@ impl State {
         }
         if is_save && (is_new || attempt.saved == attempt.placed) {
             attempt.saved = saved;
+            attempt.stored = (keeps_stored_time && saved != now).then_some(now);
         }
         let kept = &mut extras.checkpoints;
         if mutants::is(Mutant::KeepFirstCheckpoint) && kept.contains_key(&slot.element) {

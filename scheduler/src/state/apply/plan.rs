@@ -208,6 +208,7 @@ impl State {
             stated_until,
             is_killed: false,
             captured: None,
+            stored: None,
         };
         self.add_use(&attempt);
         self.attempts.insert(fence, attempt);

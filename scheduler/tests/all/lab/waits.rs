@@ -105,6 +105,19 @@ fn a_run_yields_before_the_upload_of_a_fresh_save_and_never_for_a_snapshot() {
 }
 
 #[test]
+fn a_save_that_is_too_old_to_yield_at_is_reported_with_the_time_at_which_it_was_stored() {
+    let mut cluster = create_yielding_lab(1);
+    submit(&mut cluster, build_job("long", "ann", 1));
+    let (node, fence) = cluster.attempt_of("long");
+    cluster.advance(Millis::seconds(10));
+    cluster.step(Input::Worker { node, message: FromWorker::SaveCaptured { fence, age: TURN } });
+    cluster.step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content: ContentId([1; 32]) } });
+
+    let state = cluster.core.state();
+    assert_eq!(state.spent(fence, state.now()).saved, Some(state.wall()));
+}
+
+#[test]
 fn a_gang_does_not_yield_before_rank_0_has_saved() {
     let mut cluster = create_yielding_lab(2);
     submit(&mut cluster, build_gang("long", "ann", 2, 1));
