@@ -111,7 +111,8 @@ fn a_save_that_is_too_old_to_yield_at_is_reported_with_the_time_at_which_it_was_
     let (node, fence) = cluster.attempt_of("long");
     cluster.advance(Millis::seconds(10));
     cluster.step(Input::Worker { node, message: FromWorker::SaveCaptured { fence, age: TURN } });
-    cluster.step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content: ContentId([1; 32]) } });
+    cluster
+        .step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content: ContentId([1; 32]) } });
 
     let state = cluster.core.state();
     assert_eq!(state.spent(fence, state.now()).saved, Some(state.wall()));
