@@ -31,7 +31,7 @@ INFERENCE_SERVER := $(TOOLS)/inference/installed
 AZURE_SDK := $(TOOLS)/azureml/installed
 
 # Servers from Debian that some tests start: a registry of container images, and Prometheus.
-SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
+SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus $(TOOLS)/bin/nginx
 
 # rclone and SeaweedFS from conda-forge; Debian's rclone is too old.
 STORES := $(TOOLS)/bin/weed
@@ -88,7 +88,7 @@ test: $(TOOLS)/nextest ## first: Build and run the tests; prints how long each p
 	.ci/needs test
 	.ci/phases test-build test-run+test-simulations+test-seeds+test-doc+test-releases
 
-test-clients: client-tools ## test: Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
+test-clients: client-tools ## test: Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, nginx, Python, MLflow, generated clients
 	.ci/needs test clients java node browser
 	.ci/phases test-build test-clients-run test-python+test-azure-sdk+test-portal
 
@@ -316,7 +316,7 @@ $(NOMAD):
 	micromamba create --quiet --yes --prefix $(TOOLS)/nomad --override-channels --channel conda-forge nomad=1.11.3 || \
 		echo "Nomad cannot be installed by micromamba; the comparison with it is skipped" >&2
 
-bench: $(STORES) $(SERVERS) $(TOOLS)/bin/nginx $(NOMAD) $(TOOLS)/slurm/installed ## search: Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
+bench: $(STORES) $(SERVERS) $(NOMAD) $(TOOLS)/slurm/installed ## search: Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
 	.ci/needs test clients venv node browser
 	$(MAKE) --no-print-directory $(PORTAL_TOOLS) && $(PORTAL) npm run --silent compile-tests
 	cargo build --release --locked -p tidegate -p tidegate-bench
@@ -373,7 +373,7 @@ $(TYPESCRIPT):
 		ln -sf ../typescript/node_modules/.bin/tsc $@ || echo "TypeScript cannot be installed; its test is skipped" >&2
 
 # A package is only unpacked: installing it would start its server for the whole network.
-$(SERVERS) $(TOOLS)/bin/nginx:
+$(SERVERS):
 	mkdir -p $(TOOLS)/bin $(TOOLS)/$(@F)
 	cd $(TOOLS)/$(@F) && if { apt-get download -qq $(@F) || { apt-get update -qq && apt-get download -qq $(@F); }; } && \
 		dpkg-deb --extract $(@F)_*.deb .; then \

@@ -22,7 +22,7 @@ declare -A completions=(
 )
 
 if [ "$2" = --remove ]; then
-  rm -f "$program" "$man"/tidegate{,-*}.1 "${completions[@]}" "$root"/share/tidegate/{alerts.yml,dashboard.json,gpu-dashboard.json}
+  rm -f "$program" "$man"/tidegate{,-*}.1 "${completions[@]}" "$root"/share/tidegate/{alerts.yml,dashboard.json,gpu-dashboard.json,nginx.conf}
   for unit in "$(dirname "$0")"/*.service; do rm -f "$units/${unit##*/}"; done
   exit
 fi
@@ -40,7 +40,7 @@ for shell in "${!completions[@]}"; do
   "$program" completions "$shell" >"${completions[$shell]}"
 done
 
-install -D -m 644 -t "$root/share/tidegate" "$(dirname "$0")"/monitoring/*
+install -D -m 644 -t "$root/share/tidegate" "$(dirname "$0")"/{monitoring,proxy}/*
 
 mkdir -p "$units"
 for unit in "$(dirname "$0")"/*.service; do

@@ -49,6 +49,50 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Elections are frequent: look at the network and the disks of the controllers."
+      - alert: TidegateUnfitToLead
+        expr: tidegate_fit_to_lead == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The controller at {{ $labels.instance }} is not fit to lead."
+      - alert: TidegateControllersFarApart
+        expr: max by (job) (tidegate_round_trip_seconds) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A round trip between the controllers takes {{ $value }} seconds: look at their network and their load."
+      - alert: TidegateSubmissionsSlow
+        expr: >-
+          histogram_quantile(0.9, sum by (job, le)
+            (rate(tidegate_request_duration_seconds_bucket{method="POST", route="/api/v1/runs"}[10m]))) > 2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "One submission in ten takes more than two seconds."
+      - alert: TidegateControllerMemoryHigh
+        expr: tidegate_memory_resident_bytes / tidegate_memory_size_bytes > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The controller at {{ $labels.instance }} uses most of its machine's memory. Lower `retention.runs`, or add memory."
+      - alert: TidegateBackupOld
+        expr: time() - max by (job) (tidegate_backup_timestamp_seconds) > 2 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has sent no complete backup for two days."
+      - alert: TidegateAttemptsStuck
+        expr: max by (job, workspace, pool) (tidegate_stuck_attempts) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pool {{ $labels.pool }} has {{ $value }} stuck attempts."
+      - alert: TidegateConditionLasts
+        expr: max by (job, kind, subject) (tidegate_condition{result="failed"}) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} has had the condition {{ $labels.kind }} for half an hour."
       - alert: TidegateNodeSilent
         expr: sum by (job, workspace, pool) (tidegate_pool_nodes{state=~"silent|unusable"}) > 0
         for: 2m

@@ -371,6 +371,8 @@ def _parse_refusal(server: str, response: httpx.Response, payload: bytes) -> Ref
         problem = json.loads(payload)
         return Refused(problem["detail"], problem)
     detail = f"{server} has answered {response.status_code} {response.reason_phrase}: {payload[:500].decode(errors='replace')}"
+    if response.status_code == 413:
+        detail = f"the reverse proxy at {server} refuses the request as too large; an operator must lift its limit"
     return Refused(
         detail, {"type": "about:blank", "title": response.reason_phrase, "status": response.status_code, "detail": detail}
     )

@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::faults::{Paused, Reach};
 use crate::{CommandResult, TestCluster, TestHome, wait};
 
 /// A machine with running agents. It leaves the cluster when it is dropped.
@@ -87,6 +88,11 @@ impl FolderMachine {
         self.agents = self.place.build_command(tidegate, "run").stdout(Stdio::null()).spawn()?;
         self.leave = self.place.build_command(tidegate, "leave");
         Ok(())
+    }
+
+    /// Freezes all processes of the machine until the result is dropped.
+    pub fn pause(&self) -> Result<Paused> {
+        Paused::pause(self.agents.id().cast_signed(), Reach::WithChildren)
     }
 
     fn join_with_driver(

@@ -4,4 +4,5 @@ mod batch_ai;
 mod clouds;
 mod distributed;
 pub(crate) mod mlflow;
+mod proxy;
 mod rest_client;

@@ -1,6 +1,7 @@
 //! An operator sees trouble: `tidegate doctor`, the metrics and the logs.
 
 mod clients;
+mod conditions;
 mod portal;
 
 use anyhow::{Context, Result, ensure};

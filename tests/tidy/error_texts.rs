@@ -24,6 +24,7 @@ const BOUNDARIES: &[&str] = &[
     "nodes/api/src/asset/schedule.rs",
     "nodes/api/src/problem.rs",
     "nodes/cli/src/older_server.rs",
+    "nodes/gateway/src/routes/cluster/metrics/health.rs",
     "nodes/wire/src/note.rs",
     "scheduler/types/src/refusal/rule.rs",
 ];

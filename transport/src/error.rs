@@ -73,7 +73,10 @@ pub enum RefusedServer {
     /// node or controller collect the tokens of clients.
     #[error("the certificate is that of a cluster's node, not of a server for clients")]
     NotAServer,
-    #[error("the server does not present the authority of a Tidegate cluster")]
+    #[error(
+        "the server does not present the authority of a Tidegate cluster, so a reverse proxy or another program answers \
+         there. Joining, and a login by fingerprint, need the address of a controller itself"
+    )]
     NotOfCluster,
 }
 

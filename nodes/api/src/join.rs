@@ -217,6 +217,9 @@ pub struct ControllerMember {
     pub bundle: Value,
     /// The clients' token, which is the same for all controllers.
     pub clients_token: String,
+    /// Whether the controller only receives the log, and never votes.
+    #[serde(default)]
+    pub is_learner: bool,
 }
 
 /// A machine's request for new certificates, or to leave. It needs no client token.

@@ -11,11 +11,13 @@
 //! Within `/api/v1` a release may add keys and never removes one. Clients must ignore keys that they do not know.
 
 mod advice;
+mod amounts;
 mod asset;
 mod booking;
 mod configuration;
 mod controller;
 mod damage;
+mod diagnosis;
 mod exec;
 mod folder;
 mod gpu;
@@ -50,6 +52,7 @@ mod webhook;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
+pub use amounts::{format_count, format_dollars, format_size};
 pub use asset::batch::{BatchDefaults, BatchDeploymentDefinition, BatchEndpointDefinition, BatchInvocation};
 pub use asset::data::{
     DataCopied, DataCopy, DataDefinition, DataEntry, DataLineage, DataListing, DataOrigin, DataUse,
@@ -73,6 +76,10 @@ pub use controller::{
 };
 pub use damage::{
     DamageView, DamagedFileView, DamagedFiles, LossAcknowledgement, LossesAcknowledged, RepairState,
+};
+pub use diagnosis::{
+    CONTROLLER_CLOCK, ConditionRecord, ConditionView, ControllerResponse, Diagnosis, MachineGrouping,
+    Severity, describe_spent_budget, diagnose, report_full_workspace,
 };
 pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STDOUT_BYTE, TerminalSize};
 pub use folder::UploadedFolder;
@@ -168,6 +175,4 @@ pub use user::{
 };
 pub use vitals::{BlockageSubject, BlockageView, DiskView, NodeVitalsView, ReconcilerView, VitalsView};
 pub use webhook::{WebhookDefinition, WebhookFormat, WebhookStatus, WebhookTest};
-pub use workspace::{
-    StorageItemView, StorageLimitPut, StorageView, WorkspaceLimits, WorkspaceView, format_size,
-};
+pub use workspace::{StorageItemView, StorageLimitPut, StorageView, WorkspaceLimits, WorkspaceView};

@@ -106,6 +106,10 @@ pub struct VitalsView {
     /// The stalled runs of each pool.
     #[serde(default)]
     pub stalls: Vec<crate::PoolStalls>,
+    /// When the last complete backup that the controller knows of was sent, in seconds since the Unix epoch. Null if it
+    /// knows of none.
+    #[serde(default)]
+    pub last_backup: Option<i64>,
 }
 
 /// One of a controller's background loops, such as the one that submits the runs of schedules.

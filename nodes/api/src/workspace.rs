@@ -77,15 +77,3 @@ pub struct StorageItemView {
     /// run.
     pub bytes: u64,
 }
-
-/// Formats `bytes` in the largest binary unit that fits, such as `1.5 MiB`.
-pub fn format_size(bytes: u64) -> String {
-    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < units.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", units[unit]) }
-}

@@ -163,7 +163,7 @@ pub(crate) enum CliCommand {
     /// Show the state of the server
     Status,
     /// Diagnose problems in the cluster, and suggest fixes
-    Doctor,
+    Doctor(doctor::DoctorArgs),
     /// Back up and restore the cluster
     #[command(subcommand)]
     Backup(BackupCommand),
@@ -325,7 +325,7 @@ impl Cli {
             CliCommand::Logout => login::logout(global),
             CliCommand::Context(context) => context.run(format, global),
             CliCommand::Azureml(azureml) => azureml.run(format, &client()?),
-            CliCommand::Doctor => doctor::run(format, &client()?),
+            CliCommand::Doctor(doctor) => doctor.run(format, &client()?),
             CliCommand::Status => status::run(format, &client()?),
             CliCommand::Backup(backup) => backup.run(format, global),
             CliCommand::Drain(drain) => drain.run(format, &client()?),

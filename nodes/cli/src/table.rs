@@ -8,8 +8,8 @@ use fit::TableColumn;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
-pub(crate) use tidegate_api::format_size as size;
 use tidegate_api::{ElementCounts, Timestamp};
+pub(crate) use tidegate_api::{format_count as count, format_size as size};
 pub(crate) use tidegate_types::duration::span;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -120,11 +120,6 @@ pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a str, Option<String>
         format!("{name:width$}{}", value.replace('\n', &format!("\n{:width$}", "")))
     };
     pairs.iter().map(line).collect::<Vec<_>>().join("\n")
-}
-
-/// Formats `number` with `noun` in the singular or plural: `1 node`, `3 nodes`.
-pub(crate) fn count(number: usize, noun: &str) -> String {
-    if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
 /// Formats the time from `from` until `to`, or until now if `to` is `None`. Returns `-` if `from` is unknown.

@@ -103,6 +103,17 @@ pub enum ConnectFailure {
     Connection { server: String, cause: ConnectCause },
     #[error("{server} is not a Tidegate server: it answers {status}")]
     OtherProgram { server: String, status: StatusCode },
+    /// A web server that names itself `proxy` has refused the request.
+    #[error(
+        "{server} is not a Tidegate server, or the reverse proxy there ({proxy}) has refused the request: it answers \
+         {status}; see docs/operate/proxy.md"
+    )]
+    Proxy { server: String, proxy: String, status: StatusCode },
+    #[error(
+        "the reverse proxy at {server} refuses the request as too large; an operator must lift its limit, which nginx \
+         calls `client_max_body_size`: see docs/operate/proxy.md"
+    )]
+    ProxyLimit { server: String },
     #[error("the answer of {server} is not from a compatible Tidegate server: {cause}")]
     Incompatible { server: String, cause: serde_json::Error },
     #[error("no controller answers at {servers}: all refuse connections")]

@@ -274,6 +274,8 @@ impl RequestSender {
         let status = response.status();
         let is_temporary = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS].contains(&status);
         let can_retry = is_temporary && response.headers().contains_key(header::RETRY_AFTER);
+        let proxy = response.headers().get(header::SERVER).and_then(|name| name.to_str().ok());
+        let proxy = proxy.map(|name| format!("{name:.40}"));
         let body = response
             .into_body()
             .into_with_config()
@@ -294,9 +296,15 @@ impl RequestSender {
                 let cause = format!("a proxy in front of it answers {status}");
                 ServerFailure::Unreachable(ClientError::unreachable(server, cause))
             }
-            Err(_) => ServerFailure::Final(
-                ConnectFailure::OtherProgram { server: server.to_owned(), status }.into(),
-            ),
+            Err(_) => {
+                let server = server.to_owned();
+                let failure = match proxy {
+                    _ if status == StatusCode::PAYLOAD_TOO_LARGE => ConnectFailure::ProxyLimit { server },
+                    Some(proxy) => ConnectFailure::Proxy { server, proxy, status },
+                    None => ConnectFailure::OtherProgram { server, status },
+                };
+                ServerFailure::Final(failure.into())
+            }
         }
     }
 
@@ -348,9 +356,12 @@ impl RequestSender {
             }
             _ => ConnectAdvice::None,
         };
-        // Try other servers only if this controller may be the only one without the new CA. Other trust errors would
-        // recur.
-        let try_others = matches!(advice, ConnectAdvice::LoginAgain(_)) && self.has_several();
+        // Try other servers only if this one may be the only one without the new CA, or behind a proxy. Other trust
+        // errors would recur.
+        let is_stranger =
+            matches!(reason.downcast_ref(), Some(WebError::Refused(RefusedServer::NotOfCluster)));
+        let try_others =
+            (is_stranger || matches!(advice, ConnectAdvice::LoginAgain(_))) && self.has_several();
         let failure = ClientError::Untrusted { server: server.to_owned(), reason, advice };
         if try_others { ServerFailure::Refusing(failure) } else { ServerFailure::Final(failure) }
     }

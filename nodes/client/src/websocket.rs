@@ -92,7 +92,11 @@ impl Client {
             return Err(match serde_json::from_slice::<Problem>(&response.rest) {
                 Ok(problem) => problem.into(),
                 Err(_) => {
-                    ClientError::unreachable(server, format!("it answers {} to a WebSocket", response.status))
+                    let cause = format!(
+                        "it answers {} to a WebSocket; a reverse proxy there must pass them",
+                        response.status
+                    );
+                    ClientError::unreachable(server, cause)
                 }
             });
         }

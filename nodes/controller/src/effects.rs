@@ -147,10 +147,11 @@ impl Effects {
         if let What::Submitted { submit, .. } = &event.what {
             self.handles.job_specs.put(submit.digest, &submit.body);
         }
+        let event: Arc<Event> = Arc::from(event);
         if self.pools.leads() {
             self.handles.process.events.count(&event.what);
+            self.handles.process.incidents.offer(&event);
         }
-        let event: Arc<Event> = Arc::from(event);
         self.handles.history_writer.do_send(RecordEvent(event.clone()));
         // Sending fails when nothing subscribes to events.
         drop(self.handles.events.send(event));

@@ -1,9 +1,11 @@
 //! Status information about this controller's process and the leader's process that is not part of the core's state.
 
 pub(crate) mod blockages;
+pub(crate) mod incidents;
 
 use crate::vitals::EventCounters;
 use blockages::PendingWork;
+use incidents::IncidentQueue;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -46,6 +48,7 @@ pub(crate) struct Process {
     started: Instant,
     data: PathBuf,
     pub(crate) events: EventCounters,
+    pub(crate) incidents: IncidentQueue,
     pending: PendingWork,
     /// Whether the server exits when the current drain completes. If so, no client may cancel the drain.
     pub(crate) is_ending: AtomicBool,
@@ -61,6 +64,7 @@ impl Process {
             started: Instant::now(),
             data: data.to_owned(),
             events: EventCounters::default(),
+            incidents: IncidentQueue::default(),
             pending: PendingWork::default(),
             is_ending: AtomicBool::new(false),
             round_trip_ms: AtomicU64::new(0),

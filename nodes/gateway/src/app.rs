@@ -1,11 +1,13 @@
 //! State that all request handlers share.
 
 use crate::caller::Caller;
+use crate::conditions::RecordedConditions;
 use crate::config::GatewayConfig;
 use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, stopping};
 use crate::routes::azureml::blob::{LastListings, upload::OpenUploads};
+use crate::routes::cluster::metrics::requests::RequestDurations;
 use crate::routes::runs::lend::WaitingAttempts;
 use crate::routes::runs::list::blocks::RunBlockCache;
 use std::net::SocketAddr;
@@ -38,6 +40,8 @@ pub(crate) struct App {
     pub(crate) listings: LastListings,
     pub(crate) waiting: WaitingAttempts,
     pub(crate) run_blocks: RunBlockCache,
+    pub(crate) conditions: RecordedConditions,
+    pub(crate) request_durations: RequestDurations,
     /// The lowest ID for a Slurm job that this controller has not handed out.
     pub(crate) next_job_number: Mutex<u32>,
     /// The URL for clients on this machine.
@@ -75,6 +79,8 @@ impl App {
             listings: LastListings::default(),
             waiting: WaitingAttempts::default(),
             run_blocks: RunBlockCache::default(),
+            conditions: RecordedConditions::load(services.controller.folder()),
+            request_durations: RequestDurations::default(),
             next_job_number: Mutex::default(),
             services,
             config,

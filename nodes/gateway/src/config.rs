@@ -1,7 +1,7 @@
 //! Configuration of the gateway.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_admission::DataRules;
@@ -19,6 +19,8 @@ pub struct GatewayConfig {
     pub names: Vec<String>,
     /// The domain, in lower case, under which each notebook gets a host name. `None` if notebooks are off.
     pub notebook_domain: Option<String>,
+    /// The addresses of the reverse proxies whose `X-Forwarded-For` is believed.
+    pub trusted_proxies: Vec<IpAddr>,
     pub limits: BodyLimits,
     /// The GPUs that the server's own machine offers, as they were at its start.
     pub own_gpus: Vec<GpuRecord>,
@@ -54,6 +56,7 @@ impl GatewayConfig {
             token: token.into(),
             names: Vec::new(),
             notebook_domain: None,
+            trusted_proxies: Vec::new(),
             limits: BodyLimits::default(),
             own_gpus: Vec::new(),
             outside: OutsideAccess::default(),

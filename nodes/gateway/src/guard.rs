@@ -7,6 +7,7 @@
 mod credential;
 mod host;
 mod permit;
+pub(crate) mod proxies;
 pub(crate) mod refusals;
 mod request_rate;
 mod rights;

@@ -23,6 +23,7 @@ mod local_routes;
 mod request_head;
 mod run_requests;
 
+pub(crate) use forward::fetch_json;
 pub(crate) use forwarded_requests::ForwardedRequests;
 pub(crate) use local_routes::LocalRoutes;
 pub(crate) use request_head::RequestHead;
@@ -40,15 +41,16 @@ use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
 use local_routes::ControllerReply;
 use tidegate_controller::{LEADER_TIMEOUT, LeaderWatch, NotCaughtUp};
 use tidegate_scheduler::sorting::CompactSort;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// The paths that every controller serves itself, even if it knows no leader.
-const LOCAL_PATHS: [&str; 14] = [
+const LOCAL_PATHS: [&str; 15] = [
     "/healthz",
     "/readyz",
     "/openapi.json",
     "/api/v1/program",
     "/api/v1/vitals",
+    "/api/v1/conditions",
     "/metrics",
     "/api/v1/sessions",
     "/api/v1/sessions:code",
@@ -100,7 +102,13 @@ async fn handle_guarded(
         RelayedRequest { app, routes, request: &request, permit: &permit }.run_while_disk_works(body).await
     };
     let user = request.caller.as_ref().map(Caller::user);
-    permit.pass(user, &request.headers, body, route.is_none_or(table::Route::only_reads), respond).await
+    let started = Instant::now();
+    let response =
+        permit.pass(user, &request.headers, body, route.is_none_or(table::Route::only_reads), respond).await;
+    if let Some(route) = route {
+        app.request_durations.add(route, started.elapsed());
+    }
+    response
 }
 
 fn permit_for(

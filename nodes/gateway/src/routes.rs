@@ -25,8 +25,8 @@ use access::{audit, secrets, sign_in, storage, teams, usage, user_tokens, users,
 use actix_web::HttpResponse;
 use assets::{endpoints, models, schedules, webhooks};
 use cluster::{
-    backup, ca, configuration, controllers, drain, health, join, losses, metrics, program, status, tokens,
-    vitals,
+    backup, ca, conditions, configuration, controllers, drain, health, join, losses, metrics, program,
+    status, tokens, vitals,
 };
 use content::{blobs, folders};
 use pools::{bookings, costs, nodes, providers, quotas, run_quotas, shares, sizes};
@@ -123,7 +123,7 @@ fn by_role() -> Vec<Route> {
 /// Returns the routes that need a role in the whole cluster, followed by those of assets and of other products' APIs.
 fn list_cluster_routes() -> Vec<Route> {
     table::routes! {
-        InCluster(Reader) => [providers::list, vitals::vitals, metrics::metrics, configuration::show],
+        InCluster(Reader) => [providers::list, vitals::vitals, conditions::list, metrics::metrics, configuration::show],
         InCluster(Operator) => [
             quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,
             providers::boot_log, storage::set_limit,

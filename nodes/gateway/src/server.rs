@@ -4,7 +4,7 @@ use crate::app::App;
 use crate::body_pace::abandon;
 use crate::caller::Caller;
 use crate::config::{GatewayConfig, HttpsConfig, ListenError};
-use crate::guard::refusals;
+use crate::guard::{proxies, refusals};
 use crate::https::{self, Connections, PortCertificates};
 use crate::problem::{ApiError, internal};
 use crate::relay::{self, ForwardedRequests, LocalRoutes};
@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_admission::shares::budgets::BLOCKING_THREADS;
 use tidegate_controller::Controller;
-use tidegate_reconcile::{CertificateRenewal, Services};
+use tidegate_reconcile::{CertificateRenewal, OtherLoop, Services};
 use tracing::Instrument;
 
 /// The server's connection settings. Two worker threads are enough, because slow work runs on other threads.
@@ -142,6 +142,8 @@ pub struct Gateway {
     /// The renewal of the HTTPS certificate, which the caller also passes to the reconcilers. `None` unless the port
     /// serves HTTPS.
     pub renewal: Option<CertificateRenewal>,
+    /// The loop that logs and records the conditions of the cluster, which the caller starts beside the reconcilers.
+    pub conditions: OtherLoop,
 }
 
 impl Gateway {
@@ -172,6 +174,9 @@ impl Gateway {
         // The listener stays open, so clients that connect during the handover wait in its backlog.
         drop(startup_responder);
         let services = app.services.clone();
+        let watched = app.clone();
+        let conditions: OtherLoop =
+            Box::new(move || Box::pin(crate::conditions::keep_watching(watched.clone())));
         let routes = move || {
             actix_web::App::new()
                 .app_data(app.clone())
@@ -180,6 +185,7 @@ impl Gateway {
                 .wrap(middleware::from_fn(routes::portal::for_browsers))
                 .wrap(middleware::from_fn(refusals::audit))
                 .wrap(middleware::from_fn(crate::notebooks::intercept))
+                .wrap(middleware::from_fn(proxies::replace_peer))
                 .default_service(web::route().to(relay::relay))
         };
         let server = match &certificates {
@@ -209,7 +215,7 @@ impl Gateway {
             forwarded_requests.stop();
             ended
         };
-        Ok(Gateway { address, url, handle, services, renewal, server: Box::pin(server) })
+        Ok(Gateway { address, url, handle, services, renewal, conditions, server: Box::pin(server) })
     }
 }
 

@@ -2,11 +2,11 @@
 
 use crate::app::App;
 use crate::problem::ApiError;
-use tidegate_api::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, NodeView};
+use tidegate_api::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, NodeView, format_size};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::{Fence, NodeId, Slot};
 use tidegate_wire::note::{Note, NoteKind};
-use tidegate_wire::usage::{AttemptUsage, Gauge, GpuReading, GpuUsage};
+use tidegate_wire::usage::{AttemptUsage, FinishStep, Gauge, GpuReading, GpuUsage};
 
 /// Returns the current resource usage of the attempt `fence` on `node`, or `None` if there is no sample.
 pub(crate) fn running(app: &App, node: NodeId, fence: Fence) -> Option<AttemptUseView> {
@@ -26,6 +26,9 @@ pub(crate) async fn add_live_notes(app: &App, slot: Slot, notes: &mut Vec<String
     };
     for (element, fence, node) in app.read(list_attempts).await? {
         let Some(sample) = app.controller.node_sample(node) else { continue };
+        if element == slot.element {
+            notes.extend(sample.finishing.get(&fence.0).copied().map(describe_finish_step));
+        }
         for Note { kind, text } in sample.list_notes(fence.0) {
             let is_own = element == slot.element || kind == NoteKind::Misconfigured;
             let line = if is_own { text } else { format!("element {element}: {text}") };
@@ -35,6 +38,20 @@ pub(crate) async fn add_live_notes(app: &App, slot: Slot, notes: &mut Vec<String
         }
     }
     Ok(())
+}
+
+fn describe_finish_step(step: FinishStep) -> String {
+    let activity = match step {
+        FinishStep::CheckingGpus => "checks the GPUs, because the command has failed".to_owned(),
+        FinishStep::WritingDatastores => "writes its outputs to their datastores".to_owned(),
+        FinishStep::StoringCheckpoint => "stores its last checkpoint".to_owned(),
+        FinishStep::ReadingResults => "reads its results, to find out which are new".to_owned(),
+        FinishStep::Uploading { sent, total } => {
+            format!("uploads its results: {} of {}", format_size(sent), format_size(total))
+        }
+        FinishStep::CheckingNode => "runs the operator's health check".to_owned(),
+    };
+    format!("its command has ended, and its node {activity}")
 }
 
 /// Converts the stored resource usage of an ended attempt to its view.

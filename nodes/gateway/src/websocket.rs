@@ -21,6 +21,13 @@ pub(crate) fn accept(
     request: &HttpRequest,
     body: web::Payload,
 ) -> Result<(HttpResponse, SocketReader, SocketSender), ApiError> {
+    let headers = request.headers();
+    if headers.contains_key("sec-websocket-key") && !headers.contains_key("upgrade") {
+        return Err(bad_request(
+            "this path needs a WebSocket, but a proxy in front of the server has removed the header `Upgrade`; let it \
+             pass WebSockets, as in docs/operate/proxy.md",
+        ));
+    }
     let mut accepted = ws::handshake(request.head())
         .map_err(|error| bad_request(format!("this path needs a WebSocket: {error}")))?;
     let (sender, waiting) = mpsc::channel(WAITING);

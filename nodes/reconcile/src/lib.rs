@@ -39,5 +39,5 @@ pub use certificates::CertificateRenewal;
 pub use error::{ReconcileError, ReconcileFault, ReconcileResult};
 pub use services::{Services, Trial};
 pub use submission::admit_request;
-pub use supervision::Reconcilers;
 pub use supervision::health::ReconcilerHealth;
+pub use supervision::{OtherLoop, Reconcilers};

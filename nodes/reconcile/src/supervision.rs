@@ -34,6 +34,9 @@ const BACK_OFF: RestartPolicy = RestartPolicy {
 /// any time.
 type LoopBody = for<'a> fn(&'a Services, &'a LoopMonitor) -> LocalBoxFuture<'a, ()>;
 
+/// The function that starts a loop of another crate.
+pub type OtherLoop = Box<dyn Fn() -> LocalBoxFuture<'static, ()>>;
+
 const ON_THE_LEADER: [(&str, LoopBody); 11] = [
     ("pipelines", |app, monitor| Box::pin(trees::lead(app, monitor))),
     ("output-checks", |app, monitor| Box::pin(trees::publishable::lead(app, monitor))),
@@ -89,6 +92,11 @@ impl Reconcilers {
             });
         }
         all
+    }
+
+    /// Starts a further loop, which the caller defines because it needs more than the services.
+    pub fn start_other(&mut self, services: &Services, name: &'static str, body: OtherLoop) {
+        self.add(services.health.register(name), async move |_| body().await);
     }
 
     fn add(&mut self, monitor: LoopMonitor, body: impl AsyncFn(LoopMonitor) + 'static) {

@@ -51,6 +51,9 @@ pub struct ControllerFile {
     /// The domain for notebooks and terminals in the portal, like `http.notebook_domain`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     http_notebook_domain: Option<String>,
+    /// The IP addresses of trusted reverse proxies, like `http.trusted_proxies`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    http_trusted_proxies: Vec<IpAddr>,
     /// The file with the clients' token, which is the same for all controllers. Default: `token` in `data`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<PathBuf>,
@@ -130,6 +133,7 @@ impl ControllerFile {
             http_certificate: clients.certificate,
             http_key: clients.key,
             http_notebook_domain: clients.notebook_domain,
+            http_trusted_proxies: clients.trusted_proxies,
             token: None,
             nodes: None,
             outside,
@@ -193,6 +197,7 @@ impl ControllerFile {
                 certificate: self.http_certificate.clone(),
                 key: self.http_key.clone(),
                 notebook_domain: self.http_notebook_domain.clone(),
+                trusted_proxies: self.http_trusted_proxies.clone(),
             },
             workers: self.workers.clone(),
             outside: self.outside,

@@ -2,7 +2,7 @@
 
 use crate::error::{InvalidSetting, ServerError};
 use serde::Deserialize;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidegate_controller::load_stored_authority;
@@ -25,6 +25,9 @@ pub struct HttpSettings {
     /// A domain whose subdomains all resolve to this server. It enables
     /// [notebooks and terminals in the portal](./portal.md#notebooks-and-terminals). Default: none.
     pub notebook_domain: Option<String>,
+    /// The IP addresses of [reverse proxies](../operate/proxy.md) whose header `X-Forwarded-For` names the client in
+    /// the audit log. Default: none.
+    pub trusted_proxies: Vec<IpAddr>,
 }
 
 impl HttpSettings {
@@ -63,5 +66,5 @@ fn is_domain(name: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
     };
-    name.contains('.') && name.split('.').all(is_label) && name.parse::<std::net::IpAddr>().is_err()
+    name.contains('.') && name.split('.').all(is_label) && name.parse::<IpAddr>().is_err()
 }

@@ -233,6 +233,7 @@ fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> Gate
         sign_in: config.sign_in,
         names: config.http.names,
         notebook_domain: config.http.notebook_domain,
+        trusted_proxies: config.http.trusted_proxies,
         program: find_served_program(&program),
         ..defaults
     }
@@ -280,7 +281,7 @@ async fn serve(
     public_url: String,
 ) -> Result<RunningServer, ServerError> {
     let token = config.token.clone();
-    let Gateway { address, url, server, handle, services, renewal } =
+    let Gateway { address, url, server, handle, services, renewal, conditions } =
         match Gateway::start(socket, config, running.controller.clone()) {
             Ok(gateway) => gateway,
             Err(error) => {
@@ -288,7 +289,8 @@ async fn serve(
                 return Err(ServerError::GatewayStart(error));
             }
         };
-    let reconcilers = Reconcilers::start(&services, renewal);
+    let mut reconcilers = Reconcilers::start(&services, renewal);
+    reconcilers.start_other(&services, "conditions", conditions);
     let (gateway_alive, held_by_gateway) = watch::channel(());
     let serving = actix_rt::spawn(async move {
         let _held = held_by_gateway;

@@ -86,7 +86,8 @@ pub const EXCLUSIVE_GPUS_PROTOCOL: u32 = 10;
 /// `GpuUsage::throttled` and `NodeSample::lone_trainers`.
 pub const GPU_SENSORS_PROTOCOL: u32 = 9;
 
-/// The first protocol version of a link in which the controller understands `NodeSample::idle_gpus`.
+/// The first protocol version of a link in which the controller understands `NodeSample::idle_gpus` and
+/// `NodeSample::finishing`.
 pub const IDLE_GPUS_PROTOCOL: u32 = 10;
 
 /// The prefix of a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but treat an

@@ -49,13 +49,32 @@ pub struct NodeSample {
     /// How long all GPUs of an attempt have been idle, by fencing number. An attempt with a busy GPU has no entry.
     #[serde(default)]
     pub idle_gpus: BTreeMap<u64, Millis>,
+    /// What each attempt whose command has ended is busy with, by fencing number.
+    #[serde(default)]
+    pub finishing: BTreeMap<u64, FinishStep>,
 }
 
 tidegate_types::layout!(NodeSample always { machine, gpus, gpu_problem, attempts } then {
     vitals if vitals.is_some(),
     lone_trainers if !lone_trainers.is_empty(),
     idle_gpus if !idle_gpus.is_empty(),
+    finishing if !finishing.is_empty(),
 });
+
+/// A step between the end of a command and its report that can take long.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FinishStep {
+    CheckingGpus,
+    WritingDatastores,
+    StoringCheckpoint,
+    ReadingResults,
+    /// The results are sent to the controllers. The numbers are bytes.
+    Uploading {
+        sent: u64,
+        total: u64,
+    },
+    CheckingNode,
+}
 
 /// Readings of the conditions that can keep a node from working. Times are seconds since 1970.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

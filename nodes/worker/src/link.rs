@@ -19,5 +19,5 @@ pub(crate) use eager_upload::{EarlySender, FinalDigests};
 pub(crate) use identity::CertificateFiles;
 pub(crate) use log_copy::{PrintingAttempts, copy_logs};
 pub(crate) use logs::{LogRequest, serve};
-pub(crate) use put::{ContentSource, FilePart, UploadContents, open_log, open_parts};
+pub(crate) use put::{ContentSource, FilePart, UploadContents, UploadProgress, open_log, open_parts};
 pub(crate) use remote::{BlobTransferError, LeaderClient, LeaderLink};

@@ -53,6 +53,7 @@ pub(crate) struct Preparer {
     pub(crate) bodies: Mutex<JobCache>,
     pub(crate) cache: Cache,
     pub(crate) shortages: DiskShortages,
+    pub(crate) finish_steps: crate::finish::FinishSteps,
     pub(crate) recent_shell: RecentShell,
     pub(crate) checkpoints: NodeCheckpoints,
     pub(crate) remote: LeaderClient,

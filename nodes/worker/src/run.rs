@@ -231,6 +231,7 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient, api:
         bodies: Mutex::new(JobCache::default()),
         cache: Cache::new(cache, leaves, config.store_limit_mib << 20),
         shortages: crate::prepare::DiskShortages::default(),
+        finish_steps: crate::finish::FinishSteps::default(),
         recent_shell: crate::prepare::RecentShell::default(),
         remote,
         api,

@@ -158,3 +158,35 @@ fn results_wait_until_there_is_disk_space() -> Result<()> {
     drop(cluster);
     Ok(())
 }
+
+#[test]
+fn an_upload_that_waits_shows_its_progress() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let Some(disk) =
+        SmallDisk::mount("an_upload_that_waits_shows_its_progress", &folder.path().join("disk"), 224)?
+    else {
+        return Ok(());
+    };
+    let cluster = TestCluster::options().data(disk.path().join("data")).up()?;
+    cluster.apply(POOL)?;
+    let go = folder.path().join("go");
+    let command = format!(
+        "head -c 2097152 /dev/urandom >outputs/model; echo ready; until [ -e {} ]; do sleep 0.1; done",
+        go.display()
+    );
+    cluster.tidegate(["submit", &job(&cluster, &command)?, "--name", "waits"])?.succeeded()?;
+    let read_log = || Ok(cluster.tidegate(["run", "logs", "waits"])?.stdout);
+    wait::until_value("the model", read_log, |log| log.contains("ready"))?;
+    disk.fill()?;
+    disk.resize(224 + 16)?;
+    std::fs::write(&go, "")?;
+    let notes = || Ok(cluster.run("waits")?["notes"].to_string());
+    wait::until_value("the step", notes, |notes| {
+        notes.contains("uploads its results: ") && notes.contains(" of 2.0 MiB")
+    })?;
+    disk.empty()?;
+    assert_eq!(cluster.wait_for_end_of("waits")?, "Completed");
+    assert!(!notes()?.contains("uploads its results"));
+    drop(cluster);
+    Ok(())
+}

@@ -103,6 +103,12 @@ fn prometheus_serves_the_dashboard_queries_and_fires_alerts() -> Result<()> {
     prometheus.wait_for_alert("TidegateNodeSilent")?;
     drop(frozen);
     prometheus.wait_for_alert("TidegateProviderFails")?;
+    prometheus.wait_for_alert("TidegateConditionLasts")?;
+    prometheus.wait_for_alert("TidegateBackupOld")?;
+    prometheus.wait_for("count(tidegate_fit_to_lead and tidegate_memory_resident_bytes / tidegate_memory_size_bytes < 1) == 3")?;
+    prometheus.wait_for(
+        "histogram_quantile(0.9, tidegate_request_duration_seconds_bucket{route='/metrics'}) > 0",
+    )?;
     prometheus.wait_for("count(tidegate_events_total{kind='run_failed'} == 0) == 3")?;
 
     prometheus.wait_for_panels("packaging/monitoring/dashboard.json")?;
@@ -116,7 +122,7 @@ fn prometheus_serves_the_dashboard_queries_and_fires_alerts() -> Result<()> {
     );
     for rest in read_shipped("packaging/monitoring/alerts.yml")?.split("tidegate_").skip(1) {
         let name = rest.split(|c: char| !c.is_ascii_lowercase() && c != '_').next().unwrap_or_default();
-        ensure!(names.contains(&name), "a rule asks for tidegate_{name}");
+        ensure!(names.contains(&name.trim_end_matches("_bucket")), "a rule asks for tidegate_{name}");
     }
 
     cluster.kill(2)?;

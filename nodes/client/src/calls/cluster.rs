@@ -29,6 +29,11 @@ impl Client {
         self.get("/vitals", &[])
     }
 
+    /// Lists the conditions that the responding controller has recorded within the last `seconds`.
+    pub fn list_conditions(&self, seconds: u64) -> Result<Page<tidegate_api::ConditionRecord>, ClientError> {
+        self.get("/conditions", &[("within_s", seconds.to_string())])
+    }
+
     /// Drains the whole cluster, so that no more runs start.
     pub fn drain(&self, body: &Drain) -> Result<DrainView, ClientError> {
         self.post("/drain", &[], body)

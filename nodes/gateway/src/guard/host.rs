@@ -43,8 +43,10 @@ impl AllowedHosts {
         match origin {
             Some(origin) if !self.is_same_origin(origin, host) => {
                 let origin: String = origin.chars().take(100).collect();
-                let detail =
-                    format!("web pages from `{origin}` may not use this server; use a program instead");
+                let detail = format!(
+                    "web pages from `{origin}` may not use this server; use a program instead. If that is the address of \
+                     a reverse proxy, it must forward the header `Host` unchanged"
+                );
                 Err(ApiError::new(403, "foreign-origin", "The request comes from a foreign page", detail))
             }
             _ => Ok(()),

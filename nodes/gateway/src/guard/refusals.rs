@@ -15,7 +15,7 @@ use actix_web::{Error, HttpResponse, web};
 use std::net::IpAddr;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
-/// Calls the next service, and audits its response if that is a refusal. This must be the outermost middleware, so that
+/// Calls the next service, and audits its response if that is a refusal. This must wrap the guard, so that
 /// it also sees the refusals of the guard.
 pub(crate) async fn audit(
     request: ServiceRequest,

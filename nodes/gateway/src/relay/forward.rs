@@ -3,14 +3,17 @@
 use super::local_routes::ControllerReply;
 use super::request_head::{RELAY, RequestHead, read_headers};
 use crate::app::App;
+use crate::caller::Caller;
 use crate::problem::{self, ApiError, no_leader};
 use crate::sse;
+use actix_web::body::to_bytes;
 use actix_web::dev::Payload;
-use actix_web::http::{StatusCode, header};
+use actix_web::http::{Method, StatusCode, header};
 use actix_web::web::Bytes;
 use actix_web::{HttpResponse, ResponseError};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{Stream, StreamExt, stream};
+use serde::de::DeserializeOwned;
 use std::io;
 use tidegate_api::Problem;
 use tidegate_controller::{BodyReceiver, BodySender, ForwardError, PendingResponse};
@@ -36,6 +39,25 @@ pub(crate) async fn send_request(
         Ok((head, body)) => build_reply(app, to, head, body).await,
         Err(error) => failure_reply(to, &error),
     }
+}
+
+/// Requests the path and query `target` from controller `to` in the name of `caller`, and parses the response.
+pub(crate) async fn fetch_json<T: DeserializeOwned>(
+    app: &App,
+    to: ControllerId,
+    target: &str,
+    caller: Caller,
+) -> Result<T, ApiError> {
+    let request = RequestHead::new_internal(Method::GET, target, header::HeaderMap::new(), caller)?;
+    let response = match send_request(app, to, &request, Payload::None, true).await {
+        ControllerReply::Response(response) => response,
+        ControllerReply::TryNextLeader(problem) | ControllerReply::TryOthers(problem) => return Err(problem),
+    };
+    if !response.status().is_success() {
+        return Err(no_leader(format_args!("controller {to} answers {}", response.status())));
+    }
+    let body = to_bytes(response.into_body()).await.map_err(no_leader)?;
+    serde_json::from_slice(&body).map_err(no_leader)
 }
 
 /// Sends the body until it ends or the response arrives.

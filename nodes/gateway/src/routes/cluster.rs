@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod ca;
+pub(crate) mod conditions;
 pub(crate) mod configuration;
 pub(crate) mod controllers;
 pub(crate) mod drain;

@@ -49,11 +49,12 @@ struct BackupStream<'a, W> {
 }
 
 impl BackupSource {
-    /// Writes the stream. `present` has the digests of what the receiver has, in ascending order.
+    /// Writes the stream. `present` has the digests of what the receiver has, in ascending order. Returns the
+    /// number of needed blobs that the backup lacks.
     ///
     /// # Errors
     /// When `out` fails, or history cannot be read.
-    pub fn send(mut self, present: &[u8], out: impl Write) -> io::Result<()> {
+    pub fn send(mut self, present: &[u8], out: impl Write) -> io::Result<u64> {
         let mut stream = BackupStream { out, present: present.as_chunks().0 };
         let is_missing = |digest: &Digest| !stream.has(digest);
         let mut bytes: u64 =
@@ -111,7 +112,8 @@ impl BackupSource {
         let text = format!("{}\n{json}", Digest::of(json.as_bytes()));
         stream.begin(MANIFEST_RECORD, Digest::of(text.as_bytes()), text.len() as u64)?;
         stream.out.write_all(text.as_bytes())?;
-        stream.out.flush()
+        stream.out.flush()?;
+        Ok(needed)
     }
 }
 

@@ -4,6 +4,7 @@
 //! nothing.
 
 use std::{
+    collections::BTreeMap,
     io,
     path::PathBuf,
     sync::Arc,
@@ -16,7 +17,7 @@ use tidegate_types::message::Assignment;
 use tidegate_wire::node::{
     GPU_RECORDS_PROTOCOL, GPU_SENSORS_PROTOCOL, IDLE_GPUS_PROTOCOL, SAVES_PROTOCOL, STALLS_PROTOCOL,
 };
-use tidegate_wire::usage::{AttemptUsage, NodeSample, NodeVitals, unix_seconds};
+use tidegate_wire::usage::{AttemptUsage, FinishStep, NodeSample, NodeVitals, unix_seconds};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use super::agent::{AgentActor, AgentEvent};
@@ -66,6 +67,7 @@ struct SamplingTargets {
     watched: Vec<WatchedCommand>,
     /// The reason why the memory of runs is not limited, or `None` if it is limited.
     unlimited: Option<String>,
+    finishing: BTreeMap<u64, FinishStep>,
 }
 
 /// A poller that calls `nvidia-smi` in the background, because the program can hang if the driver is broken.
@@ -188,7 +190,8 @@ async fn sample(
     loop {
         sleep(INTERVAL).await;
         let Ok(listed) = agent.send(ListMeasured).await else { return Ok(()) };
-        let Some(SamplingTargets { commands, watched, unlimited }) = listed else { continue };
+        let Some(SamplingTargets { commands, watched, unlimited, finishing }) = listed else { continue };
+        meter.sample.finishing = finishing;
         let started = Instant::now();
         let is_busy = !commands.is_empty();
         if started >= next_reading
@@ -255,6 +258,7 @@ pub(super) async fn send_samples(
         }
         if link.protocol() < IDLE_GPUS_PROTOCOL {
             sample.idle_gpus.clear();
+            sample.finishing.clear();
         }
         if link.protocol() < GPU_SENSORS_PROTOCOL {
             sample.remove_sensors();
@@ -305,6 +309,7 @@ impl Handler<ListMeasured> for AgentActor {
             commands,
             watched: self.attempts.list_watched_commands(),
             unlimited,
+            finishing: self.preparer.finish_steps.list(),
         }))
     }
 }

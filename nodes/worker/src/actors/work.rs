@@ -17,7 +17,7 @@ use tidegate_types::{
     message::{Assignment, End},
 };
 use tidegate_wire::note::Note;
-use tidegate_wire::usage::AttemptUsage;
+use tidegate_wire::usage::{AttemptUsage, FinishStep};
 use tokio::sync::{Semaphore, oneshot};
 use tracing::Instrument;
 
@@ -180,6 +180,7 @@ impl AgentActor {
                 review.run(&mut finish).await;
             }
             if let Some(review) = gpu_review {
+                finisher.preparer.finish_steps.begin(fence, FinishStep::CheckingGpus);
                 review.run().await;
             }
             finisher.begin(finish);
@@ -243,6 +244,7 @@ impl AgentActor {
                 api.forget(*fence);
                 preparer.checkpoints.forget(*fence);
                 preparer.shortages.forget(*fence);
+                preparer.finish_steps.forget(*fence);
             }
             agent.do_send(AgentEvent::Removed(fences));
         });
@@ -363,13 +365,16 @@ impl AttemptFinisher {
     async fn store(self, mut finish: Box<Finish>, has_checkpoint: bool) {
         let fence = finish.assignment.fence;
         if data::is_staged(&self.preparer, &finish) {
+            self.preparer.finish_steps.begin(fence, FinishStep::WritingDatastores);
             data::finish(&self.preparer, &mut finish).await;
         }
         // Store the checkpoint before the other results, because the node may have little time left.
         if has_checkpoint {
+            self.preparer.finish_steps.begin(fence, FinishStep::StoringCheckpoint);
             let announce = |news| self.agent.do_send(AgentEvent::Saved { fence, news });
             checkpoint::store_last(&self.preparer, &mut finish, &announce).await;
         }
+        self.preparer.finish_steps.begin(fence, FinishStep::ReadingResults);
         let collect = move || {
             let collected = self.collect(finish, Effort::Full);
             (collected.unwrap_or_else(|finish| finish::without_results(finish, "there is too much")), self)
@@ -381,6 +386,11 @@ impl AttemptFinisher {
         found.notes.extend(finisher.preparer.api.finish(fence).await);
         if !found.is_small() {
             tracing::debug!(bytes = found.contents.bytes(), "uploading the results before the report");
+            finisher.preparer.finish_steps.begin_upload(
+                fence,
+                found.contents.bytes(),
+                found.contents.progress(),
+            );
             // The semaphore is never closed, so acquiring cannot fail.
             let _permit = UPLOADS.acquire().await;
             found = finish::store(found, &finisher.preparer).await;
@@ -396,6 +406,7 @@ impl AttemptFinisher {
         let agent = self.agent.clone();
         let finished = AgentEvent::Finished { parcel, on_disk };
         let Some((check, runtime)) = self.check.clone() else { return agent.do_send(finished) };
+        self.preparer.finish_steps.begin(assignment.fence, FinishStep::CheckingNode);
         // The attempt keeps its resources during the health check, so the leader learns of a failure before it can
         // place another run here.
         runtime.spawn(async move {

@@ -155,7 +155,7 @@ async fn begin(
     }
     let link = remote.link_with_parts()?;
     let permit = SENDING.try_acquire().ok()?;
-    let sending = put_part(link, part, ContentSource::Open(file));
+    let sending = put_part(link, part, ContentSource::Open(file), super::UploadProgress::default());
     let task = tokio::spawn(async move {
         if let Err(error) = sending.await {
             tracing::debug!(?error, "the rest of a file is sent when its digest is known");

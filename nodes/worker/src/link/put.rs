@@ -1,16 +1,16 @@
 //! Sends blobs to a controller.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{File, OpenOptions},
     io::{self, Cursor, Read, Seek, SeekFrom},
     os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex},
 };
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tidegate_os::unix_user::FileUser;
+use tidegate_os::{locked, unix_user::FileUser};
 use tidegate_store::{BlobPart, Digest, ReadChunks, ScannedFolder, hash_reader};
 use tidegate_transport::{error::BulkError, link::Link};
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS, PARTS_PROTOCOL};
@@ -56,9 +56,34 @@ pub(crate) enum FilePart {
 pub(crate) struct UploadContents {
     sources: BTreeMap<Digest, (u64, ContentSource)>,
     early: Option<Arc<EarlySender>>,
+    progress: UploadProgress,
+}
+
+/// The number of bytes of each content that the controller has, or that were sent to it. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct UploadProgress(Arc<Mutex<BTreeMap<Digest, u64>>>);
+
+impl UploadProgress {
+    pub(crate) fn sum(&self) -> u64 {
+        locked(&self.0).values().sum()
+    }
+
+    fn set(&self, digest: Digest, bytes: u64) {
+        locked(&self.0).insert(digest, bytes);
+    }
 }
 
 impl UploadContents {
+    pub(crate) fn progress(&self) -> UploadProgress {
+        self.progress.clone()
+    }
+
+    fn mark_sent(&self, digests: &[Digest]) {
+        for digest in digests {
+            self.progress.set(*digest, self.sources.get(digest).map_or(0, |(len, _)| *len));
+        }
+    }
+
     /// Lets `sender` start to upload large files to the controller while they are hashed.
     pub(crate) fn send_early(&mut self, sender: EarlySender) {
         self.early = Some(Arc::new(sender));
@@ -143,12 +168,15 @@ impl LeaderClient {
         let digests: Vec<Digest> = contents.sources.keys().copied().collect();
         for chunk in digests.chunks(MAX_DIGESTS) {
             let missing = self.retry(|link| query_missing(link, chunk.to_vec())).await?;
+            let asked = chunk.iter().copied().collect::<BTreeSet<_>>();
+            contents.mark_sent(&Vec::from_iter(&asked - &missing.iter().copied().collect()));
             let (small, large): (Vec<Digest>, Vec<Digest>) = missing
                 .into_iter()
                 .partition(|digest| contents.sources.get(digest).is_some_and(|(len, _)| *len <= SMALL_BYTES));
             for batch in batches(&small, contents) {
                 let blobs = read_batch(&batch, contents).await?;
                 self.retry(|link| put_small(link, blobs.clone())).await?;
+                contents.mark_sent(&batch);
             }
             let sending = stream::iter(large).map(|digest| self.put_large(digest, contents));
             sending.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
@@ -160,7 +188,9 @@ impl LeaderClient {
         let Some((len, source)) = contents.sources.get(&digest) else { return Ok(()) };
         let name = contents.early.as_ref().and_then(|early| early.take_over(digest)).unwrap_or(digest);
         let part = BlobPart { name, len: *len, digest: Some(digest) };
-        self.retry(|link| put_part(link, part, source.clone())).await
+        self.retry(|link| put_part(link, part, source.clone(), contents.progress())).await?;
+        contents.mark_sent(&[digest]);
+        Ok(())
     }
 }
 
@@ -213,6 +243,7 @@ pub(super) async fn put_part(
     link: Link,
     part: BlobPart,
     source: ContentSource,
+    progress: UploadProgress,
 ) -> Result<(), RequestFailure> {
     let digest = part.digest.unwrap_or(part.name);
     let resumes = link.protocol() >= PARTS_PROTOCOL;
@@ -237,7 +268,7 @@ pub(super) async fn put_part(
         };
         left = left.saturating_sub(chunk.len() as u64);
         match stream.send.send_message(&BlobData(chunk)).await {
-            Ok(()) => {}
+            Ok(()) => progress.set(digest, part.len - left),
             // The controller already has the blob, or no space for it. Its reply says which.
             Err(BulkError::Abandoned) => break,
             Err(error) => return Err(error.into()),

@@ -282,16 +282,24 @@ impl VerifyWebServer {
             // another CA.
             Err(Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            )) => Err(refuse(RefusedServer::OtherAuthority {
-                expected: Fingerprint::of(authority),
-                presented: Fingerprint::of(chain.last().unwrap_or(cert)),
-            })),
+            )) => Err(refuse_stranger(Fingerprint::of(authority), cert, chain)),
             Err(error) => Err(error),
             // A node has a certificate from the same CA, but must not be able to impersonate a server.
             Ok(()) if !has_uri(cert, is_web_uri) => Err(refuse(RefusedServer::NotAServer)),
             Ok(()) => Ok(()),
         }
     }
+}
+
+/// Refuses a server whose certificate is not from the `expected` CA.
+fn refuse_stranger(expected: Fingerprint, cert: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Error {
+    if !has_uri(cert, is_web_uri) {
+        return refuse(RefusedServer::NotOfCluster);
+    }
+    refuse(RefusedServer::OtherAuthority {
+        expected,
+        presented: Fingerprint::of(chain.last().unwrap_or(cert)),
+    })
 }
 
 fn refuse(why: RefusedServer) -> Error {
@@ -312,10 +320,7 @@ impl ServerCertVerifier for VerifyWebServer {
             Expected::Authority(authority) => self.verify(authority, cert, chain, now)?,
             Expected::Fingerprint(expected) => {
                 let known = chain.iter().find(|authority| Fingerprint::of(authority) == *expected);
-                let authority = known.ok_or_else(|| {
-                    let presented = Fingerprint::of(chain.last().unwrap_or(cert));
-                    refuse(RefusedServer::OtherAuthority { expected: *expected, presented })
-                })?;
+                let authority = known.ok_or_else(|| refuse_stranger(*expected, cert, chain))?;
                 self.verify(authority, cert, chain, now)?;
             }
         }

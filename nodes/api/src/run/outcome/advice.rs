@@ -1,7 +1,7 @@
 //! Words the advice for a run that has failed.
 
 use super::{LogExcerpt, RunAdvice};
-use crate::workspace::format_size;
+use crate::format_size;
 use serde_json::Value;
 use tidegate_spec::CommandJob;
 use tidegate_spec::recorded::ORIGIN;

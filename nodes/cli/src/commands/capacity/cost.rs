@@ -5,6 +5,7 @@ use crate::output::{OutputFormat, note};
 use crate::table::table;
 use clap::Args;
 use tidegate_api::{CostReport, CostRow, CostView, SpendingView};
+pub(crate) use tidegate_api::{describe_spent_budget, format_dollars as dollars};
 use tidegate_client::Client;
 use tidegate_types::ids::DEFAULT_WORKSPACE;
 
@@ -59,18 +60,6 @@ fn cost_table(by: &str, report: &CostReport) -> String {
 /// with a price costs more than a billionth of a dollar in a second.
 fn has_no_price(cost: &CostView) -> bool {
     cost.total == 0.0 && cost.vm_seconds >= 1.0
-}
-
-/// Returns a description of the consequences if this month's budget is spent, and otherwise `None`.
-pub(crate) fn describe_spent_budget(spending: &SpendingView) -> Option<String> {
-    let limit = spending.max_monthly_cost.filter(|limit| spending.monthly_cost >= *limit)?;
-    let held = if spending.stop_at_limit { ", and those that were active are held" } else { "" };
-    Some(format!("has spent its {} of this month, so no run starts there{held}", dollars(limit)))
-}
-
-/// Formats `amount` as dollars, to the cent. An amount below a dollar gets four decimal places, as prices are written.
-pub(crate) fn dollars(amount: f64) -> String {
-    if amount > 0.0 && amount < 1.0 { format!("${amount:.4}") } else { format!("${amount:.2}") }
 }
 
 /// Formats the spending per hour and the spending of this month, each with its limit.

@@ -9,6 +9,7 @@ use crate::output::{OutputFormat, note};
 use crate::table::{labels, mib, pairs, span, table_without_empty};
 use crate::use_text::{UNKNOWN, node_cells, node_lines};
 use clap::{Args, Subcommand};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tidegate_api::{GpuState, NodeDrain, NodeState, NodeView, QuarantineView};
 use tidegate_client::{Client, NodeSelection};
@@ -275,7 +276,25 @@ fn list(nodes: &[NodeView]) -> String {
         "MAINTENANCE",
     ];
     let optional = ["MACHINE", "FREE GPUS", "GPU LOAD", "GPU MEMORY", "LABELS", "MAINTENANCE"];
-    table_without_empty(headings, nodes.iter().map(row).collect(), &optional)
+    let mut text = table_without_empty(headings, nodes.iter().map(row).collect(), &optional);
+    let reasons = list_reasons(nodes);
+    if !reasons.is_empty() {
+        text += &format!("\n\n{}", reasons.join("\n"));
+    }
+    text
+}
+
+/// Returns a line for each reason of a state, with the nodes that have it. In the table, one would widen all rows.
+fn list_reasons(nodes: &[NodeView]) -> Vec<String> {
+    let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for node in nodes.iter().filter(|node| node.reason.is_some()) {
+        groups.entry(state(node)).or_default().push(&node.name);
+    }
+    let format = |(state, names): (String, Vec<&str>)| {
+        let verb = if names.len() == 1 { "is" } else { "are" };
+        format!("{} {verb} {}", names.join(", "), crate::printable::one_line(&state))
+    };
+    groups.into_iter().map(format).collect()
 }
 
 /// Formats the free GPUs with what keeps others from being free, such as `6/8 (1 unhealthy, 1 drained)`.
@@ -302,7 +321,7 @@ fn row(node: &NodeView) -> [String; 16] {
         node.name.clone(),
         or_unknown(node.machine.clone()),
         node.pool.clone(),
-        state(node),
+        shown_state(node).to_string(),
         span(node.for_seconds),
         node.free_vcpu.to_string(),
         mib(node.free_memory_mib),
@@ -348,8 +367,10 @@ mod tests {
             ("node n7".to_owned(), "machine gpu1".to_owned())
         );
         insta::assert_snapshot!(list(&[node]), @r"
-        NAME  MACHINE  POOL  STATE                          FOR    FREE VCPU  FREE MEMORY  FREE GPUS  CPU  MEMORY  VERSION  RUNS  LABELS
-        n7    gpu1     lab   unusable: silent for too long  2h00m  8          32 GiB       1/2        -    -       -        -     gpu=NVIDIA A100, rack=7
+        NAME  MACHINE  POOL  STATE     FOR    FREE VCPU  FREE MEMORY  FREE GPUS  CPU  MEMORY  VERSION  RUNS  LABELS
+        n7    gpu1     lab   unusable  2h00m  8          32 GiB       1/2        -    -       -        -     gpu=NVIDIA A100, rack=7
+
+        n7 is unusable: silent for too long
         ");
     }
 }

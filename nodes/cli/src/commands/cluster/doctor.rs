@@ -1,35 +1,46 @@
 //! `tidegate doctor` requests the vitals of every controller, and prints the problems that it finds.
 
-mod cgroups;
-mod checks;
-mod clocks;
-mod damage;
-mod fitness;
-mod gpus;
-mod ignored_quota;
 mod notebooks;
-mod notifications;
-mod reconcilers;
+mod past;
+#[cfg(test)]
+mod tests;
 
+use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::output::OutputFormat;
-use crate::table::size;
-use checks::{ControllerResponse, DoctorFinding, DoctorReport, Severity};
+use clap::Args;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
-use tidegate_api::{ControllerRole, ControllerView, VitalsView, WorkspaceView};
+use tidegate_api::{
+    ConditionView, ControllerResponse, ControllerRole, ControllerView, Diagnosis, MachineGrouping, Severity,
+    VitalsView, WorkspaceView, diagnose, report_full_workspace,
+};
 use tidegate_client::{Client, ClientError};
 
 /// The timeout for the responses of the other controllers. A controller without a leader needs at least a second to
 /// respond.
 const VITALS_TIMEOUT: Duration = Duration::from_secs(8);
 
-pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let first = client.clone().without_retries().vitals()?;
-    let ignored: Vec<_> = first.quotas.iter().filter_map(ignored_quota::report_ignored).collect();
-    let responses = fetch_all_vitals(client, first);
-    let mut report = checks::check(&responses);
-    report.items.extend(ignored);
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    /// List what was wrong within this time, such as `12h` or `7d`, instead of what is wrong now
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
+    since: Option<Duration>,
+}
+
+impl DoctorArgs {
+    pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let first = client.clone().without_retries().vitals()?;
+        let responses = fetch_all_vitals(client, first);
+        match self.since {
+            Some(since) => past::list(format, client, &responses, since),
+            None => examine(format, client, &responses),
+        }
+    }
+}
+
+fn examine(format: OutputFormat, client: &Client, responses: &[ControllerResponse]) -> Result<(), CliError> {
+    let mut report = diagnose(responses, MachineGrouping::ByCause);
     let has_failed = report.items.iter().any(|finding| finding.result == Severity::Failed);
     // Listing workspaces needs a leader. Skip it after a failed check, which already reports a missing leader.
     if !has_failed {
@@ -37,37 +48,25 @@ pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError>
             Ok(workspaces) => report.items.extend(workspaces.items.iter().filter_map(full_workspace)),
             Err(error) => report.items.push(unchecked_storage(&error)),
         }
-        notebooks::check(client, &responses, &mut report);
+        notebooks::check(client, responses, &mut report);
     }
     format.print(&report, text)?;
     if has_failed { Err(CliError::Command(1)) } else { Ok(()) }
 }
 
-fn unchecked_storage(error: &ClientError) -> DoctorFinding {
-    DoctorFinding {
-        check: "workspaces",
-        result: Severity::Warning,
-        text: format!("storage limits were not checked, because the workspaces cannot be listed: {error}"),
-        remedy: "run `tidegate doctor` again".to_owned(),
-    }
+fn unchecked_storage(error: &ClientError) -> ConditionView {
+    let text = format!("storage limits were not checked, because the workspaces cannot be listed: {error}");
+    ConditionView::new(
+        "workspaces.unchecked",
+        "cluster",
+        Severity::Warning,
+        text,
+        "run `tidegate doctor` again",
+    )
 }
 
-fn full_workspace(workspace: &WorkspaceView) -> Option<DoctorFinding> {
-    let limit = workspace.max_storage_bytes?;
-    let stored = workspace.storage_bytes.filter(|stored| *stored >= limit)?;
-    let name = &workspace.name;
-    Some(DoctorFinding {
-        check: "workspaces",
-        result: Severity::Warning,
-        text: format!(
-            "workspace {name} stores {} with a limit of {}, so it takes no new runs",
-            size(stored),
-            size(limit)
-        ),
-        remedy: format!(
-            "see `tidegate usage --storage`, or run `tidegate workspace set {name} --max-storage SIZE`"
-        ),
-    })
+fn full_workspace(workspace: &WorkspaceView) -> Option<ConditionView> {
+    report_full_workspace(&workspace.name, workspace.storage_bytes?, workspace.max_storage_bytes?)
 }
 
 /// Fetches the vitals of the other controllers in parallel, and returns them together with `first`. Each clock reading
@@ -115,10 +114,9 @@ fn fetch_vitals(client: &Client, other: &ControllerView, started_at: Instant) ->
     }
 }
 
-fn text(report: &DoctorReport) -> String {
-    let line = |DoctorFinding { check, result, text, remedy }: &DoctorFinding| {
-        let label = if *result == Severity::Failed { "failed" } else { "warning" };
-        format!("{label:<8} {check:<13} {text}\n{:23}{remedy}\n", "")
+fn text(report: &Diagnosis) -> String {
+    let line = |ConditionView { check, result, text, remedy, .. }: &ConditionView| {
+        format!("{result:<8} {check:<13} {text}\n{:23}{remedy}\n", "")
     };
     let rest = [("ok", &report.passed), ("unknown", &report.unknown)]
         .into_iter()

@@ -8,12 +8,13 @@ use crate::routes::parameters::Bytes;
 use actix_web::http::header;
 use actix_web::{HttpResponse, post, web};
 use std::io::{self, BufWriter, Write};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tidegate_controller::{NoBackup, TransferError};
 use tidegate_scheduler::access::Act;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::version;
 use tidegate_store::MAX_PRESENT;
+use tidegate_wire::usage::unix_seconds;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{Semaphore, mpsc};
@@ -60,7 +61,11 @@ pub(crate) async fn create(app: web::Data<App>, caller: Caller, body: web::Paylo
     // The task is not awaited: it ends with the backup, or when the client disconnects or stops reading.
     drop(web::block(move || {
         let _turn = turn;
-        if let Err(error) = source.send(&present, BufWriter::with_capacity(CHUNK_BYTES, writer)) {
+        let sent = source.send(&present, BufWriter::with_capacity(CHUNK_BYTES, writer));
+        if matches!(sent, Ok(0)) {
+            app.conditions.note_backup(unix_seconds(SystemTime::now()));
+        }
+        if let Err(error) = sent {
             tracing::warn!(%error, "a backup was cut short");
             // Send the error from a separate task, because waiting for the client here would hold `turn` and block
             // other backups.

@@ -16,10 +16,11 @@ use tidegate_api::{
     RenewAnswer, RenewRequest, read_secret,
 };
 use tidegate_controller::{JoinedMachine, ProviderSettings, machine_key};
-use tidegate_scheduler::Refusal;
-use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::controllers::DesiredRole;
+use tidegate_scheduler::ids::{ContentId, ControllerId};
 use tidegate_scheduler::machine::JoiningMachine;
 use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::{Core, Refusal};
 use tidegate_store::Digest;
 
 /// The maximum size of a certificate signing request. Those of the command line have about 500 bytes.
@@ -47,7 +48,12 @@ pub(crate) async fn join(
         Some(machine) => join_machine(&app, key, &secret, machine).await?,
         None => {
             let bundle = app.controller.join_controller(key.request(), token).await?;
+            let id = ControllerId(bundle.id);
+            let is_learner = move |core: &Core| {
+                core.state().controller(id).is_some_and(|own| own.wish == DesiredRole::Learner)
+            };
             let controller = ControllerMember {
+                is_learner: app.read(is_learner).await?,
                 bundle: serde_json::json!(bundle),
                 clients_token: app.config.token.clone(),
             };

@@ -1,6 +1,8 @@
 //! Serves the controller's readings in the text format of Prometheus. `docs/reference/monitoring.md` has each name.
 
 mod gpus;
+mod health;
+pub(crate) mod requests;
 
 use super::vitals;
 use crate::app::App;
@@ -8,7 +10,9 @@ use crate::problem::ApiResult;
 use crate::routes::assets::endpoints;
 use actix_web::{HttpResponse, get, web};
 use std::collections::BTreeMap;
-use tidegate_api::{ControllerRole, GpuView, NodeState, RepairState, SpendingView, VitalsView};
+use tidegate_api::{
+    ConditionView, ControllerRole, GpuView, NodeState, RepairState, SpendingView, VitalsView,
+};
 
 const STATES: [NodeState; 9] = {
     use NodeState::{Booting, Drained, Draining, Idle, Leaving, Requested, Running, Silent, Unusable};
@@ -77,7 +81,10 @@ const FAMILIES: [(&str, &str); 40] = [
 pub(crate) async fn metrics(app: web::Data<App>) -> ApiResult {
     let vitals = vitals::read(&app).await?;
     let gpus = if vitals.leader == Some(vitals.controller) { gpus::read(&app).await? } else { Vec::new() };
-    let text = render(&vitals, &gpus) + &endpoints::status::metrics(&app.serving.table());
+    let conditions = app.conditions.journal().list_open();
+    let text = render(&vitals, &gpus, &conditions)
+        + &app.request_durations.render()
+        + &endpoints::status::metrics(&app.serving.table());
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4; charset=utf-8").body(text))
 }
 
@@ -88,7 +95,7 @@ struct MetricSeries(BTreeMap<&'static str, BTreeMap<String, f64>>);
 
 impl MetricSeries {
     fn add(&mut self, name: &'static str, labels: &[(&str, &str)], value: f64) {
-        debug_assert!(FAMILIES.iter().chain(&gpus::FAMILIES).any(|(known, _)| *known == name), "{name}");
+        debug_assert!(list_families().any(|(known, _)| known == name), "{name}");
         let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
         let labels: Vec<String> =
             labels.iter().map(|(key, text)| format!("{key}=\"{}\"", escape(text))).collect();
@@ -233,15 +240,21 @@ impl MetricSeries {
     }
 }
 
-fn render(vitals: &VitalsView, gpus: &[GpuView]) -> String {
+fn list_families() -> impl Iterator<Item = (&'static str, &'static str)> {
+    FAMILIES.into_iter().chain(health::FAMILIES).chain(gpus::FAMILIES)
+}
+
+fn render(vitals: &VitalsView, gpus: &[GpuView], conditions: &[ConditionView]) -> String {
     let mut all = MetricSeries::default();
     all.add_own(vitals);
+    all.add_health(vitals, conditions);
     all.add_damage(vitals);
     all.add_reconcilers(vitals);
     // Only the leader reports on the cluster, so that a sum over all controllers counts nothing twice.
     if vitals.leader == Some(vitals.controller) {
         all.add_members(vitals);
         all.add_capacity(vitals);
+        all.add_conditions(vitals, conditions);
         gpus.iter().for_each(|gpu| all.add_gpu(gpu));
     }
     let family = |(name, help): (&str, &str)| {
@@ -251,7 +264,7 @@ fn render(vitals: &VitalsView, gpus: &[GpuView]) -> String {
             series.map(|(labels, value)| format!("tidegate_{name}{labels} {value}\n")).collect();
         format!("# HELP tidegate_{name} {help}.\n# TYPE tidegate_{name} {kind}\n{series}")
     };
-    FAMILIES.into_iter().chain(gpus::FAMILIES).map(family).collect()
+    list_families().map(family).collect()
 }
 
 #[cfg(test)]
@@ -260,7 +273,8 @@ mod tests {
 
     #[test]
     fn metric_label_values_are_escaped() {
-        let text = render(&VitalsView { version: "a\"} 1\n\\".to_owned(), ..VitalsView::default() }, &[]);
+        let text =
+            render(&VitalsView { version: "a\"} 1\n\\".to_owned(), ..VitalsView::default() }, &[], &[]);
         assert!(
             text.contains("\ntidegate_build_info{controller=\"c0\",version=\"a\\\"} 1\\n\\\\\"} 1\n"),
             "{text}"

@@ -37,7 +37,7 @@ pub(crate) async fn vitals(app: web::Data<App>) -> ApiResult {
     Ok(HttpResponse::Ok().json(read(&app).await?))
 }
 
-pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
+pub(crate) async fn read(app: &App) -> ApiResult<VitalsView> {
     let is_confirmed = app.refresh_users().await;
     let (folder, https) = read_files(app).await.unwrap_or_default();
     let own = app.controller.vitals();
@@ -45,6 +45,8 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
     let controller = app.controller.clone();
     let (cluster, state) = app.read(move |core| (cluster(core, &controller), core.state().fork())).await?;
     let failing = state.webhooks().queues().filter(|(_, queue)| queue.failures > 0);
+    let last_backup = app.conditions.journal().last_backup;
+    let config_differences = super::configuration::load_view(app).await?.differences;
     Ok(VitalsView {
         version: own.process.version
             + &own.process.commit.map(|commit| format!(" ({commit})")).unwrap_or_default(),
@@ -71,7 +73,8 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         events: own.events.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
         providers: providers::views(app, &state),
         quotas: quotas::list_granted(&state).map(|key| quotas::view(&state, &key)).collect(),
-        config_differences: super::configuration::load_view(app).await?.differences,
+        config_differences,
+        last_backup,
         failing_webhooks: failing.map(|(key, queue)| webhooks::view(key, queue)).collect(),
         failing_channels: crate::routes::access::notifications::list_failing(&state),
         reconcilers: app.health.views(),

@@ -12,7 +12,7 @@ use clap::Args;
 use serde::Serialize;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use tidegate_api::{ControllerRole, JoinTokenText};
+use tidegate_api::{ControllerMember, ControllerRole, JoinTokenText};
 use tidegate_client::{Client, ServerTrust, Servers};
 use tidegate_controller::{JoinBundle, Membership, membership};
 use tidegate_machine::send_join_request;
@@ -64,7 +64,7 @@ impl ControllerJoinArgs {
         }
         create_folder(data)?;
         let token = join_token::read(&self.join_token)?;
-        let (bundle, clients_token) = request_join(&token)?;
+        let (bundle, ControllerMember { clients_token, is_learner, .. }) = request_join(&token)?;
         let listen = self.listen.map_or_else(|| listen_address(&bundle), Ok)?;
         let config = write_folder(data, &bundle, &clients_token, listen, self.http.unwrap_or(DEFAULT_HTTP))?;
         if let Some(old) = self.replaces {
@@ -80,7 +80,7 @@ impl ControllerJoinArgs {
             }
         }
         // Check the ID too, because `peers` omits members that have not started yet.
-        if bundle.peers.len() == 1 && bundle.id == 2 && self.replaces.is_none() {
+        if bundle.peers.len() == 1 && bundle.id == 2 && self.replaces.is_none() && !is_learner {
             note("warning: two controllers that vote tolerate no loss; add a third");
         }
         note(format_args!(
@@ -151,7 +151,7 @@ impl ControllerJoinArgs {
             service.check_free(listen, http)?;
         }
         // Join first, so that the old files are moved aside only once the cluster has proved to work without them.
-        let (bundle, clients_token) = request_join(token)?;
+        let (bundle, ControllerMember { clients_token, .. }) = request_join(token)?;
         let set_aside = if has_previous { service.set_aside() } else { Ok(()) };
         let written = set_aside.and_then(|()| service.write(&bundle, &clients_token, listen, http));
         Ok(written.with_context(|| {
@@ -182,11 +182,11 @@ fn taken_error(data: &Path, known: &Membership, advice: &str) -> CliError {
     ))
 }
 
-/// Redeems the join token. Returns the new controller's bundle and the clients' token.
-fn request_join(token: &JoinTokenText) -> Result<(JoinBundle, String), CliError> {
+/// Redeems the join token. Returns the new controller's bundle, and the response that contains it.
+fn request_join(token: &JoinTokenText) -> Result<(JoinBundle, ControllerMember), CliError> {
     let joined = send_join_request(token, None, note)?.controller;
     let joined = joined.ok_or_else(|| anyhow!("the controllers have sent no join bundle"))?;
-    Ok((serde_json::from_value(joined.bundle).context("the join bundle is not valid")?, joined.clients_token))
+    Ok((serde_json::from_value(joined.bundle.clone()).context("the join bundle is not valid")?, joined))
 }
 
 /// Removes controller `old`. If `old` is still responding, first waits until controller `new` has caught up.

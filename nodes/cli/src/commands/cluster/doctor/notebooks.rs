@@ -1,19 +1,22 @@
 //! Finds the steps that are missing before people can start and open notebooks in the portal.
 
-use super::checks::{ControllerResponse, DoctorFinding, DoctorReport, Severity};
 use std::net::ToSocketAddrs;
-use tidegate_api::{PoolView, PreparationView, VitalsView};
+use tidegate_api::{
+    ConditionView, ControllerResponse, Diagnosis, PoolView, PreparationView, Severity, VitalsView,
+};
 use tidegate_client::Client;
 
 const CHECK: &str = "notebooks";
 
 /// Adds the findings to `report`, unless notebooks are off on all controllers.
-pub(super) fn check(client: &Client, responses: &[ControllerResponse], report: &mut DoctorReport) {
+pub(super) fn check(client: &Client, responses: &[ControllerResponse], report: &mut Diagnosis) {
     let controllers: Vec<&VitalsView> = responses
         .iter()
         .filter_map(|response| match response {
             ControllerResponse::Given(vitals) => Some(&**vitals),
-            ControllerResponse::Missing(..) | ControllerResponse::Older(_) => None,
+            ControllerResponse::Missing(..)
+            | ControllerResponse::Unlinked(_)
+            | ControllerResponse::Older(_) => None,
         })
         .collect();
     let Some(first) = controllers.iter().find(|vitals| vitals.notebook_domain.is_some()) else { return };
@@ -36,11 +39,11 @@ pub(super) fn check(client: &Client, responses: &[ControllerResponse], report: &
     report.items.extend(findings);
 }
 
-fn warn(text: String, remedy: impl Into<String>) -> DoctorFinding {
-    DoctorFinding { check: CHECK, result: Severity::Warning, text, remedy: remedy.into() }
+fn warn(text: String, remedy: impl Into<String>) -> ConditionView {
+    ConditionView::new("notebooks.set-up", "cluster", Severity::Warning, text, remedy)
 }
 
-fn check_controller(vitals: &VitalsView, domain: &str) -> Option<DoctorFinding> {
+fn check_controller(vitals: &VitalsView, domain: &str) -> Option<ConditionView> {
     let id = vitals.controller;
     if vitals.notebook_domain.as_deref() != Some(domain) {
         let text =
@@ -58,7 +61,7 @@ fn check_controller(vitals: &VitalsView, domain: &str) -> Option<DoctorFinding> 
     })
 }
 
-fn check_dns(domain: &str) -> Option<DoctorFinding> {
+fn check_dns(domain: &str) -> Option<ConditionView> {
     // Browsers resolve these names by themselves.
     if domain.ends_with(".localhost") {
         return None;
@@ -69,7 +72,7 @@ fn check_dns(domain: &str) -> Option<DoctorFinding> {
 }
 
 /// Reports the pools that would not install JupyterLab, as the portal's form asks by default.
-fn check_packages(preparation: &PreparationView, pools: &[PoolView]) -> Option<DoctorFinding> {
+fn check_packages(preparation: &PreparationView, pools: &[PoolView]) -> Option<ConditionView> {
     let installs_on_own_nodes = preparation.local.as_ref().is_some_and(|local| local.packages);
     // A pool's own `conda: false` is a decision, not a forgotten step.
     let lacks_setting = |pool: &&PoolView| {

@@ -1,10 +1,11 @@
 //! Describes the personal notifications that cannot be delivered.
 
+use super::{ConditionView, Severity};
+use crate::ChannelStatus;
 use std::collections::BTreeMap;
-use tidegate_api::ChannelStatus;
 
-/// Returns a finding and its remedy for each distinct failure, so that a mail server that is down is reported once.
-pub(super) fn describe_failures(channels: &[ChannelStatus]) -> Vec<(String, &'static str)> {
+/// Returns a condition for each distinct failure, so that a mail server that is down is reported once.
+pub(super) fn report_failures(channels: &[ChannelStatus]) -> Vec<ConditionView> {
     let mut groups: BTreeMap<(&str, &str), Vec<&ChannelStatus>> = BTreeMap::new();
     for status in channels {
         groups
@@ -21,7 +22,8 @@ pub(super) fn describe_failures(channels: &[ChannelStatus]) -> Vec<(String, &'st
                 "it is retried; if the address is wrong, its owner can replace it with `tidegate notify set`"
             }
         };
-        (format!("the {channel} of {who} fails, with {waiting} waiting: {failure}"), remedy)
+        let text = format!("the {channel} of {who} fails, with {waiting} waiting: {failure}");
+        ConditionView::new("notify.failing", channel, Severity::Warning, text, remedy)
     });
     findings.collect()
 }

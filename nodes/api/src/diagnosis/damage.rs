@@ -1,26 +1,27 @@
 //! Finds a controller's hung disk, damaged history, and damaged or missing files.
 
-use super::checks::{DoctorFinding, Severity};
-use crate::table::{count, span};
+use super::{ConditionView, Severity};
+use crate::{DamageView, DamagedFileView, DamagedFiles, RepairState, VitalsView, format_count};
 use std::collections::BTreeSet;
-use tidegate_api::{DamageView, DamagedFileView, DamagedFiles, RepairState, VitalsView};
+use tidegate_types::duration::span;
 
 const NAMED_DIGESTS: usize = 10;
 const NAMED_USERS: usize = 20;
 const STORE_AGAIN: &str = "check that disk, find the originals with `sha256sum`, and store them again, as with `tidegate \
                            data register NAME PATH`: see docs/reference/outputs.md";
 
-pub(super) fn findings(vitals: &VitalsView) -> Vec<DoctorFinding> {
+pub(super) fn findings(vitals: &VitalsView) -> Vec<ConditionView> {
     let name = format!("c{}", vitals.controller);
     let is_alone = vitals.controllers.len() < 2;
     let mut found = Vec::new();
-    let mut add = |result, text: String, remedy: &str| {
-        found.push(DoctorFinding { check: "disks", result, text, remedy: remedy.to_owned() });
+    let mut add = |kind: &str, result, text: String, remedy: &str| {
+        found.push(ConditionView::new(kind, &name, result, text, remedy));
     };
     if let Some(seconds) = vitals.disk_overdue_seconds {
         let text =
             format!("the disk of {name} has not answered for {}: {}", span(seconds as f64), vitals.data);
         add(
+            "disks.hung",
             Severity::Failed,
             text,
             "check that disk and the kernel's log; the controller goes on when the disk does",
@@ -33,14 +34,20 @@ pub(super) fn findings(vitals: &VitalsView) -> Vec<DoctorFinding> {
         } else {
             "it is copied again as soon as a controller with an intact history is connected; check that disk"
         };
-        add(Severity::Failed, format!("{name} has a damaged run history: {why}"), remedy);
+        add("disks.history", Severity::Failed, format!("{name} has a damaged run history: {why}"), remedy);
     }
     if let Some(file) = &damage.replaced_history {
         let text = format!("{name} has replaced a damaged run history");
-        add(Severity::Warning, text, &format!("check that disk, then delete {file}"));
+        add(
+            "disks.history-replaced",
+            Severity::Warning,
+            text,
+            &format!("check that disk, then delete {file}"),
+        );
     }
     if let Some(why) = &damage.scrub_error {
         add(
+            "disks.scrub",
             Severity::Warning,
             format!("{name} cannot check its files: {why}"),
             "check that disk; it tries again every hour",
@@ -68,13 +75,15 @@ pub(super) fn findings(vitals: &VitalsView) -> Vec<DoctorFinding> {
             ),
             RepairState::Acknowledged => continue,
         };
-        add(result, format!("{name} has {}{outlook}", describe_group(group, &vitals.data)), &remedy);
+        let kind = if group.is_missing { "disks.missing-files" } else { "disks.damaged-files" };
+        add(kind, result, format!("{name} has {}{outlook}", describe_group(group, &vitals.data)), &remedy);
     }
     found
 }
 
 fn describe_group(group: &DamagedFiles, data: &str) -> String {
-    let files = count(group.count as usize, if group.is_missing { "missing file" } else { "damaged file" });
+    let files =
+        format_count(group.count as usize, if group.is_missing { "missing file" } else { "damaged file" });
     let digests: Vec<&str> =
         group.files.iter().take(NAMED_DIGESTS).map(|file| file.digest.as_str()).collect();
     let more = if group.count > digests.len() as u64 { " and others" } else { "" };

@@ -1,7 +1,7 @@
 //! Finds controllers that are not fit to lead, and problems of nodes that their state does not show.
 
-use super::checks::{DoctorFinding, Severity};
-use tidegate_api::{NodeState, NodeVitalsView, VitalsView};
+use super::{CLUSTER, ConditionView, Severity, UNHEALTHY_NODE};
+use crate::{NodeState, NodeVitalsView, VitalsView};
 
 /// The remedy for a machine that has not connected since a restore.
 pub(super) const JOIN_AGAIN: &str = "if the address has changed, run `tidegate worker join TOKEN` there, with a token from \
@@ -26,10 +26,10 @@ fn is_out(node: &NodeVitalsView) -> bool {
     matches!(node.state, NodeState::Silent | NodeState::Unusable)
 }
 
-pub(super) fn list_findings(cluster: &VitalsView, all: &[&VitalsView]) -> Vec<DoctorFinding> {
+pub(super) fn list_findings(cluster: &VitalsView, all: &[&VitalsView]) -> Vec<ConditionView> {
     let mut found = Vec::new();
-    let mut add = |check, result, text, remedy: &str| {
-        found.push(DoctorFinding { check, result, text, remedy: remedy.to_owned() });
+    let mut add = |kind: &str, subject: &str, result, text: String, remedy: &str| {
+        found.push(ConditionView::new(kind, subject, result, text, remedy));
     };
     for vitals in all {
         // A leader that refuses runs has a finding of its own.
@@ -40,7 +40,7 @@ pub(super) fn list_findings(cluster: &VitalsView, all: &[&VitalsView]) -> Vec<Do
         } else {
             (Severity::Warning, format!("c{id} is not fit to lead: {why}"))
         };
-        add("majority", result, text, "remove that cause there");
+        add("majority.unfit", &format!("c{id}"), result, text, "remove that cause there");
     }
     // A single pause of a second is no reason to warn, so wait until the timeout is hardly longer than the round trip.
     if 2 * cluster.round_trip_ms > cluster.election_timeout_ms {
@@ -50,14 +50,15 @@ pub(super) fn list_findings(cluster: &VitalsView, all: &[&VitalsView]) -> Vec<Do
             cluster.round_trip_ms
         );
         let remedy = "relieve their hosts or their network, or raise `elections.max_timeout_ms` with `tidegate config set`";
-        add("majority", Severity::Warning, text, remedy);
+        add("majority.slow", CLUSTER, Severity::Warning, text, remedy);
     }
     let is_unheard =
         |id: &&u64| cluster.peers.contains(id) && all.iter().all(|vitals| vitals.controller != **id);
     for id in cluster.unfit_peers.iter().filter(is_unheard) {
         let text = format!("c{id} answers no requests, and reports that it is not fit to lead");
         add(
-            "majority",
+            "majority.unfit",
+            &format!("c{id}"),
             Severity::Warning,
             text,
             "it may have run out of file descriptors; its log names the cause",
@@ -71,14 +72,16 @@ pub(super) fn list_findings(cluster: &VitalsView, all: &[&VitalsView]) -> Vec<Do
                 cluster.controller
             );
             add(
-                "nodes",
+                "nodes.no-leader-link",
+                name,
                 Severity::Failed,
                 text,
                 "let UDP through between them. Meanwhile: `tidegate controller lead` with another controller",
             );
         } else if let Some(problem) = node.problem.as_ref().filter(|_| !is_out(node)) {
             add(
-                "nodes",
+                UNHEALTHY_NODE,
+                name,
                 Severity::Warning,
                 format!("{name}: {}: {problem}", node.state),
                 "remove that cause there",

@@ -1,6 +1,6 @@
 //! Describes the nodes that cannot limit the memory of each run.
 
-use tidegate_api::{NodeVitalsView, VitalsView};
+use crate::{NodeVitalsView, VitalsView};
 
 /// The remedy for other nodes, and that for Pods.
 pub(super) const REMEDIES: [(bool, &str); 2] = [

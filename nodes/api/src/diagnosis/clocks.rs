@@ -1,9 +1,10 @@
 //! Finds groups of controllers and machines that agree on the time among themselves, but not with each other.
 
-use super::checks::{CLOCK_SECONDS, DoctorFinding, Severity};
-use crate::table::span;
+use super::checks::CLOCK_SECONDS;
+use super::{CLUSTER, ConditionView, Severity};
+use crate::VitalsView;
 use std::collections::BTreeMap;
-use tidegate_api::VitalsView;
+use tidegate_types::duration::span;
 use tidegate_types::sorting::CompactSort;
 
 /// The maximum number of hosts that are named for one group.
@@ -11,7 +12,7 @@ const NAMED: usize = 8;
 
 /// Returns a finding that lists all groups of clocks, if at least two groups have several members. No majority can then
 /// say which is right, because clocks on one host or with one time server fail together.
-pub(super) fn report_groups(cluster: &VitalsView, all: &[&VitalsView]) -> Option<DoctorFinding> {
+pub(super) fn report_groups(cluster: &VitalsView, all: &[&VitalsView]) -> Option<ConditionView> {
     let controllers =
         all.iter().map(|vitals| (format!("c{}", vitals.controller), vitals.clock - cluster.clock));
     let machines = cluster.nodes.iter().filter_map(|node| node.machine.clone().zip(node.clock_offset));
@@ -26,14 +27,10 @@ pub(super) fn report_groups(cluster: &VitalsView, all: &[&VitalsView]) -> Option
     let mut parts: Vec<_> = groups.into_iter().map(|group| describe_group(group, &leader)).collect();
     parts.compact_sort_by_key(|(has_leader, _)| !has_leader);
     let parts: Vec<String> = parts.into_iter().map(|(_, text)| text).collect();
-    Some(DoctorFinding {
-        check: "clocks",
-        result: Severity::Warning,
-        text: format!("the clocks disagree: {}", parts.join("; ")),
-        remedy: "find the wrong group with `timedatectl`, and run `timedatectl set-ntp true` there. Meanwhile, schedules \
-                 and bookings follow the leader, which `tidegate controller lead` changes"
-            .to_owned(),
-    })
+    let text = format!("the clocks disagree: {}", parts.join("; "));
+    let remedy = "find the wrong group with `timedatectl`, and run `timedatectl set-ntp true` there. Meanwhile, schedules \
+                  and bookings follow the leader, which `tidegate controller lead` changes";
+    Some(ConditionView::new("clocks.groups", CLUSTER, Severity::Warning, text, remedy))
 }
 
 /// Returns whether `leader` is in `group`, and a description of the group.

@@ -1,9 +1,9 @@
 //! Finds the allowances for static pools that an earlier release stored without effect.
 
-use super::checks::{DoctorFinding, Severity};
-use tidegate_api::QuotaView;
+use super::{ConditionView, Severity};
+use crate::QuotaView;
 
-pub(super) fn report_ignored(quota: &QuotaView) -> Option<DoctorFinding> {
+pub(super) fn report_ignored(quota: &QuotaView) -> Option<ConditionView> {
     let allowance = quota.allowance.filter(|_| quota.ignored)?;
     let options = [
         ("--tier", Some(&quota.tier).filter(|tier| *tier != "dedicated")),
@@ -22,17 +22,12 @@ pub(super) fn report_ignored(quota: &QuotaView) -> Option<DoctorFinding> {
         (Some(workspace), None) => format!("workspace {workspace}"),
         (None, None) => "all workspaces".to_owned(),
     };
-    Some(DoctorFinding {
-        check: "quota",
-        result: Severity::Warning,
-        text: format!(
-            "the quota of {holder} on static pools was stored by an earlier release, and has no effect"
-        ),
-        // Each option changes only its own setting, so setting the same weight again stores the whole allowance
-        // unchanged.
-        remedy: format!(
-            "`{command} --weight {}` makes it count as it is; `{command} none` removes it",
-            allowance.weight
-        ),
-    })
+    let text =
+        format!("the quota of {holder} on static pools was stored by an earlier release, and has no effect");
+    // Each option changes only its own setting, so setting the same weight again stores the whole allowance unchanged.
+    let remedy = format!(
+        "`{command} --weight {}` makes it count as it is; `{command} none` removes it",
+        allowance.weight
+    );
+    Some(ConditionView::new("quota.ignored", &holder, Severity::Warning, text, remedy))
 }

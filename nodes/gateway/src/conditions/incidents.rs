@@ -1,0 +1,125 @@
+//! Describes events as conditions without a duration: lost nodes, interrupted runs and changes of leader.
+
+use crate::app::{App, run_blocking};
+use crate::problem::ApiResult;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::{BlockageSubject, ConditionView, Severity};
+use tidegate_controller::IncidentBatch;
+use tidegate_scheduler::State;
+use tidegate_scheduler::event::{NodeChange, What};
+use tidegate_scheduler::ids::{ControllerId, Fence, NodeId, RunId};
+use tidegate_store::HistoryError;
+
+/// The maximum number of runs that one event names.
+const NAMED: usize = 5;
+
+pub(super) fn describe_takeover(leader: ControllerId, former: ControllerId) -> ConditionView {
+    let subject = format!("c{}", former.0);
+    let text = format!("c{} took over as the leader from {subject}", leader.0);
+    let remedy = format!(
+        "unless somebody asked for that or restarted {subject}, its conditions at this time give the cause"
+    );
+    ConditionView::new("majority.new-leader", &subject, Severity::Warning, text, remedy)
+}
+
+/// Describes the events of `batch`. Runs that were interrupted on one machine for one reason share a description.
+pub(super) async fn describe(app: &App, batch: IncidentBatch) -> ApiResult<Vec<ConditionView>> {
+    let nodes = find_nodes(app, &batch).await?;
+    let state = app.read(|core| core.state().fork()).await?;
+    let mut found = Vec::new();
+    let mut requeued: BTreeMap<(String, &str), BTreeSet<RunId>> = BTreeMap::new();
+    let mut abandoned: BTreeMap<&str, BTreeSet<RunId>> = BTreeMap::new();
+    for event in &batch.events {
+        match &event.what {
+            What::Node { node, pool, change } => found.push(describe_node(&state, *node, pool, change)),
+            What::Requeued { slot, fence, reason, .. } => {
+                let machine =
+                    nodes.get(fence).map_or_else(|| "a node".to_owned(), |node| name_machine(&state, *node));
+                requeued.entry((machine, reason)).or_default().insert(slot.run);
+            }
+            What::Abandoned { slot, reason } => _ = abandoned.entry(reason).or_default().insert(slot.run),
+            _ => {}
+        }
+    }
+
+    for ((machine, reason), runs) in requeued {
+        let text = format!("{machine}: {} had to be queued again: {reason}", name_runs(&state, &runs));
+        let remedy = "nothing, if it is rare: a run goes on from its last checkpoint. `tidegate run show` lists its attempts";
+        found.push(ConditionView::new("runs.requeued", &machine, Severity::Warning, text, remedy));
+    }
+    for (reason, runs) in abandoned {
+        let subject = name_runs(&state, &runs);
+        let text = format!("{subject} failed after too many interruptions: {reason}");
+        found.push(ConditionView::new(
+            "runs.given-up",
+            &subject,
+            Severity::Failed,
+            text,
+            "`tidegate retry` starts it again",
+        ));
+    }
+    if batch.dropped > 0 {
+        let text = format!("{} more nodes were lost, or attempts interrupted", batch.dropped);
+        found.push(ConditionView::new(
+            "runs.requeued",
+            "cluster",
+            Severity::Warning,
+            text,
+            "see `tidegate node list`",
+        ));
+    }
+    Ok(found)
+}
+
+/// Finds the nodes of the attempts that `batch` has queued again. Only history still knows them.
+async fn find_nodes(app: &App, batch: &IncidentBatch) -> ApiResult<BTreeMap<Fence, NodeId>> {
+    let mut fences = Vec::new();
+    for event in &batch.events {
+        if let What::Requeued { fence, .. } = event.what {
+            fences.push(fence);
+        }
+    }
+    let history = app.controller.history().clone();
+    run_blocking(move || {
+        let mut nodes = BTreeMap::new();
+        for fence in fences {
+            nodes.extend(history.attempt(fence)?.map(|attempt| (fence, attempt.node)));
+        }
+        Ok::<_, HistoryError>(nodes)
+    })
+    .await
+}
+
+fn describe_node(state: &State, node: NodeId, pool: &str, change: &NodeChange) -> ConditionView {
+    let machine = name_machine(state, node);
+    let remedy = "check its power, its network and its agent. A pool replaces a VM or a local node by itself";
+    let (kind, what) = match change {
+        NodeChange::Failed { reason } => ("nodes.failed", format!("failed: {reason}")),
+        _ => ("nodes.lost", "was declared lost, because its agent was silent for too long".to_owned()),
+    };
+    ConditionView::new(
+        kind,
+        &machine,
+        Severity::Failed,
+        format!("{machine}: node {node} of pool {pool} {what}"),
+        remedy,
+    )
+}
+
+/// Returns the name of the machine of `node`, or that of the node if its machine has not joined by itself.
+fn name_machine(state: &State, node: NodeId) -> String {
+    let machine = state.machines().node(node).filter(|_| state.is_own_machine(node));
+    machine.map_or_else(|| node.to_string(), |machine| machine.name.to_string())
+}
+
+fn name_runs(state: &State, runs: &BTreeSet<RunId>) -> String {
+    let name = |id: &RunId| match state.run(*id) {
+        Some(run) => BlockageSubject::run(state.workspace_name(run.workspace), &run.name).to_string(),
+        None => "a deleted run".to_owned(),
+    };
+    let mut names = runs.iter().take(NAMED).map(name).collect::<Vec<_>>().join(", ");
+    if runs.len() > NAMED {
+        names += &format!(" and {} more", runs.len() - NAMED);
+    }
+    names
+}
