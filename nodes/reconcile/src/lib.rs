@@ -18,6 +18,7 @@ pub mod bookings;
 mod certificates;
 mod error;
 pub mod homes;
+mod indexing;
 mod notifications;
 mod resumptions;
 pub mod rights;

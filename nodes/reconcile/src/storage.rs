@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tidegate_admission::{content_of_job, content_of_version};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_store::{MeasuredItem, StorageMeter};
+use tidegate_store::{StorageMeter, WorkspaceStorage};
 use tokio::time::sleep;
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
@@ -21,9 +21,9 @@ const PAUSE_FACTOR: u32 = 20;
 /// entry.
 const IDLE_PAUSE: Duration = Duration::from_mins(5);
 
-/// Lists what a workspace stores. Assets come first, so content that they share with a run counts for them: deleting the
+/// Measures what a workspace stores. Assets come first, so content that they share with a run counts for them: deleting the
 /// run would not free it.
-pub async fn measure(app: &Services, workspace: &str) -> ReconcileResult<Vec<MeasuredItem>> {
+pub async fn measure(app: &Services, workspace: &str) -> ReconcileResult<WorkspaceStorage> {
     let assets = app.read(|core| core.state().assets().clone()).await?;
     let history = app.controller.complete_history().await?;
     let workspace = workspace.to_owned();
@@ -44,7 +44,7 @@ pub async fn measure(app: &Services, workspace: &str) -> ReconcileResult<Vec<Mea
 pub async fn update(app: &Services, workspace: &str) -> ReconcileResult<()> {
     let name = workspace.to_owned();
     let Some(limit) = app.read(move |core| core.state().storage_limit(&name)).await? else { return Ok(()) };
-    let bytes: u64 = measure(app, workspace).await?.iter().map(|item| item.bytes).sum();
+    let bytes: u64 = measure(app, workspace).await?.kinds.values().sum();
     if bytes != limit.used_bytes {
         tracing::debug!(workspace, bytes, limit = limit.max_bytes, "the storage usage has changed");
         app.controller

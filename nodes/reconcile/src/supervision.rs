@@ -9,8 +9,8 @@ mod tests;
 use crate::certificates::{self, CertificateRenewal};
 use crate::services::Services;
 use crate::{
-    access_log, bookings, homes, notifications, resumptions, sampler, schedules, serving, sign_ins, storage,
-    trees,
+    access_log, bookings, homes, indexing, notifications, resumptions, sampler, schedules, serving, sign_ins,
+    storage, trees,
 };
 use actix::Addr;
 use actor::ReconcilerActor;
@@ -54,10 +54,11 @@ const ON_THE_LEADER: [(&str, LoopBody); 11] = [
 /// The loop that renews sign-ins. It runs on the leader, and only if an OpenID Connect issuer is configured.
 const SIGN_INS: (&str, LoopBody) = ("sign-ins", |app, monitor| Box::pin(sign_ins::lead(app, monitor)));
 
-const ON_EVERY_CONTROLLER: [(&str, LoopBody); 4] = [
+const ON_EVERY_CONTROLLER: [(&str, LoopBody); 5] = [
     ("routing", |app, monitor| Box::pin(app.serving.follow_state(&app.controller, monitor))),
     ("collector", |app, monitor| Box::pin(serving::collector::keep_storing(app, monitor))),
     ("access-log", |app, monitor| Box::pin(access_log::keep_reporting(app, monitor))),
+    ("index", |app, monitor| Box::pin(indexing::keep_indexing(app, monitor))),
     ("sampler", |app, monitor| Box::pin(sampler::keep_sampling(app, monitor))),
 ];
 

@@ -17,6 +17,7 @@ mod data_runs;
 mod elements;
 mod gap;
 mod holdings;
+mod index;
 mod inputs;
 mod labels;
 mod late_report;
@@ -26,6 +27,7 @@ mod rows;
 mod run_list;
 mod scans;
 mod schema;
+mod space;
 mod tombstones;
 
 #[cfg(test)]
@@ -41,11 +43,11 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use tidegate_types::event::{Event, What};
 
-pub use blob_gc::measure::{MeasuredItem, StorageMeter};
+pub use blob_gc::measure::{MeasuredItem, StorageMeter, WorkspaceStorage};
 pub use blob_gc::users::BlobUser;
 pub use blob_gc::{BlobRoot, ReadRoots, SelectExpired};
 pub use checkpoints::CheckpointRow;
-pub use consistent_copy::PinnedHistory;
+pub use consistent_copy::{PinnedHistory, PinnedView};
 pub use copy::{CopyChunk, CopyError};
 pub use data_runs::tag_of_use;
 pub use holdings::{ContentOfJob, ContentRules, HeldContent};
@@ -56,6 +58,7 @@ pub use run_list::RunFilter;
 use crate::sqlite::{self, ReaderPool};
 use crate::{BlobStore, StoreError};
 use gap::HistoryProgress;
+use index::HistoryIndex;
 use tidegate_wire::history::{CopyCursor, LogPosition};
 
 /// An error of the run history.
@@ -116,6 +119,7 @@ pub struct RunHistory {
 struct SharedHistory {
     writer: Mutex<HistoryWriter>,
     readers: ReaderPool,
+    index: HistoryIndex,
     blobs: BlobStore,
     /// The rule that selects the ended runs whose outputs are no longer needed. Without a rule, all outputs are kept.
     expired: OnceLock<SelectExpired>,
@@ -148,6 +152,9 @@ impl RunHistory {
     /// # Errors
     /// When the file cannot be opened, is damaged, or was written by a newer release.
     pub fn open(path: &Path, blobs: BlobStore) -> Result<Self, HistoryError> {
+        if !path.exists() {
+            HistoryIndex::beside(path).discard()?;
+        }
         let mut db = sqlite::open_writer(path, &schema::FORMAT)?;
         // Only warn, because a full disk must not keep the controller from starting just to build an index.
         if let Err(error) = inputs::backfill(&mut db, &blobs) {
@@ -159,10 +166,14 @@ impl RunHistory {
         let progress = HistoryProgress::read(&db).map_err(|error| StoreError::database(path, error))?;
         let HistoryProgress { applied, needs, copy, floor: _ } = progress;
         let writer = HistoryWriter { db, applied, given: LogPosition::default(), needs, copy };
+        Ok(Self::assemble(writer, ReaderPool::new(path.to_owned()).checking_pages(), blobs))
+    }
+
+    fn assemble(writer: HistoryWriter, readers: ReaderPool, blobs: BlobStore) -> Self {
         let behind = AtomicBool::new(writer.is_behind());
-        let readers = ReaderPool::new(path.to_owned()).checking_pages();
         let inner = SharedHistory {
             writer: Mutex::new(writer),
+            index: HistoryIndex::beside(readers.path()),
             readers,
             blobs,
             expired: OnceLock::new(),
@@ -172,7 +183,7 @@ impl RunHistory {
             behind,
             replacements: AtomicU64::new(0),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Self { inner: Arc::new(inner) }
     }
 
     /// Writes a batch of events, which must come in the order of the log. After a restart, repeat them from the first event of

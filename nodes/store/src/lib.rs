@@ -84,7 +84,8 @@ pub use history::tag_of_use;
 pub use history::{
     AttemptRow, BlobRoot, BlobUser, CheckpointRow, ContentOfJob, ContentRules, CopyChunk, CopyError,
     ElementRow, EventFilter, HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem, NotACursor,
-    PinnedHistory, ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired, StorageMeter,
+    PinnedHistory, PinnedView, ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired, StorageMeter,
+    WorkspaceStorage,
 };
 pub use local_names::LocalPaths;
 pub use lock::FolderLock;

@@ -66,6 +66,8 @@ fn try_open_writer(path: &Path, format: &DatabaseFormat) -> rusqlite::Result<Con
     db.pragma_update(None, "synchronous", format.synchronous)?;
     db.pragma_update(None, "wal_autocheckpoint", format.autocheckpoint)?;
     db.pragma_update(None, "cache_size", -8192)?;
+    // Otherwise the write-ahead log keeps the size of the largest transaction.
+    db.pragma_update(None, "journal_size_limit", 32 << 20)?;
     let transaction = db.transaction()?;
     let version: i64 = transaction.query_row("PRAGMA user_version", [], |row| row.get(0))?;
     match version {
@@ -172,6 +174,11 @@ impl ReaderPool {
     /// Makes the pool verify page checksums, for a database that may have [`checksums`].
     pub(crate) fn checking_pages(self) -> Self {
         Self { checks_pages: true, ..self }
+    }
+
+    /// Makes the pool use the connection `db`, for queries that come one after another.
+    pub(crate) fn starting_with(self, db: Connection) -> Self {
+        Self { idle: Mutex::new(vec![db]), ..self }
     }
 
     /// Records `error` if it is the first to indicate a damaged database. Returns `true` if `error` indicates damage.

@@ -52,7 +52,7 @@ pub const RUN_STATES: [(&str, &str); 5] = [
 ];
 
 /// The prefix of the id of a job's own tracked run.
-const JOB_PREFIX: &str = "71de6a7e";
+pub(crate) const JOB_PREFIX: &str = "71de6a7e";
 
 /// Returns the id of a job's own tracked run. `element` is 0 unless the job is an array. Nodes compute the id without a
 /// request to a controller.

@@ -12,7 +12,7 @@ use crate::transfer_error::TransferError;
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle, WrapFuture};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_scheduler::event::Event;
+use tidegate_scheduler::event::{Event, What};
 use tidegate_store::RunHistory;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
@@ -49,6 +49,8 @@ pub(crate) struct HistoryActor {
     seeking_source: bool,
     /// Whether the history file should have checksums.
     has_checksums: bool,
+    /// Whether the history file may have space to return, because runs were forgotten.
+    may_shrink: bool,
     /// The copy of missing history from another controller, while it is in progress.
     copy: Option<SpawnHandle>,
     /// The channel to the task that frees replaced checkpoints, or `None` until the actor has started.
@@ -73,6 +75,7 @@ impl HistoryActor {
             disk_full: false,
             seeking_source: false,
             has_checksums: false,
+            may_shrink: true,
             copy: None,
             replaced: None,
         }
@@ -178,6 +181,16 @@ impl HistoryActor {
         }
     }
 
+    /// Returns a part of the free space in the history file. One step is short, so that no write waits long.
+    fn shrink(&mut self) {
+        if self.may_shrink && self.pending.is_settled() && self.copy.is_none() && !self.is_blocked() {
+            self.may_shrink = self.history.release_space().unwrap_or_else(|error| {
+                tracing::warn!(%error, "run history cannot return its free space");
+                false
+            });
+        }
+    }
+
     /// Returns `true` if there is no other controller to copy from.
     fn has_no_peers(&self) -> bool {
         self.alone && self.blobs.peers().ids().is_empty()
@@ -227,6 +240,7 @@ impl Actor for HistoryActor {
             if actor.disk_full || !actor.pending.is_settled() {
                 actor.retry(ctx);
             }
+            actor.shrink();
         });
         ctx.run_interval(SWEEP_EVERY, |actor, _| {
             let history = actor.history.clone();
@@ -243,6 +257,7 @@ impl Handler<RecordEvent> for HistoryActor {
 
     fn handle(&mut self, RecordEvent(event): RecordEvent, ctx: &mut Context<HistoryActor>) {
         let index = event.index;
+        self.may_shrink |= matches!(event.what, What::Forgotten { .. });
         self.add(event);
         if self.copy.is_some() && self.pending.len() > MAX_WAITING {
             return self.copy_up_to(index - 1, ctx);

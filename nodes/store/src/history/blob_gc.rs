@@ -150,6 +150,12 @@ impl RunHistory {
         Ok(self.find_referenced()?.digests)
     }
 
+    /// Returns all blobs that runs of this history refer to, or `None` if some of the references cannot be read.
+    pub(super) fn find_all_referenced(&self) -> Result<Option<HashSet<Digest>>, HistoryError> {
+        let found = self.find_referenced()?;
+        Ok(found.unreadable.is_none().then_some(found.digests))
+    }
+
     fn find_referenced(&self) -> Result<ReferencedBlobs<'_>, HistoryError> {
         let replacements = self.inner.replacements.load(SeqCst);
         let was_behind = self.is_behind();

@@ -1,5 +1,6 @@
 //! Copies history as it was at one moment, while writes to it continue.
 
+use std::collections::HashSet;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -7,11 +8,12 @@ use std::path::Path;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags, ffi};
 use tidegate_os::atomic_file::{DraftFile, PRIVATE};
+use tidegate_wire::history::LogPosition;
 
-use super::{HistoryError, RunHistory};
-use crate::StoreError;
+use super::{BlobRoot, HistoryError, HistoryWriter, RunHistory};
 use crate::blobs::shows_damage;
-use crate::sqlite::{self, checksums};
+use crate::sqlite::{self, ReaderPool, checksums};
+use crate::{Digest, StoreError};
 
 /// A snapshot of history, held as an open read transaction. The write-ahead log grows until it is dropped.
 pub struct PinnedHistory {
@@ -21,6 +23,19 @@ pub struct PinnedHistory {
     has_checksums: bool,
     /// The index of the newest log entry that has an event in the snapshot.
     pub index: u64,
+}
+
+/// A snapshot of history that can be searched for references.
+pub struct PinnedView(RunHistory);
+
+impl PinnedView {
+    /// Returns the blobs that the snapshot and its roots refer to, or `None` if a part of that cannot be read.
+    ///
+    /// # Errors
+    /// When the database or the blob store cannot be read.
+    pub fn list_referenced(&self) -> Result<Option<HashSet<Digest>>, HistoryError> {
+        self.0.find_all_referenced()
+    }
 }
 
 impl RunHistory {
@@ -44,11 +59,31 @@ impl RunHistory {
 }
 
 impl PinnedHistory {
+    /// Returns a view of the snapshot. `roots` are the references from outside of history at the same moment.
+    ///
+    /// # Errors
+    /// When SQLite cannot allocate a connection.
+    pub fn into_view(self, roots: Vec<BlobRoot>) -> Result<PinnedView, StoreError> {
+        let PinnedHistory { db, history, .. } = self;
+        let path = history.inner.readers.path().to_owned();
+        // The view is never written.
+        let unused = Connection::open_in_memory().map_err(|error| StoreError::database(&path, error))?;
+        let start = LogPosition::default();
+        let writer = HistoryWriter { db: unused, applied: start, given: start, needs: None, copy: None };
+        let readers = ReaderPool::new(path).checking_pages().starting_with(db);
+        let view = RunHistory::assemble(writer, readers, history.inner.blobs.clone());
+        view.add_blob_roots("the state", Box::new(move || Some(roots.clone())));
+        view.expire_outputs(Box::new(move |runs| {
+            history.inner.expired.get().map(|select| select(runs)).unwrap_or_default()
+        }));
+        Ok(PinnedView(view))
+    }
+
     /// Writes the database to a new file. Pages keep their places, so two copies differ only where history has changed.
     ///
     /// # Errors
     /// When the file exists, or cannot be written.
-    pub fn copy_to(self, path: &Path) -> Result<(), StoreError> {
+    pub fn copy_to(&self, path: &Path) -> Result<(), StoreError> {
         let created = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path);
         drop(created.map_err(|error| StoreError::io("create", path, error))?);
         let copy = || {
@@ -81,7 +116,7 @@ impl PinnedHistory {
     ///
     /// # Errors
     /// [`StoreError::DiskFull`], or another write error.
-    pub fn copy(self) -> Result<File, StoreError> {
+    pub fn copy(&self) -> Result<File, StoreError> {
         let blobs = &self.history.inner.blobs;
         blobs.check_disk_space_for(self.bytes)?;
         // Write into `incoming`, where the blob store cleans up files left by a crash.

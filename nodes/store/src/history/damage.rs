@@ -85,6 +85,7 @@ impl RunHistory {
         let readers = &self.inner.readers;
         let wrap = |error| StoreError::database(readers.path(), error);
         let _excluded = readers.exclude_readers();
+        self.inner.index.discard()?;
         let mut writer = self.writer();
         let needs = writer.needs.unwrap_or(0).max(writer.applied.index).max(1);
         (writer.applied, writer.needs, writer.copy) = (LogPosition::default(), Some(needs), None);

@@ -3,6 +3,7 @@
 mod checkpoints;
 mod copy;
 mod copy_stepwise;
+mod index;
 mod life;
 mod lists;
 mod locks;

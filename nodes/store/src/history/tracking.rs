@@ -9,6 +9,7 @@ mod audit;
 mod curve;
 mod divergence;
 mod item;
+mod listing;
 mod overview;
 mod points;
 mod read;
@@ -25,6 +26,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use curve::{AttemptOnset, BucketedCurve, CurveWindow, PointBucket};
 pub use divergence::{Divergence, is_loss};
 pub use item::{DEFAULT_EXPERIMENT, ItemKind, TrackedItem, TrackedJob};
+pub(super) use listing::update_lists;
 pub use overview::{ExperimentRow, KeyUse, LoggedKeys};
 pub use points::{LoggedPoint, PointSummary};
 pub use request::{

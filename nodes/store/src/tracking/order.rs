@@ -48,6 +48,11 @@ impl SearchOrder {
         self.0.iter().map(|(key, _)| key).collect()
     }
 
+    /// Returns the sort keys, each with a flag that is `true` for descending order.
+    pub(crate) fn clauses(&self) -> &[(SearchKey, bool)] {
+        &self.0
+    }
+
     /// Sorts `items` by the values that `value` returns for them. The sort is stable.
     pub fn sort<T>(&self, items: Vec<T>, value: impl Fn(&T, &SearchKey) -> Option<SearchValue>) -> Vec<T> {
         let with_values = |item| (self.0.iter().map(|(key, _)| value(&item, key)).collect::<Vec<_>>(), item);

@@ -8,14 +8,11 @@ use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, put, web};
-use std::collections::{BTreeMap, BinaryHeap};
 use tidegate_api::{Page, StorageItemView, StorageLimitPut, StorageView, WorkspaceView};
 use tidegate_reconcile::storage;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::state::workspaces::Workspace;
-use tidegate_store::MeasuredItem;
-
-const LISTED_ITEMS: usize = 20;
+use tidegate_store::{MeasuredItem, WorkspaceStorage};
 
 /// Measures the storage that each workspace uses, and lists its largest items.
 #[utoipa::path(operation_id = "list_storage", tag = "workspaces", params(WorkspaceQuery), responses(
@@ -27,7 +24,7 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
     wanted.retain(|workspace| scope.workspace.as_deref().is_none_or(|named| *named == *workspace.name));
     let mut views = Vec::new();
     for workspace in wanted {
-        views.push(view(&workspace, &storage::measure(&app, &workspace.name).await?));
+        views.push(view(&workspace, storage::measure(&app, &workspace.name).await?));
     }
     Ok(HttpResponse::Ok().json(Page::whole(views)))
 }
@@ -58,20 +55,14 @@ pub(crate) async fn set_limit(
     workspaces::respond_with_workspace(&app, workspace).await
 }
 
-fn view(workspace: &Workspace, items: &[MeasuredItem]) -> StorageView {
-    let mut kinds = BTreeMap::<String, u64>::new();
-    for item in items {
-        *kinds.entry(item.kind.to_owned()).or_default() += item.bytes;
-    }
-    let mut by_size: BinaryHeap<_> = items.iter().map(|item| (item.bytes, item.kind, &item.name)).collect();
-    let largest = std::iter::from_fn(|| by_size.pop()).take(LISTED_ITEMS);
+fn view(workspace: &Workspace, WorkspaceStorage { kinds, largest }: WorkspaceStorage) -> StorageView {
+    let view_item =
+        |MeasuredItem { bytes, kind, name }| StorageItemView { kind: kind.to_owned(), name, bytes };
     StorageView {
         workspace: workspace.name.to_string(),
         bytes: kinds.values().sum(),
         max_bytes: workspace.storage.map(|limit| limit.max_bytes),
-        kinds,
-        largest: largest
-            .map(|(bytes, kind, name)| StorageItemView { kind: kind.to_owned(), name: name.clone(), bytes })
-            .collect(),
+        kinds: kinds.into_iter().map(|(kind, bytes)| (kind.to_owned(), bytes)).collect(),
+        largest: largest.into_iter().map(view_item).collect(),
     }
 }

@@ -1,46 +1,65 @@
 //! Measures what a workspace stores.
+//!
+//! Runs and tracked items are read in blocks. [The index](crate::history::index) keeps what each block refers to until
+//! something in it changes, so a measurement reads only the changed blocks, and adds up all of them.
 
-use std::collections::HashSet;
+mod block;
 
-use rusqlite::Connection;
-use tidegate_types::ids::RunId;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, HashSet};
 
-use super::{PAGE, ReferencedBlobs, digests_in};
-use crate::history::{ContentOfJob, HeldContent, HistoryError, RunHistory, rows};
-use crate::tracking::StoredFile;
+use rusqlite::OptionalExtension;
+
+use super::ReferencedBlobs;
+use crate::history::{ContentOfJob, HeldContent, HistoryError, RunHistory};
 use crate::{Digest, cancellation};
+use block::{BlockReader, MeasuredEntry, PARTS, StoredAmount};
+
+pub(in crate::history) use block::invalidate_blocks;
+
+/// The number of items that a measurement names.
+const LARGEST: usize = 20;
 
 /// The stored size of one part of a run, or of one version of an asset.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MeasuredItem {
+    pub bytes: u64,
     /// The part of a run (`inputs`, `logs`, `outputs`, `checkpoints`, `artifacts` or `metrics`), or the kind of an
     /// asset.
     pub kind: &'static str,
     pub name: String,
-    pub bytes: u64,
+}
+
+/// What a workspace stores.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WorkspaceStorage {
+    /// The bytes of each kind of item that has any.
+    pub kinds: BTreeMap<&'static str, u64>,
+    /// The largest items, in descending order.
+    pub largest: Vec<MeasuredItem>,
 }
 
 /// Adds up the sizes of blobs. A blob that several items share counts only for the first item.
 pub struct StorageMeter<'a> {
-    /// The blobs of the item that is being measured.
-    found: ReferencedBlobs<'a>,
+    history: &'a RunHistory,
     /// The function that finds the content of a job. Only content that admission has checked counts: a job can mention
     /// any digest, and must not reveal the size of another workspace's file that way.
     content_of_job: ContentOfJob,
-    counted: HashSet<Digest>,
-    /// The trees that were already read, so that code which many runs share is read only once.
+    /// The first half of the digest of each blob that was counted.
+    counted: HashSet<u128>,
+    /// The large trees that were already read, so that a data set which many runs share is read only once.
     opened: HashSet<Digest>,
-    items: Vec<MeasuredItem>,
+    total: WorkspaceStorage,
 }
 
 impl<'a> StorageMeter<'a> {
     pub fn new(history: &'a RunHistory, content_of_job: ContentOfJob) -> Self {
         StorageMeter {
-            found: ReferencedBlobs::new(history),
+            history,
             content_of_job,
             counted: HashSet::new(),
             opened: HashSet::new(),
-            items: Vec::new(),
+            total: WorkspaceStorage::default(),
         }
     }
 
@@ -54,109 +73,108 @@ impl<'a> StorageMeter<'a> {
         name: &str,
         contents: Vec<HeldContent>,
     ) -> Result<(), HistoryError> {
-        contents.into_iter().try_for_each(|content| self.find(content))?;
-        self.count_found(kind, name)
+        let entries = BlockReader::new(self.history, self.content_of_job).read_contents(contents)?;
+        let bytes = self.count(&entries)?;
+        if bytes > 0 {
+            *self.total.kinds.entry(kind).or_default() += bytes;
+            self.total.largest.push(MeasuredItem { bytes, kind, name: name.to_owned() });
+        }
+        Ok(())
     }
 
-    /// Adds the runs of a workspace and what they have tracked, and returns all items that are not empty.
+    /// Reads the blocks of `workspace` that have changed, so that its next measurement is quick.
     ///
     /// # Errors
     /// When the database or the blob store cannot be read.
-    pub fn measure_workspace(mut self, workspace: &str) -> Result<Vec<MeasuredItem>, HistoryError> {
-        let history = self.found.history;
-        let runs = self.read(|db| {
-            db.prepare_cached("SELECT run FROM runs WHERE workspace = ?1 ORDER BY run")?
-                .query_map([workspace], |row| row.get(0).map(RunId))?
-                .collect::<rusqlite::Result<Vec<RunId>>>()
-        })?;
-        for page in runs.chunks(PAGE as usize) {
-            self.read(|_| cancellation::check())?;
-            let expired = history.inner.expired.get().map(|select| select(page)).unwrap_or_default();
-            page.iter().try_for_each(|run| self.add_run(*run, !expired.contains(run)))?;
+    pub fn prepare(&self, workspace: &str) -> Result<(), HistoryError> {
+        for block in block::list_blocks(self.history)? {
+            BlockReader::new(self.history, self.content_of_job).load(workspace, block)?;
         }
-        let tracked = self.read(|db| {
-            db.prepare_cached(
-                "SELECT id, coalesce((SELECT name FROM runs WHERE run = tracked.job), key) FROM tracked WHERE workspace = ?1",
-            )?
-            .query_map([workspace], |row| Ok((row.get(0)?, row.get(1)?)))?
-            .collect::<rusqlite::Result<Vec<(i64, String)>>>()
-        })?;
-        tracked.iter().try_for_each(|(item, name)| self.add_tracked(*item, name))?;
-        Ok(self.items)
-    }
-
-    fn add_run(&mut self, run: RunId, with_outputs: bool) -> Result<(), HistoryError> {
-        let Some(row) = self.found.history.run(run)? else { return Ok(()) };
-        let name = &row.submit.name;
-        self.add("inputs", name, vec![HeldContent::Job(row.submit.digest.into())])?;
-        let reports = self.found.load_reports(run)?;
-        reports.iter().for_each(|report| self.found.report(report, false));
-        self.count_found("logs", name)?;
-        reports.iter().for_each(|report| self.found.report(report, with_outputs));
-        self.count_found("outputs", name)?;
-        self.found.add_checkpoints(run, &row, with_outputs)?;
-        self.count_found("checkpoints", name)
-    }
-
-    fn add_tracked(&mut self, item: i64, name: &str) -> Result<(), HistoryError> {
-        let files = self.read(|db| {
-            cancellation::check()?;
-            db.prepare_cached(
-                "SELECT data FROM tracked_values WHERE item = ?1 AND kind = 3 AND data IS NOT NULL",
-            )?
-            .query_map([item], |row| Ok(HeldContent::File(rows::unpack::<StoredFile>(row, 0)?.digest)))?
-            .collect::<rusqlite::Result<Vec<HeldContent>>>()
-        })?;
-        self.add("artifacts", name, files)?;
-        let points = self.read(|db| {
-            db.prepare_cached("SELECT coalesce(sum(length(data)), 0) FROM tracked_points WHERE item = ?1")?
-                .query_row([item], |row| row.get(0))
-        })?;
-        self.push("metrics", name, points);
         Ok(())
     }
 
-    fn find(&mut self, content: HeldContent) -> Result<(), HistoryError> {
-        match content {
-            HeldContent::File(digest) => self.found.digests.extend([digest]),
-            HeldContent::Folder(digest) => self.found.add_tree(digest, true),
-            HeldContent::Job(digest) => {
-                self.found.digests.insert(digest);
-                // Skip parsing a job that contains no digest.
-                if self.found.scanned.insert(digest)
-                    && let Some(job) = self.found.read_intact(digest)?
-                    && digests_in(&job).next().is_some()
-                {
-                    (self.content_of_job)(&job).into_iter().try_for_each(|named| self.find(named))?;
+    /// Adds the runs of a workspace and what they have tracked, and returns the result.
+    ///
+    /// # Errors
+    /// When the database or the blob store cannot be read.
+    pub fn measure_workspace(mut self, workspace: &str) -> Result<WorkspaceStorage, HistoryError> {
+        let mut parts = [0; PARTS.len()];
+        let mut largest: BinaryHeap<Reverse<(u64, usize, i64)>> = BinaryHeap::new();
+        for block in block::list_blocks(self.history)? {
+            self.history.inner.readers.read(|_| cancellation::check())?;
+            let entries = BlockReader::new(self.history, self.content_of_job).load(workspace, block)?;
+            for item in
+                block::decode(&entries).chunk_by(|one, next| one.owner == next.owner && one.part == next.part)
+            {
+                let bytes = self.count(item)?;
+                parts[item[0].part] += bytes;
+                let smallest = match largest.peek() {
+                    Some(Reverse((bytes, _, _))) if largest.len() == LARGEST => *bytes,
+                    _ => 0,
+                };
+                if bytes > smallest {
+                    largest.push(Reverse((bytes, item[0].part, item[0].owner)));
+                }
+                if largest.len() > LARGEST {
+                    largest.pop();
                 }
             }
         }
-        Ok(())
-    }
 
-    /// Adds an item with the size of the blobs that were found since the last call.
-    ///
-    /// Sizes come from the blob store, because those in a tree are only a client's claim.
-    fn count_found(&mut self, kind: &'static str, name: &str) -> Result<(), HistoryError> {
-        self.found.trees.retain(|tree, _| self.opened.insert(*tree));
-        self.found.add_tree_files()?;
-        let mut bytes = 0;
-        for digest in std::mem::take(&mut self.found.digests) {
-            if self.counted.insert(digest) {
-                bytes += self.found.history.inner.blobs.len(&digest)?.unwrap_or(0);
+        self.total.kinds.extend(PARTS.into_iter().zip(parts).filter(|(_, bytes)| *bytes > 0));
+        for Reverse((bytes, part, owner)) in largest {
+            // The owner may have been deleted meanwhile.
+            if let Some(name) = self.find_name(part, owner)? {
+                self.total.largest.push(MeasuredItem { bytes, kind: PARTS[part], name });
             }
         }
-        self.push(kind, name, bytes);
-        Ok(())
+        self.total.largest.sort_unstable_by(|one, other| other.cmp(one));
+        self.total.largest.truncate(LARGEST);
+        Ok(self.total)
     }
 
-    fn push(&mut self, kind: &'static str, name: &str, bytes: u64) {
-        if bytes > 0 {
-            self.items.push(MeasuredItem { kind, name: name.to_owned(), bytes });
+    /// Returns the size of those `entries` that were not counted before.
+    fn count(&mut self, entries: &[MeasuredEntry]) -> Result<u64, HistoryError> {
+        let mut sum = 0;
+        for entry in entries {
+            sum += match entry.amount {
+                StoredAmount::Rows(bytes) => bytes,
+                StoredAmount::Blob(digest, bytes) if self.mark_counted(&digest) => bytes,
+                StoredAmount::FilesOf(tree) if self.opened.insert(tree) => self.count_files(tree)?,
+                StoredAmount::Blob(..) | StoredAmount::FilesOf(_) => 0,
+            };
         }
+        Ok(sum)
     }
 
-    fn read<T>(&self, query: impl Fn(&Connection) -> rusqlite::Result<T>) -> Result<T, HistoryError> {
-        Ok(self.found.history.inner.readers.read(query)?)
+    fn count_files(&mut self, tree: Digest) -> Result<u64, HistoryError> {
+        let mut found = ReferencedBlobs::new(self.history);
+        found.add_tree(tree, true);
+        found.add_tree_files()?;
+        let mut sum = 0;
+        for digest in found.digests {
+            if self.mark_counted(&digest) {
+                sum += self.history.inner.blobs.len(&digest)?.unwrap_or(0);
+            }
+        }
+        Ok(sum)
+    }
+
+    /// Returns `true` the first time that it is called for `digest`.
+    fn mark_counted(&mut self, digest: &Digest) -> bool {
+        self.counted.insert(u128::from_le_bytes(digest.as_bytes().as_chunks().0[0]))
+    }
+
+    fn find_name(&self, part: usize, owner: i64) -> Result<Option<String>, HistoryError> {
+        let query = if part < block::ARTIFACTS {
+            "SELECT name FROM runs WHERE run = ?1"
+        } else {
+            "SELECT coalesce((SELECT name FROM runs WHERE run = tracked.job), key) FROM tracked WHERE id = ?1"
+        };
+        Ok(self
+            .history
+            .inner
+            .readers
+            .read(|db| db.prepare_cached(query)?.query_row([owner], |row| row.get(0)).optional())?)
     }
 }

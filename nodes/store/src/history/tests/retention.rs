@@ -205,18 +205,24 @@ fn shared_content_is_measured_once_and_only_for_its_workspace() {
     });
     let mut meter = StorageMeter::new(fixture.history(), |_| Vec::new());
     meter.add("model", "best:1", vec![HeldContent::File(content)]).unwrap();
-    let items = meter.measure_workspace("default").unwrap();
-    let measured: Vec<_> = items.iter().map(|item| (item.kind, item.name.as_str(), item.bytes)).collect();
+    let items = meter.measure_workspace("default").unwrap().largest;
+    let mut measured: Vec<_> = items.iter().map(|item| (item.kind, item.name.as_str(), item.bytes)).collect();
     let size = |digest: Digest| blobs.len(&digest).unwrap().unwrap();
-    let expected = [
+    let mut expected = [
         ("model", "best:1", size(content)),
         ("inputs", "first", 2),
         ("logs", "first", size(log)),
         ("outputs", "first", size(tree)),
     ];
+    measured.sort_unstable();
+    expected.sort_unstable();
     assert_eq!(measured, expected);
     assert!(
-        StorageMeter::new(fixture.history(), |_| Vec::new()).measure_workspace("other").unwrap().is_empty()
+        StorageMeter::new(fixture.history(), |_| Vec::new())
+            .measure_workspace("other")
+            .unwrap()
+            .kinds
+            .is_empty()
     );
 }
 

@@ -9,7 +9,7 @@ use crate::tracking::{
 };
 
 impl HistoryFixture {
-    fn track(
+    pub(super) fn track(
         &mut self,
         attempt: Option<Fence>,
         kind: ItemKind,

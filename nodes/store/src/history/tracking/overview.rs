@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ItemValues, TrackedItem, ValueKind};
+use super::{ItemValues, TrackedItem, ValueKind, listing};
 use crate::cancellation;
 use crate::history::{HistoryError, RunHistory};
 
@@ -55,6 +55,15 @@ pub struct LoggedKeys {
 impl RunHistory {
     /// Returns the experiments of `workspace`, the one with the newest run first.
     pub fn list_experiments(&self, workspace: &str) -> Result<Vec<ExperimentRow>, HistoryError> {
+        let indexed = self.use_index(|history, index| listing::read_experiments(history, index, workspace));
+        indexed.map_or_else(|| self.scan_experiments(workspace), Ok)
+    }
+
+    /// Lists the experiments by reading all runs of `workspace`.
+    pub(in crate::history) fn scan_experiments(
+        &self,
+        workspace: &str,
+    ) -> Result<Vec<ExperimentRow>, HistoryError> {
         self.read_at_once(|db| {
             db.prepare_cached(EXPERIMENTS)?
                 .query_map([workspace], |row| {

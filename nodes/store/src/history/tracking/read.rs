@@ -132,7 +132,7 @@ impl RunHistory {
     ) -> Result<(), HistoryError> {
         let mut after = 0;
         loop {
-            let page: Vec<(i64, StoredFile)> = self.read_at_once(|db| {
+            let page: Vec<(i64, StoredFile)> = self.inner.readers.read(|db| {
                 db.prepare_cached(
                     "SELECT id, data FROM tracked_values WHERE kind = 3 AND id > ?1 AND data IS NOT NULL
                      ORDER BY id LIMIT 10000",

@@ -6,6 +6,7 @@ use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
 use tidegate_types::ids::RunId;
 
 use super::item::{self, JOBS};
+use super::listing::{self, IndexedOrder};
 use super::{
     ItemValues, KeyKind, PointSummary, SearchFilter, SearchKey, SearchOrder, SearchValue, TrackedItem,
     ValueKind, values,
@@ -112,6 +113,30 @@ impl RunHistory {
     /// # Errors
     /// When the database cannot be read.
     pub fn search_and_count_runs(
+        &self,
+        scope: &RunScope,
+        filter: &SearchFilter,
+        order: &SearchOrder,
+        page: (usize, usize),
+    ) -> Result<(Vec<TrackedItem>, usize), HistoryError> {
+        self.search_index(scope, filter, order, page)
+            .map_or_else(|| self.scan_runs(scope, filter, order, page), Ok)
+    }
+
+    /// Answers a search from the index. Returns `None` if the index has no such list, or cannot be used.
+    pub(in crate::history) fn search_index(
+        &self,
+        scope: &RunScope,
+        filter: &SearchFilter,
+        order: &SearchOrder,
+        page: (usize, usize),
+    ) -> Option<(Vec<TrackedItem>, usize)> {
+        let order = IndexedOrder::find(scope, filter, order)?;
+        self.use_index(|history, index| listing::read_page(history, index, scope, order, page))
+    }
+
+    /// Answers a search by reading all runs in `scope`.
+    pub(in crate::history) fn scan_runs(
         &self,
         scope: &RunScope,
         filter: &SearchFilter,
