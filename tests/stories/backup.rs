@@ -247,3 +247,19 @@ fn restoring_a_backup_or_a_surviving_data_directory_keeps_acknowledged_data() ->
     original.restore(&survivor, "from-folder", &acknowledged).context("from the directory")?;
     original.replicas.finish()
 }
+
+#[test]
+fn a_backup_leaves_out_the_output_of_a_deleted_run() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let job = cluster.job(&format!("command: head -c {MODEL_BYTES} /dev/urandom >outputs/model\n"))?;
+    cluster.tidegate(["submit", &job, "--name", "trained", "--wait"])?.succeeded()?;
+    let back_up = || {
+        cluster.tidegate(["backup", "create", "nightly"])?.succeeded()?;
+        let files = content(&cluster.home().path().join("nightly"))?;
+        files.iter().map(|file| Ok(fs::metadata(file)?.len())).sum::<Result<u64>>()
+    };
+    ensure!(back_up()? > MODEL_BYTES);
+    cluster.tidegate(["run", "delete", "trained"])?.succeeded()?;
+    ensure!(back_up()? < MODEL_BYTES);
+    Ok(())
+}

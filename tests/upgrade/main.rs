@@ -3,6 +3,7 @@
 //!
 //! `TIDEGATE_RELEASED` is the path of the released program, which `make upgrade-test` builds.
 
+mod backups;
 mod client;
 mod lab;
 mod late_machines;

@@ -1,12 +1,15 @@
-//! Takes a backup of the running cluster: the state and history at one log entry, the keys, and all blobs.
+//! Takes a backup of the running cluster: the state and history at one log entry, the keys, and the blobs that they
+//! refer to.
 
+mod content;
 pub(crate) mod copied_folder;
 pub(crate) mod lost_majority;
 pub(crate) mod restore;
 
+use crate::blobs::{asset_roots, code_times};
 use crate::controller::{Controller, IncompleteHistory};
 use crate::core_handle::Stopping;
-use crate::damage::repair::{find_users, repair};
+use crate::damage::repair::find_users;
 use crate::damage::{acknowledged, to_subject};
 use crate::handles::Handles;
 use crate::messages::PinHistory;
@@ -16,7 +19,7 @@ use std::io;
 use std::sync::Arc;
 use thiserror::Error;
 use tidegate_scheduler::{Core, State};
-use tidegate_store::{BackupLoss, BackupRepair, BackupSource, BackupSubject, Digest, StoreError};
+use tidegate_store::{BackupLoss, BackupRepair, BackupSource, BackupSubject, BlobRoot, Digest, StoreError};
 use tidegate_transport::tls::{CaCert, ClusterCa};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -56,29 +59,28 @@ impl Controller {
         let (reply, pinned) = oneshot::channel();
         // Send `PinHistory` from the core's thread, so that history receives it after the last event of the fork and
         // before any later event.
+        let controller = self.clone();
         let fork = move |core: &Core| {
             writer.do_send(PinHistory(reply));
-            core.state().fork()
+            (core.state().fork(), controller.settings().acknowledged_losses())
         };
-        let state = self.read(fork).await?;
+        let (state, acknowledged) = self.read(fork).await?;
         let pinned = pinned.await.map_err(|_| Stopping)??;
         // History that was copied from another controller can be ahead of this controller's state.
         if pinned.index > state.applied() {
             return Err(IncompleteHistory::Copying.into());
         }
         let subject = subject(&state, &ca);
-        let (state, history) =
-            run_blocking(move || pinned.copy().map(|history| (state.encode(), history))).await?;
-
-        let lost = repair(&self.0.handles).await?.keys().copied().collect();
-        let store = self.blobs().local().clone();
-        // Include unreferenced blobs too: uploads, and the content of runs that were deleted since the fork.
-        let list = move || {
-            let mut blobs = Vec::new();
-            store.for_each(|blob| blobs.push(blob))?;
-            Ok::<_, StoreError>((store, blobs))
+        let copy = move || {
+            let history = pinned.copy()?;
+            let mut roots = asset_roots::list_roots(state.assets());
+            roots.extend(code_times::list_roots(&state));
+            roots.extend(acknowledged.map(BlobRoot::File));
+            Ok::<_, StoreError>((state.encode(), history, pinned.into_view(roots)?))
         };
-        let (store, blobs) = run_blocking(list).await?;
+        let (state, history, view) = run_blocking(copy).await?;
+        let content::BackupContent { blobs, lost } = content::select(&self.0.handles, view).await?;
+        let store = self.blobs().local().clone();
         let keys = ClusterKeys { ca: ca.certificates(), ca_key: ca.key_pem(), token };
         let keys = rmp_serde::to_vec(&keys).map_err(TransferError::from)?;
         let repair = Box::new(ClusterRepair { handles: self.0.handles.clone(), runtime: Handle::current() });

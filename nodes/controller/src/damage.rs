@@ -52,6 +52,11 @@ pub(crate) struct DamageList {
 
 pub(crate) type MissingFiles = BTreeMap<Digest, MissingFile>;
 
+/// Returns `true` if a run or an asset needs one of `files`.
+pub(crate) fn is_any_needed(files: &MissingFiles) -> bool {
+    files.values().any(|file| !file.users.is_empty())
+}
+
 /// A blob that is referred to or damaged, and that could not be fetched.
 #[derive(Clone, Default)]
 pub(crate) struct MissingFile {
@@ -62,6 +67,11 @@ pub(crate) struct MissingFile {
 }
 
 impl DamageList {
+    /// Returns `true` if no file is known to be missing or unreadable.
+    pub(crate) fn is_empty(&self) -> bool {
+        locked(&self.files).is_empty() && locked(&self.unreadable).is_empty()
+    }
+
     /// Requests that a repair start soon.
     pub(crate) fn request_repair(&self) {
         self.is_due.notify_one();

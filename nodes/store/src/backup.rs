@@ -1,20 +1,25 @@
 //! The backup of a cluster: its folder, and the stream that fills it.
 //!
 //! ```text
-//! manifest      its own digest on the first line, then JSON that names everything else by digest
-//! content/ab/…  blobs, and pieces of the state, of history and of the list of blobs; each named by its digest
+//! manifest         its own digest on the first line, then JSON that names everything else by digest
+//! content/packs/…  blobs, and chunks of the state, of history and of the list of blobs
+//! content/ab/…     very large blobs, each named by its digest; earlier releases kept all content like this
 //! ```
 //!
-//! Content files never change, and the manifest is replaced last. So the folder holds a complete backup at every
+//! Packs are the receiver's affair, so the stream is the same for all releases. Content files never change, and the manifest is replaced last. So the folder holds a complete backup at every
 //! moment.
 
+mod pack;
+mod packing;
 mod receive;
 #[cfg(feature = "database")]
 mod send;
 
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 use tidegate_types::time::WallMicros;
@@ -25,11 +30,14 @@ pub use send::{BackupRepair, BackupSource};
 
 use crate::hashing::BackgroundDigest;
 use crate::{Digest, FolderTree, MAX_TREE_BYTES, StoreError};
+use pack::{PackEntry, locate_packs, read_index};
 
 const MANIFEST: &str = "manifest";
 pub(crate) const CONTENT: &str = "content";
-/// The format that this release writes, and the newest that it reads.
+/// The format of the manifest in the stream, and in a folder without packs.
 const FORMAT: u32 = 1;
+/// The format of a folder with packs, which is the newest that this release reads.
+const PACKED_FORMAT: u32 = 2;
 const MANIFEST_MAX_BYTES: u64 = 64 << 20;
 /// The first byte of a content record in the stream. The digest, the length and the bytes follow.
 const CONTENT_RECORD: u8 = b'C';
@@ -135,6 +143,9 @@ pub struct BackupManifest {
     /// The blobs that the cluster has lost, and that an earlier backup in the folder had.
     #[serde(default)]
     pub rescued: Vec<Digest>,
+    /// The names of the packs. Content that none of them has is in a file of its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    packs: Vec<Digest>,
 }
 
 /// A blob that is missing from a backup although it is needed.
@@ -150,7 +161,12 @@ pub struct BackupLoss {
 pub struct StoredBackup {
     folder: PathBuf,
     pub manifest: BackupManifest,
+    /// The indexes of the packs, once they have been read.
+    packed: OnceLock<PackedContent>,
 }
+
+/// The pack of each content, and its place there.
+type PackedContent = HashMap<Digest, (Digest, PackEntry)>;
 
 impl StoredBackup {
     /// Opens the backup in `folder` by reading its manifest.
@@ -174,8 +190,39 @@ impl StoredBackup {
         let lines = std::str::from_utf8(bytes).ok().and_then(|text| text.split_once('\n'));
         let whole = lines.filter(|(digest, json)| *digest == Digest::of(json.as_bytes()).to_string());
         let Some((_, json)) = whole else { return Err(BackupError::Damaged(path)) };
-        let manifest = serde_json::from_str::<BackupManifest>(json).ok().filter(|read| read.format <= FORMAT);
-        Ok(StoredBackup { folder: folder.to_owned(), manifest: manifest.ok_or(BackupError::Format(path))? })
+        let manifest =
+            serde_json::from_str::<BackupManifest>(json).ok().filter(|read| read.format <= PACKED_FORMAT);
+        let manifest = manifest.ok_or(BackupError::Format(path))?;
+        Ok(StoredBackup { folder: folder.to_owned(), manifest, packed: OnceLock::new() })
+    }
+
+    fn load_packed(&self) -> Result<&PackedContent, BackupError> {
+        if let Some(packed) = self.packed.get() {
+            return Ok(packed);
+        }
+        let mut packed = PackedContent::new();
+        for name in &self.manifest.packs {
+            packed.extend(
+                read_index(&self.folder, name)?.into_iter().map(|entry| (entry.digest, (*name, entry))),
+            );
+        }
+        Ok(self.packed.get_or_init(|| packed))
+    }
+
+    /// Returns the file that has the content `digest`, and the content's place if that file is a pack.
+    fn locate(&self, digest: &Digest) -> Result<(PathBuf, Option<PackEntry>), BackupError> {
+        Ok(match self.load_packed()?.get(digest) {
+            Some((pack, entry)) => (locate_packs(&self.folder).join(pack.hex()), Some(*entry)),
+            None => (place(&self.folder, digest), None),
+        })
+    }
+
+    fn measure(&self, digest: &Digest) -> Result<u64, BackupError> {
+        if let Some((_, entry)) = self.load_packed()?.get(digest) {
+            return Ok(entry.length);
+        }
+        let path = place(&self.folder, digest);
+        Ok(fs::metadata(&path).map_err(|error| unreadable(&path, error))?.len())
     }
 
     /// Checks that the backup's cluster has a CA with one of these `fingerprints`.
@@ -211,18 +258,17 @@ impl StoredBackup {
     /// Returns the files of the rescued folder tree `digest` that the backup has. A cluster that has lost a folder tree
     /// no longer knows which files belong to it, but the backup does.
     fn list_rescued_files(&self, digest: &Digest) -> Result<Vec<Digest>, BackupError> {
-        let path = place(&self.folder, digest);
         let mut bytes = Vec::new();
-        if fs::metadata(&path).map_err(|error| unreadable(&path, error))?.len() <= MAX_TREE_BYTES as u64 {
+        if self.measure(digest)? <= MAX_TREE_BYTES as u64 {
             self.read(&[*digest], &mut bytes)?;
         }
         // A blob that is not a tree references no files.
         let mut files = FolderTree::decode(&bytes).unwrap_or_default().contents();
-        files.retain(|file| place(&self.folder, file).exists());
+        files.retain(|file| self.measure(file).is_ok());
         Ok(files)
     }
 
-    /// Returns the digest and size of every content file of the backup.
+    /// Returns the digest and size of all content of the backup.
     ///
     /// # Errors
     /// [`BackupError::CutShort`] for the first that is missing.
@@ -232,20 +278,20 @@ impl StoredBackup {
         all.extend([keys, state, history, blobs].into_iter().flatten());
         all.sort_unstable();
         all.dedup();
-        let sized = |digest| {
-            let path = place(&self.folder, &digest);
-            Ok((digest, fs::metadata(&path).map_err(|error| unreadable(&path, error))?.len()))
-        };
-        all.into_iter().map(sized).collect()
+        all.into_iter().map(|digest| Ok((digest, self.measure(&digest)?))).collect()
     }
 
-    /// Opens the content file `digest`. The caller must check its digest.
+    /// Opens the content `digest`. The caller must check its digest.
     ///
     /// # Errors
     /// When it is missing or cannot be opened.
-    pub fn open_unchecked(&self, digest: &Digest) -> Result<File, BackupError> {
-        let path = place(&self.folder, digest);
-        File::open(&path).map_err(|error| unreadable(&path, error))
+    pub fn open_unchecked(&self, digest: &Digest) -> Result<io::Take<File>, BackupError> {
+        let (path, entry) = self.locate(digest)?;
+        let opened = File::open(&path).and_then(|file| match entry {
+            Some(entry) => entry.read_from(file),
+            None => Ok(file.take(u64::MAX)),
+        });
+        opened.map_err(|error| unreadable(&path, error))
     }
 
     /// Writes `chunks` to `to` one after another, and checks the digest of each.
@@ -254,7 +300,7 @@ impl StoredBackup {
     /// When one is missing or damaged, or cannot be copied.
     pub fn read(&self, chunks: &[Digest], to: &mut impl Write) -> Result<(), BackupError> {
         for digest in chunks {
-            let path = place(&self.folder, digest);
+            let (path, _) = self.locate(digest)?;
             let found = copy_hashed(self.open_unchecked(digest)?, to);
             if found.map_err(|error| StoreError::io("copy", &path, error))? != *digest {
                 return Err(BackupError::Damaged(path));
@@ -262,6 +308,12 @@ impl StoredBackup {
         }
         Ok(())
     }
+}
+
+/// Returns the text of a manifest's file.
+fn encode_manifest(manifest: &impl Serialize) -> io::Result<String> {
+    let json = serde_json::to_string_pretty(manifest)? + "\n";
+    Ok(format!("{}\n{json}", Digest::of(json.as_bytes())))
 }
 
 fn place(folder: &Path, digest: &Digest) -> PathBuf {

@@ -104,7 +104,9 @@ impl Examination<'_> {
             |node| Some((Warning, shortage(node.disk)?)),
         );
         for (are_pods, remedy) in cgroups::REMEDIES {
-            self.each_node("cgroups.unlimited", remedy, |node| Some((Warning, cgroups::describe(cluster, node, are_pods)?)));
+            self.each_node("cgroups.unlimited", remedy, |node| {
+                Some((Warning, cgroups::describe(cluster, node, are_pods)?))
+            });
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::messages::CoreMessage;
 use std::sync::mpsc::channel;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
-use tidegate_scheduler::state::assets::AssetVersion;
+use tidegate_scheduler::state::assets::{AssetVersion, Assets};
 use tidegate_store::{BlobRoot, RunHistory};
 
 /// Registers the blobs of each asset version as roots with `history`, so that they are kept for as long as the version
@@ -17,13 +17,16 @@ pub(crate) fn keep_asset_blobs(history: &RunHistory, core: &CoreHandle) {
         let read = move |core: &Core| drop(reply.send(core.state().assets().clone()));
         core.send(CoreMessage::Read(Box::new(read)));
         // No reply means that the controller is stopping.
-        let assets = assets.recv().ok()?;
-        let all = assets.iter().flat_map(|(key, asset)| {
-            asset.versions().iter().flat_map(|version| roots_of_version(key.kind, version))
-        });
-        Some(all.collect())
+        Some(list_roots(&assets.recv().ok()?))
     };
     history.add_blob_roots("the assets", Box::new(read_roots));
+}
+
+pub(crate) fn list_roots(assets: &Assets) -> Vec<BlobRoot> {
+    let all = assets.iter().flat_map(|(key, asset)| {
+        asset.versions().iter().flat_map(|version| roots_of_version(key.kind, version))
+    });
+    all.collect()
 }
 
 /// Returns the blob roots that an asset `version` keeps.

@@ -4,20 +4,20 @@
 use crate::core_handle::CoreHandle;
 use crate::messages::CoreMessage;
 use std::sync::mpsc::channel;
-use tidegate_scheduler::Core;
+use tidegate_scheduler::{Core, State};
 use tidegate_store::{BlobRoot, RunHistory};
 
 pub(crate) fn keep_code_times(history: &RunHistory, core: &CoreHandle) {
     let core = core.clone();
     let read_roots = move || {
         let (reply, roots) = channel();
-        core.send(CoreMessage::Read(Box::new(move |core: &Core| {
-            drop(
-                reply.send(core.state().code_times().map(|(_, blob)| BlobRoot::File(blob.into())).collect()),
-            );
-        })));
+        core.send(CoreMessage::Read(Box::new(move |core: &Core| drop(reply.send(list_roots(core.state()))))));
         // No reply means that the controller is stopping.
         roots.recv().ok()
     };
     history.add_blob_roots("the file times of code", Box::new(read_roots));
+}
+
+pub(crate) fn list_roots(state: &State) -> Vec<BlobRoot> {
+    state.code_times().map(|(_, blob)| BlobRoot::File(blob.into())).collect()
 }

@@ -2,13 +2,21 @@
 //! have, and the manifest.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::FileExt;
 
-use super::{BackupLoss, BackupManifest, BackupSubject, CONTENT_RECORD, FORMAT, MANIFEST_RECORD};
+use super::{
+    BackupLoss, BackupManifest, BackupSubject, CONTENT_RECORD, FORMAT, MANIFEST_RECORD, encode_manifest,
+};
 use crate::{BlobInfo, BlobStore, Digest};
 
-/// The size of the chunks into which state and history are split, so that only the changed ones are sent again.
+/// The size of the chunks into which history is split, so that only the changed ones are sent again.
 const CHUNK_BYTES: u64 = 256 << 10;
+/// The sizes of the chunks of the other parts.
+const MIN_CHUNK_BYTES: usize = 2 << 10;
+const MAX_CHUNK_BYTES: usize = 64 << 10;
+/// The number of bits of a hash that must be zero where such a chunk ends, which they are once in 8 KiB.
+const BOUNDARY_BITS: u32 = 13;
 /// The maximum number of losses that the manifest names, since it has a size limit.
 const MAX_LOSSES: usize = 100;
 /// The maximum number of lost blobs from an earlier backup that the manifest names. All such blobs are kept, but the
@@ -34,7 +42,7 @@ pub struct BackupSource {
     pub state: Vec<u8>,
     pub history: File,
     pub store: BlobStore,
-    /// The blobs of the store.
+    /// The blobs to send.
     pub blobs: Vec<BlobInfo>,
     /// The blobs that are referred to, and that no controller has.
     pub lost: Vec<Digest>,
@@ -54,23 +62,19 @@ impl BackupSource {
     ///
     /// # Errors
     /// When `out` fails, or history cannot be read.
-    pub fn send(mut self, present: &[u8], out: impl Write) -> io::Result<u64> {
+    pub fn send(self, present: &[u8], out: impl Write) -> io::Result<u64> {
         let mut stream = BackupStream { out, present: present.as_chunks().0 };
-        let is_missing = |digest: &Digest| !stream.has(digest);
-        let mut bytes: u64 =
-            self.blobs.iter().filter(|blob| is_missing(&blob.digest)).map(|blob| blob.size).sum();
-        let mut count = |digest, chunk: &[u8]| {
-            bytes += if is_missing(&digest) { chunk.len() as u64 } else { 0 };
-            Ok(())
-        };
-        cut(self.state.as_slice(), &mut count)?;
-        cut(&self.history, &mut count)?;
-        self.history.rewind()?;
+        let state = split(&self.state);
+        let history = hash_history(&self.history)?;
+        let blob_sizes = self.blobs.iter().map(|blob| (blob.digest, blob.size));
+        let state_sizes = state.iter().map(|(digest, chunk)| (*digest, chunk.len() as u64));
+        let sizes = blob_sizes.chain(state_sizes).chain(history.iter().copied());
+        let bytes: u64 = sizes.filter(|(digest, _)| !stream.has(digest)).map(|(_, size)| size).sum();
         stream.out.write_all(&bytes.to_le_bytes())?;
 
-        let keys = stream.send_chunks(self.keys.as_slice())?;
-        let state = stream.send_chunks(self.state.as_slice())?;
-        let history = stream.send_chunks(&self.history)?;
+        let keys = stream.send_chunks(&split(&self.keys))?;
+        let state = stream.send_chunks(&state)?;
+        let history = stream.send_history(&self.history, &history)?;
         // List lost blobs too, so that the backup keeps any copy that it already has.
         let mut all: Vec<Digest> = self.blobs.iter().map(|blob| blob.digest).collect();
         all.extend(&self.lost);
@@ -88,7 +92,7 @@ impl BackupSource {
                 missing.push(digest);
             }
         }
-        let blobs = stream.send_chunks(list.as_slice())?;
+        let blobs = stream.send_chunks(&split(&list))?;
 
         let rescued = self.lost.into_iter().filter(|digest| stream.has(digest)).take(MAX_RESCUED).collect();
         let lost = missing.len() as u64;
@@ -107,9 +111,9 @@ impl BackupSource {
             needed,
             losses,
             rescued,
+            packs: Vec::new(),
         };
-        let json = serde_json::to_string_pretty(&manifest)? + "\n";
-        let text = format!("{}\n{json}", Digest::of(json.as_bytes()));
+        let text = encode_manifest(&manifest)?;
         stream.begin(MANIFEST_RECORD, Digest::of(text.as_bytes()), text.len() as u64)?;
         stream.out.write_all(text.as_bytes())?;
         stream.out.flush()?;
@@ -126,14 +130,26 @@ impl<W: Write> BackupStream<'_, W> {
         self.out.write_all(&[&[kind][..], digest.as_bytes(), &length.to_le_bytes()].concat())
     }
 
-    fn send_chunks(&mut self, part: impl Read) -> io::Result<Vec<Digest>> {
-        cut(part, |digest, chunk| {
-            if self.has(&digest) {
-                return Ok(());
+    fn send_chunks(&mut self, chunks: &[(Digest, &[u8])]) -> io::Result<Vec<Digest>> {
+        for (digest, chunk) in chunks {
+            if !self.has(digest) {
+                self.begin(CONTENT_RECORD, *digest, chunk.len() as u64)?;
+                self.out.write_all(chunk)?;
             }
-            self.begin(CONTENT_RECORD, digest, chunk.len() as u64)?;
-            self.out.write_all(chunk)
-        })
+        }
+        Ok(chunks.iter().map(|(digest, _)| *digest).collect())
+    }
+
+    /// Sends the missing ones of the `chunks` of `history`, which are given by digest and size.
+    fn send_history(&mut self, history: &File, chunks: &[(Digest, u64)]) -> io::Result<Vec<Digest>> {
+        for (number, (digest, size)) in (0..).zip(chunks) {
+            if !self.has(digest) {
+                let mut chunk = vec![0; *size as usize];
+                history.read_exact_at(&mut chunk, number * CHUNK_BYTES)?;
+                self.send_chunks(&[(*digest, &chunk)])?;
+            }
+        }
+        Ok(chunks.iter().map(|(digest, _)| *digest).collect())
     }
 
     /// Sends the blob `digest`, and returns whether it was sent completely. A read error only gives `false`, because
@@ -165,18 +181,35 @@ impl<W: Write> BackupStream<'_, W> {
     }
 }
 
-/// Splits `part` into chunks, passes each with its digest to `take`, and returns the digests.
-fn cut(
-    mut part: impl Read,
-    mut take: impl FnMut(Digest, &[u8]) -> io::Result<()>,
-) -> io::Result<Vec<Digest>> {
-    let mut digests = Vec::new();
+/// Returns the digest and size of each chunk of `history`. Its pages keep their places, so the chunks have a fixed size.
+fn hash_history(history: &File) -> io::Result<Vec<(Digest, u64)>> {
+    let mut chunks = Vec::new();
     let mut chunk = Vec::new();
-    while part.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
-        let digest = Digest::of(&chunk);
-        take(digest, &chunk)?;
-        digests.push(digest);
+    while history.take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
+        chunks.push((Digest::of(&chunk), chunk.len() as u64));
         chunk.clear();
     }
-    Ok(digests)
+    Ok(chunks)
+}
+
+/// Splits `part` where its content says so, so that an insertion changes only the chunks around it.
+fn split(mut part: &[u8]) -> Vec<(Digest, &[u8])> {
+    let mut chunks = Vec::new();
+    while !part.is_empty() {
+        let longest = part.len().min(MAX_CHUNK_BYTES);
+        let mut end = longest.min(MIN_CHUNK_BYTES);
+        // The shift makes the hash depend only on the last 64 bytes.
+        let mut hash: u64 = 0;
+        while end < longest {
+            hash = (hash << 1).wrapping_add((u64::from(part[end]) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            end += 1;
+            if hash >> (u64::BITS - BOUNDARY_BITS) == 0 {
+                break;
+            }
+        }
+        let (chunk, rest) = part.split_at(end);
+        chunks.push((Digest::of(chunk), chunk));
+        part = rest;
+    }
+    chunks
 }
