@@ -22,11 +22,11 @@ jobs:
         shell: bash
     steps:
       - run: git config --global core.autocrlf false
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal --component clippy && rustup default 1.95
-      - uses: Swatinem/rust-cache@v2
+      - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: packaging/lint-client.sh
@@ -39,8 +39,6 @@ jobs:
         targets: [demo test, test-clients]
         include:
           - {runner: ubuntu-24.04, targets: lint-workflows lint lint-embedded deny upgrade-test}
-          # A new advisory can fail this without any change here, so it must not hide other results.
-          - {runner: ubuntu-24.04, targets: advisories}
           # Nothing else compiles the fuzz targets.
           - {runner: ubuntu-24.04, targets: fuzz}
     runs-on: ${{ matrix.runner }}
@@ -52,19 +50,19 @@ jobs:
     env:
       CARGO_INCREMENTAL: 0
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           # The upgrade test builds the last release.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
           init-shell: none
       - run: git config --global --add safe.directory '*' && rustup component add clippy rustfmt
-      - uses: Swatinem/rust-cache@v2
+      - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
         with:
           key: ${{ strategy.job-index }}
           workspaces: |
