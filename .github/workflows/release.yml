@@ -10,10 +10,22 @@ permissions:
   contents: read
 
 jobs:
+  version:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - if: github.ref_type == 'tag'
+        run: packaging/check-tag.sh "$GITHUB_REF_NAME"
+
   test:
+    needs: version
     uses: ./.github/workflows/test.yml
 
   build:
+    needs: version
     strategy:
       matrix:
         include:
@@ -27,7 +39,7 @@ jobs:
     env:
       PROGRAM: target/${{ matrix.arch }}-unknown-linux-gnu/dist/tidegate
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory '*'
@@ -43,12 +55,13 @@ jobs:
           strip --strip-debug "$client/tidegate"
           TIDEGATE_BIN="$PWD/$PROGRAM" TIDEGATE_CLIENT_BIN="$client/tidegate" target/tools/python/bin/pytest tests/laptop
           tar -czf dist/tidegate-client-${{ matrix.arch }}-linux.tar.gz LICENSE-* -C "$client" tidegate
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: ${{ matrix.arch }}
           path: dist
 
   laptop:
+    needs: version
     strategy:
       matrix:
         include:
@@ -67,10 +80,10 @@ jobs:
     steps:
       # The program embeds scripts that run on Linux, and python/ links to the licences.
       - run: git config --global core.autocrlf false && git config --global core.symlinks true
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: '3.12'
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
@@ -81,7 +94,7 @@ jobs:
           python -m pip install pytest dist/*.whl
           tidegate --version
           LAPTOP_WHEEL=$(echo dist/*.whl) python -m pytest tests/laptop/test_alone.py
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: ${{ matrix.runner }}
           path: dist
@@ -93,7 +106,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           merge-multiple: true
       - run: |

@@ -24,6 +24,21 @@ fn files_below(folder: &Path) -> Result<BTreeSet<String>> {
 }
 
 #[test]
+fn a_release_accepts_only_the_tag_of_its_version() -> Result<()> {
+    let script = repository()?.join("packaging/check-tag.sh");
+    let tag = concat!("v", env!("CARGO_PKG_VERSION"));
+    output(Command::new(&script).arg(tag))?;
+
+    for wrong in ["v0.0.1", env!("CARGO_PKG_VERSION"), concat!("v", env!("CARGO_PKG_VERSION"), "-rc1")] {
+        let refused = Command::new(&script).arg(wrong).output()?;
+        let message = String::from_utf8(refused.stderr)?;
+        assert!(!refused.status.success(), "{wrong} is accepted");
+        assert!(message.contains(&format!("tag this commit as {tag},")), "{message}");
+    }
+    Ok(())
+}
+
+#[test]
 fn make_install_fills_an_empty_folder_and_uninstall_empties_it() -> Result<()> {
     let home = TestHome::new()?;
     let folder = home.path().join("installed");
