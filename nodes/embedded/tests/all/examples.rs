@@ -21,6 +21,18 @@ mod limit {
     }
 }
 
+mod spot {
+    include!("../../examples/spot.rs");
+
+    #[test]
+    fn the_example_runs_and_matches_the_embedding_guide() -> Result<(), BoxError> {
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/embedding.md"))?;
+        assert!(page.contains(include_str!("../../examples/spot.rs")));
+        main()
+    }
+}
+
 mod own_machines {
     include!("../../examples/own_machines.rs");
 
