@@ -294,4 +294,5 @@ pages! {
     reference_sweeps: "docs/reference/sweeps.md",
     reference_webhooks: "docs/reference/webhooks.md",
     start_install: "docs/start/install.md",
+    start_serverless: "docs/start/serverless.md",
 }
