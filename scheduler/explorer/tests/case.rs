@@ -75,6 +75,9 @@ pub(crate) enum CaseAction {
         lends: Option<u32>,
         a100s: Option<u32>,
     },
+    SpendBudget {
+        team: usize,
+    },
     UserQuota {
         gpus: Option<u32>,
         runs: Option<u32>,
@@ -227,6 +230,7 @@ impl ExploredCase {
                 lends: words.take_number("lends"),
                 a100s: words.take_number("a100s"),
             },
+            "spend-budget" => CaseAction::SpendBudget { team },
             "each-user" => {
                 CaseAction::UserQuota { gpus: words.take_number("gpus"), runs: words.take_number("runs") }
             }

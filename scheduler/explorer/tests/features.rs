@@ -52,6 +52,8 @@ pub(crate) const FEATURES: [(&str, u64, DraftFeature); 34] = [
             "each-user gpus=3",
             "each-user runs=1",
             "each-user runs=2",
+            "spend-budget",
+            "spend-budget team=b",
         ];
         let line = draft.pick(&["quota limit=1", "each-user gpus=2"], &more);
         draft.add_event(line.to_owned());

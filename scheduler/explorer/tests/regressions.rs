@@ -85,3 +85,23 @@ fn an_owners_restart_lends_nothing_that_it_withholds() {
     let order: String = play_text(text).decisions.iter().map(|decision| decision.run).collect();
     assert_eq!(order, "tvuuu", "{}", describe(text));
 }
+
+#[test]
+fn a_run_yields_only_if_quota_lets_it_restart() {
+    for (event, order) in [("", "uuvu"), ("spend-budget", "u"), ("quota limit=1", "u")] {
+        let text = format!(
+            "
+            pool order=strict yield-after=300
+            node gpus=2
+            submit u gpus=2
+            {event}
+            submit v gpus=2 team=b time=50
+            wait for=600
+            save u
+            "
+        );
+        assert_properties_hold(&text);
+        let runs: String = play_text(&text).decisions.iter().map(|decision| decision.run).collect();
+        assert_eq!(runs, order, "{}", describe(&text));
+    }
+}

@@ -8,7 +8,7 @@ use crate::spec::gpu_set::GpuSet;
 use crate::spec::{HOUR, Seconds};
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::{Roles, UserChange};
-use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::allowance::{Allowance, Budget, Period};
 use tidegate_scheduler::booking::{
     BookedResources, Booking, BookingCommand, BookingHolder, BookingWindow, PersonalBookingLimits,
 };
@@ -45,6 +45,15 @@ impl<'a> CaseDriver<'a> {
                 quota.lending_limit = lends.or(quota.lending_limit).map(|lent| lent.min(quota.guarantee));
                 quota.a100_limit = a100s.or(quota.a100_limit);
                 self.send_team_quota(team);
+            }
+            CaseAction::SpendBudget { team } => {
+                self.cluster.teams[team].has_spent_budget = true;
+                let holder = QuotaHolder::Team(TEAM_NAMES[team].to_owned());
+                let budget = Some(Budget { vcpu_hours: 0, period: Period::Month });
+                self.send_allowance(
+                    RunQuotaKey::new(DEFAULT_WORKSPACE, QuotaUnit::Vcpus, holder),
+                    Allowance { budget, ..Allowance::default() },
+                );
             }
             CaseAction::UserQuota { gpus, runs } => {
                 let quota = &mut self.cluster.user_quota;

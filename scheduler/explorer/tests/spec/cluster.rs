@@ -70,6 +70,8 @@ pub(crate) struct TeamQuota {
     pub(crate) limit: Option<u32>,
     pub(crate) lending_limit: Option<u32>,
     pub(crate) a100_limit: Option<u32>,
+    /// Whether the team has used up its budget for the month.
+    pub(crate) has_spent_budget: bool,
 }
 
 /// The limits that each user has separately.

@@ -124,7 +124,8 @@ impl TinyCluster {
         let of_user = self.held_by(|other| other.user == job.user);
         let running = self.units.iter().filter(|unit| self.job(unit.run).user == job.user).count() as u32;
         let quota = &self.teams[job.team];
-        exceeds(quota.limit, of_team.count(), gpus.count())
+        quota.has_spent_budget
+            || exceeds(quota.limit, of_team.count(), gpus.count())
             || exceeds(quota.a100_limit, (of_team - self.v100s).count(), (gpus - self.v100s).count())
             || exceeds(self.user_quota.gpus, of_user.count(), gpus.count())
             || exceeds(self.user_quota.runs, running, 1)

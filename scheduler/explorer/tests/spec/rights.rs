@@ -141,6 +141,7 @@ impl TinyCluster {
             && self.now <= saved + (turn / 60).clamp(2, 60)
             && find_level(waiting.served) < find_level(self.runs[unit.run].served + ran);
         is_due
+            && self.can_restart(unit, reading)
             && match reading {
                 // A yield does not pay if most of its GPUs would stand idle for days.
                 RuleReading::May => {
@@ -161,6 +162,17 @@ impl TinyCluster {
                         && (is_own || self.pool_of(run).order == TinyOrder::Strict)
                 }
             }
+    }
+
+    /// Returns whether quota lets `unit` start again once all other runs have ended. The scheduler need not look beyond the
+    /// GPUs that the unit has.
+    fn can_restart(&self, unit: &RunningUnit, reading: RuleReading) -> bool {
+        let empty = self.without(|_| true);
+        let gpus = unit.members.iter().copied().take(self.job(unit.run).min_size as usize).collect();
+        match reading {
+            RuleReading::May => !empty.is_at_limit(unit.run, reading),
+            RuleReading::Must => !empty.exceeds_quota(unit.run, gpus, reading),
+        }
     }
 
     /// Returns whether every other team keeps its guarantee. A unit cannot stop in part, so an owner that reclaims may

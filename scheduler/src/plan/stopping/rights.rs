@@ -17,6 +17,7 @@ use crate::plan::scenario::PoolScenario;
 use crate::policy::{Band, Preemption};
 use crate::resources::{Need, Resources};
 use crate::state::quota::Ratio;
+use crate::state::run_quota::RunQuotas;
 use crate::state::runs::Run;
 use crate::time::Millis;
 use crate::version;
@@ -100,6 +101,8 @@ pub(super) struct Challenger<'a> {
     intruders: BTreeMap<Fence, &'a str>,
     /// The share that the run's team reaches if the run starts. It is compared with that of every unit.
     team_share: OnceCell<Ratio>,
+    /// The ledger of run quotas as if nothing were running.
+    unused_quota: OnceCell<RunQuotas>,
 }
 
 /// Lists the attempts that use booked resources which the run `id` could use, each with the name of the booking.
@@ -143,6 +146,7 @@ impl<'a> Challenger<'a> {
             outlook: StopOutlook::Now,
             intruders: list_intruders(scenario, id, run),
             team_share: OnceCell::new(),
+            unused_quota: OnceCell::new(),
         }
     }
 
@@ -240,6 +244,7 @@ impl<'a> Challenger<'a> {
         if let Some(turn) = options.yield_after
             && let Some(due) = self.find_yield_time(unit, turn, mature)
             && self.may_interrupt(unit)
+            && self.could_restart(unit)
         {
             found.push(self.build_concession(unit, StopRule::Yield, 0, due));
         }
@@ -342,6 +347,24 @@ impl<'a> Challenger<'a> {
             && unit.run.priority <= self.run.priority
             && unit.list_attempts().any(|member| unit.run.can_resume(member))
             && is_interruptible(input.state, unit.id)
+    }
+
+    /// Returns whether quota would let `unit` start again after a yield. A spent budget or a lowered limit stops no run, so
+    /// it must not turn a yield into a stop for good.
+    fn could_restart(&self, unit: &StopUnit<'_>) -> bool {
+        let PoolInPass { input, pool, .. } = self.view;
+        let quota = self.unused_quota.get_or_init(|| {
+            let mut quota = input.state.copy_quota_for_plan(input.moment());
+            quota.clear_use(input.moment());
+            quota
+        });
+        if quota.is_empty() {
+            return true;
+        }
+
+        let places = unit.list_places(unit.run.submitted_count() as usize);
+        let holdings = input.state.list_holdings_at(unit.id, pool, unit.run.need, &places);
+        quota.count_allowed(&input.state.find_subject(unit.id, pool), &holdings, input.moment()) > 0
     }
 
     /// Returns the rule by which the challenger may preempt `unit`, if there is one.
