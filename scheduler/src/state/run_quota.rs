@@ -119,15 +119,17 @@ impl RunQuotas {
     }
 
     /// Returns the meter that determines which team owns the resources in `holding`: the most specific meter that has
-    /// owners.
+    /// owners. A holding without GPUs belongs to no meter of GPUs, so it can fall under a guarantee of vCPUs.
     pub(crate) fn find_owning_meter<'a>(
         &'a self,
         pool: &'a PoolSettings,
         holding: &Holding<'_>,
     ) -> Option<&'a Meter> {
-        let owning = self
-            .list_meters(pool)
-            .filter(|meter| meter.has_owners() && meter.count_devices(pool, holding) > 0);
+        let applies = |meter: &&Meter| {
+            !meter.scope().unit.is_gpus()
+                || (holding.resources.gpu_milli > 0 && meter.count_devices(pool, holding) > 0)
+        };
+        let owning = self.list_meters(pool).filter(|meter| meter.has_owners()).filter(applies);
         owning.max_by_key(|meter| meter.specificity())
     }
 

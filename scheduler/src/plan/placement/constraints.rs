@@ -265,13 +265,14 @@ impl<'a> PoolConstraints<'a> {
     pub(crate) fn may_be_guaranteed(&self, run: RunId, min: &Demand) -> bool {
         // Round zero amounts up: a run that needs none of a resource has no guarantee on it, but a slightly larger run
         // may.
-        let need = match min.need {
-            Need::Part(part) => {
-                Need::Part(Resources { vcpu: part.vcpu.max(1), gpu_milli: part.gpu_milli.max(1), ..part })
-            }
-            Need::WholeNode => Need::WholeNode,
+        let Need::Part(part) = min.need else { return self.is_guaranteed(run, min) };
+        let is_guaranteed_with = |gpu_milli| {
+            let need = Need::Part(Resources { vcpu: part.vcpu.max(1), gpu_milli, ..part });
+            self.is_guaranteed_where_fitting(run, &Demand { need, ..*min }, min.need)
         };
-        self.is_guaranteed_where_fitting(run, &Demand { need, ..*min }, min.need)
+
+        // Runs with and without GPUs fall under different guarantees.
+        is_guaranteed_with(part.gpu_milli.max(1)) || (part.gpu_milli == 0 && is_guaranteed_with(0))
     }
 
     pub(crate) fn is_guaranteed_on(&self, run: RunId, demand: &Demand, node: Option<NodeId>) -> bool {

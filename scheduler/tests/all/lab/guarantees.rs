@@ -202,3 +202,30 @@ fn a_gang_blocked_by_a_lending_limit_does_not_reserve_the_running_limit() {
     settle(&mut cluster);
     assert_eq!((count_running(&cluster, "gang"), count_running(&cluster, "single")), (0, 1));
 }
+
+#[test]
+fn a_guarantee_of_vcpus_holds_beside_one_of_gpus() {
+    let with_cpus = |mut job: Job, vcpu, gpu_milli| {
+        job.submit.need = Need::Part(Resources { vcpu, memory_mib: 0, gpu_milli });
+        job
+    };
+    for (gpu_owner, vcpu_owner, gpu_milli, winner) in [
+        ("nlp", Some("nlp"), 4000, "owner"),
+        ("nlp", Some("nlp"), 0, "owner"),
+        ("vision", Some("nlp"), 0, "owner"),
+        ("nlp", Some("guests"), 4000, "guest"),
+        ("nlp", None, 4000, "guest"),
+    ] {
+        let mut cluster = create_lab(&[(4, A100)]);
+        guarantee(&mut cluster, gpu_owner, 4);
+        if let Some(team) = vcpu_owner {
+            let allowance = Allowance { nominal: 32, ..Allowance::default() };
+            set_quota(&mut cluster, QuotaUnit::Vcpus, QuotaHolder::Team(team.into()), allowance);
+        }
+
+        submit(&mut cluster, with_cpus(build_job("guest", "ben@guests", 0), 32, 0));
+        submit(&mut cluster, with_cpus(build_job("owner", "ann@nlp", 0), 8, gpu_milli));
+        settle(&mut cluster);
+        assert_eq!(list_attempts(&cluster, false), [winner], "{gpu_owner} {vcpu_owner:?} {gpu_milli}");
+    }
+}
