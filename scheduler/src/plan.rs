@@ -30,7 +30,7 @@ pub use cluster::{authority, membership, version};
 pub(crate) use moves::deadlines::behind_at;
 pub(crate) use moves::fallback::find_fallback_obstacles;
 pub use moves::run_moves::MoveObstacle;
-pub(crate) use moves::run_moves::find_dedicated_pools;
+pub(crate) use moves::run_moves::list_deadline_pools;
 /// The name of [`PlanInput`] until release 0.3.0.
 #[doc(hidden)]
 pub use pass::PlanInput as Situation;

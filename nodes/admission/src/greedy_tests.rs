@@ -12,10 +12,10 @@ use tidegate_scheduler::access::{AccessRole, Requester, Roles, UserChange};
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, RunSelector};
 use tidegate_scheduler::consensus::Restored;
+use tidegate_scheduler::forecast::Fork;
 use tidegate_scheduler::ids::{ClientToken, ContentId, Fence, NodeId, RunId};
 use tidegate_scheduler::job::{Job, RunRepair, RunSetting};
 use tidegate_scheduler::message::{Assignment, End, FromWorker, Report, ToWorker};
-use tidegate_scheduler::plan::deadlocks::loans;
 use tidegate_scheduler::policy::PoolOptions;
 use tidegate_scheduler::resources::{Need, Resources, VmSize};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
@@ -98,7 +98,10 @@ impl GreedyLab {
     }
 
     fn step(&mut self, input: Input) {
-        let is_loan = matches!(input, Input::Client { command: ClientCommand::Lend(_), .. });
+        let is_loan = matches!(
+            input,
+            Input::Client { command: ClientCommand::Lend(_) | ClientCommand::LendSparingly(_), .. }
+        );
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             self.core.step(self.now, input);
@@ -201,10 +204,11 @@ impl GreedyLab {
         // Every process claims that it only waits for its children.
         let waiting = BTreeSet::from_iter(self.ledger.keys().copied());
         for lender in &waiting {
-            if let Some(offer) = loans::offer(self.core.state(), *lender, &waiting)
+            if let Some(loan) = Fork::of(&self.core).plan_loan(*lender, &waiting)
+                && let ClientCommand::Lend(offer) | ClientCommand::LendSparingly(offer) = &loan
                 && !self.needs_larger_part(offer.child)
             {
-                self.send(ClientCommand::Lend(Box::new(offer)));
+                self.send(loan);
             }
         }
     }

@@ -272,6 +272,9 @@ pub enum ClientCommand {
         workspace: String,
         pool: String,
     },
+    /// Lends like [`ClientCommand::Lend`], but the child takes from the node's free capacity only what the waiting
+    /// attempts cannot lend. The server sends this command itself.
+    LendSparingly(Box<LoanOffer>),
 }
 
 /// A drain of the whole cluster that is stored in the replicated state, unlike the drain of a server that is shutting
@@ -341,6 +344,7 @@ impl ClientCommand {
             | ClientCommand::Booking(_)
             | ClientCommand::ConfirmProgress { .. }
             | ClientCommand::Lend(_)
+            | ClientCommand::LendSparingly(_)
             | ClientCommand::Kill(_)
             | ClientCommand::Keep { .. }
             | ClientCommand::Hold { .. }

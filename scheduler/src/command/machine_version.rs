@@ -72,6 +72,7 @@ impl ClientCommand {
             Cmd::SetPoolOptions { options, .. } => find_options_version(options),
             Cmd::Tree(command) => find_tree_version(command),
             Cmd::Lend(_) => version::LOANS,
+            Cmd::LendSparingly(_) => version::SPARING_LOANS,
             Cmd::Kill(_) => version::HELD_LIMITS,
             Cmd::SetRun { settings, .. } => {
                 settings.iter().map(setting_min_version).fold(version::HOLD_AND_DRAIN, u32::max)

@@ -17,7 +17,7 @@ use super::workspace_view::pool_name;
 use crate::command::{After, DependsOn, PoolSettings, QuotaKey};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::PoolNodes;
-use crate::plan::{DrainMode, PoolShares, behind_at, elements_per_node, find_dedicated_pools};
+use crate::plan::{DrainMode, PoolShares, behind_at, elements_per_node, list_deadline_pools};
 use crate::policy::Topology;
 use crate::resources::{Need, Resources, Tier};
 use crate::state::State;
@@ -61,7 +61,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         reasons.extend(find_own_booking(&capacity, &list_suitable_nodes(&state, run, found, pool)));
         return reasons;
     }
-    add_earlier_moves(&state, present.now(), found, pool, &mut reasons);
+    add_earlier_moves(&state, present.now(), run, pool, &mut reasons);
     if let Some(kept) = find_reserved_limit(present, run, found) {
         // No node is requested until the limit lets the run start, so capacity does not matter yet.
         reasons.push(kept);
@@ -248,7 +248,8 @@ fn find_reserved_limit(present: &IndexedFork, id: RunId, run: &Run) -> Option<Bl
 }
 
 /// Appends blockers for the earlier interruptions and moves of `run`, or for its wait for a low-priority VM.
-fn add_earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons: &mut Vec<Blocker>) {
+fn add_earlier_moves(state: &State, now: Millis, id: RunId, pool: &Pool, reasons: &mut Vec<Blocker>) {
+    let Some(run) = state.run(id) else { return };
     let waiting = run.elements.next_waiting().and_then(|element| run.elements.state(element));
     if let Some(ElementState::Waiting(Tries { preempted, evicted, .. })) = waiting
         && preempted + evicted > 0
@@ -258,7 +259,7 @@ fn add_earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons
     reasons.extend(run.service().yielded_at.map(|at| Blocker::Yielded { for_ms: now.since(at).0 }));
     if pool.settings.tier == Tier::LowPriority
         && run.pending == 0
-        && let Some(until) = behind_at(run, &find_dedicated_pools(state, pool))
+        && let Some(until) = behind_at(run, &list_deadline_pools(state, id, pool))
     {
         let left_ms = until.since(now).0;
         return reasons.push(Blocker::InTime { pool: pool.settings.name.clone(), left_ms });

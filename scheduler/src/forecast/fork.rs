@@ -6,6 +6,7 @@ use crate::command::{ClientCommand, Command, Entry, Outcome, PoolSettings};
 use crate::ids::{Fence, NodeId, PoolId, RunId};
 use crate::index::{Index, Rank};
 use crate::limits::Limits;
+use crate::plan::deadlocks::{loan_check, loans};
 use crate::plan::{self, DrainMode, Plan, PlanInput, PoolConstraints};
 use crate::refusal::Refusal;
 use crate::state::State;
@@ -65,6 +66,17 @@ impl Fork {
             stored.map(|stored| plan::bookings::list_planned(&input, stored.pool)).unwrap_or_default();
         let planned = planned.iter().find(|planned| planned.stored.booking.name == booking);
         planned.map(|planned| planned.list_displaced(&input)).unwrap_or_default()
+    }
+
+    /// Returns the command by which `lender` starts a child of its run on its resources now, or `None` if no child can
+    /// start. `waiting` contains the attempts that wait for their children.
+    pub fn plan_loan(&self, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<ClientCommand> {
+        // Most requests find no child that could borrow, and need no index of the nodes.
+        let mut offers = loans::list_offers(&self.state, lender, waiting).peekable();
+        offers.peek()?;
+
+        let mut index = self.queues.fork_queues().with_nodes(&self.state);
+        loan_check::choose_loan(&self.plan_input(), &mut index, lender, &mut offers)
     }
 
     pub(super) fn plan_input(&self) -> PlanInput<'_> {

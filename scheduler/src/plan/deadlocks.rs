@@ -1,5 +1,6 @@
 //! Detects deadlocks: attempts that wait for runs which need the capacity that those attempts hold.
 
+pub(crate) mod loan_check;
 pub mod loans;
 
 use crate::ids::{Fence, NodeId, RunId, WorkspaceId};

@@ -11,6 +11,7 @@ use crate::gpus::{Devices, Gpus};
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::Resources;
 use crate::sorting::CompactSort;
+use crate::time::Millis;
 use crate::version;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -26,6 +27,18 @@ pub struct Loan {
     /// The total resources that the borrower may use.
     pub resources: Resources,
     pub devices: Devices,
+    /// The time limit of the attempt with which the chain of loans began, in a pool that limits the time of runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Millis>,
+}
+
+/// What a borrower uses first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LoanSource {
+    /// The free capacity of the node, so that it shares as little as possible with the waiting attempts.
+    FreeFirst,
+    /// The resources of the waiting attempts, because the free capacity is kept for others.
+    LentFirst,
 }
 
 /// A loan, with the most that its borrower may take from the free capacity of the node.
@@ -60,7 +73,7 @@ impl State {
     }
 
     /// Returns the loan with which one more element of the child in `offer` can start now, or `None` if none can.
-    pub(crate) fn loan_for(&self, offer: &LoanOffer) -> Option<PlannedLoan> {
+    pub(crate) fn loan_for(&self, offer: &LoanOffer, source: LoanSource) -> Option<PlannedLoan> {
         let lender = self.attempt(offer.lender).filter(|lender| lender.stopping.is_none())?;
         let child = self.run(offer.child).filter(|run| run.gang().is_none() && run.startable() > 0)?;
         let node = self.node(lender.node)?;
@@ -100,9 +113,10 @@ impl State {
         if !is_allowed || !unused.fits(&need) || !has_quota() {
             return None;
         }
-        let (devices, shared) = self.devices_for(offer, lender, &need)?;
+        let (devices, shared) = self.devices_for(offer, source, lender, &need)?;
         // What a borrower takes from the node counts towards its quota. At a limit, it takes only what is not lent.
         let bound = |taken: Resources, unlent: Resources| {
+            let taken = if source == LoanSource::LentFirst && taken.fits(&unlent) { unlent } else { taken };
             [taken, unlent].into_iter().find(|part| self.may_take(offer, *part, Devices::NONE))
         };
         let cpus = |vcpu| Resources { vcpu, ..Resources::default() };
@@ -113,8 +127,30 @@ impl State {
             memory(need.memory_mib.min(free.memory_mib)),
             memory(free.memory_mib.saturating_sub(slack.memory_mib)),
         )?;
-        let loan = Loan { lender: offer.lender, waiting: offer.waiting.clone(), resources: need, devices };
+        let expires = self.find_loan_expiry(lender);
+        let loan =
+            Loan { lender: offer.lender, waiting: offer.waiting.clone(), resources: need, devices, expires };
         Some(PlannedLoan { loan, max_taken: max_cpus.plus(&max_memory), shared })
+    }
+
+    /// Returns the time at which a loan from `lender` expires, or `None` if it never does.
+    fn find_loan_expiry(&self, lender: &Attempt) -> Option<Millis> {
+        let run = lender.slot.run;
+        if self.version() < version::SPARING_LOANS || self.find_limits_of(run)?.time.is_none() {
+            return None;
+        }
+        if let Some(loan) = &lender.loan {
+            return loan.expires;
+        }
+        Some(lender.placed.after(self.settings(run)?.find_time_limit()?))
+    }
+
+    /// Returns whether `borrower` runs on a loan whose first lender has ended, and would have reached its time limit by
+    /// `now`.
+    pub(crate) fn has_expired_loan(&self, borrower: &Attempt, now: Millis) -> bool {
+        let Some(loan) = &borrower.loan else { return false };
+        let is_due = loan.expires.is_some_and(|expires| expires <= now);
+        is_due && self.attempt(loan.lender).is_none_or(|lender| self.has_expired_loan(lender, now))
     }
 
     /// Returns whether quota lets the child of `offer` take `part` of the free capacity, on top of what its lenders hold.
@@ -127,10 +163,11 @@ impl State {
 
     /// Chooses the GPUs for a borrower that has `need`, and returns them with the [shared](PlannedLoan::shared) ones.
     ///
-    /// Free GPUs come first if quota allows them, and otherwise the lender's. GPUs of another user are never lent.
+    /// Free GPUs come first if `source` and quota allow them, and otherwise the lender's. GPUs of another user are never lent.
     fn devices_for(
         &self,
         offer: &LoanOffer,
+        source: LoanSource,
         lender: &Attempt,
         need: &Resources,
     ) -> Option<(Devices, Devices)> {
@@ -169,7 +206,7 @@ impl State {
             self.may_take(offer, Resources { gpu_milli, ..Resources::default() }, taken)
         };
         let mut shared = Devices::NONE;
-        if !is_within_quota(devices.get(..count)?, shared) {
+        if source == LoanSource::LentFirst || !is_within_quota(devices.get(..count)?, shared) {
             shared = devices
                 .iter()
                 .copied()

@@ -125,6 +125,9 @@ pub struct RunExtras {
     /// owner has no history there.
     #[serde(default)]
     pub ranking_time: Option<Millis>,
+    /// Whether an operator has given the run a team that its owner could not have chosen.
+    #[serde(default)]
+    pub is_team_assigned: bool,
 }
 
 /// The execution time that a run has had in attempts that were interrupted. It is counted only in pools that yield or

@@ -1,6 +1,8 @@
 //! Teams that an operator has declared, and their members. People who sign in also get teams from their groups at the
 //! issuer.
 
+mod queue_access;
+
 use super::State;
 use crate::access::{AccessRole, SERVER_USER, principal};
 use crate::command::Outcome;

@@ -95,6 +95,7 @@ layout!(RunExtras always {
     elastic if elastic.is_some(),
     backfill_time if backfill_time.is_some(),
     ranking_time if ranking_time.is_some(),
+    is_team_assigned if *is_team_assigned,
 });
 
 layout!(Attempt always { slot, node, resources, devices, tries, placed, until, saved, stopping } then {

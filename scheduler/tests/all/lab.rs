@@ -1,6 +1,7 @@
 //! A lab that shares its own GPU servers between teams and people.
 
 mod bookings;
+mod children;
 mod devices;
 mod elastic;
 mod exclusive_gpus;
@@ -10,6 +11,7 @@ mod gpu_failures;
 mod guarantees;
 mod held_limits;
 mod limits;
+mod lost_rights;
 mod machine_choices;
 mod milestones;
 mod notifications;

@@ -337,6 +337,12 @@ pub const SHORT_FIRST: u32 = 6;
 /// The first machine version that records sign-outs of the portal, and used links to notebooks.
 pub const SIGN_OUTS: u32 = 7;
 
+/// The first machine version in which a retry and a child need their owner's present right to their team, pool and class.
+pub const CURRENT_ACCESS: u32 = 7;
+
+/// The first machine version in which a loan can spare the free capacity of its node, and records when it expires.
+pub const SPARING_LOANS: u32 = 7;
+
 /// The first machine version in which the state knows the protocol version of each node's agent, and a run can require
 /// a [minimum](crate::job::JobSettings::min_agent_protocol).
 pub const AGENT_PROTOCOLS: u32 = 6;

@@ -7,6 +7,7 @@ use crate::gpus::Devices;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::Resources;
 use crate::state::State;
+use crate::state::loans::LoanSource;
 use crate::state::runs::Attempt;
 use crate::time::Millis;
 use crate::version;
@@ -18,36 +19,52 @@ const RELEASE_TIMEOUT: Millis = Millis::seconds(600);
 
 /// Returns a loan from `lender` that starts a child of its run now, or `None` if there is none. `waiting` contains the
 /// attempts that wait for their children.
+///
+/// The state knows no reservations, so the child may take capacity that is kept for another run.
+/// [`Fork::plan_loan`](crate::forecast::Fork::plan_loan) avoids that.
 pub fn offer(state: &State, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<LoanOffer> {
-    if state.version() < version::LOANS {
-        return None;
-    }
-    let neighbours = state.attempts_on(state.attempt(lender)?.node).map(|(fence, _)| fence);
-    let waits = |fence: &Fence| waiting.contains(fence) && !find_awaited(state, *fence).is_empty();
-    let on_node: Vec<Fence> = neighbours.filter(waits).collect();
+    list_offers(state, lender, waiting).next()
+}
 
+/// Lists the loans from `lender` that the state would accept, the preferred one first.
+pub(crate) fn list_offers(
+    state: &State,
+    lender: Fence,
+    waiting: &BTreeSet<Fence>,
+) -> impl Iterator<Item = LoanOffer> {
+    let mut on_node = Vec::new();
+    let mut children = Vec::new();
+    if let Some(attempt) = state.attempt(lender)
+        && state.version() >= version::LOANS
+    {
+        let waits = |fence: &Fence| waiting.contains(fence) && !find_awaited(state, *fence).is_empty();
+        on_node.extend(state.attempts_on(attempt.node).map(|(fence, _)| fence).filter(waits));
+        children = find_awaited(state, lender);
+    }
+
+    // Children with the same demand get the same answer.
     let mut tried = BTreeSet::new();
-    for child in find_awaited(state, lender) {
-        // Children with the same demand get the same answer.
-        let Some(run) = state.run(child).filter(|run| run.startable() > 0) else { continue };
-        if !tried.insert((run.pool, run.demand())) {
-            continue;
-        }
+    children.retain(|child| {
+        state.run(*child).is_some_and(|run| run.startable() > 0 && tried.insert((run.pool, run.demand())))
+    });
 
-        let offer = LoanOffer { lender, child, waiting: on_node.clone(), is_last_resort: false };
-        if state.loan_for(&offer).is_some() {
-            return Some(offer);
+    let offers = children.into_iter().flat_map(move |child| {
+        [false, true].map(|is_last_resort| LoanOffer {
+            lender,
+            child,
+            waiting: on_node.clone(),
+            is_last_resort,
+        })
+    });
+    offers.filter(move |offer| {
+        if state.loan_for(offer, LoanSource::FreeFirst).is_none() {
+            return false;
         }
-
         // A loan of last resort is only for a child that cannot start in any other way.
-        let offer = LoanOffer { is_last_resort: true, ..offer };
-        if state.loan_for(&offer).is_some()
-            && (is_at_limit(state, child, lender) || !has_other_place(state, child, waiting))
-        {
-            return Some(offer);
-        }
-    }
-    None
+        !offer.is_last_resort
+            || is_at_limit(state, offer.child, lender)
+            || !has_other_place(state, offer.child, waiting)
+    })
 }
 
 /// Returns the children that `attempt` must give up because they are deadlocked: they, or their descendants, need

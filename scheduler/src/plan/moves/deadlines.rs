@@ -1,7 +1,7 @@
 //! Keeps runs with a deadline on low-priority VMs while they are on schedule. A run that falls behind without a VM
 //! moves to a dedicated pool, and one that gets ahead there moves back.
 
-use super::run_moves::{find_dedicated_pools, move_run};
+use super::run_moves::{find_dedicated_pools, keep_permitted_pools, move_run};
 use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
 use crate::index::Index;
@@ -44,11 +44,12 @@ pub(crate) fn keep_deadlines<'a>(
     }
 
     let decided = plan.decided_runs();
-    let mut others: DedicatedPools<'a> = BTreeMap::new();
+    let mut dedicated: DedicatedPools<'a> = BTreeMap::new();
     for id in runs_with_deadline.filter(|id| !decided.contains(id)) {
         let Some(run) = must_exist(input.state.run(id)) else { continue };
         let Some(pool) = input.state.pool(run.pool) else { continue };
-        let others = others.entry(run.pool).or_insert_with(|| find_dedicated_pools(input.state, pool));
+        let all = dedicated.entry(run.pool).or_insert_with(|| find_dedicated_pools(input.state, pool));
+        let others = &keep_permitted_pools(input.state, id, all);
 
         match pool.settings.tier {
             Tier::LowPriority if run.startable() > 0 => {

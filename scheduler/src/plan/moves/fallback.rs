@@ -2,7 +2,9 @@
 //! dedicated pool if their low-priority VMs were evicted too often.
 
 use super::routes::{FallbackRoute, Routes, fallback_delay};
-use super::run_moves::{MoveObstacle, find_dedicated_pools, find_obstacle, is_settled, may_take, move_run};
+use super::run_moves::{
+    MoveObstacle, find_dedicated_pools, find_obstacle, is_settled, keep_permitted_pools, may_take, move_run,
+};
 use crate::ids::{PoolId, RunId};
 use crate::index::{Index, Queue, Rank, ShapeQueue};
 use crate::plan::assertions::must_exist;
@@ -47,7 +49,8 @@ pub(crate) fn fall_back(
     if pool.settings.tier == Tier::LowPriority {
         for run in queue.evicted_too_often().take(MOVES_PER_PASS) {
             plan.waits = true;
-            move_run(input, run, &find_dedicated_pools(input.state, pool), pools, growth, plan);
+            let dedicated = keep_permitted_pools(input.state, run, &find_dedicated_pools(input.state, pool));
+            move_run(input, run, &dedicated, pools, growth, plan);
         }
     }
 

@@ -39,6 +39,33 @@ pub(crate) fn find_dedicated_pools<'a>(state: &'a State, pool: &Pool) -> Vec<(Po
     dedicated
 }
 
+/// Returns the pools among `dedicated` that the run `id` may use: those to which its owner could submit it, and those that
+/// an operator has made fallbacks of its pool.
+pub(crate) fn keep_permitted_pools<'a>(
+    state: &State,
+    id: RunId,
+    dedicated: &[(PoolId, &'a Pool)],
+) -> Vec<(PoolId, &'a Pool)> {
+    let own = [state.run(id).map(|run| run.pool), state.home_pool(id)];
+    let is_fallback = |to: PoolId| {
+        own.iter().flatten().filter_map(|own| state.pool(*own)).any(|pool| {
+            let mut names = pool.settings.policy.fallbacks.iter();
+            names.any(|name| state.find_pool(pool.workspace, name).is_some_and(|(named, _)| named == to))
+        })
+    };
+
+    let mut permitted = dedicated.to_vec();
+    permitted.retain(|(to, pool)| state.check_pool_access(state.owner(id), pool).is_ok() || is_fallback(*to));
+    permitted
+}
+
+/// Lists the dedicated pools that would take the run `id` of `pool` once it falls behind its deadline.
+pub(crate) fn list_deadline_pools<'a>(state: &'a State, id: RunId, pool: &Pool) -> Vec<(PoolId, &'a Pool)> {
+    let mut pools = keep_permitted_pools(state, id, &find_dedicated_pools(state, pool));
+    pools.retain(|(to, _)| state.meets_limits_of(id, *to));
+    pools
+}
+
 /// The reason why a run cannot move to a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -118,6 +118,15 @@ impl Hold {
         (self.from..self.to).contains(&time)
     }
 
+    /// Returns whether a node of `size` has too little for the hold while the amounts in `held` are in use.
+    pub(crate) fn needs_part_of(&self, size: &Resources, held: &[NodeAmount]) -> bool {
+        let Some(amount) = self.amount else { return true };
+        let total = held.iter().fold(amount, NodeAmount::plus);
+        total.cpu > u64::from(size.vcpu)
+            || total.memory_mib > size.memory_mib
+            || total.gpus.iter().any(|used| *used > Gpus::WHOLE)
+    }
+
     /// Returns whether the hold is active at `from`, or starts between `from` and `to`.
     pub(crate) fn overlaps(&self, from: Millis, to: Millis) -> bool {
         self.is_active_at(from) || (from..to).contains(&self.from)

@@ -131,6 +131,7 @@ impl State {
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
             | ClientCommand::Lend(_)
+            | ClientCommand::LendSparingly(_)
             | ClientCommand::Booking(_)
             | ClientCommand::ConfirmProgress { .. }
             | ClientCommand::AddEnvironment { .. }
@@ -274,7 +275,9 @@ fn summary(command: &ClientCommand) -> Description {
         Cmd::Rental(command) => describe_rental(command),
         Cmd::Configure(command) => describe_configuration(command),
         Cmd::Webhook(command) => cluster(command.name_action(), String::new()),
-        Cmd::Tree(_) | Cmd::Lend(_) | Cmd::ConfirmProgress { .. } => cluster("run.steer", String::new()),
+        Cmd::Tree(_) | Cmd::Lend(_) | Cmd::LendSparingly(_) | Cmd::ConfirmProgress { .. } => {
+            cluster("run.steer", String::new())
+        }
         Cmd::ReportAccess(_) => cluster("access.report", String::new()),
         Cmd::ReportStorage { workspace, .. } => of("workspace.report", workspace, ""),
         Cmd::LimitStorage { workspace, max_bytes } => {

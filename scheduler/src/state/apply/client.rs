@@ -14,6 +14,7 @@ use crate::refusal::{BrokenRule, Refusal};
 use crate::resources::VmSize;
 use crate::run_quota::{RunQuotaChange, RunQuotaKey};
 use crate::state::elements::{ElementState, Tries};
+use crate::state::loans::LoanSource;
 use crate::state::pools::{self, Pool};
 use crate::state::quota::{self, Account, Allowance};
 use crate::state::runs::Run;
@@ -30,7 +31,8 @@ impl State {
             Cmd::Submit(submit) => self.submit_without_settings(submit, context),
             Cmd::SubmitJob(job) => self.submit_job(job, context),
             Cmd::Tree(command) => self.steer(command, context),
-            Cmd::Lend(offer) => Ok(self.lend(offer, context)),
+            Cmd::Lend(offer) => Ok(self.lend(offer, LoanSource::FreeFirst, context)),
+            Cmd::LendSparingly(offer) => Ok(self.lend(offer, LoanSource::LentFirst, context)),
             Cmd::Cancel(which) => self.cancel(which, context),
             Cmd::Kill(which) => self.kill(which, context),
             Cmd::Retry(which) => self.retry_tree(self.select(which)?, which, context),

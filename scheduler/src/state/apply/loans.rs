@@ -6,7 +6,7 @@ use crate::command::{LoanOffer, Outcome, Place};
 use crate::gpus::{Devices, GpuNeed};
 use crate::ids::{Fence, Slot};
 use crate::resources::Resources;
-use crate::state::loans::PlannedLoan;
+use crate::state::loans::{LoanSource, PlannedLoan};
 use crate::state::runs::Attempt;
 
 /// The maximum number of elements that one command starts.
@@ -14,16 +14,26 @@ const MAX_STARTS: u64 = 256;
 
 impl State {
     /// Starts as many elements of the child as `offer` still covers.
-    pub(super) fn lend(&mut self, offer: &LoanOffer, context: &mut ApplyContext<'_>) -> Outcome {
+    pub(super) fn lend(
+        &mut self,
+        offer: &LoanOffer,
+        source: LoanSource,
+        context: &mut ApplyContext<'_>,
+    ) -> Outcome {
         let mut elements = 0;
-        while elements < MAX_STARTS && self.start_borrower(offer, context).is_some() {
+        while elements < MAX_STARTS && self.start_borrower(offer, source, context).is_some() {
             elements += 1;
         }
         Outcome::Touched { elements }
     }
 
-    fn start_borrower(&mut self, offer: &LoanOffer, context: &mut ApplyContext<'_>) -> Option<()> {
-        let PlannedLoan { loan, max_taken, shared } = self.loan_for(offer)?;
+    fn start_borrower(
+        &mut self,
+        offer: &LoanOffer,
+        source: LoanSource,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<()> {
+        let PlannedLoan { loan, max_taken, shared } = self.loan_for(offer, source)?;
         let slot = Slot { run: offer.child, element: self.run(offer.child)?.elements.next_waiting()? };
         let place = Place { node: self.attempt(offer.lender)?.node, devices: Devices::default() };
         let fence = self.add_attempt(slot, place, Resources::default(), context)?;

@@ -12,6 +12,11 @@ use crate::state::elements::Tries;
 use crate::state::runs::{Band, Run};
 use std::collections::BTreeSet;
 
+fn has_failures(run: &Run) -> bool {
+    let counts = run.elements.counts();
+    counts.failed + counts.canceled > 0
+}
+
 impl State {
     /// Cancels all descendants, and returns the number of cancelled elements.
     pub(super) fn cancel_children(&mut self, id: RunId, context: &mut ApplyContext<'_>) -> u64 {
@@ -95,12 +100,17 @@ impl State {
         }
         let is_whole = which.element.is_none() || self.has_steps(id);
         let below = if is_whole { self.not_completed_below(id) } else { Vec::new() };
-        let failed = below.iter().filter_map(|run| self.runs.get(*run)).filter(|run| {
-            let counts = run.elements.counts();
-            counts.failed + counts.canceled > 0
-        });
+        let failed = below.iter().filter_map(|run| self.runs.get(*run)).filter(|run| has_failures(run));
         failed.clone().try_for_each(|run| self.check_pool_remains(run))?;
         let has_failed = failed.count() > 0;
+
+        self.check_retry_access(id)?;
+        for child in &below {
+            if self.runs.get(*child).is_some_and(|run| run.has_pool() && has_failures(run)) {
+                self.check_retry_access(*child)?;
+            }
+        }
+
         let mut elements = match self.retry_member(id, which.element, context) {
             Err(Refusal::NothingToRetry(_)) if has_failed => 0,
             Ok(elements) => elements,

@@ -103,7 +103,12 @@ impl State {
     }
 
     /// Returns a message if `class` of the pool `id` is reserved for people other than `owner`.
-    fn describe_closed_class(&self, id: PoolId, class: &str, owner: &str) -> Option<String> {
+    pub(in crate::state) fn describe_closed_class(
+        &self,
+        id: PoolId,
+        class: &str,
+        owner: &str,
+    ) -> Option<String> {
         let access = self.pool_options.get(&id)?.class_access.get(class)?;
         let (user, workspace) = (principal::user_of(owner), &self.pool(id)?.settings.workspace);
         let is_open = access.users.contains(user)

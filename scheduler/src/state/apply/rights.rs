@@ -302,6 +302,7 @@ impl State {
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
             | ClientCommand::Lend(_)
+            | ClientCommand::LendSparingly(_)
             | ClientCommand::ConfirmProgress { .. }
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }

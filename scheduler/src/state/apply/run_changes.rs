@@ -104,6 +104,9 @@ impl State {
         }
         let has_new_time =
             run.expected_time() != previous_time || (time_limit.is_some() && run.backfill_time().is_some());
+        if self.run(id).is_some_and(|run| run.team() != previous_team) {
+            self.record_team_change(id);
+        }
         self.require_agents_to_resume(id, settings);
         self.change_home_terms(id, settings);
         self.update_backfill_time(id, context);

@@ -206,8 +206,7 @@ impl State {
         settings.owner.as_ref().map_or(Ok(()), |owner| self.check_team(owner, workspace, Some(team)))
     }
 
-    /// Resolves the pool of `submit`, and checks that the run's owner may use it. A pool spends the quota of its team,
-    /// so the members of other teams cannot use it.
+    /// Resolves the pool of `submit`, and checks that the run's owner may use it.
     pub(super) fn find_permitted_pool(
         &self,
         workspace: WorkspaceId,
@@ -215,8 +214,8 @@ impl State {
         settings: &JobSettings,
     ) -> Result<PoolId, Refusal> {
         let id = self.resolve_pool(workspace, submit)?;
-        if let Some(team) = self.pools.get(&id).and_then(|pool| pool.settings.team.as_ref()) {
-            self.check_owners_team(settings, &submit.workspace, team)?;
+        if let (Some(owner), Some(pool)) = (&settings.owner, self.pools.get(&id)) {
+            self.check_pool_access(owner, pool)?;
         }
         Ok(id)
     }

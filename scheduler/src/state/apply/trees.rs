@@ -94,6 +94,12 @@ impl State {
         if team.is_none() && !above.team().is_empty() {
             *team = Some(above.team().to_owned());
         }
+
+        // A step that has its result enters no queue. One kind of such steps reports this very refusal.
+        if team.as_deref() == Some(above.team()) && kind != SubmittedAs::EndedStep {
+            self.check_current_team(parent)?;
+        }
+
         settings.starts_held |= above.elements.is_held();
         let inherited = self.settings(parent);
         if settings.class.is_none() {

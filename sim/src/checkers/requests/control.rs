@@ -52,6 +52,7 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         | Cmd::Track(_)
         | Cmd::Tree(_)
         | Cmd::Lend(_)
+        | Cmd::LendSparingly(_)
         | Cmd::Kill(_)
         | Cmd::AddEnvironment { .. }
         | Cmd::DeleteEnvironment { .. } => check_asset_change(command, before, after),

@@ -74,6 +74,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | Cmd::Track(_)
         | Cmd::Tree(_)
         | Cmd::Lend(_)
+        | Cmd::LendSparingly(_)
         | Cmd::Kill(_)
         | Cmd::AddEnvironment { .. }
         | Cmd::DeleteEnvironment { .. }

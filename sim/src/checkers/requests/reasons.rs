@@ -27,7 +27,11 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         Cmd::Submit(submit) => may_refuse_run(submit, state),
         Cmd::SubmitJob(job) => may_refuse_run(&job.submit, state),
         Cmd::Cancel(which) => may_refuse_cancel(which, state),
-        Cmd::Retry(which) => may_refuse_retry(which, state) || sharing::may_overfill_queue(which, state),
+        Cmd::Retry(which) => {
+            may_refuse_retry(which, state)
+                || sharing::may_overfill_queue(which, state)
+                || sharing::has_lost_access(which, state)
+        }
         Cmd::ApplyPool(settings) => may_refuse_pool(settings, state),
         Cmd::DeletePool { workspace: of, pool, force } => may_refuse_pool_deletion(of, pool, *force, state),
         Cmd::AddController { replaces, .. } => replaces.is_some_and(|id| is_last_voter(id, state)),
@@ -64,6 +68,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | Cmd::Track(_)
         | Cmd::Tree(_)
         | Cmd::Lend(_)
+        | Cmd::LendSparingly(_)
         | Cmd::Kill(_)
         | Cmd::AddEnvironment { .. }
         | Cmd::DeleteEnvironment { .. } => {

@@ -157,6 +157,19 @@ pub(super) fn may_overfill_queue(which: &RunSelector, state: &State) -> bool {
     state.pool(run.pool).is_some_and(|pool| find_room(pool) < count.into())
 }
 
+/// Returns whether the owner of a run could no longer submit it for its team, to its pool or in its class.
+pub(super) fn has_lost_access(which: &RunSelector, state: &State) -> bool {
+    let Some((id, run)) = find(state, &which.workspace, &which.run) else { return false };
+    let home = state.home_pool(id).unwrap_or(run.pool);
+    let of_pool = state.pool(home).and_then(|pool| pool.settings.team.as_deref());
+    let mut teams = of_pool.into_iter().chain([run.team()]).filter(|team| !team.is_empty());
+    let has_lost_team = teams.any(|team| is_excluded(state, &which.workspace, state.owner(id), team));
+
+    let class = state.settings(id).and_then(|settings| settings.class.as_ref());
+    let has_lost_class = class.is_some_and(|class| !state.pool_options(home).classes.contains_key(class));
+    state.version() >= version::CURRENT_ACCESS && (has_lost_team || has_lost_class)
+}
+
 /// Returns the key and the new allowance of the run quota that `command` sets or removes, or `None` if it changes no
 /// run quota.
 pub(super) fn find_run_allowance(

@@ -70,6 +70,7 @@ impl HoldsAreKept {
             | Cmd::Track(_)
             | Cmd::Tree(_)
             | Cmd::Lend(_)
+            | Cmd::LendSparingly(_)
             | Cmd::Kill(_)
             | Cmd::AddEnvironment { .. }
             | Cmd::DeleteEnvironment { .. }

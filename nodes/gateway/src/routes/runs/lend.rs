@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tidegate_api::LoanAnswer;
 use tidegate_scheduler::Outcome;
-use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::forecast::Fork;
 use tidegate_scheduler::ids::Fence;
 use tidegate_scheduler::plan::deadlocks::loans;
 
@@ -47,7 +47,8 @@ pub(crate) async fn lend(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     // The search reads all children, so it runs on a fork to avoid blocking the core.
-    let state = app.read(|core| core.state().fork()).await?;
+    let fork = app.read(Fork::of).await?;
+    let state = fork.state();
     let named = state.find_run(&scope.name(), &name).map(|(run, _)| run);
     let is_of_run =
         |fence: &Fence| state.attempt(*fence).is_some_and(|attempt| Some(attempt.slot.run) == named);
@@ -58,15 +59,15 @@ pub(crate) async fn lend(
     };
     let waiting = app.waiting.add(lender);
     let search = run_blocking(move || {
-        let stuck = loans::deadlocked_children(&state, lender, &waiting);
+        let state = fork.state();
+        let stuck = loans::deadlocked_children(state, lender, &waiting);
         let names = stuck.into_iter().filter_map(|child| Some(state.run(child)?.name.to_string()));
-        ApiResult::Ok((loans::offer(&state, lender, &waiting), names.collect::<Vec<_>>()))
+        ApiResult::Ok((fork.plan_loan(lender, &waiting), names.collect::<Vec<_>>()))
     });
-    let (offer, deadlocked) = search.await?;
+    let (loan, deadlocked) = search.await?;
     let mut response = LoanAnswer { started: 0, deadlocked };
-    if let Some(offer) = offer
-        && let Outcome::Touched { elements } =
-            app.controller.execute_on_leader(None, ClientCommand::Lend(Box::new(offer))).await?
+    if let Some(loan) = loan
+        && let Outcome::Touched { elements } = app.controller.execute_on_leader(None, loan).await?
     {
         response.started = elements;
     }

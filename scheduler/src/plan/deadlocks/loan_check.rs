@@ -1,0 +1,170 @@
+//! Chooses a loan under the rules of every other start.
+//!
+//! Only the lent resources go to a child ahead of the queue. What it takes from the free capacity of the node has to
+//! [fit](crate::plan::fit) beside the pool's reservations, claims and bookings, and the CPUs that are kept for GPUs.
+
+use crate::command::{ClientCommand, Command, Entry, LoanOffer, Place};
+use crate::demand::Demand;
+use crate::ids::{Fence, RunId};
+use crate::index::{Index, Queue};
+use crate::plan::bookings::list_planned;
+use crate::plan::pass::{DrainMode, Plan, PlanInput};
+use crate::plan::placement::constraints::PoolConstraints;
+use crate::plan::placement::node_timeline::NodeAmount;
+use crate::plan::placement::place::{PoolPlacement, QueuedPool};
+use crate::plan::placement::running_limit::RunningLimits;
+use crate::plan::placement::timeline::{PoolInPass, ReservationKind};
+use crate::plan::scaling::pool_growth::Growth;
+use crate::plan::scenario::PoolScenario;
+use crate::resources::{Need, Resources};
+use crate::state::State;
+use crate::state::runs::Attempt;
+use crate::version;
+use std::collections::BTreeSet;
+
+/// Returns the command for the first of the `offers` of `lender` that the rules allow. The `index` is left as if the
+/// pool's next pass had made its starts.
+pub(crate) fn choose_loan(
+    input: &PlanInput<'_>,
+    index: &mut Index,
+    lender: Fence,
+    offers: &mut dyn Iterator<Item = LoanOffer>,
+) -> Option<ClientCommand> {
+    let state = input.state;
+    let attempt = state.attempt(lender)?;
+    let node = state.node(attempt.node)?;
+    let id = node.pool;
+    let pool = state.pool(id)?;
+
+    // Nothing else starts on a node that is being drained, and the drain waits for the lender's children.
+    if input.drain > DrainMode::No || pool.deleting || !node.is_ready() {
+        return Some(ClientCommand::Lend(Box::new(offers.next()?)));
+    }
+
+    // A chain of children could otherwise keep the resources for any number of time limits.
+    if state.has_expired_loan(attempt, input.now) && has_other_runs(state, index.queue(id)?, attempt.slot.run)
+    {
+        return None;
+    }
+
+    // Make the reservations that the pool's next pass would make.
+    let mut plan = Plan::default();
+    let mut growth = Growth::of(input);
+    let mut limits = RunningLimits::default();
+    let mut taken = Vec::new();
+    let limit = limits.of(input, index, &mut growth, pool.workspace, &BTreeSet::new());
+    let (queues, nodes) = index.parts_mut();
+    let queued = QueuedPool {
+        id,
+        pool,
+        queue: queues.get(&id)?,
+        growth: u32::try_from(growth.nodes(id, pool)).unwrap_or(u32::MAX),
+        constraints: PoolConstraints::find(input, id, &growth.quota),
+        bookings: list_planned(input, id),
+    };
+    let unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&[], &mut plan);
+
+    // A pass that ends early has no reservations yet. The lender asks again within a second.
+    if plan.unfinished.contains(&id) {
+        return None;
+    }
+
+    // The lenders lend their quota too, which `apply` checks.
+    let view = PoolInPass { input, id, pool, nodes };
+    let base = PoolScenario::new(view, &unplaced.timeline, input.silent, unplaced.constraints.as_ref());
+    let base = base.ignore_quota();
+
+    for offer in offers {
+        let mut scenario = base.clone();
+        scenario.overridden = list_dependent_reservations(&base, &offer);
+
+        let mut commands = vec![ClientCommand::Lend(Box::new(offer.clone()))];
+        if state.version() >= version::SPARING_LOANS {
+            commands.push(ClientCommand::LendSparingly(Box::new(offer)));
+        }
+        if let Some(command) = commands.into_iter().find(|command| is_allowed(scenario.clone(), command)) {
+            return Some(command);
+        }
+    }
+    None
+}
+
+/// Returns whether `queue` has a run outside the tree of `lender`.
+fn has_other_runs(state: &State, queue: &Queue, lender: RunId) -> bool {
+    let find_root = |run| state.trees().ancestors(run).last().unwrap_or(run);
+    let root = find_root(lender);
+    let mut runs = queue.shapes().flat_map(|(.., shape)| shape.runs());
+    runs.any(|(rank, _)| find_root(rank.run()) != root)
+}
+
+/// Returns whether `command` starts borrowers, and what each of them takes from the free capacity fits in `scenario`.
+fn is_allowed(mut scenario: PoolScenario<'_>, command: &ClientCommand) -> bool {
+    let input = scenario.view.input;
+    let commands = vec![Command::Client { key: None, command: command.clone() }];
+    let mut after = input.state.fork();
+    after.apply(after.applied() + 1, &Entry { now: input.now, wall: input.wall, commands });
+
+    let is_new = |(fence, _): &(Fence, &Attempt)| input.state.attempt(*fence).is_none();
+    let borrowers = Vec::from_iter(after.attempts().filter(is_new).map(|(_, attempt)| attempt));
+
+    for borrower in &borrowers {
+        let Some(run) = input.state.run(borrower.slot.run) else { return false };
+        if borrower.resources == Resources::default() {
+            continue;
+        }
+
+        // A child on lent GPUs may use the CPUs that are kept for GPUs, although it takes no GPU from the node.
+        if borrower.resources.gpu_milli < borrower.granted().gpu_milli {
+            scenario.constraints = None;
+        }
+
+        let demand = Demand { need: Need::Part(borrower.resources), ..run.demand() };
+        let places = [Place { node: borrower.node, devices: borrower.devices }];
+        if !scenario.fits_at(borrower.slot.run, &demand, &places) {
+            return false;
+        }
+        scenario.start(borrower.slot.run, demand.need, &places);
+    }
+    !borrowers.is_empty()
+}
+
+/// Lists the positions of the reservations that wait for an ancestor of the child in `offer`. The child may delay those,
+/// since they cannot begin before it has run.
+fn list_dependent_reservations(scenario: &PoolScenario<'_>, offer: &LoanOffer) -> BTreeSet<usize> {
+    let PoolInPass { input, pool, .. } = scenario.view;
+    let state = input.state;
+    let timeline = scenario.timeline;
+
+    let ancestors = state.trees().ancestors(offer.child).filter_map(|id| state.run(id));
+    let mut waiting =
+        BTreeSet::from_iter(ancestors.flat_map(|run| run.elements.placed()).map(|(_, fence)| fence));
+    let of_ancestors = Vec::from_iter(waiting.iter().filter_map(|fence| state.attempt(*fence)));
+    waiting.extend(&offer.waiting);
+
+    let mut dependent = BTreeSet::new();
+    for attempt in of_ancestors {
+        // A reservation that begins when the attempt ends waits for its resources or its quota.
+        let end = timeline.find_end(attempt, input.now);
+        for (position, reservation) in timeline.reservations().iter().enumerate() {
+            if reservation.from == end {
+                dependent.insert(position);
+            }
+        }
+
+        // A reservation without a known start is in force already, and needs what the waiting attempts hold.
+        let Some(node) = state.node(attempt.node) else { continue };
+        let neighbours = state.attempts_on(attempt.node).filter(|(fence, _)| waiting.contains(fence));
+        let held = Vec::from_iter(
+            neighbours.map(|(_, other)| NodeAmount::from_placement(&other.resources, other.devices)),
+        );
+        for reserved in timeline.list_binding_holds(state, attempt.node, offer.child) {
+            if reserved.hold.from < end && reserved.hold.needs_part_of(node.capacity(pool), &held) {
+                dependent.insert(reserved.reservation);
+            }
+        }
+    }
+
+    // A claim waits only for attempts that are stopping.
+    dependent.retain(|position| timeline.reservations()[*position].kind != ReservationKind::Claim);
+    dependent
+}
