@@ -3,6 +3,8 @@
 
 mod queue_access;
 
+pub(crate) use queue_access::{AccessDenial, QueueEntry};
+
 use super::State;
 use crate::access::{AccessRole, SERVER_USER, principal};
 use crate::command::Outcome;

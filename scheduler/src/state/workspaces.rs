@@ -2,6 +2,7 @@
 
 use super::State;
 use crate::command::{Outcome, RunLimits};
+use crate::ids::WorkspaceId;
 use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 use tidegate_types::names::check_name;
@@ -65,5 +66,10 @@ impl State {
             limit.used_bytes = bytes;
         }
         Outcome::Done
+    }
+
+    /// Returns whether the workspace `id` limits the number of its running elements.
+    pub(crate) fn limits_running(&self, id: WorkspaceId) -> bool {
+        self.workspace_of(id).is_some_and(|workspace| workspace.limits.max_running.is_some())
     }
 }

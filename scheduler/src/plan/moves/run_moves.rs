@@ -17,6 +17,7 @@ use crate::resources::Tier;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
+use crate::state::teams::QueueEntry;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +56,10 @@ pub(crate) fn keep_permitted_pools<'a>(
     };
 
     let mut permitted = dedicated.to_vec();
-    permitted.retain(|(to, pool)| state.check_pool_access(state.owner(id), pool).is_ok() || is_fallback(*to));
+    permitted.retain(|(to, _)| {
+        let entry = QueueEntry { pool: Some(*to), ..state.start_entry_of(id) };
+        state.check_queue_access(entry).is_ok() || is_fallback(*to)
+    });
     permitted
 }
 

@@ -16,6 +16,7 @@ use crate::state::elastic::ElasticRun;
 use crate::state::elements::Elements;
 use crate::state::pools::Pool;
 use crate::state::runs::{Band, Run, RunExtras};
+use crate::state::teams::QueueEntry;
 use std::borrow::Cow;
 use tidegate_types::names::check_name;
 
@@ -46,8 +47,11 @@ impl State {
             check_name("team", team)?;
             // Skip the check for a resubmission: the client must get its existing run, even if the team has been closed
             // since.
-            if self.find_run(&submit.workspace, &submit.name).is_none() {
-                self.check_owners_team(settings, &submit.workspace, team)?;
+            if let Some(owner) = &settings.owner
+                && self.find_run(&submit.workspace, &submit.name).is_none()
+            {
+                let entry = QueueEntry { team: Some(team), ..QueueEntry::new(owner, &submit.workspace) };
+                self.check_queue_access(entry).map_err(|denial| denial.into_refusal(&submit.name))?;
             }
         } else if let Some(owner) = &settings.owner
             && let Some(team) = self.list_teams_of(owner, &submit.workspace).first()
@@ -202,10 +206,6 @@ impl State {
         Ok(Some(job))
     }
 
-    fn check_owners_team(&self, settings: &JobSettings, workspace: &str, team: &str) -> Result<(), Refusal> {
-        settings.owner.as_ref().map_or(Ok(()), |owner| self.check_team(owner, workspace, Some(team)))
-    }
-
     /// Resolves the pool of `submit`, and checks that the run's owner may use it.
     pub(super) fn find_permitted_pool(
         &self,
@@ -214,8 +214,9 @@ impl State {
         settings: &JobSettings,
     ) -> Result<PoolId, Refusal> {
         let id = self.resolve_pool(workspace, submit)?;
-        if let (Some(owner), Some(pool)) = (&settings.owner, self.pools.get(&id)) {
-            self.check_pool_access(owner, pool)?;
+        if let Some(owner) = &settings.owner {
+            let entry = QueueEntry { pool: Some(id), ..QueueEntry::new(owner, &submit.workspace) };
+            self.check_queue_access(entry).map_err(|denial| denial.into_refusal(&submit.name))?;
         }
         Ok(id)
     }

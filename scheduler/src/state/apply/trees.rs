@@ -13,6 +13,7 @@ use crate::message::{End, Report};
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::state::elements::Tries;
+use crate::state::teams::QueueEntry;
 use std::collections::BTreeSet;
 use tidegate_types::names::check_name;
 
@@ -87,18 +88,17 @@ impl State {
         let team = &mut submit.scheduling.team;
         if let Some(team) = team.as_ref() {
             check_name("team", team)?;
-            if team != above.team() {
-                self.check_team(self.owner(parent), &submit.workspace, Some(team))?;
-            }
-        }
-        if team.is_none() && !above.team().is_empty() {
+        } else if !above.team().is_empty() {
             *team = Some(above.team().to_owned());
         }
 
-        // A step that has its result enters no queue. One kind of such steps reports this very refusal.
-        if team.as_deref() == Some(above.team()) && kind != SubmittedAs::EndedStep {
-            self.check_current_team(parent)?;
+        // A step that has its result enters no queue. One kind of such steps reports the refusal of an inherited team.
+        let mut checked = team.as_deref();
+        if checked == Some(above.team()) {
+            checked = if kind == SubmittedAs::EndedStep { None } else { self.find_chosen_team(parent) };
         }
+        let entry = QueueEntry { team: checked, ..QueueEntry::new(self.owner(parent), &submit.workspace) };
+        self.check_queue_access(entry).map_err(|denial| denial.into_refusal(&submit.name))?;
 
         settings.starts_held |= above.elements.is_held();
         let inherited = self.settings(parent);

@@ -2,35 +2,95 @@
 //!
 //! A run that the scheduler requeues after a stop is never checked, so a change of rights interrupts no work.
 
+use crate::access::principal;
 use crate::ids::{PoolId, RunId};
 use crate::job::JobSettings;
 use crate::refusal::Refusal;
 use crate::run_rules::RunValues;
 use crate::state::State;
-use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use crate::version;
 
-impl State {
-    /// Checks that `owner` may queue runs in `pool`. A pool spends the quota of its team, so the members of other teams
-    /// cannot use it.
-    pub(crate) fn check_pool_access(&self, owner: &str, pool: &Pool) -> Result<(), Refusal> {
-        match &pool.settings.team {
-            Some(team) => self.check_team(owner, &pool.settings.workspace, Some(team)),
-            None => Ok(()),
+/// What a run uses when it enters a queue. The parts that are `None` are not checked, because the run has none, or has been
+/// given them by an operator.
+#[derive(Clone, Copy)]
+pub(crate) struct QueueEntry<'a> {
+    pub(crate) owner: &'a str,
+    pub(crate) workspace: &'a str,
+    pub(crate) team: Option<&'a str>,
+    pub(crate) pool: Option<PoolId>,
+    /// A class, with the pool that has it.
+    pub(crate) class: Option<(PoolId, &'a str)>,
+}
+
+impl<'a> QueueEntry<'a> {
+    pub(crate) fn new(owner: &'a str, workspace: &'a str) -> QueueEntry<'a> {
+        QueueEntry { owner, workspace, team: None, pool: None, class: None }
+    }
+}
+
+/// The part of a [`QueueEntry`] that its owner may not use.
+pub(crate) enum AccessDenial {
+    Team(Refusal),
+    /// The pool spends the quota of another team.
+    Pool(Refusal),
+    /// The class is reserved for others, as the text says.
+    Class(String),
+}
+
+impl AccessDenial {
+    /// Returns the refusal of the submission of the run `name`.
+    pub(crate) fn into_refusal(self, name: &str) -> Refusal {
+        match self {
+            AccessDenial::Team(refusal) | AccessDenial::Pool(refusal) => refusal,
+            AccessDenial::Class(reason) => Refusal::BadRun { run: name.to_owned(), reason },
         }
     }
+}
 
-    /// Checks that the owner of the run `id` may submit further work like that run, as a retry or as a child.
-    pub(in crate::state) fn check_current_team(&self, id: RunId) -> Result<(), Refusal> {
-        let Some(run) = self.run(id) else { return Ok(()) };
-        if self.version() < version::CURRENT_ACCESS
-            || run.team().is_empty()
-            || self.has_assigned_team(id, run)
+impl State {
+    /// Checks the rights of a run that enters a queue: by submission, schedule, step, retry, repair or move.
+    pub(crate) fn check_queue_access(&self, entry: QueueEntry<'_>) -> Result<(), AccessDenial> {
+        let QueueEntry { owner, workspace, team, pool, class } = entry;
+        if team.is_some() {
+            self.check_team(owner, workspace, team).map_err(AccessDenial::Team)?;
+        }
+        if let Some(team) = pool.and_then(|id| self.pool(id)?.settings.team.as_deref()) {
+            self.check_team(owner, workspace, Some(team)).map_err(AccessDenial::Pool)?;
+        }
+
+        let Some((id, class)) = class else { return Ok(()) };
+        let Some(access) = self.pool_options.get(&id).and_then(|options| options.class_access.get(class))
+        else {
+            return Ok(());
+        };
+        let user = principal::user_of(owner);
+        if access.users.contains(user)
+            || access.teams.iter().any(|team| self.is_member(owner, workspace, team))
+            || self.is_exempt(owner, workspace)
         {
             return Ok(());
         }
-        self.check_team(self.owner(id), self.workspace_name(run.workspace), Some(run.team()))
+        let pool = self.pool(id).map_or("", |pool| &pool.settings.name);
+        Err(AccessDenial::Class(format!(
+            "class {class} of pool {pool} is not open to {user}; choose another class, or ask an operator to add you to its \
+             `users` or `teams`"
+        )))
+    }
+
+    /// Returns the team of the run `id` if further work like that run, a retry or a child, needs the right to it.
+    pub(in crate::state) fn find_chosen_team(&self, id: RunId) -> Option<&str> {
+        let run = self.run(id)?;
+        let is_chosen = self.version() >= version::CURRENT_ACCESS
+            && !run.team().is_empty()
+            && !self.has_assigned_team(id, run);
+        is_chosen.then(|| run.team())
+    }
+
+    /// Returns an entry of the owner of the run `id`, in its workspace.
+    pub(crate) fn start_entry_of(&self, id: RunId) -> QueueEntry<'_> {
+        let workspace = self.run(id).map_or("", |run| self.workspace_name(run.workspace));
+        QueueEntry::new(self.owner(id), workspace)
     }
 
     /// Returns whether an operator has moved the run, or a run above it, to its present team.
@@ -46,7 +106,8 @@ impl State {
         if let Some(extras) = self.runs.get_mut(id).and_then(|run| run.terms.as_mut()) {
             extras.is_team_assigned = false;
         }
-        let is_assigned = self.check_current_team(id).is_err();
+        let entry = QueueEntry { team: self.find_chosen_team(id), ..self.start_entry_of(id) };
+        let is_assigned = self.check_queue_access(entry).is_err();
         if let Some(extras) = self.runs.get_mut(id).and_then(|run| run.terms.as_mut()) {
             extras.is_team_assigned = is_assigned;
         }
@@ -59,46 +120,42 @@ impl State {
             return Ok(());
         }
         let owner = self.owner(id);
-        let refuse = |reason: String| Err(Refusal::BadRun { run: run.name.to_string(), reason });
-
-        if self.check_current_team(id).is_err() {
-            let team = run.team();
-            return refuse(format!(
-                "its owner {owner} may no longer submit runs for team {team}; submit the job again for another team"
-            ));
-        }
 
         // A fallback is the operator's choice, so a guest is checked where it was submitted.
         let home = self.home_pool(id).unwrap_or(run.pool);
-        let Some(pool) = self.pool(home) else { return Ok(()) };
-        if self.check_pool_access(owner, pool).is_err() {
-            let name = &pool.settings.name;
-            return refuse(format!(
-                "pool {name} belongs to a team that its owner {owner} is not in; submit the job again to another pool"
-            ));
-        }
+        let class = match self.find_home_terms(id) {
+            Some(terms) => terms.class.as_deref(),
+            None => self.settings(id).and_then(|settings| settings.class.as_deref()),
+        };
+        let entry = QueueEntry {
+            team: self.find_chosen_team(id),
+            pool: Some(home),
+            class: class.map(|class| (home, class)),
+            ..self.start_entry_of(id)
+        };
 
-        match self.describe_lost_class(id, run, home) {
-            Some(reason) => refuse(reason),
-            None => Ok(()),
-        }
+        let reason = match self.check_queue_access(entry) {
+            Ok(()) => class.and_then(|class| self.describe_removed_class(id, run, home, class)),
+            Err(AccessDenial::Team(_)) => Some(format!(
+                "its owner {owner} may no longer submit runs for team {}; submit the job again for another team",
+                run.team()
+            )),
+            Err(AccessDenial::Pool(_)) => Some(format!(
+                "pool {} belongs to a team that its owner {owner} is not in; submit the job again to another pool",
+                self.pool(home).map_or("", |pool| &pool.settings.name)
+            )),
+            Err(AccessDenial::Class(reason)) => Some(reason),
+        };
+        reason.map_or(Ok(()), |reason| Err(Refusal::BadRun { run: run.name.to_string(), reason }))
     }
 
-    /// Describes why the run `id` may no longer use the class that it has in the pool `home`, if that is so.
-    fn describe_lost_class(&self, id: RunId, run: &Run, home: PoolId) -> Option<String> {
-        let owner = self.owner(id);
+    /// Describes why the run `id` cannot do without `class`, if the pool `home` no longer has it.
+    fn describe_removed_class(&self, id: RunId, run: &Run, home: PoolId, class: &str) -> Option<String> {
         let pool = &self.pool(home)?.settings;
-        let class = match self.find_home_terms(id) {
-            Some(terms) => terms.class.as_deref()?,
-            None => self.settings(id)?.class.as_deref()?,
-        };
-        if self.is_exempt(owner, &pool.workspace) {
+        let has_class =
+            self.pool_options.get(&home).is_some_and(|options| options.classes.contains_key(class));
+        if has_class || self.is_exempt(self.owner(id), &pool.workspace) {
             return None;
-        }
-
-        if self.pool_options.get(&home).is_some_and(|options| options.classes.contains_key(class)) {
-            let reason = self.describe_closed_class(home, class, owner)?;
-            return Some(format!("class {class} of pool {} {reason}", pool.name));
         }
 
         // The class is gone, which matters only if the run relied on its limits.
