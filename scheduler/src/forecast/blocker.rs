@@ -497,6 +497,9 @@ pub enum Blocker {
         expected_ms: Option<u64>,
         /// Whether the run may be stopped for a booking.
         may_cross: bool,
+        /// Whether the run is an instance of a deployment, which cannot state a time.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_service: bool,
     },
     /// The run may use a booking, but the booking has not started, is being cleared of other runs, or has too little
     /// free capacity.

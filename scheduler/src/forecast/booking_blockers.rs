@@ -55,6 +55,7 @@ pub(super) fn find_bookings_in_the_way(
             gpus: is_partial.then(|| parts.iter().map(|part| part.devices.count() as u64).sum()),
             expected_ms: Some(run.expected_time()).filter(|time| *time != Millis::NEVER).map(|time| time.0),
             may_cross: run.may_cross_bookings(),
+            is_service: input.state.settings(capacity.who.run).is_some_and(|settings| settings.is_service),
         })
     };
     let bookings = capacity.list_bookings().iter();
@@ -113,8 +114,9 @@ fn describe_holder(holder: &BookingHolder) -> Option<String> {
 
 /// Returns the hint for a `Blocker::Booked`, or `None` if there is no advice or `blocker` is of another kind.
 pub(super) fn build_booking_hint(blocker: &Blocker) -> Option<Hint> {
-    let Blocker::Booked { holder, period, may_cross: false, .. } = blocker else { return None };
+    let Blocker::Booked { holder, period, may_cross: false, is_service, .. } = blocker else { return None };
     match (period.starts_in_ms, holder) {
+        (1.., _) if *is_service => Some(Hint::plain("with `deploy --cross-bookings` it runs until then")),
         (1.., _) => Some(Hint::plain(
             "with a `--time` that ends before then it may start, and with `--cross-bookings` it runs until then",
         )),
@@ -129,7 +131,7 @@ pub(super) fn write_booking_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
         Blocker::Deferred { left_ms, .. } => {
             write!(f, "it waits for its earliest start, in {} (`begin`)", format_span(*left_ms))
         }
-        Blocker::Booked { pool, booking, holder, period, nodes, gpus, expected_ms, may_cross } => {
+        Blocker::Booked { pool, booking, holder, period, nodes, gpus, expected_ms, may_cross, .. } => {
             let held = gpus.map_or_else(|| count(*nodes, "node"), |gpus| count(gpus, "GPU"));
             match holder {
                 Some(holder) => write!(f, "booking {booking} holds {held} of pool {pool} for {holder}")?,

@@ -306,7 +306,9 @@ impl Resubmission {
             set("resources.instance_count", &instances);
         }
         if let Some(Resources { vcpu, memory_mib, gpu_milli }) = self.need {
-            set("resources.cpus", &vcpu);
+            if vcpu > 0 {
+                set("resources.cpus", &vcpu);
+            }
             if memory_mib > 0 {
                 set("resources.memory", &format_args!("{memory_mib}Mi"));
             }

@@ -10,6 +10,7 @@ use super::simulation::{HORIZON, Simulation};
 use crate::duration::format_span;
 use crate::event::{Event, What};
 use crate::ids::RunId;
+use crate::state::State;
 use crate::state::runs::Run;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
@@ -145,16 +146,22 @@ pub(super) fn estimate_with(
 }
 
 fn follow(simulation: &mut Simulation<LikelyDurations>, run: RunId, steps: u64) -> FutureResult {
+    let may_rent = !is_in_static_pool(simulation.state(), run);
     let started = reaches(simulation, run, steps);
     // An event with an unknown time may happen at any moment, so no earliest start can be reported in that case.
     let durations = simulation.outside();
     FutureResult::NotStarted(match started {
         Some(true) => return FutureResult::Started(simulation.elapsed()),
-        _ if durations.refused > 0 => UnknownStart::Provider,
+        _ if durations.refused > 0 && may_rent => UnknownStart::Provider,
         _ if durations.endless > 0 => UnknownStart::Ends,
         None => UnknownStart::Far { not_before_ms: simulation.elapsed().0 },
         Some(false) => UnknownStart::Never,
     })
+}
+
+/// Returns whether `run` waits in a pool of machines, which asks no provider for VMs.
+fn is_in_static_pool(state: &State, run: RunId) -> bool {
+    state.run(run).is_some_and(|run| state.machines().has_pool(run.pool))
 }
 
 /// Returns whether the next window of a booking in the run's pool ends later than any simulation goes.

@@ -1,5 +1,11 @@
 //! Finds every reason why a run waits.
 
+mod device_guarantees;
+mod relief;
+mod unavailable_nodes;
+
+pub use relief::choose_main_reason;
+
 use super::blocker::{Blocker, TeamShare};
 use super::booking_blockers::{find_bookings_in_the_way, find_deferral, find_own_booking};
 use super::change::quota_command;
@@ -12,11 +18,10 @@ use super::sharing_blockers::{
 };
 use super::shortage::{ClosestNode, count_missing_machines, list_busiest_runs, to_resources};
 use super::usable_capacity::{UsableCapacity, count_places};
-use super::wording::{amount, format_free};
+use super::wording::{amount, count, format_free};
 use super::workspace_view::pool_name;
 use crate::command::{After, DependsOn, PoolSettings, QuotaKey};
 use crate::ids::{NodeId, PoolId, RunId};
-use crate::index::PoolNodes;
 use crate::plan::{DrainMode, PoolShares, behind_at, elements_per_node, list_deadline_pools};
 use crate::policy::Topology;
 use crate::resources::{Need, Resources, Tier};
@@ -29,6 +34,7 @@ use crate::state::runs::Run;
 use crate::state::scarce::Source;
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
+use unavailable_nodes::add_unavailable_nodes;
 
 /// Returns every reason why elements of `run` are waiting. The list is empty if no element is waiting.
 pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
@@ -137,6 +143,7 @@ fn add_capacity_reasons(
     if would_preempt {
         reasons.extend(find_stop_blockers(present, run, found, pool));
         reasons.extend(super::scattered_runs::find_scattered_runs(state, run, reasons));
+        reasons.extend(device_guarantees::find_basis_rule(present, run, reasons));
     }
 }
 
@@ -302,8 +309,7 @@ fn explain_missing_nodes(
     } else if capacity.demand.topology == Topology::Required && members > 1 {
         reasons.extend(domain(state, name, members, &hosts));
     }
-    let none = PoolNodes::default();
-    unavailable_nodes(present, name, present.index.pool_nodes(run.pool).unwrap_or(&none), reasons);
+    add_unavailable_nodes(present, &capacity, reasons);
     reasons.extend(provider_problem(state, run.pool, pool));
     let hosts: BTreeSet<NodeId> = hosts.into_iter().map(|(node, _)| node).collect();
     add_reservations(present, state, id, run, &hosts, reasons);
@@ -354,53 +360,10 @@ fn add_shortage(
     reasons.extend(closest.and_then(|node| node.into_blocker(state, name, members > 1)));
 }
 
-/// Adds the nodes of the pool `name` that take no runs now: silent, drained, unhealthy or booting ones.
-fn unavailable_nodes(present: &IndexedFork, name: &str, nodes: &PoolNodes, reasons: &mut Vec<Blocker>) {
-    let state = present.state();
-    let silent = nodes.free().filter(|(_, node)| present.fork.silent.contains(node)).count() as u64;
-    if silent > 0 {
-        reasons.push(Blocker::Silent { pool: name.to_owned(), nodes: silent });
-    }
-    let unfit = unfit_machines(state, nodes);
-    let is_drained = |id: &NodeId| !unfit.iter().any(|(unfit, _, _)| unfit == id);
-    let drained = nodes.cordoned().filter(|(_, id)| is_drained(id)).count() as u64;
-    if drained > 0 {
-        reasons.push(Blocker::NodesDrained { pool: name.to_owned(), nodes: drained });
-    }
-    if let Some((node, machine, why)) = unfit.first() {
-        let node = node.to_string();
-        let machine = (*machine).to_owned();
-        let why = (*why).to_owned();
-        reasons.push(Blocker::Unfit { pool: name.to_owned(), nodes: unfit.len() as u64, node, machine, why });
-    }
-    if let Some((since, _)) = nodes.coming().next() {
-        let count = nodes.coming().len() as u64;
-        let for_ms = present.now().since(since).0;
-        reasons.push(Blocker::Booting { pool: name.to_owned(), nodes: count, for_ms });
-    }
-}
-
 fn provider_problem(state: &State, id: PoolId, pool: &Pool) -> Option<Blocker> {
     let account = state.rentals().pool(id).and(state.rentals().account(&pool.settings.region))?;
     let (_, problem) = account.problem.clone()?;
     Some(Blocker::Provider { provider: pool.settings.region.clone(), problem })
-}
-
-/// Returns the nodes whose machines are disconnected or fail a health check, each with the machine's name and the
-/// problem.
-fn unfit_machines<'a>(state: &'a State, nodes: &PoolNodes) -> Vec<(NodeId, &'a str, &'a str)> {
-    let all = nodes.unusable().chain(nodes.cordoned().map(|(_, id)| id));
-    let unfit = all.filter_map(|id| {
-        let Some(machine) = state.machines().node(id) else {
-            return Some((id, "localhost", state.cordoning_problem(id)?));
-        };
-        let why = match &state.node(id)?.phase {
-            NodePhase::Unusable { reason } => reason,
-            _ => machine.problem.as_ref().filter(|_| machine.drained.is_none())?,
-        };
-        Some((id, &*machine.name, why.as_str()))
-    });
-    unfit.collect()
 }
 
 /// Returns a `Blocker::Domain` for the domain with the most free capacity, if even that domain cannot hold all
@@ -494,6 +457,7 @@ pub(super) fn add_growth_limits(
     if !exhausted.is_empty() {
         reasons.extend(exhausted.into_iter().map(|exhausted| quota(state, exhausted, shortfall, needed)));
         reasons.extend(find_leaving_quota(state, id, pool));
+        reasons.extend(find_protected_borrowers(state, now, pool));
     }
     reasons.extend(boot_failure_blocker(pool, now.time));
     if let Some((source, scarce)) = state.scarce().of(pool) {
@@ -556,6 +520,18 @@ fn find_leaving_quota(state: &State, id: PoolId, pool: &Pool) -> impl Iterator<I
     let (nodes, pools) = draining(Draining::GivesWay);
     let giving_way = (nodes > 0).then_some(Blocker::GivingWay { nodes, pools });
     reclaiming.into_iter().chain(giving_way)
+}
+
+/// Returns a blocker if `pool` owns quota of VMs that it cannot take back, because the runs on the borrowed nodes are
+/// protected. Those runs may be of other workspaces, so it does not name them.
+fn find_protected_borrowers(state: &State, now: Now, pool: &Pool) -> Option<Blocker> {
+    let nodes = crate::plan::count_protected_borrowers(state, pool, now);
+    let rule = format!(
+        "its quota is lent to {} with runs that cannot be preempted: they have `preemptible: false`, or have been \
+         preempted ten times",
+        count(nodes, "node")
+    );
+    (nodes > 0).then_some(Blocker::LimitRule { rule })
 }
 
 fn quota(state: &State, Exhausted { key, why }: Exhausted, shortfall: u64, needed: u64) -> Blocker {

@@ -141,10 +141,20 @@ pub(super) fn find_stop_blockers(present: &IndexedFork, id: RunId, run: &Run, po
     };
     let Some(stops) = list_prospective_stops(&scenario, id, StopOutlook::Later) else {
         let stops = list_prospective_stops(&scenario, id, StopOutlook::Unprotected).unwrap_or_default();
-        let (runs, others) = name_runs(&Vec::from_iter(
-            stops.iter().filter(|stop| state.run(stop.run).is_some_and(Run::is_protected)),
-        ));
-        return Vec::from_iter((!runs.is_empty()).then(|| Blocker::Protected { pool: pool(), runs, others }));
+        let is_protected = |stop: &&ProspectiveStop| state.run(stop.run).is_some_and(Run::is_protected);
+        let mut blockers = Vec::new();
+
+        let (runs, others) = name_runs(&Vec::from_iter(stops.iter().filter(is_protected)));
+        if !runs.is_empty() {
+            blockers.push(Blocker::Protected { pool: pool(), runs, others });
+        }
+        let (runs, others) = name_runs(&Vec::from_iter(stops.iter().filter(|stop| stop.is_exhausted)));
+        if !runs.is_empty() {
+            let runs = format_runs(&runs, others);
+            let rule = format!("it cannot preempt {runs}, because no run is preempted more than ten times");
+            blockers.push(Blocker::LimitRule { rule });
+        }
+        return blockers;
     };
     let describe = |rule: StopRule| {
         let stops = Vec::from_iter(stops.iter().filter(|stop| stop.rule == rule));

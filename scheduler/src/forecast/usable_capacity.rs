@@ -17,7 +17,7 @@ pub(super) struct UsableCapacity<'a> {
     pub(super) view: PoolInPass<'a>,
     pub(super) who: Eligibility,
     pub(super) demand: Demand,
-    timeline: PoolTimeline,
+    pub(super) timeline: PoolTimeline,
 }
 
 /// Returns the total number of elements that fit on `hosts`.

@@ -62,18 +62,26 @@ pub(super) async fn add(
     let state = fork.state().fork();
     let explained =
         run_blocking(move || Ok::<_, ApiError>(explain_waits(IndexedFork::around(fork, first), ids)));
-    for ((id, run), (reasons, starts_in)) in waiting.into_iter().zip(explained.await?) {
+    for ((id, run), WaitExplanation { reasons, main, starts_in }) in waiting.into_iter().zip(explained.await?)
+    {
         run.waits_for = reasons.iter().filter_map(kind).collect();
         run.starts_in_ms = starts_in.map(|span| span.0);
         let audience = Audience::new(&state, caller.user(), &run.workspace, state.owner(*id));
-        run.wait_reason =
-            choose_main_reason(&reasons, starts_in.is_some()).map(|reason| audience.describe(reason));
+        run.wait_reason = main.map(|reason| audience.describe(&reason));
     }
     Ok(())
 }
 
+/// Why a listed run waits.
+struct WaitExplanation {
+    reasons: Vec<Blocker>,
+    /// The reason whose removal would help most.
+    main: Option<Blocker>,
+    starts_in: Option<Millis>,
+}
+
 /// Returns why each of `runs` waits, and when it should start. A parent is represented by the child that delays it.
-fn explain_waits(mut present: IndexedFork, runs: Vec<RunId>) -> Vec<(Vec<Blocker>, Option<Millis>)> {
+fn explain_waits(mut present: IndexedFork, runs: Vec<RunId>) -> Vec<WaitExplanation> {
     let mut explained = Vec::new();
     for mut id in runs {
         let mut reasons = forecast::reasons(&mut present, id);
@@ -87,7 +95,12 @@ fn explain_waits(mut present: IndexedFork, runs: Vec<RunId>) -> Vec<(Vec<Blocker
     }
     let ids = explained.iter().map(|(id, _)| *id).collect();
     let starts = forecast::forecast_starts(&present, &ids, FORECAST_STEPS);
-    explained.into_iter().map(|(id, reasons)| (reasons, starts.get(&id).copied())).collect()
+    let explain = |(id, reasons): (RunId, Vec<Blocker>)| WaitExplanation {
+        main: forecast::choose_main_reason(&present, id, &reasons).cloned(),
+        reasons,
+        starts_in: starts.get(&id).copied(),
+    };
+    explained.into_iter().map(explain).collect()
 }
 
 pub(super) async fn add_last_errors(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
@@ -98,20 +111,6 @@ pub(super) async fn add_last_errors(app: &App, runs: &mut [(RunId, RunSummary)])
         }
     }
     Ok(())
-}
-
-/// Returns the reason that best names the obstacle. Most runs wait because the nodes are full, so any other obstacle is
-/// preferred, and then a shortage of resources. Reasons that only give background come last.
-fn choose_main_reason(reasons: &[Blocker], starts_by_itself: bool) -> Option<&Blocker> {
-    reasons.iter().max_by_key(|reason| match reason {
-        Blocker::Interrupted { .. } | Blocker::Yielded { .. } | Blocker::Moved { .. } => 0,
-        Blocker::OwnBooking { period, .. } if period.starts_in_ms > 0 => 0,
-        Blocker::GpuOutOfService { .. } if starts_by_itself => 0,
-        Blocker::Capacity { .. } => 1,
-        Blocker::Queue { .. } => 2,
-        Blocker::Shortage { .. } => 3,
-        _ => 4,
-    })
 }
 
 /// Returns the start of the command in the job `body`, and the literal inputs that this text refers to.
