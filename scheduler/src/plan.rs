@@ -38,6 +38,7 @@ pub use pass::{DrainMode, Plan, PlanInput, REPLAN_INTERVAL, ReservedNodes};
 pub(crate) use placement::constraints::PoolConstraints;
 use placement::constraints::TimedCharge;
 pub(crate) use placement::eligibility::Eligibility;
+pub(crate) use placement::node_timeline::Window;
 use placement::place::{PoolPlacement, QueuedPool};
 use placement::running_limit::RunningLimits;
 pub(crate) use placement::running_limit::find_reserved_gang;
@@ -45,6 +46,7 @@ pub(crate) use placement::timeline::{PoolInPass, PoolTimeline};
 use placement::unplaced::Unplaced;
 pub(crate) use queue::queue_walk::QueueWalk;
 pub(crate) use queue::shares::PoolShares;
+pub(crate) use quota::reclaim::count_protected_borrowers;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
 use scaling::node_request::NodeRequest;
 use scaling::pool_growth::{Growth, PoolsView};
@@ -197,9 +199,15 @@ fn plan_across_pools(input: &PlanInput<'_>, index: &Index, growth: &mut Growth<'
 }
 
 /// Orders the pools of a pass. Those to which runs have just moved come first, so that no other run takes their quota.
+/// So do those with a claim that needs a slot of its workspace.
 fn order_pools(input: &PlanInput<'_>, dirty: &BTreeSet<PoolId>, arrivals: &[RunId]) -> Vec<PoolId> {
     let first = input.state.turn(input.now);
-    let hosts = BTreeSet::from_iter(arrivals.iter().filter_map(|id| Some(input.state.run(*id)?.pool)));
+    let mut hosts = BTreeSet::from_iter(arrivals.iter().filter_map(|id| Some(input.state.run(*id)?.pool)));
+    for (_, claim) in input.state.claims() {
+        if input.state.pool(claim.pool).is_some_and(|pool| input.state.limits_running(pool.workspace)) {
+            hosts.insert(claim.pool);
+        }
+    }
     let (mut pools, others): (Vec<PoolId>, _) =
         dirty.range(first..).chain(dirty.range(..first)).partition(|id| hosts.contains(id));
     pools.extend(others);

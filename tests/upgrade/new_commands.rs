@@ -25,7 +25,7 @@ const fn needs(version: &'static str, line: &'static str, run: Option<&'static s
     VersionedCommand { version, line, run }
 }
 
-const EXAMPLES: [VersionedCommand; 7] = [
+const EXAMPLES: [VersionedCommand; 8] = [
     needs("HELD_LIMITS", "quota set memory 1000 --for-each-user", None),
     needs(
         "PERSONAL_BOOKINGS",
@@ -35,6 +35,7 @@ const EXAMPLES: [VersionedCommand; 7] = [
     ),
     needs("SLURM_LABS", "pool apply --name spare --set tidegate.slurm.cluster_name=lab", None),
     needs("SHORT_FIRST", "pool apply --name spare --set tidegate.short_first=true", None),
+    needs("DEVICE_GUARANTEES", "pool apply --name spare --set tidegate.guarantees=devices", None),
     needs("SAVES", "run retry rewound --save 1", Some("rewound")),
     needs("NOTIFICATIONS", "notify set --events failed", None),
     needs(

@@ -83,14 +83,13 @@ pub(crate) fn read_booking_keys(root: &Field<'_>) -> Result<Value, SpecError> {
 
 /// Reads the key `personal_bookings` of a pool.
 pub(crate) fn read_personal_limits(field: &Field<'_>) -> Result<PersonalBookingLimits, SpecError> {
-    const LIMITS: MapSchema = MapSchema { known: &["gpus", "duration", "ahead"], read_only: &[] };
+    const LIMITS: MapSchema = MapSchema { known: &["gpus", "duration", "ahead", "count"], read_only: &[] };
     let fields = field.read_map(&LIMITS)?;
     let read_span = |key: &str| fields.required(key)?.duration(1).map(Millis::seconds);
-    Ok(PersonalBookingLimits::new(
-        fields.required("gpus")?.count(1)?,
-        read_span("duration")?,
-        read_span("ahead")?,
-    ))
+    let gpus = fields.required("gpus")?.count(1)?;
+    let mut limits = PersonalBookingLimits::new(gpus, read_span("duration")?, read_span("ahead")?);
+    limits.count = fields.read("count", |count| count.count(1))?;
+    Ok(limits)
 }
 
 /// The keys of a booking that specify its times, as they were written.

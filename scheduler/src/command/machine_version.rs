@@ -137,7 +137,9 @@ fn find_booking_version(command: &BookingCommand) -> u32 {
 }
 
 fn find_options_version(options: &PoolOptions) -> u32 {
-    if options.needs_held_limits() {
+    if options.needs_device_guarantees() {
+        version::DEVICE_GUARANTEES
+    } else if options.needs_held_limits() {
         version::HELD_LIMITS
     } else if options.personal_bookings.is_some() {
         version::PERSONAL_BOOKINGS

@@ -6,7 +6,9 @@
 use super::assertions::must_exist;
 use super::placement::constraints::PoolConstraints;
 use super::placement::node_timeline::{AFTER_KNOWN_ENDS, Hold, NodeAmount, Window};
-use super::placement::timeline::{PoolInPass, PoolTimeline, Reservation, ReservationKind, predict_end};
+use super::placement::timeline::{
+    PoolInPass, PoolTimeline, Reservation, ReservationKind, is_endless, predict_end,
+};
 use crate::command::Place;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::Need;
@@ -25,6 +27,8 @@ enum EndedAttempts {
     },
     /// All attempts, so the nodes are empty and nothing is reserved on them.
     All,
+    /// Like `All`, but the [endless](is_endless) attempts stay.
+    Finite,
 }
 
 /// Whether a run must leave the quota that an earlier run waits for.
@@ -107,7 +111,7 @@ impl<'a> PoolScenario<'a> {
     pub(super) fn find_stops_end(&self) -> Option<Millis> {
         match self.ended {
             EndedAttempts::Stopping { last_end } => Some(last_end),
-            EndedAttempts::None | EndedAttempts::All => None,
+            EndedAttempts::None | EndedAttempts::All | EndedAttempts::Finite => None,
         }
     }
 
@@ -136,6 +140,28 @@ impl<'a> PoolScenario<'a> {
         PoolScenario { ended: EndedAttempts::All, ..self }.ignore_promises()
     }
 
+    /// Ends the attempts like [`PoolScenario::stop_all`], but keeps those whose end nobody can wait for.
+    #[must_use]
+    pub(super) fn stop_finite(self) -> PoolScenario<'a> {
+        let input = self.view.input;
+        let mut scenario = PoolScenario { ended: EndedAttempts::Finite, ..self.stop_all() };
+        if !scenario.quota.is_empty() {
+            for (_, attempt) in input.state.attempts().filter(|(_, attempt)| is_endless(input.state, attempt))
+            {
+                if let Some((subject, holding)) = input.state.find_charge(attempt) {
+                    scenario.quota.charge(&subject, &[holding], input.moment());
+                }
+            }
+        }
+        scenario
+    }
+
+    /// Ends the attempts like [`PoolScenario::stop_finite`], and lets all bookings pass.
+    #[must_use]
+    pub(super) fn outwait(self) -> PoolScenario<'a> {
+        PoolScenario { at: AFTER_KNOWN_ENDS, ..self.stop_finite() }
+    }
+
     /// Ends an attempt, which frees its resources and its quota.
     pub(super) fn stop(&mut self, fence: Fence, attempt: &Attempt) {
         if !self.has_ended(fence, attempt) {
@@ -155,6 +181,7 @@ impl<'a> PoolScenario<'a> {
     pub(super) fn has_ended(&self, fence: Fence, attempt: &Attempt) -> bool {
         match self.ended {
             EndedAttempts::All => true,
+            EndedAttempts::Finite => !is_endless(self.view.input.state, attempt),
             EndedAttempts::Stopping { .. } if attempt.stopping.is_some() => true,
             EndedAttempts::Stopping { .. } | EndedAttempts::None => self.stopped.contains(&fence),
         }
@@ -202,7 +229,7 @@ impl<'a> PoolScenario<'a> {
 
     /// Lists the nodes on which `need` may fit. All others are too full now, and the scenario frees nothing on them.
     pub(super) fn list_possible_hosts(&self, need: &Need) -> BTreeSet<NodeId> {
-        if self.ended == EndedAttempts::All {
+        if matches!(self.ended, EndedAttempts::All | EndedAttempts::Finite) {
             return BTreeSet::from_iter(self.view.list_ready_nodes());
         }
 
@@ -244,6 +271,9 @@ impl<'a> PoolScenario<'a> {
         }
         if self.ended == EndedAttempts::All {
             return Some(self.timeline.load_node(view, node)?.find_empty_window());
+        }
+        if self.ended == EndedAttempts::Finite {
+            return self.timeline.find_lasting_window(view, node);
         }
 
         let holds = self.list_holds(node, run);

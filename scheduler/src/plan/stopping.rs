@@ -150,7 +150,11 @@ impl StopStage<'_> {
     fn serve_waiting_runs(&self, effects: &mut StopEffects, plan: &mut Plan) -> Option<Rearrangement> {
         let state = self.view.input.state;
         let queue = self.unplaced.queue?;
-        let is_short = self.unplaced.has_blocked || self.unplaced.has_limited || !self.elastic.is_empty();
+        let may_lack_slots = self.has_owners() && state.limits_running(self.view.pool.workspace);
+        let is_short = self.unplaced.has_blocked
+            || self.unplaced.has_limited
+            || !self.elastic.is_empty()
+            || may_lack_slots;
         if !is_short || queue.runs() == 0 {
             return None;
         }

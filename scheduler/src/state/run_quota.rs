@@ -4,9 +4,11 @@
 //! `apply` charges the ledger as attempts start and end. The planner makes the same queries on a copy, and charges its
 //! own decisions to that copy.
 
+mod devices;
 mod holdings;
 mod meter;
 
+pub(crate) use devices::is_within_device_share;
 pub(crate) use holdings::{Holding, QuotaSubject};
 pub(crate) use meter::Meter;
 
@@ -34,6 +36,9 @@ pub struct RunQuotas {
     /// and must not cost a run its reservation.
     #[serde(skip)]
     ceilings: Vec<u64>,
+    /// In a copy, the devices that fractions occupy, if any pool guarantees devices.
+    #[serde(skip)]
+    devices: Option<Arc<devices::DeviceUse>>,
 }
 
 /// The waiting elements for which a run is charged, and the accounts that pay for them.
@@ -196,7 +201,8 @@ impl RunQuotas {
     /// Returns the number of times that `subject` could start `holding` within the guarantee of its team.
     pub(crate) fn count_guaranteed(&self, subject: &QuotaSubject<'_>, holding: Holding<'_>) -> u64 {
         let Some(meter) = self.find_owning_meter(subject.pool, &holding) else { return 0 };
-        let unused = meter.nominal(subject.team).saturating_sub(meter.used_by_team(subject.team));
+        let unused = meter.nominal(subject.team).saturating_sub(self.count_occupied(meter, subject.team));
+        let holding = self.round_to_devices(subject.pool, holding);
         unused.checked_div(meter.measure(subject, &[Holding { spare_devices: 0, ..holding }])).unwrap_or(0)
     }
 
@@ -304,6 +310,7 @@ impl RunQuotas {
         for meter in &mut self.meters {
             Arc::make_mut(meter).clear_use(now);
         }
+        self.clear_devices();
     }
 
     fn count(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], sign: i64, now: Now) {
@@ -313,6 +320,7 @@ impl RunQuotas {
                 Arc::make_mut(meter).add(subject, sign * i64::try_from(amount).unwrap_or(i64::MAX), now);
             }
         }
+        self.count_devices(subject, holdings, sign);
     }
 
     /// Sets or removes the allowance that `change` names. The caller must recount the usage, since a new meter starts

@@ -2,8 +2,10 @@
 
 mod bookings;
 mod children;
+mod device_guarantees;
 mod devices;
 mod elastic;
+mod endless_runs;
 mod exclusive_gpus;
 mod explained_resources;
 mod explanations;
@@ -13,6 +15,7 @@ mod held_limits;
 mod limits;
 mod lost_rights;
 mod machine_choices;
+mod main_reasons;
 mod milestones;
 mod notifications;
 mod outdated_agents;

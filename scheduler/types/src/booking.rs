@@ -33,11 +33,14 @@ pub struct PersonalBookingLimits {
     pub duration: Millis,
     /// The maximum time from now until a booking starts.
     pub ahead: Millis,
+    /// The maximum number of a person's bookings that have not ended, or `None` if any number is allowed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u32>,
 }
 
 impl PersonalBookingLimits {
     /// Creates the limits.
     pub fn new(gpus: u32, duration: Millis, ahead: Millis) -> PersonalBookingLimits {
-        PersonalBookingLimits { gpus, duration, ahead }
+        PersonalBookingLimits { gpus, duration, ahead, count: None }
     }
 }

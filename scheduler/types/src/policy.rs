@@ -62,6 +62,21 @@ pub struct PoolOptions {
     /// Whether runs with a short predicted time go first, within their priority band and share.
     #[serde(default)]
     pub short_first: bool,
+    #[serde(default)]
+    pub guarantees: GuaranteeBasis,
+}
+
+/// What a team's guarantee of GPUs stands for in a pool.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum GuaranteeBasis {
+    /// An amount of GPUs, in which fractions add up.
+    #[default]
+    Amounts,
+    /// Devices, each with its share of its node's CPUs and memory. A team's fractions count as the devices that they
+    /// occupy.
+    Devices,
 }
 
 impl PoolOptions {
@@ -200,6 +215,13 @@ impl PoolOptions {
                 .values()
                 .chain([&self.rules])
                 .any(|rules| is_new(&rules.defaults) || is_new(&rules.limits))
+    }
+
+    /// Returns whether any option needs the machine version [`DEVICE_GUARANTEES`](crate::version::DEVICE_GUARANTEES).
+    #[doc(hidden)]
+    pub fn needs_device_guarantees(&self) -> bool {
+        self.guarantees != GuaranteeBasis::Amounts
+            || self.personal_bookings.is_some_and(|limits| limits.count.is_some())
     }
 
     /// Refuses options of the pool `pool` that contradict each other.

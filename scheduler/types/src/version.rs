@@ -343,6 +343,10 @@ pub const CURRENT_ACCESS: u32 = 7;
 /// The first machine version in which a loan can spare the free capacity of its node, and records when it expires.
 pub const SPARING_LOANS: u32 = 7;
 
+/// The first machine version in which a pool's guarantees can stand for devices, and a pool can limit the number of a
+/// person's bookings.
+pub const DEVICE_GUARANTEES: u32 = 7;
+
 /// The first machine version in which the state knows the protocol version of each node's agent, and a run can require
 /// a [minimum](crate::job::JobSettings::min_agent_protocol).
 pub const AGENT_PROTOCOLS: u32 = 6;

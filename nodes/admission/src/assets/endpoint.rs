@@ -45,7 +45,11 @@ impl Submissions<'_> {
         for (name, value) in variables.into_iter().filter_map(|(name, value)| Some((name, value?))) {
             job.set_variable(name, &value).map_err(AdmissionError::in_job)?;
         }
-        self.admit_command(CommandRequest { job, ..request }).await
+        let mut admitted = self.admit_command(CommandRequest { job, ..request }).await?;
+
+        // A pinned job lacks the keys that only the core stores, but every instance needs this one.
+        admitted.pinned.tidegate.cross_bookings = spec.job.tidegate.cross_bookings;
+        Ok(admitted)
     }
 
     /// Removes `instance_type` from a job that names a pool, and fails if it is not that pool's size. Azure ML's files

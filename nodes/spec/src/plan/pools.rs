@@ -99,6 +99,7 @@ const POOL: MapSchema = MapSchema {
         "yield_after",
         "defragment",
         "short_first",
+        "guarantees",
         "defaults",
         "limits",
         "classes",

@@ -70,12 +70,22 @@ const OWN: MapSchema = MapSchema {
         "same_gpu_model",
         "prepare",
         "grace_period",
+        "cross_bookings",
     ],
     read_only: &[],
 };
 /// The keys of `tidegate` that are copied to the job unchanged.
-const OF_JOB: [&str; 8] =
-    ["priority", "preemptible", "team", "require", "gpu_memory", "same_gpu_model", "prepare", "grace_period"];
+const OF_JOB: [&str; 9] = [
+    "priority",
+    "preemptible",
+    "team",
+    "require",
+    "gpu_memory",
+    "same_gpu_model",
+    "prepare",
+    "grace_period",
+    "cross_bookings",
+];
 
 const CATALOGUE: &str =
     "download the model, and name its directory or register it with `tidegate model register`";

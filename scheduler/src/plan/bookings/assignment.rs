@@ -85,11 +85,35 @@ fn choose_gpus(
 
     // Add the best others. If they replace lost GPUs, a fresh choice may lie on fewer nodes than the patched one.
     let candidates = rank_candidates(input, booking, &bookings[at + 1..], &chosen, &find_available);
-    chosen.extend(candidates.into_iter().take(count - chosen.len()));
+    chosen.extend(candidates.iter().take(count - chosen.len()));
     if booking.stored.gpus.is_empty() {
-        return chosen;
+        return find_choice_in_one_domain(input, booking, &candidates, count).unwrap_or(chosen);
     }
     find_compact_choice(input, booking, &chosen, &find_available).unwrap_or(chosen)
+}
+
+/// Returns `count` of the `ranked` GPUs in one domain, if they disturb no more than the first `count` do. The holder's
+/// gangs may require a single domain.
+fn find_choice_in_one_domain(
+    input: &PlanInput<'_>,
+    booking: &PlannedBooking,
+    ranked: &[(NodeId, usize)],
+    count: usize,
+) -> Option<Vec<(NodeId, usize)>> {
+    let rate = |gpus: &[(NodeId, usize)]| {
+        Vec::from_iter(gpus.iter().map(|(node, device)| rate_device(input, booking, *node, *device)))
+    };
+    let lowest_costs = rate(ranked.get(..count)?);
+
+    let mut domains: BTreeMap<&str, Vec<(NodeId, usize)>> = BTreeMap::new();
+    for &(node, device) in ranked {
+        let gpus = domains.entry(&input.state.node(node)?.domain).or_default();
+        gpus.push((node, device));
+        if gpus.len() == count {
+            return (rate(gpus) == lowest_costs).then(|| gpus.clone());
+        }
+    }
+    None
 }
 
 /// Returns as many GPUs as in `patched` on fewer nodes, if the booking can move there without disturbing a further run.

@@ -35,6 +35,8 @@ pub(crate) struct Eligibility {
     model: Option<u64>,
     /// Whether GPUs that a process outside Tidegate uses are excluded.
     avoids_foreign: bool,
+    /// Whether the GPUs that are out of service count as usable, which explanations assume to see what that would change.
+    has_blocked_gpus: bool,
     /// Whether the run must stay within the bookings that it holds, where it needs no quota.
     pub(crate) is_within_booking: bool,
     /// Whether the search is for further members of a run that already counts as running.
@@ -57,6 +59,7 @@ impl Eligibility {
             may_cross: demand.may_cross,
             model: None,
             avoids_foreign: false,
+            has_blocked_gpus: false,
             is_within_booking: false,
             is_started: false,
         }
@@ -76,6 +79,11 @@ impl Eligibility {
     /// Narrows the eligibility to the GPUs that no process outside Tidegate uses.
     pub(crate) fn avoid_foreign_gpus(self) -> Eligibility {
         Eligibility { avoids_foreign: true, ..self }
+    }
+
+    /// Widens the eligibility to the GPUs that are out of service.
+    pub(crate) fn with_blocked_gpus(self) -> Eligibility {
+        Eligibility { has_blocked_gpus: true, ..self }
     }
 
     /// Returns the eligibility of further members of a run that has started.
@@ -135,7 +143,10 @@ impl Eligibility {
 
     /// Returns the GPUs among `present` that work and that suit the run.
     fn select_gpus(&self, state: &State, node: NodeId, present: Devices) -> Devices {
-        let mut devices = present.difference(state.find_blocked_gpus(node));
+        let mut devices = present;
+        if !self.has_blocked_gpus {
+            devices = devices.difference(state.find_blocked_gpus(node));
+        }
         if self.has_requirement {
             devices = devices.intersection(state.find_matching_gpus(node, self.run));
         }

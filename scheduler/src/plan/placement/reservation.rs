@@ -161,7 +161,13 @@ impl PoolTimeline {
             let Some(node) = must_exist(self.load_node(view, id)) else { continue };
             let holds = self.list_holds(view.input.state, id, start.who.run);
             let window = node.find_window(&holds, start.horizon, period.end);
-            let window = self.restrict(view, id, window, &start.who, period.start);
+            let mut window = self.restrict(view, id, window, &start.who, period.start);
+            if start.at == Millis::NEVER
+                && let Some(lasting) = self.find_lasting_window(view, id)
+                && let Some(gpus) = view.find_resources(&demand.need, id).gpus()
+            {
+                window = window.keep_gpus(lasting.list_gpus_with(gpus.parts().1));
+            }
             amounts.push((id, node.choose_amount(&window, &demand.need, members)));
         }
         amounts
@@ -426,7 +432,7 @@ impl<'a> StartSearch<'a> {
         }
 
         // Collecting resources is futile if quota would not allow the run on them even once they are free.
-        let empty = scenario.clone().stop_all();
+        let empty = scenario.clone().stop_finite();
         let nodes = start.list_nodes();
         let places = empty
             .fit(who, demand, &nodes)
@@ -479,11 +485,12 @@ impl<'a> StartSearch<'a> {
     }
 
     /// Returns the number of members that fit on an empty node like [`StartSearch::count_when_empty`], but counts only
-    /// the part of the node that the run may use now.
+    /// the part of the node that the run may use now, and that no endless attempt holds.
     fn count_usable_when_empty(&self, id: NodeId) -> u32 {
         let Some(node) = must_exist(self.timeline.load_node(self.view, id)) else { return 0 };
         let empty = node.find_empty_window();
-        let usable = self.restrict(id, empty, self.view.input.now);
+        let lasting = self.timeline.find_lasting_window(self.view, id).unwrap_or(empty);
+        let usable = self.restrict(id, lasting, self.view.input.now);
         if usable == empty {
             self.count_when_empty(id)
         } else {

@@ -125,6 +125,14 @@ pub(crate) fn predict_end(until: Millis, now: Millis) -> Millis {
     if until < now { now.after(now.since(until)) } else { until }
 }
 
+/// Returns whether `attempt` is an instance of a deployment, which serves until a person retires it. Nothing is kept idle
+/// for a run that waits for its end.
+pub(crate) fn is_endless(state: &State, attempt: &Attempt) -> bool {
+    attempt.until == Millis::NEVER
+        && attempt.stopping.is_none()
+        && state.settings(attempt.slot.run).is_some_and(|settings| settings.is_service)
+}
+
 impl PoolTimeline {
     pub(crate) fn new(bookings: Vec<PlannedBooking>) -> PoolTimeline {
         PoolTimeline { bookings, ..PoolTimeline::default() }
@@ -271,6 +279,16 @@ impl PoolTimeline {
             Rc::new(self.build_node(view, node, &|_, attempt| self.find_end(attempt, view.input.now))?);
         *self.cache.borrow_mut().entry(node) = Some(Rc::clone(&built));
         Some(built)
+    }
+
+    /// Returns what a node has free once all but its [endless](is_endless) attempts have ended, or `None` if it is not ready.
+    pub(crate) fn find_lasting_window(&self, view: PoolInPass<'_>, node: NodeId) -> Option<Window> {
+        let state = view.input.state;
+        let mut window = self.load_node(view, node)?.find_empty_window();
+        for (_, attempt) in state.attempts_on(node).filter(|(_, attempt)| is_endless(state, attempt)) {
+            window = window.subtract(&attempt.resources, attempt.devices);
+        }
+        Some(window)
     }
 
     /// Builds the timeline of a node whose attempts end at the times that `find_end` returns.

@@ -11,6 +11,7 @@ use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::node_request::NodeRequest;
 use crate::plan::stopping::victims;
 use crate::plan::stopping::victims::cooldown_ends;
+use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::{Account, Claim, Now, Quota, Stage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,6 +136,35 @@ fn reclaimable_nodes(
     nodes.retain(|candidate: &ReclaimCandidate| !starting.contains(&candidate.node));
     nodes.sort_unstable();
     nodes
+}
+
+/// Counts the nodes that `pool` could reclaim for one more node of its own, if their runs were not protected.
+pub(crate) fn count_protected_borrowers(state: &State, pool: &Pool, now: Now) -> u64 {
+    let account = pool.account();
+    let mut quota = state.quota().clone();
+    if quota.owned(&account) == 0 {
+        return 0;
+    }
+    let standing = quota.standing(&account, pool.capacity().vcpu.into(), now);
+    let Some(claim) = standing.claim() else { return 0 };
+    let (team_borrows, _) = standing.own;
+    let scope = ReclaimScope { other_workspaces: claim == Claim::Region, siblings: !team_borrows };
+
+    let mut lent = BTreeSet::new();
+    for (id, other) in state.pools().filter(|(_, other)| competes(other, &account, scope)) {
+        if takes_from(&mut quota, other, &account, now) && quota.may_go(&other.account(), &account) {
+            lent.insert(id);
+        }
+    }
+
+    let mut nodes = BTreeSet::new();
+    for (_, attempt) in state.attempts().filter(|(_, attempt)| attempt.stopping.is_none()) {
+        let Some(run) = state.run(attempt.slot.run) else { continue };
+        if lent.contains(&run.pool) && (run.is_protected() || attempt.tries.is_exhausted()) {
+            nodes.insert(attempt.node);
+        }
+    }
+    nodes.len() as u64
 }
 
 /// Returns the nodes on which `plan` starts runs.

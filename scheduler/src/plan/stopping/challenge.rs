@@ -7,7 +7,7 @@ use super::rights::{Challenger, Conceded, Concession};
 use super::solve::StopRefusal;
 use super::victims::{NODES_CONSIDERED, StopUnit};
 use crate::command::{Place, Rearrangement, StopRule};
-use crate::ids::{NodeId, RunId};
+use crate::ids::{Fence, NodeId, RunId};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
@@ -18,6 +18,7 @@ use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scenario::PoolScenario;
 use crate::policy::Topology;
 use crate::state::run_quota::Holding;
+use crate::state::runs::Attempt;
 
 /// Where a challenger tries to start.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,7 +83,7 @@ impl StopStage<'_> {
 
         // An elastic run that grows already counts against its workspace's limit with its present members.
         let running = if is_waiting { 0 } else { challenger.run.elements.count() };
-        let missing_slots = self.count_missing_slots(id, demand.members - running)?;
+        let missing_slots = self.count_missing_slots(challenger, demand.members - running)?;
 
         let problem = StopProblem { base: scenario, challenger, who, nodes: &nodes, missing_slots };
         let decision = problem.solve(&concessions)?;
@@ -162,17 +163,26 @@ impl StopStage<'_> {
         PoolShares::new(self.view.input, self.view.pool).is_ahead(other, challenger.id)
     }
 
-    /// Returns how many elements must end before the workspace may run `members` more of the run `id`.
-    fn count_missing_slots(&self, id: RunId, members: u32) -> Result<usize, StopRefusal> {
+    /// Returns how many elements must end before the workspace may run `members` more of `challenger`.
+    fn count_missing_slots(&self, challenger: &Challenger<'_>, members: u32) -> Result<usize, StopRefusal> {
         let state = self.view.input.state;
-        let missing = members.saturating_sub(self.unplaced.limit.of(state, id));
+        let missing = members.saturating_sub(self.unplaced.limit.of(state, challenger.id));
         if missing == 0 {
             return Ok(0);
         }
 
-        // Only borrowed members give up their slots, and a resize that is under way may already free enough.
+        // Borrowed members give up their slots, and so do the borrowers of an owner's GPUs. A stop that is under way may
+        // already free enough.
         let mut elastic = self.elastic.iter().filter_map(|id| must_exist(state.run(*id)));
-        if self.elastic.is_empty() || elastic.any(|run| state.is_resizing(run)) {
+        if (self.elastic.is_empty() && !challenger.is_owner) || elastic.any(|run| state.is_resizing(run)) {
+            return Err(StopRefusal::RunningLimit);
+        }
+
+        let is_stopping_here = |(_, attempt): (Fence, &Attempt)| {
+            attempt.stopping.is_some()
+                && state.run(attempt.slot.run).is_some_and(|run| run.workspace == challenger.run.workspace)
+        };
+        if challenger.is_owner && state.attempts().any(is_stopping_here) {
             return Err(StopRefusal::RunningLimit);
         }
 

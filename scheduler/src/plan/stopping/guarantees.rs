@@ -7,6 +7,7 @@ use crate::plan::assertions::must_exist;
 use crate::run_quota::QuotaScope;
 use crate::state::State;
 use crate::state::pools::Pool;
+use crate::state::run_quota::RunQuotas;
 use crate::state::runs::Attempt;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +30,7 @@ struct OwnedUse<'a> {
     amount: u64,
     /// The guarantee of the attempt's team.
     nominal: u64,
-    /// What all attempts of that team hold.
+    /// What the attempts of that team hold, without those that are stopping.
     used: u64,
 }
 
@@ -66,7 +67,7 @@ impl<'a> TeamLosses<'a> {
         }
     }
 
-    /// Returns the same losses, as caused by a booking.
+    /// Returns the same losses, as caused by a booking or by a run's own excess of CPUs and memory.
     pub(super) fn into_recalled(mut self) -> TeamLosses<'a> {
         for loss in self.0.values_mut() {
             *loss = AccountLoss { amount: 0, largest: 0, recalled: loss.amount, ..*loss };
@@ -97,30 +98,23 @@ impl<'a> TeamLosses<'a> {
 pub(super) struct Guarantees<'a> {
     state: &'a State,
     has_owners: bool,
-    /// The amount that stopping attempts still hold, by account.
-    stopping: BTreeMap<TeamAccount<'a>, u64>,
+    /// The ledger without the attempts that are stopping.
+    staying: RunQuotas,
     /// The attempts on owned GPUs that their team's guarantee does not cover. It covers the oldest attempts.
     uncovered: OnceCell<BTreeSet<Fence>>,
-}
-
-/// Adds what `attempt` holds to each of its accounts.
-fn add_holding<'a>(state: &'a State, sums: &mut BTreeMap<TeamAccount<'a>, u64>, attempt: &Attempt) {
-    let Some((subject, holding)) = state.find_charge(attempt) else { return };
-    for meter in state.run_quota().list_meters(subject.pool) {
-        *sums.entry((meter.scope(), subject.team)).or_default() += meter.measure(&subject, &[holding]);
-    }
 }
 
 impl<'a> Guarantees<'a> {
     pub(super) fn new(state: &'a State, pool: &Pool) -> Guarantees<'a> {
         let has_owners = state.run_quota().has_owners(&pool.settings);
-        let mut stopping = BTreeMap::new();
+        let mut staying = RunQuotas::default();
         if has_owners {
+            staying = state.copy_quota_with_devices();
             for (_, attempt) in state.attempts().filter(|(_, attempt)| attempt.stopping.is_some()) {
-                add_holding(state, &mut stopping, attempt);
+                state.refund_attempt(&mut staying, attempt, state.moment());
             }
         }
-        Guarantees { state, has_owners, stopping, uncovered: OnceCell::new() }
+        Guarantees { state, has_owners, staying, uncovered: OnceCell::new() }
     }
 
     /// Returns what `attempt` holds of resources that have owners, or `None` if it holds none.
@@ -130,7 +124,7 @@ impl<'a> Guarantees<'a> {
         }
         let (subject, holding) = must_exist(self.state.find_charge(attempt))?;
         let meter = self.state.run_quota().find_owning_meter(subject.pool, &holding)?;
-        let amount = meter.measure(&subject, &[holding]);
+        let amount = self.staying.measure_occupied(meter, &subject, holding);
         if amount == 0 {
             return None;
         }
@@ -143,7 +137,7 @@ impl<'a> Guarantees<'a> {
             account: (meter.scope(), subject.team),
             amount,
             nominal,
-            used: meter.used_by_team(subject.team),
+            used: self.staying.count_occupied(meter, subject.team),
         })
     }
 
@@ -161,7 +155,7 @@ impl<'a> Guarantees<'a> {
 
             // A unit stops as a whole, but shrinks step by step.
             loss.largest = if kept == 0 { loss.amount } else { loss.amount.min(amount * step) };
-            loss.borrowed = used.saturating_sub(nominal + self.stopping.get(&account).copied().unwrap_or(0));
+            loss.borrowed = used.saturating_sub(nominal);
         }
         losses
     }
@@ -177,14 +171,18 @@ impl<'a> Guarantees<'a> {
 
     /// Adds up each team's attempts from the oldest on, and lists those with which it exceeds its guarantee of GPUs.
     fn list_uncovered(&self) -> BTreeSet<Fence> {
-        let mut sums = BTreeMap::new();
+        let state = self.state;
+        let mut older = self.staying.clone();
+        older.clear_use(state.moment());
+
         let mut uncovered = BTreeSet::new();
-        for (fence, attempt) in self.state.attempts().filter(|(_, attempt)| attempt.stopping.is_none()) {
-            add_holding(self.state, &mut sums, attempt);
-            if let Some(OwnedUse { account: account @ (scope, _), nominal, .. }) =
-                self.find_owned_use(attempt)
-                && scope.unit.is_gpus()
-                && sums[&account] > nominal
+        for (fence, attempt) in state.attempts().filter(|(_, attempt)| attempt.stopping.is_none()) {
+            let Some((subject, holding)) = state.find_charge(attempt) else { continue };
+            older.charge(&subject, &[holding], state.moment());
+            if let Some(OwnedUse { nominal, .. }) = self.find_owned_use(attempt)
+                && let Some(meter) = state.run_quota().find_owning_meter(subject.pool, &holding)
+                && meter.scope().unit.is_gpus()
+                && older.count_occupied(meter, subject.team) > nominal
             {
                 uncovered.insert(fence);
             }

@@ -25,7 +25,7 @@ pub(super) struct StopProblem<'a> {
     pub(super) who: Eligibility,
     /// The nodes on which the challenger may start, in order of their ids.
     pub(super) nodes: &'a [NodeId],
-    /// The number of borrowed members that must stop because of the workspace's limit on running elements.
+    /// The number of elements that must stop because of the workspace's limit on running elements.
     pub(super) missing_slots: usize,
 }
 
@@ -147,9 +147,12 @@ impl<'a> StopProblem<'a> {
         for concession in concessions {
             losses.add(&concession.losses);
 
-            // Only borrowed members free a slot for good.
+            // Only borrowed members free a slot for good, and the runs from which an owner reclaims.
             if let Conceded::Unit { unit, restart_size } = concession.what {
-                let kept = restart_size.max(unit.run.submitted_count() as usize);
+                let kept = match concession.rule {
+                    StopRule::Guarantee => 0,
+                    _ => restart_size.max(unit.run.submitted_count() as usize),
+                };
                 freed_slots += unit.members.len().saturating_sub(kept);
             }
         }

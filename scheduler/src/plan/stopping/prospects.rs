@@ -4,7 +4,7 @@ use super::challenge::list_nodes;
 use super::challengers::list_units;
 use super::guarantees::Guarantees;
 use super::outcome::StopProblem;
-use super::rights::{Challenger, StopOutlook};
+use super::rights::{Challenger, Conceded, StopOutlook};
 use crate::command::StopRule;
 use crate::ids::RunId;
 use crate::plan::assertions::must_exist;
@@ -18,6 +18,8 @@ pub(crate) struct ProspectiveStop {
     pub(crate) rule: StopRule,
     /// The time from which the stop is permitted. A shrink may come earlier, at a checkpoint.
     pub(crate) from: Millis,
+    /// Whether the run has reached its limit on preemptions.
+    pub(crate) is_exhausted: bool,
 }
 
 /// Lists the runs that may be stopped under the rules by which the run `id` would start. Which of them are chosen can
@@ -51,8 +53,13 @@ pub(crate) fn list_prospective_stops(
         let mut stops = Vec::new();
         for concession in &concessions {
             if decision.concessions.iter().any(|chosen| chosen.rule == concession.rule) {
-                let run = must_exist(concession.find_run())?;
-                stops.push(ProspectiveStop { run, rule: concession.rule.clone(), from: concession.from });
+                let Conceded::Unit { unit, .. } = concession.what else { continue };
+                stops.push(ProspectiveStop {
+                    run: unit.id,
+                    rule: concession.rule.clone(),
+                    from: concession.from,
+                    is_exhausted: unit.first().tries.is_exhausted(),
+                });
             }
         }
         return Some(stops);

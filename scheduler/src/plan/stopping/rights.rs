@@ -1,10 +1,12 @@
 //! Decides who may stop whom, and at what cost. This is the table of ranks in `docs/design/placement.md`.
 
+mod device_share;
+mod yields;
+
 use super::guarantees::{Guarantees, Overshoot, TeamLosses};
 use super::victims::{StopCost, StopRank, StopSeverity, StopUnit, cooldown_ends};
 use super::yielding::{is_fresh_for_move, is_interruptible};
-use crate::access::principal;
-use crate::command::{Place, QueueOrder, StopRule};
+use crate::command::{Place, StopRule};
 use crate::demand::Demand;
 use crate::ids::{Fence, RunId};
 use crate::limits::agreed;
@@ -26,8 +28,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest time for which a run waits for an elastic run's next checkpoint.
 const MAX_SHRINK_WAIT: Millis = Millis::seconds(1800);
-/// A yield may leave as much idle as the yielding run would use in this time.
-const MAX_YIELD_WASTE: Millis = Millis::seconds(12 * 3600);
 
 /// Returns the band with which a waiting run challenges others.
 ///
@@ -46,7 +46,7 @@ pub(crate) enum StopOutlook {
     Now,
     /// Runs that save checkpoints are expected to save again.
     Later,
-    /// As `Later`, and `preemptible: false` has no effect on preemption.
+    /// As `Later`, and neither `preemptible: false` nor the limit on preemptions protects a run.
     Unprotected,
 }
 
@@ -270,8 +270,19 @@ impl<'a> Challenger<'a> {
         };
 
         // A protected run is preempted only where its protection has no effect.
-        let overrides_protection = unit.first().tries.is_exhausted()
+        let mut overrides_protection = unit.first().tries.is_exhausted()
             || (unit.run.is_protected() && severity != StopSeverity::Preempt);
+
+        // No guarantee of GPUs covers a run that exceeds their share of the node, but it is the last to be stopped.
+        let mut losses = self.find_losses(unit, severity, restart_size);
+        if rule == StopRule::Guarantee
+            && unit.first().granted().gpu_milli > 0
+            && self.reclaims_share_from(unit)
+        {
+            overrides_protection |= !losses.are_permitted(Overshoot::Forbidden);
+            losses = losses.into_recalled();
+        }
+
         let rank = StopRank { severity, overrides_protection, band: unit.run.band };
         let lost = unit.measure_loss(self.view.pool, self.view.input.now);
 
@@ -280,7 +291,7 @@ impl<'a> Challenger<'a> {
             rule,
             cost: StopCost::new(rank, lost, unit.first().placed),
             from,
-            losses: self.find_losses(unit, severity, restart_size),
+            losses,
         }
     }
 
@@ -349,33 +360,20 @@ impl<'a> Challenger<'a> {
             && is_interruptible(input.state, unit.id)
     }
 
-    /// Returns whether quota would let `unit` start again after a yield. A spent budget or a lowered limit stops no run, so
-    /// it must not turn a yield into a stop for good.
-    fn could_restart(&self, unit: &StopUnit<'_>) -> bool {
-        let PoolInPass { input, pool, .. } = self.view;
-        let quota = self.unused_quota.get_or_init(|| {
-            let mut quota = input.state.copy_quota_for_plan(input.moment());
-            quota.clear_use(input.moment());
-            quota
-        });
-        if quota.is_empty() {
-            return true;
-        }
-
-        let places = unit.list_places(unit.run.submitted_count() as usize);
-        let holdings = input.state.list_holdings_at(unit.id, pool, unit.run.need, &places);
-        quota.count_allowed(&input.state.find_subject(unit.id, pool), &holdings, input.moment()) > 0
-    }
-
     /// Returns the rule by which the challenger may preempt `unit`, if there is one.
     fn find_preemption_rule(&self, unit: &StopUnit<'_>) -> Option<StopRule> {
+        if self.reclaims_share_from(unit) {
+            return Some(StopRule::Guarantee);
+        }
+
         let reclaims = self.is_owner
             && self.is_of_other_team(unit.id)
             && !self.guarantees.find_losses(unit, 0).is_empty();
         let rule = if reclaims { StopRule::Guarantee } else { self.find_policy_rule(unit)? };
 
         // The limit on preemptions of one run holds against the pool's policy, but not against an owner.
-        if !reclaims && (unit.first().tries.is_exhausted() || self.would_forfeit_guarantee(unit)) {
+        let is_exhausted = unit.first().tries.is_exhausted() && self.outlook != StopOutlook::Unprotected;
+        if !reclaims && (is_exhausted || self.would_forfeit_guarantee(unit)) {
             return None;
         }
 
@@ -461,65 +459,6 @@ impl<'a> Challenger<'a> {
         let is_due =
             !unit.run.has_save() || has_just_saved(unit.run, &Vec::from_iter(unit.list_attempts()), now);
         if is_due { now } else { self.run.waits_since.after(MAX_SHRINK_WAIT) }
-    }
-
-    /// Returns the time from which `unit` may yield, in a pool whose turns have the length `turn`.
-    fn find_yield_time(&self, unit: &StopUnit<'_>, turn: Millis, mature: Millis) -> Option<Millis> {
-        let now = self.view.input.now;
-        let first = unit.first();
-        let due = first.placed.after(turn).max(mature).max(now);
-
-        let will_save = match self.outlook {
-            StopOutlook::Now => unit.is_fresh(turn, now),
-            StopOutlook::Later | StopOutlook::Unprotected => !(now..=due).contains(&first.stated_end()),
-        };
-        let has_had_more = unit.find_yielding_level(turn, due)? > self.run.service().find_waiting_level(now);
-
-        let may_yield =
-            will_save && has_had_more && self.may_take_turn_from(unit) && self.is_worth_yield(unit);
-        may_yield.then_some(due)
-    }
-
-    /// A run that never saves cannot give the turn back, so the rest of the unit's resources may be idle until it ends.
-    /// Runs that state no time are mostly short.
-    fn is_worth_yield(&self, unit: &StopUnit<'_>) -> bool {
-        let size = unit.measure_size(self.view.pool);
-        let wait = self.run.planned_time();
-        let idle = u128::from(size.saturating_sub(self.measure_size())) * u128::from(wait.0);
-        self.run.expected_time() == Millis::NEVER
-            || self.run.has_save()
-            || idle <= u128::from(size) * u128::from(MAX_YIELD_WASTE.0)
-    }
-
-    /// Returns whether bands and shares let the challenger take the turn of `unit`.
-    ///
-    /// Between teams or people, the challenger's share must not end up larger than the other's is now, so splitting
-    /// work into short runs gains no share.
-    fn may_take_turn_from(&self, unit: &StopUnit<'_>) -> bool {
-        if unit.run.band > self.run.band {
-            return false;
-        }
-        if Band::of(unit.run.priority) < find_challenging_band(self.run) {
-            return true;
-        }
-        if mutants::is(Mutant::YieldBeyondShare) {
-            return true;
-        }
-
-        let shares = &self.shares;
-        let team = unit.run.team();
-        let find_user = |run| principal::user_of(self.view.input.state.owner(run));
-        match self.view.pool.settings.order {
-            QueueOrder::Fair | QueueOrder::People if team != self.run.team() => {
-                shares.find_team_share(team, 0) >= self.find_reached_share()
-            }
-            QueueOrder::People if find_user(unit.id) != find_user(self.id) => {
-                let reached =
-                    shares.find_personal_share(team, find_user(self.id), self.measure_size() as i64);
-                shares.find_personal_share(team, find_user(unit.id), 0) >= reached
-            }
-            QueueOrder::Strict | QueueOrder::Fair | QueueOrder::People => true,
-        }
     }
 
     /// Returns whether the challenger goes before the waiting run `other`, wherever the two stand in the queue.

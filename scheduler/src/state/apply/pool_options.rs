@@ -14,6 +14,7 @@ use crate::resources::{Need, Resources};
 use crate::run_rules::{RunRules, RunValues, find_spare_capacity};
 use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, QuotaCause, QuotaSubject};
+use crate::state::teams::{AccessDenial, QueueEntry};
 use crate::time::Millis;
 use crate::version;
 use std::ops::RangeInclusive;
@@ -102,22 +103,6 @@ impl State {
         }
     }
 
-    /// Returns a message if `class` of the pool `id` is reserved for people other than `owner`.
-    pub(in crate::state) fn describe_closed_class(
-        &self,
-        id: PoolId,
-        class: &str,
-        owner: &str,
-    ) -> Option<String> {
-        let access = self.pool_options.get(&id)?.class_access.get(class)?;
-        let (user, workspace) = (principal::user_of(owner), &self.pool(id)?.settings.workspace);
-        let is_open = access.users.contains(user)
-            || access.teams.iter().any(|team| self.is_member(owner, workspace, team));
-        (!is_open).then(|| {
-            format!("is not open to {user}; choose another class, or ask an operator to add you to its `users` or `teams`")
-        })
-    }
-
     /// Returns the class that `child` inherits from `parent`. A child inherits the class only if its pool has that
     /// class too, or if it only passes the class on to its steps.
     pub(super) fn find_inherited_class(
@@ -180,12 +165,13 @@ impl State {
         let owner = settings.owner.as_deref().unwrap_or(SERVER_USER);
         let is_exempt = self.is_exempt(owner, &submit.workspace);
         let class = settings.class.as_deref();
-        let closed =
-            class.filter(|_| !is_exempt).and_then(|class| self.describe_closed_class(id, class, owner));
+        let entry =
+            QueueEntry { class: class.map(|class| (id, class)), ..QueueEntry::new(owner, &submit.workspace) };
+        if let Err(AccessDenial::Class(reason)) = self.check_queue_access(entry) {
+            return Some(reason);
+        }
         let rules = self.find_run_rules(id, class);
-        if let Some(reason) =
-            closed.or_else(|| apply_rules(&rules, pool.capacity(), submit, settings, is_exempt))
-        {
+        if let Some(reason) = apply_rules(&rules, pool.capacity(), submit, settings, is_exempt) {
             return refuse(settings.class.as_deref(), reason);
         }
         if let Some(bound) = self.find_grace_bound(pool, &rules.limits).filter(|_| !is_exempt) {

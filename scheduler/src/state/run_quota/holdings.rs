@@ -45,6 +45,8 @@ pub(crate) struct Holding<'a> {
     pub(crate) names: GpuNames<'a>,
     /// The devices that each element has. Before an element is placed, these are all devices that it could get.
     pub(crate) devices: Devices,
+    /// The node of an element that is placed on exactly `devices`.
+    pub(crate) placed_on: Option<NodeId>,
     /// How many of `devices` an element that is not placed can do without. On a node with several models, it needs quota
     /// for a model only if it cannot avoid it.
     pub(crate) spare_devices: u32,
@@ -114,7 +116,7 @@ impl State {
         let names = node.map(|node| self.find_gpu_names(node)).unwrap_or_default();
         let resources = need.on(&size);
         let elements = members.into();
-        Holding { resources, elements, names, devices: Devices::ALL, spare_devices: 0, running: 1, queued: 0 }
+        Holding { resources, elements, names, devices: Devices::ALL, running: 1, ..Holding::default() }
     }
 
     /// Returns the holdings of `run` if it starts the given number of elements on each of `nodes`.
@@ -147,7 +149,11 @@ impl State {
             };
             // Earlier machine versions require quota for every model of a node that the run does not rule out.
             let is_exact = self.version() >= version::REARRANGEMENTS && !place.devices.is_empty();
-            if is_exact { Holding { devices: place.devices, spare_devices: 0, ..holding } } else { holding }
+            if is_exact {
+                Holding { devices: place.devices, placed_on: Some(place.node), spare_devices: 0, ..holding }
+            } else {
+                holding
+            }
         };
         places.iter().enumerate().map(find).collect()
     }
@@ -164,6 +170,7 @@ impl State {
             names,
             // Match an attempt without GPUs against all GPUs of its node, so that it has the same owners as the node.
             devices: if attempt.devices.is_empty() { Devices::ALL } else { attempt.devices },
+            placed_on: Some(attempt.node),
             spare_devices: 0,
             running: u64::from(run.gang().is_none() || first == Some(attempt.slot.element)),
             queued: 0,
@@ -171,13 +178,18 @@ impl State {
         Some((self.find_subject(attempt.slot.run, self.pool(run.pool)?), holding))
     }
 
-    /// Returns whether an attempt holds GPUs of a node that has owners, while its team holds more than it owns.
+    /// Returns whether an attempt holds GPUs of a node that has owners, while its team holds more than it owns. Where
+    /// devices are guaranteed, it also borrows with the CPUs and memory that belong to other GPUs.
     pub(crate) fn borrows_gpus(&self, attempt: &Attempt) -> bool {
+        if self.exceeds_device_share(attempt) {
+            return true;
+        }
         self.find_charge(attempt).is_some_and(|(subject, holding)| {
             self.run_quota.find_owning_meter(subject.pool, &holding).is_some_and(|meter| {
                 meter.scope().unit.is_gpus()
                     && meter.measure(&subject, &[holding]) > 0
-                    && meter.used_by_team(subject.team) > meter.nominal(subject.team)
+                    && self.copy_quota_with_devices().count_occupied(meter, subject.team)
+                        > meter.nominal(subject.team)
             })
         })
     }
@@ -257,6 +269,7 @@ impl State {
             return quota;
         }
         quota.ceilings = quota.meters.iter().map(|meter| self.find_ceiling(meter)).collect();
+        self.load_devices(&mut quota);
 
         // What a team withholds also depends on the GPUs that are out of service, and on its runs that are restarting.
         if quota.may_withhold() {

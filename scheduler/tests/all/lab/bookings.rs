@@ -11,10 +11,11 @@ use tidegate_scheduler::booking::{BookedResources, Booking, BookingCommand, Book
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::forecast::Fork;
 use tidegate_scheduler::gpu_record::GpuHealth;
+use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 use tidegate_scheduler::time::{Millis, WallMicros};
-use tidegate_scheduler::{Limits, Outcome, Refusal};
+use tidegate_scheduler::{Input, Limits, Outcome, ProviderEvent, Refusal};
 
 /// Returns the wall time this many seconds after the cluster's start.
 fn at(seconds: u64) -> WallMicros {
@@ -214,4 +215,19 @@ fn a_window_that_a_wrong_clock_skips_counts_only_when_it_really_passes() {
     advance_to(&mut cluster, 210);
     let usage = cluster.core.state().booking_usage_at(at(210)).into_values().next().unwrap();
     assert_eq!(usage.booked_gpu, 2 * 100 * 1_000_000);
+}
+
+#[test]
+fn a_booking_lies_in_one_domain_if_that_disturbs_no_run() {
+    let mut cluster = create_lab(&[(2, A100); 4]);
+    for (node, domain) in [(1, "left"), (2, "right"), (3, "left"), (4, "right")] {
+        let event = ProviderEvent::Placed { domain: domain.into() };
+        cluster.step(Input::Provider { node: NodeId(node), event });
+    }
+    let booking = build_class("class", 4, 60, 120);
+    execute_as(&mut cluster, "admin", ClientCommand::Booking(Box::new(BookingCommand::Put(booking))))
+        .unwrap();
+
+    let stored = cluster.core.state().find_booking("default", "class").unwrap();
+    assert_eq!(Vec::from_iter(stored.gpus.keys().map(|node| node.0)), [1, 3]);
 }

@@ -196,3 +196,23 @@ fn a_preview_names_the_runs_that_the_real_change_stops_and_blocks() {
     assert_eq!(stopped, list_attempts(cluster, true));
     assert_eq!([stopped, blocked], [["guest"], ["large"]]);
 }
+
+#[test]
+fn a_pool_limits_the_number_of_a_persons_bookings() {
+    let cluster = &mut create_open_lab();
+    let mut limits = PersonalBookingLimits::new(4, Millis::seconds(3600), Millis::seconds(7200));
+    limits.count = Some(2);
+    super::support::set_options(cluster, |options| options.personal_bookings = Some(limits));
+
+    book(cluster, "ann", "a", 1, [0, 1]).unwrap();
+    book(cluster, "ann", "b", 1, [10, 11]).unwrap();
+    assert_refused(
+        book(cluster, "ann", "c", 1, [20, 21]),
+        "already has a, b, and a person can have at most 2",
+    );
+    book(cluster, "ann", "b", 1, [10, 12]).unwrap();
+    book(cluster, "ben", "d", 1, [20, 21]).unwrap();
+
+    cluster.advance(Millis::seconds(120));
+    book(cluster, "ann", "c", 1, [20, 21]).unwrap();
+}

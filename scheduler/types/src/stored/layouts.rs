@@ -92,6 +92,7 @@ layout!(PoolOptions always { fallback_after, rules, classes, gpus, yield_after, 
     default_class if default_class.is_some(),
     class_access if !class_access.is_empty(),
     short_first if *short_first,
+    guarantees if *guarantees != Default::default(),
 });
 
 layout!(Assignment always {

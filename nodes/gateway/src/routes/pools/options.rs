@@ -6,7 +6,7 @@ use crate::problem::ApiResult;
 use crate::routes::runs::defaults::format_memory;
 use serde_json::{Map, Value};
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_scheduler::policy::PoolOptions;
+use tidegate_scheduler::policy::{GuaranteeBasis, PoolOptions};
 use tidegate_scheduler::run_rules::{RunRules, RunValues};
 use tidegate_scheduler::{Refusal, version};
 use tidegate_spec::PoolSpec;
@@ -27,6 +27,7 @@ pub(super) async fn change(
     // applied.
     if state.version() < version::POOL_OPTIONS
         || (spec.options().needs_held_limits() && state.version() < version::HELD_LIMITS)
+        || (spec.options().needs_device_guarantees() && state.version() < version::DEVICE_GUARANTEES)
     {
         return Err(Refusal::NotUpgraded.into());
     }
@@ -42,6 +43,9 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
     }
     if let Some(limits) = options.personal_bookings {
         settings["personal_bookings"] = serde_json::json!({"gpus": limits.gpus, "duration": limits.duration.0 / 1000, "ahead": limits.ahead.0 / 1000});
+        if let Some(count) = limits.count {
+            settings["personal_bookings"]["count"] = count.into();
+        }
     }
     if options.slurm.defaults > 0 {
         settings["slurm"]["defaults"] = options.slurm.defaults.into();
@@ -53,6 +57,7 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
         ("yield_after", options.yield_after.map(|time| Value::from(time.0 / 1000))),
         ("default_class", options.default_class.as_deref().map(Value::from)),
         ("short_first", options.short_first.then_some(true.into())),
+        ("guarantees", (options.guarantees == GuaranteeBasis::Devices).then(|| "devices".into())),
         ("defragment", options.defragments.then_some(true.into())),
         ("foreign_gpus", options.gpus.excludes_foreign.then(|| "exclude".into())),
         ("isolate_gpus", options.gpus.is_isolated.then_some(true.into())),

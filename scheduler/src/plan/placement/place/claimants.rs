@@ -160,14 +160,18 @@ impl PoolPlacement<'_, '_> {
         let is_owner = scenario.quota.count_guaranteed(&state.find_subject(claim.id, self.pool), holding) > 0;
         self.timeline.reserve_claim(claim, &places, now..from, is_owner);
 
-        // Keep the run's quota, and the slots of its workspace that it has given up to restart.
+        // Keep the run's quota, and the slots of its workspace that it has given up to restart, or has reclaimed.
         if let Some(constraints) = &mut self.unplaced.constraints
             && let Some((subject, holdings)) = must_exist(state.find_claim_charge(claim.id))
         {
             constraints.quota.charge(&subject, &holdings, self.input.moment());
             constraints.take_spare(claim.run.need, &places);
         }
-        self.limit.take(claim.id, state.count_paused_members(claim.id).min(self.limit.all()));
+        let mut slots = state.count_paused_members(claim.id);
+        if is_owner && !claim.stored.is_restart && state.limits_running(self.pool.workspace) {
+            slots = members;
+        }
+        self.limit.take(claim.id, slots.min(self.limit.all()));
 
         let nodes = Vec::from_iter(claim.stored.nodes.iter().map(|(node, _)| *node));
         self.unplaced.kept.extend(&nodes);

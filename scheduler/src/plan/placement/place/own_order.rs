@@ -153,11 +153,14 @@ impl<'q> PoolPlacement<'_, 'q> {
         !vacant.has_quota(&who, demand) || vacant.ignore_quota().fit(who, demand, &nodes).is_ok()
     }
 
-    /// Returns whether the pool has, or can get, nodes on which a run fits once they are empty.
+    /// Returns whether the pool has, or can get, nodes on which a run fits once the runs that can end have ended.
     fn can_ever_fit(&self, run: RunId, demand: &Demand) -> bool {
-        let empty = self.to_scenario().stop_all().vacate();
-        self.growth > 0
-            || empty.fit(Eligibility::new(run, demand), demand, &self.view().list_ready_nodes()).is_ok()
+        let empty = self.to_scenario().outwait();
+        let who = Eligibility::new(run, demand);
+        if self.growth > 0 {
+            return empty.has_quota(&who, demand);
+        }
+        empty.fit(who, demand, &self.view().list_ready_nodes()).is_ok()
     }
 
     /// Keeps the quota that the run `id` needs for its `reserved` start, or else for its earliest one. If that start is

@@ -96,6 +96,15 @@ impl State {
                 names.push(other.name.as_str());
             }
         }
+        if let Some(max) = limits.count
+            && names.len() >= max as usize
+        {
+            return Some(format!(
+                "{user} already has {}, and a person can have at most {max} at a time in pool {pool}; change or delete \
+                 one, or wait until one has ended",
+                names.join(", ")
+            ));
+        }
         (length > limits.duration.0).then(|| {
             let together =
                 if names.is_empty() { String::new() } else { format!(" together with {}", names.join(", ")) };

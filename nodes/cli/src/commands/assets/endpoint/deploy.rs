@@ -72,6 +72,10 @@ pub(crate) struct DeployArgs {
     /// Pool of the instances
     #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
+    /// Allow instances to start where a booking may stop them; `=false` forbids it
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_possible_values = true)]
+    cross_bookings: Option<bool>,
     /// Set an environment variable; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,

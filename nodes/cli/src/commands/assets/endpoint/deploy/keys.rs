@@ -103,6 +103,7 @@ impl DeployArgs {
             ("resources.memory", json!(self.memory)),
             ("resources.gpus", json!(self.gpus)),
             ("compute", json!(self.pool)),
+            ("tidegate.cross_bookings", json!(self.cross_bookings)),
             ("tidegate.health_path", json!(self.health_path)),
             ("tidegate.idle_time", json!(self.idle_time.as_deref().map(for_server))),
             ("tidegate.max_surge", json!(self.in_place.then_some(0))),

@@ -1,0 +1,44 @@
+//! Decides from which runs an owner takes back the CPUs and memory that belong to its GPUs, in a pool that guarantees
+//! devices.
+
+use super::Challenger;
+use crate::plan::placement::timeline::PoolInPass;
+use crate::plan::stopping::victims::StopUnit;
+use crate::resources::{Need, Resources};
+use crate::state::run_quota::is_within_device_share;
+use crate::state::runs::Attempt;
+
+impl Challenger<'_> {
+    /// Returns whether the challenger may preempt `unit` for the share of a node that comes with its guaranteed GPUs.
+    pub(super) fn reclaims_share_from(&self, unit: &StopUnit<'_>) -> bool {
+        self.is_owner
+            && self.view.input.state.guarantees_devices(self.view.id)
+            && self.is_of_other_team(unit.id)
+            && unit.list_attempts().any(|member| self.reclaims_share_beside(member))
+    }
+
+    fn reclaims_share_beside(&self, other: &Attempt) -> bool {
+        let PoolInPass { input, pool, .. } = self.view;
+        let state = input.state;
+        let Some(node) = state.node(other.node) else { return false };
+        let size = node.capacity(pool);
+        let each = self.demand.need.on(size);
+
+        // Two runs that both exceed their share would stop each other in turn.
+        if !state.exceeds_device_share(other) || !is_within_device_share(&each, size) {
+            return false;
+        }
+        let holding = state.find_holding(self.id, pool, self.demand.need, 1, Some(other.node));
+        let meter = state.run_quota().find_owning_meter(&pool.settings, &holding);
+        if !meter.is_some_and(|meter| meter.scope().unit.is_gpus()) {
+            return false;
+        }
+        if other.granted().gpu_milli == 0 || self.demand.need == Need::WholeNode {
+            return true;
+        }
+
+        // The other run's GPUs may be its team's own, so it stays unless CPUs or memory are short.
+        let members = self.demand.members.min(size.gpu_milli / each.gpu_milli);
+        node.free.times(&Resources { gpu_milli: 0, ..each }) < members.into()
+    }
+}

@@ -1,0 +1,97 @@
+//! Decides whether and when a unit gives its turn to a challenger.
+
+use super::{Challenger, StopOutlook, find_challenging_band};
+use crate::access::principal;
+use crate::command::QueueOrder;
+use crate::mutants::{self, Mutant};
+use crate::plan::placement::timeline::PoolInPass;
+use crate::plan::stopping::victims::StopUnit;
+use crate::policy::Band;
+use crate::time::Millis;
+
+/// A yield may leave as much idle as the yielding run would use in this time.
+const MAX_YIELD_WASTE: Millis = Millis::seconds(12 * 3600);
+
+impl Challenger<'_> {
+    /// Returns whether quota would let `unit` start again after a yield. A spent budget or a lowered limit stops no run, so
+    /// it must not turn a yield into a stop for good.
+    pub(super) fn could_restart(&self, unit: &StopUnit<'_>) -> bool {
+        let PoolInPass { input, pool, .. } = self.view;
+        let quota = self.unused_quota.get_or_init(|| {
+            let mut quota = input.state.copy_quota_for_plan(input.moment());
+            quota.clear_use(input.moment());
+            quota
+        });
+        if quota.is_empty() {
+            return true;
+        }
+
+        let places = unit.list_places(unit.run.submitted_count() as usize);
+        let holdings = input.state.list_holdings_at(unit.id, pool, unit.run.need, &places);
+        quota.count_allowed(&input.state.find_subject(unit.id, pool), &holdings, input.moment()) > 0
+    }
+
+    /// Returns the time from which `unit` may yield, in a pool whose turns have the length `turn`.
+    pub(super) fn find_yield_time(
+        &self,
+        unit: &StopUnit<'_>,
+        turn: Millis,
+        mature: Millis,
+    ) -> Option<Millis> {
+        let now = self.view.input.now;
+        let first = unit.first();
+        let due = first.placed.after(turn).max(mature).max(now);
+
+        let will_save = match self.outlook {
+            StopOutlook::Now => unit.is_fresh(turn, now),
+            StopOutlook::Later | StopOutlook::Unprotected => !(now..=due).contains(&first.stated_end()),
+        };
+        let has_had_more = unit.find_yielding_level(turn, due)? > self.run.service().find_waiting_level(now);
+
+        let may_yield =
+            will_save && has_had_more && self.may_take_turn_from(unit) && self.is_worth_yield(unit);
+        may_yield.then_some(due)
+    }
+
+    /// A run that never saves cannot give the turn back, so the rest of the unit's resources may be idle until it ends.
+    /// Runs that state no time are mostly short.
+    fn is_worth_yield(&self, unit: &StopUnit<'_>) -> bool {
+        let size = unit.measure_size(self.view.pool);
+        let wait = self.run.planned_time();
+        let idle = u128::from(size.saturating_sub(self.measure_size())) * u128::from(wait.0);
+        self.run.expected_time() == Millis::NEVER
+            || self.run.has_save()
+            || idle <= u128::from(size) * u128::from(MAX_YIELD_WASTE.0)
+    }
+
+    /// Returns whether bands and shares let the challenger take the turn of `unit`.
+    ///
+    /// Between teams or people, the challenger's share must not end up larger than the other's is now, so splitting
+    /// work into short runs gains no share.
+    fn may_take_turn_from(&self, unit: &StopUnit<'_>) -> bool {
+        if unit.run.band > self.run.band {
+            return false;
+        }
+        if Band::of(unit.run.priority) < find_challenging_band(self.run) {
+            return true;
+        }
+        if mutants::is(Mutant::YieldBeyondShare) {
+            return true;
+        }
+
+        let shares = &self.shares;
+        let team = unit.run.team();
+        let find_user = |run| principal::user_of(self.view.input.state.owner(run));
+        match self.view.pool.settings.order {
+            QueueOrder::Fair | QueueOrder::People if team != self.run.team() => {
+                shares.find_team_share(team, 0) >= self.find_reached_share()
+            }
+            QueueOrder::People if find_user(unit.id) != find_user(self.id) => {
+                let reached =
+                    shares.find_personal_share(team, find_user(self.id), self.measure_size() as i64);
+                shares.find_personal_share(team, find_user(unit.id), 0) >= reached
+            }
+            QueueOrder::Strict | QueueOrder::Fair | QueueOrder::People => true,
+        }
+    }
+}
