@@ -866,6 +866,7 @@ class GpuView(TypedDict):
     holders: list[GpuHolderView]
     index: NotRequired[int | None]
     is_drained: bool
+    is_exclusive: NotRequired[bool]
     links: list[int]
     load_percent: NotRequired[int | None]
     machine: NotRequired[str | None]
