@@ -173,11 +173,7 @@ impl RequestSender {
             }
             let reason = self.explain_no_response(&retry, busy.clone(), failure);
             let RetryStep::TryNext { pause, notify } = step else {
-                let advice = match self.advice() {
-                    advice if retry.all_refuse() => advice,
-                    advice @ ConnectAdvice::UnusedProxy(_) if busy.is_none() => advice,
-                    _ => ConnectAdvice::None,
-                };
+                let advice = if retry.all_refuse() { self.advice() } else { ConnectAdvice::None };
                 return Err(ClientError::Unreachable { reason, advice });
             };
             if notify {
