@@ -192,12 +192,11 @@ impl NodeCheckpoints {
     }
 
     /// Requests that the session `fence` stores its files at once. The sender is dropped if the attempt ends first, which
-    /// stores them too. Returns `None` if its command has not started.
-    pub(crate) fn request_copy(&self, fence: Fence) -> Option<oneshot::Receiver<CopyOutcome>> {
-        let attempt = self.find(fence)?;
+    /// stores them too.
+    pub(crate) fn request_copy(&self, fence: Fence) -> oneshot::Receiver<CopyOutcome> {
         let (sender, receiver) = oneshot::channel();
-        locked(&attempt.copy_requests).push(sender);
-        Some(receiver)
+        locked(&self.attempt(fence).copy_requests).push(sender);
+        receiver
     }
 
     /// Deletes the empty checkpoint directories that runs have left behind and that no other run has reused in time.

@@ -513,7 +513,8 @@ impl Handler<RequestCopy> for AgentActor {
     fn handle(&mut self, RequestCopy(fence): RequestCopy, ctx: &mut Context<AgentActor>) -> Self::Result {
         // A command that has started since the last tick has nothing yet that would copy its files.
         self.watch_running(&ctx.address());
-        MessageResult(self.preparer.checkpoints.request_copy(fence))
+        let is_watched = self.watched.contains_key(&fence);
+        MessageResult(is_watched.then(|| self.preparer.checkpoints.request_copy(fence)))
     }
 }
 
