@@ -18,6 +18,8 @@ user=$(id -un 2>/dev/null) || user=tidegate
 export HOME="${HOME:-$root/root}" USER="${USER:-$user}" LOGNAME="${LOGNAME:-$user}" PATH="$PATH:${program%/*}"
 printf '%s\n' "$vm" >"$data/vm.json"
 if [ "$pod_end" ]; then
+  # The runtime reads the two streams separately, so an error could be logged after the line that reports its step.
+  exec 2>&1
   # The kubelet's SIGTERM is the notice of an eviction. The argument is the Pod's grace period.
   grace=$1
   : >"$pod_end"
