@@ -186,6 +186,10 @@ fn sets_secret(line: &str) -> bool {
 /// Returns the first `INSPECTED_BYTES` of a file as text. Returns an empty string if the file cannot be read, since its
 /// upload will fail and report the reason.
 fn read_head(path: &Path) -> String {
+    // Opening a named pipe would wait for its writer. Some secret managers provide `.env` as one.
+    if !path.is_file() {
+        return String::new();
+    }
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(INSPECTED_BYTES).read_to_end(&mut bytes));
     read.map(|_| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()

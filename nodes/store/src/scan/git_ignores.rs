@@ -63,14 +63,16 @@ impl GitIgnores {
         let path = self.folder.join(path);
         let composed = compose_path(&path);
         let mut known = self.known.borrow_mut();
-        // Git does not follow symlinks, so it knows nothing about the files behind one.
-        let mut is_followed = is_folder && path.is_symlink();
+        // Git knows nothing about the files behind a symlink, and never lists named pipes, sockets or devices.
+        let mut is_unknown = path.symlink_metadata().is_ok_and(|found| {
+            if found.is_symlink() { is_folder } else { !found.is_file() && !found.is_dir() }
+        });
         let mut inside = None;
         let mut anywhere = None;
         for folder in path.ancestors().skip(1) {
             let rules = known.entry(folder.to_owned()).or_insert_with(|| self.read(folder));
-            is_followed |= rules.is_link;
-            if let Some(listed) = rules.listed.as_ref().filter(|_| !is_followed) {
+            is_unknown |= rules.is_link;
+            if !is_unknown && let Some(listed) = &rules.listed {
                 return listed.contains(&composed);
             }
             let matched = rules.patterns.matched(&composed, is_folder);

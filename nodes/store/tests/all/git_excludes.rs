@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
-use tidegate_store::{CodeRules, ScanOptions, scan_folder_by};
+use tidegate_store::{CodeRules, ScanOptions, find_credentials, scan_folder_by};
 
 fn write(folder: &Path, path: &str, text: &str) {
     let path = folder.join(path);
@@ -57,4 +58,17 @@ fn ignore_rules_match_a_name_in_either_form_of_unicode() {
             assert_eq!(uploaded, [format!("{name}.txt")], "{file} {as_git}");
         }
     }
+}
+
+#[test]
+fn an_ignored_named_pipe_is_left_out_and_never_opened() {
+    let temp = tempfile::tempdir().unwrap();
+    let script = "mkfifo .env && echo .env >.gitignore && { ! command -v git || git init --quiet; }";
+    let made = Command::new("sh").args(["-c", script]).current_dir(temp.path()).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+
+    let rules = CodeRules { as_git: true, ..CodeRules::default() };
+    let tree = scan_folder_by(temp.path(), &ScanOptions::CODE, rules).unwrap().tree;
+    assert!(tree.files().all(|(path, ..)| path == ".gitignore"));
+    assert!(find_credentials(temp.path(), &[".env"]).unwrap().is_empty());
 }
