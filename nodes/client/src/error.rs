@@ -157,16 +157,18 @@ pub enum ConnectAdvice {
         "; {0} is set, but has no effect here: if the server is behind that proxy, use `tidegate login URL --proxy env`"
     )]
     UnusedProxy(String),
+    #[error("; if this network needs no proxy, use `tidegate login URL --proxy none`")]
+    UsedProxy,
     /// Advice from a caller that has more context.
     #[error("; {0}")]
     Custom(&'static str),
 }
 
 impl ConnectAdvice {
-    /// Returns advice if no proxy is `used`, although a variable names one.
+    /// Returns advice if a proxy is `used`, or if none is although a variable names one.
     pub(crate) fn about_proxy(used: Option<&Proxy>) -> Option<ConnectAdvice> {
         if used.is_some() {
-            return None;
+            return Some(ConnectAdvice::UsedProxy);
         }
         find_proxy_variable().map(|(name, _)| ConnectAdvice::UnusedProxy(name))
     }

@@ -98,6 +98,10 @@ impl Proxy {
             String::from_utf8_lossy(&head).split(' ').nth(1).and_then(|status| status.parse::<u16>().ok());
         match status {
             Some(200..300) => Ok(stream),
+            Some(401 | 407) if self.has_login() => Err(io::Error::new(
+                ErrorKind::PermissionDenied,
+                "it refuses the user or password; correct them in HTTPS_PROXY, and log in with `--proxy env`",
+            )),
             Some(401 | 407) => Err(io::Error::new(
                 ErrorKind::PermissionDenied,
                 "it needs a valid user and password; put them into the URL in HTTPS_PROXY, and log in with `--proxy env`",

@@ -189,8 +189,13 @@ impl ClientSocketReader {
                 Some(Frame::Ping(_) | Frame::Pong(_) | Frame::Continuation(_)) => {
                     return Ok(Some(ServerMessage::Alive));
                 }
-                None if self.from.read_buf(&mut self.bytes).await? == 0 => return Ok(None),
-                None => {}
+                None => match self.from.read_buf(&mut self.bytes).await {
+                    Ok(0) => return Ok(None),
+                    // This is how TLS reports a connection that was cut, for example by a proxy.
+                    Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
+                    Err(error) => return Err(error),
+                    Ok(_) => {}
+                },
             }
         }
     }

@@ -180,6 +180,7 @@ fn a_user_logs_in_and_works_through_the_proxy_of_a_context() -> Result<()> {
     for arguments in [&["status"][..], &exec] {
         let failed = user.run(arguments)?.ended_with(4)?;
         assert!(failed.stderr.contains(&format!("the proxy http://{address}")), "{failed}");
+        assert!(failed.stderr.contains("--proxy none"), "{failed}");
     }
     with_variable(&["login", &url, "--proxy", "none", "--fingerprint", fingerprint])?.succeeded()?;
     user.run(&["cancel", "long"])?.succeeded().map(drop)

@@ -88,7 +88,8 @@ impl LoginArgs {
             client = Client::choose(ClusterChoice::default(), note)?;
             client.status()?;
         }
-        note(format_args!("commands now use {}, at {}", context.label(), client.server()));
+        let through = context.proxy.as_ref().map(|proxy| format!(", through {proxy}")).unwrap_or_default();
+        note(format_args!("commands now use {}, at {}{through}", context.label(), client.server()));
         format.print(&ContextView::of(&context, true), |_| String::new())
     }
 
