@@ -53,11 +53,16 @@ pub(in crate::history) fn update_lists(
     let mut update = ListUpdate { history, index, lists: HashMap::new(), growth: HashMap::new() };
     // A job is listed by itself only while it has no tracked run.
     let mut jobs: BTreeSet<i64> = changed.jobs.iter().copied().collect();
+    // Looking these jobs up again would read the tracked runs out of order, which is slow when all of history is indexed.
+    let mut opened = BTreeSet::new();
     let mut query = history.prepare(&format!("{STORED} WHERE t.id = ?1 AND t.kind = 1"))?;
     for id in &changed.items {
         let run = query.query_row([id], |row| item::read_stored(history, ItemKind::Run, row)).optional()?;
         let new = run.as_ref().map(|run| update.describe_stored(run)).transpose()?.unwrap_or_default();
         jobs.insert(new.job);
+        if run.as_ref().and_then(|run| run.job.as_ref()).is_some_and(|job| job.fence.is_none()) {
+            opened.insert(new.job);
+        }
         jobs.insert(update.replace(*id, run.as_ref().map(|run| run.key.as_str()), &new)?.job);
     }
 
@@ -65,7 +70,11 @@ pub(in crate::history) fn update_lists(
         "{JOBS} WHERE r.run = ?1 AND NOT EXISTS (SELECT 1 FROM tracked t WHERE t.job = r.run AND t.fence IS NULL)"
     ))?;
     for job in jobs.into_iter().filter(|job| *job > 0) {
-        let run = query.query_row([job], |row| item::read_unopened(history, row, None)).optional()?;
+        let run = if opened.contains(&job) {
+            None
+        } else {
+            query.query_row([job], |row| item::read_unopened(history, row, None)).optional()?
+        };
         let mut new = ListedRun::default();
         if let Some(run) = &run {
             let workspace = read_workspace(history, "SELECT workspace FROM runs WHERE run = ?1", job)?;
