@@ -1,7 +1,7 @@
 //! Turns a series of observations into records with a beginning and an end.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tidegate_api::{ConditionRecord, ConditionView, Timestamp, format_wall};
 use tidegate_scheduler::time::WallMicros;
@@ -13,6 +13,8 @@ const MAX_ENDED: usize = 500;
 /// The maximum number of conditions of one kind that are recorded at one time. One more stands for the rest.
 const MAX_AT_ONCE: usize = 100;
 const MAX_TEXT_CHARS: usize = 1000;
+/// The kinds that say that a machine cannot be heard, so that nothing is known about its other conditions.
+const UNHEARD: [&str; 2] = ["nodes.silent", "majority.down"];
 
 /// The conditions about which an observation says something.
 #[derive(Clone, Copy)]
@@ -65,6 +67,9 @@ impl ConditionJournal {
         now: &Timestamp,
     ) -> Vec<ConditionRecord> {
         found.retain(|condition| scope.covers(condition));
+        let is_unheard = |condition: &ConditionView| UNHEARD.contains(&condition.kind.as_str());
+        let unheard: BTreeSet<String> =
+            found.iter().filter(|found| is_unheard(found)).map(|found| found.subject.clone()).collect();
         let mut found: BTreeMap<String, ConditionView> =
             limit(found).into_iter().map(|condition| (build_key(&condition), condition)).collect();
         let mut earlier = std::mem::take(&mut self.unconfirmed);
@@ -83,6 +88,7 @@ impl ConditionJournal {
             }
             let key = build_key(&record.condition);
             if found.remove(&key).is_none()
+                && (is_unheard(&record.condition) || !unheard.contains(&record.condition.subject))
                 && let Some(ended) = confirm(key)
             {
                 record.ended = Some(ended);
@@ -235,6 +241,22 @@ mod tests {
         assert_eq!(observe(&mut journal, 8, &[]), [("a".to_owned(), at(1), Some(at(7)))]);
         observe(&mut journal, 8 + KEPT_FOR.as_secs(), &[]);
         assert_eq!(journal.list_since(&at(0)), []);
+    }
+
+    #[test]
+    fn a_condition_does_not_end_because_its_machine_is_silent() {
+        let mut journal = ConditionJournal::default();
+        let low = ConditionView::new("disks.low", "a", Severity::Warning, "low", "");
+        for seconds in [1, 2] {
+            journal.update(vec![low.clone()], JournalScope::Cluster, &at(seconds));
+        }
+        observe(&mut journal, 3, &["a"]);
+        assert_eq!(observe(&mut journal, 4, &["a"]), [("a".to_owned(), at(3), None)]);
+        observe(&mut journal, 5, &[]);
+        assert_eq!(
+            observe(&mut journal, 6, &[]),
+            [("a".to_owned(), at(1), Some(at(5))), ("a".to_owned(), at(3), Some(at(5)))]
+        );
     }
 
     #[test]
