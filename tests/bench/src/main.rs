@@ -25,7 +25,6 @@ mod lost_machines;
 mod machine;
 mod many_agents;
 mod memory;
-mod old_history;
 mod peers;
 mod philly;
 mod pipelines;
@@ -83,7 +82,7 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("memory_queued_single", memory::singles),
     ("memory_queued_array", memory::array),
     ("run_lists", run_lists::measure),
-    ("old_history", old_history::measure),
+    ("old_history", run_lists::old_history::measure),
     ("portal", run_lists::portal::measure),
     ("portal_experiments", run_lists::portal::experiments),
     ("tracking_api", tracking::api),

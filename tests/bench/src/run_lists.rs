@@ -1,5 +1,6 @@
 //! The time for a page of the list of runs, with 1,000,000 runs.
 
+pub(crate) mod old_history;
 pub(crate) mod portal;
 
 use std::time::Instant;

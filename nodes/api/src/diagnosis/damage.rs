@@ -54,31 +54,35 @@ pub(super) fn findings(vitals: &VitalsView) -> Vec<ConditionView> {
         );
     }
     for group in &damage.groups {
-        let (result, outlook, remedy) = match group.state {
-            RepairState::Lost => (
-                Severity::Failed,
-                "; no controller has a good copy",
-                format!("{STORE_AGAIN}. To go on without: `tidegate controller acknowledge-loss DIGEST`"),
-            ),
-            RepairState::Pending if is_alone || vitals.damage.is_none() => {
-                (Severity::Warning, "", STORE_AGAIN.to_owned())
-            }
-            RepairState::Pending => (
-                Severity::Warning,
-                "",
-                "check that disk; a connected controller that has a good copy replaces it".to_owned(),
-            ),
-            RepairState::Unneeded => (
-                Severity::Warning,
-                "; nothing needs that content",
-                "check that disk; the files are removed by themselves".to_owned(),
-            ),
-            RepairState::Acknowledged => continue,
-        };
+        let can_be_repaired = !is_alone && vitals.damage.is_some();
+        let Some((result, outlook, remedy)) = judge_group(group.state, can_be_repaired) else { continue };
         let kind = if group.is_missing { "disks.missing-files" } else { "disks.damaged-files" };
         add(kind, result, format!("{name} has {}{outlook}", describe_group(group, &vitals.data)), &remedy);
     }
     found
+}
+
+/// Returns the severity, the outlook and the remedy for files in `state`, or `None` if they need no attention.
+fn judge_group(state: RepairState, can_be_repaired: bool) -> Option<(Severity, &'static str, String)> {
+    Some(match state {
+        RepairState::Lost => (
+            Severity::Failed,
+            "; no controller has a good copy",
+            format!("{STORE_AGAIN}. To go on without: `tidegate controller acknowledge-loss DIGEST`"),
+        ),
+        RepairState::Pending if !can_be_repaired => (Severity::Warning, "", STORE_AGAIN.to_owned()),
+        RepairState::Pending => (
+            Severity::Warning,
+            "",
+            "check that disk; a connected controller that has a good copy replaces it".to_owned(),
+        ),
+        RepairState::Unneeded => (
+            Severity::Warning,
+            "; nothing needs that content",
+            "check that disk; the files are removed by themselves".to_owned(),
+        ),
+        RepairState::Acknowledged => return None,
+    })
 }
 
 fn describe_group(group: &DamagedFiles, data: &str) -> String {

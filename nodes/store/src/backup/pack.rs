@@ -3,11 +3,11 @@
 //! A pack has the contents one after another, then an index with the digest and length of each, then the length of that
 //! index. It is named by the digest of the index, and so by everything in it.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use tidegate_os::atomic_file::{PRIVATE, sync_folder};
+use tidegate_os::atomic_file::{self, PRIVATE, sync_folder};
 use tidegate_os::permissions::open_with_mode;
 
 use super::{BackupError, CONTENT, copy_hashed, unreadable};
@@ -127,7 +127,8 @@ impl PackWriter {
         self.file.write_all(&(index.len() as u64).to_le_bytes())?;
         self.file.sync_all()?;
         drop(self.file);
-        fs::rename(self.packs.join(DRAFT), self.packs.join(name.hex()))?;
+        // The name depends on the content, so `atomic_file::write` cannot be used.
+        atomic_file::rename(&self.packs.join(DRAFT), &self.packs.join(name.hex()))?;
         sync_folder(&self.packs)?;
         Ok((name, self.entries))
     }
