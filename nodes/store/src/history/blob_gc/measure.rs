@@ -88,6 +88,7 @@ impl<'a> StorageMeter<'a> {
     /// When the database or the blob store cannot be read.
     pub fn prepare(&self, workspace: &str) -> Result<(), HistoryError> {
         for block in block::list_blocks(self.history)? {
+            self.history.inner.readers.read(|_| cancellation::check())?;
             BlockReader::new(self.history, self.content_of_job).load(workspace, block)?;
         }
         Ok(())
