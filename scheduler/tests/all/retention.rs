@@ -38,6 +38,22 @@ fn a_kept_run_stays_until_it_is_released() {
 }
 
 #[test]
+fn many_runs_that_are_due_at_once_are_removed_in_steps() {
+    let mut cluster = ManualCluster::with(Limits { retention: Millis::seconds(60), ..Limits::default() });
+    cluster.apply_pool(pool("main", 4, 0, 0));
+    for number in 0..1100 {
+        let name = format!("r{number}");
+        cluster.submit(run(&name, 1, vcpu(1)));
+        cluster.execute(ClientCommand::Cancel(select(&name, None))).expect("the run is canceled");
+    }
+    cluster.advance(Millis::seconds(65));
+    cluster.submit(run("new", 1, vcpu(1)));
+    assert_eq!(remembered(&cluster).len(), 101);
+    cluster.advance(Millis::seconds(1));
+    assert_eq!(remembered(&cluster), ["new"]);
+}
+
+#[test]
 fn a_run_kept_after_its_removal_was_planned_is_not_removed() {
     let mut state = State::new();
     let mut is_there_after = |commands: Vec<Command>| {

@@ -3,10 +3,15 @@
 use crate::command::PlanCommand;
 use crate::ids::RunId;
 use crate::plan::pass::{Plan, PlanInput};
+use crate::time::Millis;
 
 /// The maximum number of ended runs that one pass checks. If users keep more than that, newer runs are not dropped
 /// either.
 const RUNS_PER_PASS: usize = 65_536;
+/// The maximum number of runs that one pass drops. A submission may have to wait until history has deleted them.
+const DROPPED_PER_PASS: usize = 1000;
+/// The time until the next pass while more runs are due.
+const PAUSE: Millis = Millis(500);
 
 pub(crate) fn retain(input: &PlanInput<'_>, plan: &mut Plan) {
     let limits = input.limits;
@@ -18,7 +23,11 @@ pub(crate) fn retain(input: &PlanInput<'_>, plan: &mut Plan) {
     let is_kept = |run: &RunId| input.state.is_kept(*run, input.wall);
     // Select only root runs, because children are forgotten together with their tree.
     let roots = forgotten.map(|(_, (_, run))| run).filter(|run| input.state.trees().parent(*run).is_none());
-    let forget: Vec<RunId> = roots.take(RUNS_PER_PASS).filter(|run| !is_kept(run)).collect();
+    let due = roots.take(RUNS_PER_PASS).filter(|run| !is_kept(run));
+    let forget: Vec<RunId> = due.take(DROPPED_PER_PASS).collect();
+    if forget.len() == DROPPED_PER_PASS {
+        plan.look_again_at(input.now.after(PAUSE));
+    }
     if !forget.is_empty() {
         plan.commands.push(PlanCommand::Forget { runs: forget });
     }
