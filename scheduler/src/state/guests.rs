@@ -65,6 +65,13 @@ impl State {
         inherited.is_some() && inherited == self.run(id).map(|run| run.team())
     }
 
+    /// Makes the present team of the guest `id` its own, so that it keeps the team when it returns home. Returns whether
+    /// the run had inherited a team.
+    pub(super) fn confirm_team(&mut self, id: RunId) -> bool {
+        self.version >= version::CONFIRMED_TEAMS
+            && self.guests.get_mut(&id).is_some_and(|guest| guest.inherited_team.take().is_some())
+    }
+
     /// Records that a run has just moved from the pool `from`. None of its elements is placed, so its team may change.
     pub(super) fn record_move(&mut self, id: RunId, from: PoolId, home_terms: Option<Box<RuledTerms>>) {
         if self.version < version::HOME_POOLS {

@@ -5,7 +5,7 @@ use tidegate_scheduler::Limits;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, RunLimits, Scheduling, Submit};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::forecast::{self, Blocker, Fork, IndexedFork};
-use tidegate_scheduler::job::Job;
+use tidegate_scheduler::job::{Job, RunSetting};
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::plan::MoveObstacle;
 use tidegate_scheduler::policy::{Gang, PoolOptions, PoolPolicy, Preemption, Scarcity};
@@ -364,6 +364,21 @@ fn a_guest_run_is_charged_to_the_team_of_its_home_pool() {
     let usage = cluster.core.state().usage();
     let teams: Vec<_> = usage.iter().map(|(key, used)| (&*key.team, used.attempts)).collect();
     assert_eq!(teams, [("nlp", 2)]);
+    cluster.check();
+}
+
+#[test]
+fn a_guest_that_is_given_its_inherited_team_has_it_as_its_own() {
+    let mut cluster = two_teams();
+    cluster.submit(on("nlp", "guest", 1));
+    cluster.advance(Millis::seconds(60));
+    let (guest, _) = cluster.core.state().find_run("default", "guest").unwrap();
+    assert!(cluster.core.state().has_inherited_team(guest));
+
+    let settings = vec![RunSetting::Team(Some("nlp".into()))];
+    let change = ClientCommand::SetRun { workspace: "default".into(), run: "guest".into(), settings };
+    cluster.execute(change).unwrap();
+    assert!(!cluster.core.state().has_inherited_team(guest));
     cluster.check();
 }
 

@@ -104,7 +104,9 @@ impl State {
         }
         let has_new_time =
             run.expected_time() != previous_time || (time_limit.is_some() && run.backfill_time().is_some());
-        if self.run(id).is_some_and(|run| run.team() != previous_team) {
+        let names_team = settings.iter().any(|setting| matches!(setting, RunSetting::Team(Some(_))));
+        let was_inherited = names_team && self.confirm_team(id);
+        if was_inherited || self.run(id).is_some_and(|run| run.team() != previous_team) {
             self.record_team_change(id);
         }
         self.require_agents_to_resume(id, settings);
