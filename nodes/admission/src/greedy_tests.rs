@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_api::SubmitRequest;
 use tidegate_scheduler::access::{AccessRole, Requester, Roles, UserChange};
 use tidegate_scheduler::allowance::Allowance;
-use tidegate_scheduler::command::{ClientCommand, PoolSettings, RunSelector};
+use tidegate_scheduler::command::{
+    ClientCommand, PoolSettings, RunSelector, StepRecord, TreeCommand, TrialRecord,
+};
 use tidegate_scheduler::consensus::Restored;
 use tidegate_scheduler::forecast::Fork;
 use tidegate_scheduler::ids::{ClientToken, ContentId, Fence, NodeId, RunId};
@@ -44,8 +46,20 @@ struct GreedyLab {
     now: Moment,
     jobs: BTreeMap<String, Box<CommandJob>>,
     ledger: BTreeMap<Fence, GreedyProcess>,
-    /// The numbers of ordinary starts and of starts on loans.
-    starts: [usize; 2],
+    /// The runs for which the user has asked for a retry after their end.
+    retried: BTreeSet<RunId>,
+    starts: Vec<GreedyStart>,
+}
+
+/// A way in which a process comes to start. Several can apply to one start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum GreedyStart {
+    Ordinary,
+    Loan,
+    Grandchild,
+    Retry,
+    Step,
+    Trial,
 }
 
 fn to_limit(time: Option<Millis>) -> Millis {
@@ -59,7 +73,14 @@ impl GreedyLab {
         let now = Moment { elapsed: Millis(0), wall: WallMicros(1_800_000_000_000_000) };
         let alone = Member { id: 1, founders: vec![1] };
         let core = Core::new(&alone, Loaded::of(State::new()), Restored::default(), limits, now).unwrap();
-        let mut lab = GreedyLab { core, now, jobs: BTreeMap::new(), ledger: BTreeMap::new(), starts: [0; 2] };
+        let mut lab = GreedyLab {
+            core,
+            now,
+            jobs: BTreeMap::new(),
+            ledger: BTreeMap::new(),
+            retried: BTreeSet::new(),
+            starts: Vec::new(),
+        };
         (0..10).for_each(|_| lab.pass_second());
         let capacity = Resources { vcpu: 64, memory_mib: 1 << 20, gpu_milli: 8000 };
         let size =
@@ -140,8 +161,8 @@ impl GreedyLab {
                     stopped: Millis::NEVER,
                     is_borrower,
                 };
+                self.record_start(&process);
                 self.ledger.insert(process.assignment.fence, process);
-                self.starts[usize::from(is_borrower)] += 1;
             }
             ToWorker::TimeLimit { fence, limit } => {
                 self.ledger.entry(fence).and_modify(|process| process.time = to_limit(Some(limit)));
@@ -152,6 +173,20 @@ impl GreedyLab {
             _ => {}
         }
         self.check_ledger();
+    }
+
+    fn record_start(&mut self, process: &GreedyProcess) {
+        let state = self.core.state();
+        let (run, _) = state.find_run("default", &process.assignment.run).unwrap();
+        let ways = [
+            (GreedyStart::Ordinary, !process.is_borrower),
+            (GreedyStart::Loan, process.is_borrower),
+            (GreedyStart::Grandchild, state.trees().ancestors(run).count() > 1),
+            (GreedyStart::Retry, self.retried.contains(&run)),
+            (GreedyStart::Step, state.trees().step(run).is_some_and(|step| step.trial.is_none())),
+            (GreedyStart::Trial, state.trees().trial(run).is_some()),
+        ];
+        self.starts.extend(ways.into_iter().filter_map(|(way, applies)| applies.then_some(way)));
     }
 
     fn check_ledger(&self) {
@@ -221,7 +256,7 @@ impl GreedyLab {
         parts.any(|part| (1..need.gpu_milli.min(1000)).contains(&part))
     }
 
-    fn draw_submission(&mut self, random: &mut GreedyJobs, parent: Option<String>) -> Option<ClientCommand> {
+    fn draw_job(&mut self, random: &mut GreedyJobs, parent: Option<String>) -> Option<Box<Job>> {
         let name = format!("run-{}", self.jobs.len());
         let count = (random.draw_below(6) == 0).then_some(3);
         let request = SubmitRequest {
@@ -238,7 +273,29 @@ impl GreedyLab {
             convert(request, |_, _, _| Err(AdmissionError::internal("the lab rents no VMs"))).ok()?;
         (checked.settings.owner, checked.settings.tree.parent) = (Some("ann".into()), parent);
         self.jobs.insert(name, checked.job);
-        Some(ClientCommand::SubmitJob(Box::new(Job::new(checked.submit, checked.settings))))
+        Some(Box::new(Job::new(checked.submit, checked.settings)))
+    }
+
+    /// Draws what the leader would send for one of the user's pipelines or sweeps: a further step or trial.
+    fn draw_step(&mut self, random: &mut GreedyJobs) -> Option<ClientCommand> {
+        let parents = Vec::from_iter(self.core.state().steered_parents());
+        let (parent, _) = *parents.get(random.draw_below(parents.len() + 1))?;
+        let is_sweep = parent.0.is_multiple_of(2);
+        let record = StepRecord {
+            position: self.core.state().trees().children(parent).count() as u32,
+            trial: is_sweep.then(TrialRecord::default),
+            ..StepRecord::default()
+        };
+        let job = self.draw_job(random, None)?;
+        Some(ClientCommand::Tree(Box::new(TreeCommand::Step { parent, job, record, result: None })))
+    }
+
+    fn draw_retry(&mut self, random: &mut GreedyJobs) -> Option<ClientCommand> {
+        let ended = Vec::from_iter(self.core.state().runs().iter().filter(|(_, run)| run.ended.is_some()));
+        let (id, run) = *ended.get(random.draw_below(ended.len() + 1))?;
+        self.retried.insert(id);
+        let selector = RunSelector { workspace: "default".into(), run: run.name.to_string(), element: None };
+        Some(ClientCommand::Retry(selector))
     }
 
     fn draw_command(&mut self, random: &mut GreedyJobs) -> Option<ClientCommand> {
@@ -248,7 +305,7 @@ impl GreedyLab {
             running.clone().unwrap_or_else(|| format!("run-{}", random.draw_below(self.jobs.len() + 1)));
         let (workspace, time) =
             ("default".to_owned(), Millis::seconds([0, 1, 6, 86_400][random.draw_below(4)]));
-        let setting = match random.draw_below(16) {
+        let setting = match random.draw_below(18) {
             0 => return Some(ClientCommand::Cancel(RunSelector { workspace, run, element: None })),
             1 => return Some(ClientCommand::Retry(RunSelector { workspace, run, element: None })),
             2 => return Some(ClientCommand::Hold { workspace, run, held: false }),
@@ -260,7 +317,13 @@ impl GreedyLab {
                 RunSetting::Repair(repair)
             }
             6 | 7 => RunSetting::TimeLimit(time),
-            _ => return self.draw_submission(random, running),
+            8 => return self.draw_retry(random),
+            9 => {
+                let mut head = self.draw_job(random, running)?;
+                head.settings.tree.has_steps = true;
+                return Some(ClientCommand::SubmitJob(head));
+            }
+            _ => return self.draw_job(random, running).map(ClientCommand::SubmitJob),
         };
         Some(ClientCommand::SetRun { workspace, run, settings: vec![setting] })
     }
@@ -269,16 +332,33 @@ impl GreedyLab {
 #[test]
 fn a_greedy_user_never_holds_more_than_the_limits_allow() {
     let mut random = GreedyJobs::new(120, &["name", "parent_job_name"]);
-    let (mut starts, mut loans) = (0, 0);
+    let mut starts = Vec::new();
     for _ in 0..40 {
         let mut lab = GreedyLab::new();
         for _ in 0..100 {
             if let Some(command) = lab.draw_command(&mut random) {
                 lab.send(command.requested_by(Some(Requester { user: "ann".into(), from: String::new() })));
             }
+            if random.draw_below(4) == 0
+                && let Some(step) = lab.draw_step(&mut random)
+            {
+                lab.send(step);
+            }
             lab.pass_second();
         }
-        (starts, loans) = (starts + lab.starts[0], loans + lab.starts[1]);
+        starts.append(&mut lab.starts);
     }
-    assert!(starts > 200 && loans > 20, "only {starts} starts and {loans} loans were checked");
+
+    for (way, min) in [
+        (GreedyStart::Ordinary, 200),
+        (GreedyStart::Loan, 20),
+        (GreedyStart::Grandchild, 10),
+        (GreedyStart::Retry, 10),
+        (GreedyStart::Step, 10),
+        (GreedyStart::Trial, 10),
+    ] {
+        let count = starts.iter().filter(|start| **start == way).count();
+        println!("{count} starts of the kind {way:?}");
+        assert!(count > min, "only {count} starts of the kind {way:?} were checked");
+    }
 }
