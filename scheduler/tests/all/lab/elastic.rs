@@ -243,3 +243,21 @@ fn a_run_that_waits_for_booting_nodes_does_not_block_equal_runs() {
     assert_eq!(started, ["first", "equal"], "{}", cluster.layout());
     cluster.check();
 }
+
+#[test]
+fn an_elastic_run_is_not_stopped_for_members_whose_quota_a_waiting_run_needs() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::EachUser, Allowance::capped(6));
+    submit(&mut cluster, build_job("other", "ben", 5));
+    submit(&mut cluster, with_time(build_job("short", "ann", 2), 600));
+    submit(&mut cluster, build_elastic(1, 4, 1));
+    let mut large = build_job("large", "ann", 5);
+    large.submit.priority = 90;
+    submit(&mut cluster, large);
+
+    complete(&mut cluster, "other");
+    for _ in 0..3 {
+        save_and_restart(&mut cluster);
+    }
+    assert_eq!(list_sizes(&cluster), [1]);
+}

@@ -335,6 +335,7 @@ impl PoolPlacement<'_, '_> {
         let now = self.input.now;
         let size = run.elements.count();
         let Some(elastic) = must_exist(run.elastic()) else { return 0 };
+        self.make_promises_before_growth(id);
         let Some(further) = self.find_places_after_restart(id, run) else { return 0 };
         let free = further.len() as u32;
 

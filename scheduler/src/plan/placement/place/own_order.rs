@@ -7,6 +7,7 @@
 //! The run with the pool's first reservation waits for resources, and keeps its quota against everyone.
 
 use super::PoolPlacement;
+use crate::access::principal;
 use crate::command::Place;
 use crate::demand::Demand;
 use crate::ids::RunId;
@@ -100,14 +101,26 @@ impl<'q> PoolPlacement<'_, 'q> {
         if !(has_untried || self.first_start.is_some()) || !self.may_fit(run, min) {
             return;
         }
+        self.keep_waiting_quota(lane.user());
+    }
 
+    /// Keeps the quota of the waiting runs that the elastic run `id` could delay by growing. The pass that restarts the run
+    /// does so at the run's turn, and would deny it the members for which it was stopped.
+    pub(super) fn make_promises_before_growth(&mut self, id: RunId) {
+        let state = self.input.state;
+        let user = if state.tells_people_apart(self.id) { principal::user_of(state.owner(id)) } else { "" };
+        self.keep_waiting_quota(user);
+    }
+
+    /// Keeps the quota of the pool's first run, and of a waiting run of `user`.
+    fn keep_waiting_quota(&mut self, user: &str) {
         if let Some((first, start)) = self.first_start.take() {
             self.first_promised =
                 self.promise_quota(first, Some(start), PromiseScope::AllRuns).then_some(first);
         }
 
         // Of the user's own runs, only the first for which quota can be kept gets a promise.
-        let Some(mut order) = self.own_orders.remove(lane.user()) else { return };
+        let Some((user, mut order)) = self.own_orders.remove_entry(user) else { return };
         for (waiting, start) in std::mem::take(&mut order.untried) {
             if self.promise_quota(waiting, start, PromiseScope::OwnRuns) {
                 order.promised.get_or_insert(waiting);
@@ -117,7 +130,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         if order.promised.is_some() {
             order.tries = MAX_TRIES;
         }
-        self.own_orders.insert(lane.user(), order);
+        self.own_orders.insert(user, order);
     }
 
     /// Returns whether a run that did not fit waits for a quota that depends on its places, and records that.
