@@ -68,7 +68,7 @@ impl State {
     /// Makes the present team of the guest `id` its own, so that it keeps the team when it returns home. Returns whether
     /// the run had inherited a team.
     pub(super) fn confirm_team(&mut self, id: RunId) -> bool {
-        self.version >= version::CONFIRMED_TEAMS
+        self.version >= version::LASTING_GUEST_RECORDS
             && self.guests.get_mut(&id).is_some_and(|guest| guest.inherited_team.take().is_some())
     }
 

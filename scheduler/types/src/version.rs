@@ -347,8 +347,9 @@ pub const SPARING_LOANS: u32 = 7;
 /// person's bookings.
 pub const DEVICE_GUARANTEES: u32 = 7;
 
-/// The first machine version in which a guest keeps the team that a client sets, even if it had inherited that team.
-pub const CONFIRMED_TEAMS: u32 = 7;
+/// The first machine version in which a guest keeps the team that a client sets, even if it had inherited that team, and
+/// its run time counts for the yields of its home pool.
+pub const LASTING_GUEST_RECORDS: u32 = 7;
 
 /// The first machine version in which the state knows the protocol version of each node's agent, and a run can require
 /// a [minimum](crate::job::JobSettings::min_agent_protocol).

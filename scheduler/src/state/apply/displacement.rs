@@ -90,7 +90,9 @@ impl State {
         let Some(run) = self.run(id).filter(|run| run.gang().is_none() || attempt.slot.element == 0) else {
             return;
         };
-        let share = self.pool_options.get(&run.pool).and_then(|options| options.yield_after);
+        let find_share = |pool| self.pool_options.get(&pool)?.yield_after;
+        let home = if self.version >= version::LASTING_GUEST_RECORDS { self.home_pool(id) } else { None };
+        let share = find_share(run.pool).or_else(|| find_share(home?));
         if share.is_none() && !self.learns_run_times(run.pool) {
             return;
         }
