@@ -67,11 +67,12 @@ impl Fork {
         extended.apply_request(ClientCommand::SetRun { workspace, run: name, settings }).ok()?;
         let after = list_reservations(extended, run.pool);
         list_reservations(self.clone(), run.pool).into_iter().find(|kept| {
-            // Shares have changed since the start, so a run counts as passed if it is ahead with or without them.
+            // Shares have changed since the start, so a run counts as passed if it is ahead with or without them. A pin
+            // does not count, since it may be newer than the start.
             let was_passed = state.run(kept.run).is_some_and(|other| {
                 other.queued <= started
                     && (Rank::of(kept.run, other, order) < Rank::of(id, run, order)
-                        || shares.is_ahead(kept.run, id))
+                        || shares.is_ahead_given(kept.run, id, None))
             });
             was_passed
                 && kept.from != Millis::NEVER

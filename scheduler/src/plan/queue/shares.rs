@@ -43,6 +43,12 @@ impl<'a> PoolShares<'a> {
     /// Returns whether the waiting run `first` is ahead of `second` by band, pin, shares and rank.
     pub(crate) fn is_ahead(&self, first: RunId, second: RunId) -> bool {
         let state = self.input.state;
+        self.is_ahead_given(first, second, state.run(first).and_then(|run| state.pinned_run(run.pool)))
+    }
+
+    /// Returns whether `first` is ahead of `second`, if the run `pinned` goes first within its band.
+    pub(crate) fn is_ahead_given(&self, first: RunId, second: RunId, pinned: Option<RunId>) -> bool {
+        let state = self.input.state;
         let order = self.pool.settings.order;
         let is_one_team = state.run(first).map(|run| run.team()) == state.run(second).map(|run| run.team());
         let find_key = |id: RunId| {
@@ -55,7 +61,7 @@ impl<'a> PoolShares<'a> {
                 QueueOrder::Fair | QueueOrder::People => self.find_team_share(run.team(), 0),
             };
             let rank = Rank::of(id, run, order);
-            Some((rank.band(), state.pinned_run(run.pool) != Some(id), share, rank))
+            Some((rank.band(), pinned != Some(id), share, rank))
         };
         find_key(first) < find_key(second)
     }

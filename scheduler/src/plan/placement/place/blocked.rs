@@ -28,7 +28,7 @@ const TRUSTED_WAIT: RangeInclusive<Millis> = Millis::seconds(24 * 3600)..=Millis
 const MAX_PREDICTED_WAIT: Millis = Millis::seconds(48 * 3600);
 
 /// A reservation that begins within this time is not lost to a change of shares.
-const IMMINENT: Millis = Millis::seconds(120);
+const IMMINENT: Millis = Millis::seconds(900);
 
 impl<'q> PoolPlacement<'_, 'q> {
     /// Records a run that does not fit, and reserves resources for it if the backfill policy allows. Returns whether the

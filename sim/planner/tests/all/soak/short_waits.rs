@@ -34,3 +34,13 @@ fn short_first_halves_the_slowdown_of_kth_sp2() {
     machine.options.short_first = true;
     assert!(measure(&jobs, &scenario(1, machine))[&Figure::Slowdown] <= 49.0);
 }
+
+/// If a reservation is pinned for only its last two minutes, the mean wait is 5,760 seconds and the longest 587,683.
+#[test]
+fn pinned_reservations_do_not_lengthen_the_waits_of_kth_sp2() {
+    let Some(jobs) = read_trace("swf/kth_sp2_raw.swf.gz") else { return };
+    let machine = PlannedPool { min_nodes: 100, order: QueueOrder::People, ..pool(100, 0) };
+    let figures = measure(&jobs, &scenario(1, machine));
+    assert!(figures[&Figure::QueueMean] <= 5_760.0 * 1.03);
+    assert!(figures[&Figure::QueueWorst] <= 587_683.0);
+}
