@@ -15,8 +15,14 @@ use tidegate_scheduler::command::Place;
 /// because no rule of sharing holds for them, unless their owner has an active personal booking.
 fn list_planned_starts(at: &AppliedEntry<'_>) -> Vec<StartStep> {
     let bookings = list_upcoming(at.before, at.after.wall(), at.commands);
-    let is_sheltered =
-        |run, place: &Place| bookings.iter().any(|booking| booking.shelters(run, place.node, place.devices));
+    let shelters = |run, node, devices| bookings.iter().any(|booking| booking.shelters(run, node, devices));
+    // The GPUs of one element may lie in several bookings of its holder.
+    let is_sheltered = |run, place: &Place| {
+        if place.devices.is_empty() {
+            return shelters(run, place.node, place.devices);
+        }
+        place.devices.iter().all(|gpu| shelters(run, place.node, [gpu].into_iter().collect()))
+    };
     let mut steps = list_start_steps(at);
     let needs_quota = |run| {
         let pool = at.before.run(run).map(|found| found.pool);

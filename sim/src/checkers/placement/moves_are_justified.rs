@@ -12,7 +12,7 @@ use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::command::{Command, PlanCommand};
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
 use tidegate_scheduler::machine;
-use tidegate_scheduler::policy::Band;
+use tidegate_scheduler::policy::{Backfill, Band};
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
@@ -36,17 +36,36 @@ fn chooses_tier(run: &Run) -> bool {
     })
 }
 
+/// Counts the nodes of `pool` that are on their way or can be requested.
+fn count_new_nodes(state: &State, pool: PoolId, now: Millis) -> u32 {
+    let coming = state.nodes().filter(|(_, node)| node.pool == pool && node.is_coming()).count() as u32;
+    coming + requestable_nodes(state, pool, now)
+}
+
 /// Returns `true` if run `id` would be leaving a pool in which it could start on the nodes that are on their way or can
 /// be requested, without another reason to move.
 fn leaves_nodes(state: &State, id: RunId, silent: &BTreeSet<NodeId>, now: Millis) -> bool {
     let Some(run) = state.run(id).filter(|run| !chooses_tier(run)) else { return false };
-    let coming = state.nodes().filter(|(_, node)| node.pool == run.pool && node.is_coming()).count() as u32;
-    let new_nodes = coming + requestable_nodes(state, run.pool, now);
+    let new_nodes = count_new_nodes(state, run.pool, now);
     let has_quota = |pool| !NaiveRunQuota::for_pass(state, state.moment()).forbids(state, id, pool);
     runs::startable(run) > 0
         && new_nodes > 0
         && fits(state, id, run.pool, silent, new_nodes)
         && state.pool(run.pool).is_some_and(has_quota)
+        && !may_be_held_up(state, id, run.pool, silent, new_nodes)
+}
+
+/// Returns `true` if `pool` does not backfill, and another of its waiting runs could not start even on `new_nodes`. The
+/// pool requests no node for the runs behind that one.
+fn may_be_held_up(state: &State, id: RunId, pool: PoolId, silent: &BTreeSet<NodeId>, new_nodes: u32) -> bool {
+    let is_stuck = |(other, run): (RunId, &Run)| {
+        other != id
+            && run.pool == pool
+            && runs::startable(run) > 0
+            && !fits(state, other, pool, silent, new_nodes)
+    };
+    state.pool(pool).is_some_and(|pool| pool.settings.policy.backfill == Backfill::None)
+        && state.runs().iter().any(is_stuck)
 }
 
 /// Returns `true` if `to` is the run's home pool, or a fallback of its home or current pool whose delay has passed.
@@ -98,11 +117,15 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
     let run = before.run(id)?;
     // Also use the state after the entry, because a budget may have run out or been renewed since the previous entry.
     let is_open = requestable_nodes(at.after, run.pool, now) > 0;
+    // The entry's own starts may have taken the run's quota, or the ready nodes that a gang needs beside the new ones.
+    let has_quota = |pool| !NaiveRunQuota::for_pass(at.after, at.after.moment()).forbids(at.after, id, pool);
+    let has_room = fits(at.after, id, run.pool, silent, count_new_nodes(before, run.pool, now))
+        && at.after.pool(run.pool).is_some_and(has_quota);
     let new_nodes = requestable_nodes(before, to, now).max(requestable_nodes(at.after, to, now));
     let starts_at_home = before.home_pool(id) == Some(to) && fits(before, id, to, silent, 0);
     let has_requests = at.commands.iter().any(|command| matches!(command, Command::Client { .. }));
     let keeps_team = at.after.run(id).is_none() || before.charged_team(id) == at.after.charged_team(id);
-    if is_open && leaves_nodes(before, id, silent, now) && !starts_at_home {
+    if is_open && has_room && leaves_nodes(before, id, silent, now) && !starts_at_home {
         Some("its pool can get nodes")
     } else if !chooses_tier(run) && !is_due(before, id, run, to, now) {
         Some("that is no fallback whose delay has passed")
