@@ -56,7 +56,7 @@ fn trace_stored_types() -> Registry {
     trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange, OwnedThing);
     trace!(NodeChange, Outcome, Refusal, ResumeFrom, RunSetting, Admits, RentalCommand);
     trace!(tidegate_scheduler::command::PersonalChannel, tidegate_scheduler::command::NotificationCommand);
-    trace!(BackOffSubject, DeliveryStep, MessageQueueId);
+    trace!(BackOffSubject, DeliveryStep, MessageQueueId, tidegate_scheduler::policy::GuaranteeBasis);
     trace!(ConfigCommand, WebhookCommand, tidegate_scheduler::command::TrialVerdict, TreeCommand);
     trace!(StallKind, StallAction, OutcomeKind, GpuSource, PoolSelector, QuotaHolder, QuotaUnit);
     trace!(BookedResources, BookingHolder, BookingCommand, GpuHealth, tidegate_scheduler::job::Milestone);
