@@ -341,6 +341,20 @@ declare_mutants! {
     ResizeWithoutLimit,
     /// An elastic run that is resized gets no claim on the places of its minimum.
     ResizeWithoutClaim,
+    /// A child of a waiting parent takes free capacity that is reserved for another run.
+    LendReservedCapacity,
+    /// A run yields although quota does not let it start again.
+    YieldWithoutQuota,
+    /// Resources are collected for a run that waits for the end of a deployment.
+    ReserveBehindEndless,
+    /// Fractions add up where devices are guaranteed.
+    AddFractionsUp,
+    /// An owner of devices does not reclaim their CPUs and memory.
+    LeaveCpusToGuests,
+    /// A retry keeps a team that its owner has left.
+    RetryWithLostTeam,
+    /// A deadline moves a run to a pool that its owner may not use.
+    MoveToForeignPool,
 }
 
 impl std::fmt::Display for Mutant {

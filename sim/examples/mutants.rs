@@ -19,6 +19,13 @@ const LEFT_TO_EXPLORER: &[Mutant] = &[
     Mutant::YieldAnyTime,
     Mutant::GrowAnyTime,
     Mutant::ResizeWithoutClaim,
+    Mutant::LendReservedCapacity,
+    Mutant::YieldWithoutQuota,
+    Mutant::ReserveBehindEndless,
+    Mutant::AddFractionsUp,
+    Mutant::LeaveCpusToGuests,
+    Mutant::RetryWithLostTeam,
+    Mutant::MoveToForeignPool,
 ];
 
 fn main() -> ExitCode {

@@ -1,10 +1,12 @@
 //! A case: a small cluster, and the events that happen to it. `docs/design/explorer.md` describes its text form.
 
+mod submission;
 mod words;
 
 use crate::spec::Seconds;
-use crate::spec::cluster::{TinyBackfill, TinyCluster, TinyJob, TinyNode, TinyOrder, TinyPool};
+use crate::spec::cluster::{PoolAccess, TinyBackfill, TinyCluster, TinyJob, TinyNode, TinyOrder, TinyPool};
 use crate::spec::gpu_set::{GPUS_PER_NODE, GpuSet, MAX_NODES};
+use submission::UnevenWords;
 use words::LineWords;
 pub(crate) use words::MalformedCase;
 
@@ -67,6 +69,13 @@ pub(crate) enum CaseAction {
     Cancel {
         run: usize,
     },
+    Retry {
+        run: usize,
+    },
+    /// The first user of the team leaves it.
+    Leave {
+        team: usize,
+    },
     Wait(Seconds),
     TeamQuota {
         team: usize,
@@ -75,8 +84,9 @@ pub(crate) enum CaseAction {
         lends: Option<u32>,
         a100s: Option<u32>,
     },
-    SpendBudget {
+    Budget {
         team: usize,
+        cpu_hours: u64,
     },
     UserQuota {
         gpus: Option<u32>,
@@ -122,6 +132,7 @@ pub(crate) struct CaseSubmission {
     pub(crate) model: Option<&'static str>,
     pub(crate) machine: Option<usize>,
     pub(crate) begin_after: Seconds,
+    uneven: UnevenWords,
     /// Whether the program uses its whole grace period.
     pub(crate) is_slow: bool,
     /// Whether the program exits with an error at a notice, and as soon as another member gets one.
@@ -138,6 +149,7 @@ impl ExploredCase {
         if case.supplies.is_empty() || !(0..case.supplies.len()).all(has_nodes) {
             return Err(MalformedCase("pool".to_owned()));
         }
+        case.finish_submissions();
         Ok(case)
     }
 
@@ -177,6 +189,8 @@ impl ExploredCase {
         let by_share = words.take_choice("preemption", &[("bands", false), ("shares", true)]);
         let orders = [("fair", TinyOrder::Fair), ("strict", TinyOrder::Strict)];
         let backfills = [("conservative", TinyBackfill::Conservative), ("none", TinyBackfill::None)];
+        let accesses = [("open", PoolAccess::Open), ("foreign", PoolAccess::Foreign)];
+        let access = words.take_choice("access", &accesses).filter(|_| !self.supplies.is_empty());
         self.supplies.push(supply);
         self.cluster.pools.push(TinyPool {
             is_rented: matches!(supply, FixedVms | ScalingVms),
@@ -189,6 +203,9 @@ impl ExploredCase {
             defragments: words.take_flag("defragment"),
             short_first: words.take_flag("short-first"),
             fallback_after: words.take_number("fallback-after").unwrap_or(0),
+            guarantees_devices: words.take_flag("devices"),
+            is_spot: words.take_flag("spot") && matches!(supply, FixedVms | ScalingVms),
+            access: access.unwrap_or_default(),
         });
     }
 
@@ -230,7 +247,10 @@ impl ExploredCase {
                 lends: words.take_number("lends"),
                 a100s: words.take_number("a100s"),
             },
-            "spend-budget" => CaseAction::SpendBudget { team },
+            "spend-budget" => CaseAction::Budget { team, cpu_hours: 0 },
+            "budget" => CaseAction::Budget { team, cpu_hours: words.take_number("hours")? },
+            "retry" => CaseAction::Retry { run: find_run(words.take_first()?)? },
+            "leave" => CaseAction::Leave { team },
             "each-user" => {
                 CaseAction::UserQuota { gpus: words.take_number("gpus"), runs: words.take_number("runs") }
             }
@@ -256,62 +276,6 @@ impl ExploredCase {
             "vacate" => CaseAction::Vacate { node: node? },
             "evict" => CaseAction::Evict { node: node? },
             _ => return None,
-        })
-    }
-
-    fn parse_submission(
-        &self,
-        words: &mut LineWords<'_>,
-        team: usize,
-        node: Option<usize>,
-    ) -> Option<CaseSubmission> {
-        let name = words
-            .take_first()?
-            .parse()
-            .ok()
-            .filter(|name| self.list_submissions().all(|known| known.job.name != *name))?;
-        let cluster = &self.cluster;
-        let model = words.take_choice("model", &[("a100", "A100"), ("v100", "V100")]);
-        // VMs have no names by which a job could choose them.
-        let machine = node.filter(|node| !cluster.pools[cluster.nodes[*node].pool].is_rented);
-        let of_model = match model {
-            Some("V100") => cluster.v100s,
-            Some(_) => GpuSet::ALL - cluster.v100s,
-            None => GpuSet::ALL,
-        };
-        let min_size = words.take_number("nodes").unwrap_or(1).max(1);
-        let max_size = words.take_number("max-nodes").unwrap_or(1).max(min_size);
-        let job = TinyJob {
-            name,
-            home: words
-                .take_number::<usize>("pool")
-                .unwrap_or(1)
-                .checked_sub(1)
-                .filter(|pool| *pool < cluster.pools.len())?,
-            team,
-            user: 2 * team + usize::from(words.take_flag("colleague")),
-            band: words.take_choice("priority", &[("low", 0), ("high", 2)]).unwrap_or(1),
-            gpus_per_member: words.take_number("gpus").unwrap_or(1).max(1),
-            min_size,
-            max_size,
-            elements: words.take_number("count").filter(|_| max_size == 1).unwrap_or(1).max(1),
-            time: words.take_number("time").filter(|time| *time > 0),
-            grace: words.take_number("grace").unwrap_or(30).max(1),
-            is_protected: words.take_flag("protected"),
-            crosses_bookings: words.take_choice("crosses", &[("yes", true), ("no", false)]),
-            suitable: of_model & machine.map_or(GpuSet::ALL, |node| cluster.nodes[node].gpus),
-            names_model: model.is_some(),
-            needs_one_model: words.take_flag("one-model"),
-            needs_distinct_nodes: words.take_flag("distinct"),
-        };
-        let begin_after = words.take_number("begin").unwrap_or(0);
-        Some(CaseSubmission {
-            job,
-            model,
-            machine,
-            begin_after,
-            is_slow: words.take_flag("slow"),
-            is_fragile: words.take_flag("fragile"),
         })
     }
 }

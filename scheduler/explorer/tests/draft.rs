@@ -165,6 +165,29 @@ impl<'a> CaseDraft<'a> {
         }
     }
 
+    /// Makes a run other than the last one a driver without GPUs, and one or more later runs its children.
+    pub(crate) fn add_children(&mut self) {
+        let parent = self.pick(&[0], &Vec::from_iter(0..self.runs.len() - 1));
+        let words = self.pick(&["milli=0"], &["milli=0", "milli=0 cpus=2", "milli=0 cpus=4"]);
+        self.runs[parent] += &format!(" {words}");
+
+        let chosen = self.pick(&[self.runs.len() - 1], &Vec::from_iter(parent + 1..self.runs.len()));
+        for child in parent + 1..self.runs.len() {
+            if child == chosen || self.is_drawn(4) {
+                self.runs[child] += &format!(" parent={}", RUN_NAMES[parent]);
+            }
+        }
+    }
+
+    /// Cancels a run at some time after its submission, and retries it after the last one. `between` may come between the two.
+    pub(crate) fn add_retry(&mut self, between: &str) {
+        let count = self.runs.len();
+        let run = self.pick(&[0], &Vec::from_iter(0..count));
+        let position = self.pick(&[count - 1], &Vec::from_iter(0..=count)).max(run + 1);
+        self.events.push((position, format!("cancel {}", RUN_NAMES[run])));
+        self.events.push((count, format!("{between}\nretry {}", RUN_NAMES[run])));
+    }
+
     pub(crate) fn mark_all_runs(&mut self, enumerated: &[&str], sampled: &[&str]) {
         let words = self.pick(enumerated, sampled);
         self.runs.iter_mut().for_each(|run| *run += &format!(" {words}"));

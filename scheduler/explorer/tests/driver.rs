@@ -6,6 +6,7 @@ mod agents;
 mod clients;
 mod explanation;
 mod inert_rule;
+mod loans;
 mod observation;
 mod provider;
 
@@ -43,7 +44,7 @@ pub(crate) struct CaseResult {
     pub(crate) has_greedy_miss: bool,
 }
 
-/// Plays `case`, and checks all ten properties.
+/// Plays `case`, and checks all properties.
 pub(crate) fn play(case: &ExploredCase) -> CaseResult {
     let played = catch_unwind(AssertUnwindSafe(|| {
         let mut result = CaseDriver::new(case, None).run();
@@ -76,6 +77,8 @@ struct CaseDriver<'a> {
     /// The name of each booking in `cluster`.
     booking_names: Vec<String>,
     unhealthy: GpuSet,
+    /// The users who have left their team.
+    former_members: BTreeSet<usize>,
     /// The time at which each stopping attempt will report its end.
     report_times: BTreeMap<Fence, Seconds>,
     cooldown_ends: Seconds,
@@ -114,6 +117,7 @@ impl<'a> CaseDriver<'a> {
             runs: Vec::new(),
             booking_names: Vec::new(),
             unhealthy: GpuSet::NONE,
+            former_members: BTreeSet::new(),
             report_times: BTreeMap::new(),
             cooldown_ends: 0,
             next_pass: None,
@@ -126,6 +130,14 @@ impl<'a> CaseDriver<'a> {
         self.create_pools();
         self.add_inert_rule();
         let case = self.case;
+
+        // A user who is added later would not own the runs that were submitted under their name.
+        for event in &case.events {
+            if let CaseAction::Leave { team } = event.action {
+                self.add_user(2 * team);
+            }
+        }
+
         for event in &case.events {
             if !event.is_soon {
                 self.settle();
@@ -163,7 +175,14 @@ impl<'a> CaseDriver<'a> {
             self.wake_at(time);
             self.check_rest();
         }
-        self.cluster.now = until;
+        self.set_time(until);
+    }
+
+    fn set_time(&mut self, time: Seconds) {
+        // The scheduler does not foresee that a budget runs out.
+        if self.cluster.spend_until(time) {
+            self.cluster.release_promises();
+        }
     }
 
     fn is_at_rest(&self) -> bool {
@@ -191,7 +210,7 @@ impl<'a> CaseDriver<'a> {
     }
 
     fn wake_at(&mut self, time: Seconds) {
-        self.cluster.now = time;
+        self.set_time(time);
         if self.list_milestones().any(|milestone| milestone == time) {
             self.release_promises_for_waiting_runs();
         }
@@ -228,6 +247,9 @@ impl<'a> CaseDriver<'a> {
             let commands: Vec<Command> =
                 plan.commands.into_iter().map(Command::Plan).chain(requests).collect();
             if commands.is_empty() {
+                if self.lend() {
+                    continue;
+                }
                 return;
             }
             // No entry can come between a plan and its application here, so a refused start is the planner's fault.

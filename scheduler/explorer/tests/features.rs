@@ -8,7 +8,7 @@ use crate::draft::CaseDraft;
 pub(crate) type DraftFeature = fn(&mut CaseDraft<'_>);
 
 /// Each feature has a name, and the percentage of samples that have it on average. Those that lead to stops are frequent.
-pub(crate) const FEATURES: [(&str, u64, DraftFeature); 34] = [
+pub(crate) const FEATURES: [(&str, u64, DraftFeature); 43] = [
     ("gang", 30, |draft| draft.mark_run(&["nodes=2"], &["nodes=3", "nodes=2 distinct", "nodes=2 fragile"])),
     ("array", 15, |draft| draft.mark_run(&["count=3"], &["count=2", "count=5 time=600"])),
     ("elastic", 45, |draft| {
@@ -109,6 +109,46 @@ pub(crate) const FEATURES: [(&str, u64, DraftFeature); 34] = [
         let rule = draft.pick(&["limit", "booking"], &[]);
         draft.add_header(format!("compare with={rule}"));
     }),
+    ("no GPU", 15, |draft| {
+        draft.mark_run(
+            &["milli=0 cpus=8"],
+            &["milli=0", "milli=0 cpus=4", "milli=0 cpus=3", "milli=0 memory=4"],
+        )
+    }),
+    ("CPUs and memory", 10, |draft| {
+        draft.mark_run(&["cpus=8"], &["cpus=1", "cpus=6", "memory=6", "memory=8"])
+    }),
+    ("fractions", 15, |draft| {
+        draft.mark_run(
+            &["milli=600 count=3"],
+            &["milli=600", "milli=500", "milli=300 count=4", "milli=500 cpus=4"],
+        )
+    }),
+    ("guaranteed devices", 15, |draft| {
+        draft.mark_pool(&["devices"], &[]);
+        let lines = draft.pick(
+            &["quota guarantee=2\nquota team=b guarantee=2"],
+            &["quota guarantee=1\nquota team=b guarantee=1", "quota guarantee=4", "quota team=b guarantee=3"],
+        );
+        draft.add_early_event(lines.to_owned());
+    }),
+    ("children", 15, |draft| draft.add_children()),
+    ("budget", 5, |draft| {
+        let line = draft.pick(&["budget hours=1"], &["budget team=b hours=1", "budget hours=4"]);
+        draft.add_early_event(line.to_owned());
+    }),
+    ("retry", 5, |draft| {
+        let between = draft.pick(&["", "leave"], &["", "leave team=b"]);
+        draft.add_retry(between);
+    }),
+    ("deadline", 5, |draft| {
+        draft.mark_pool(&["kind=vms spot"], &["kind=scaling spot"]);
+        draft.mark_run(&["time=600 deadline=1800"], &["time=3600 deadline=7200", "time=300 deadline=300"]);
+        let pool = draft.pick(&["kind=scaling access=open", "kind=scaling access=foreign"], &["kind=vms"]);
+        let gpus = draft.pick(&[2], &[4, 4]);
+        draft.add_pool(pool, gpus);
+    }),
+    ("deployment", 10, |draft| draft.mark_run(&["service"], &[])),
 ];
 
 fn add_times(draft: &mut CaseDraft<'_>) {

@@ -38,6 +38,13 @@ const VISIBLE: &[Mutant] = &[
     Mutant::ResizeWithoutClaim,
     Mutant::RiseEarly,
     Mutant::ShortArray,
+    Mutant::LendReservedCapacity,
+    Mutant::YieldWithoutQuota,
+    Mutant::ReserveBehindEndless,
+    Mutant::AddFractionsUp,
+    Mutant::LeaveCpusToGuests,
+    Mutant::RetryWithLostTeam,
+    Mutant::MoveToForeignPool,
 ];
 
 const MAX_CASES: u64 = 30_000;

@@ -1,9 +1,10 @@
 //! The scheduling rules as an executable specification, for clusters that are small enough to search by brute force.
 //!
 //! Nothing below this module uses the scheduler. The rules come from the manual, and they accept every outcome that it
-//! allows, so they never choose a placement or walk a queue. Read the modules in the order `cluster`, `fit`, `order`,
+//! allows, so they never choose a placement or walk a queue. Read the modules in the order `cluster`, `amounts`, `fit`, `order`,
 //! `rights`, and then the properties in `starts`, `stops` and `rest`.
 
+pub(crate) mod amounts;
 pub(crate) mod cluster;
 pub(crate) mod finding;
 mod fit;
@@ -48,7 +49,7 @@ const RESERVATION_WAIT: Seconds = HOUR;
 /// A reservation that begins within this time is not lost to a change of shares.
 const IMMINENT: Seconds = 60;
 /// A reservation may keep its run first within its band from this long before it begins.
-const PINNING_TIME: Seconds = 120;
+const PINNING_TIME: Seconds = 900;
 /// A run that has moved to another pool may stay there for this long.
 const SETTLING_TIME: Seconds = 30;
 /// An elastic run is resized "just after a checkpoint" within this time of one.

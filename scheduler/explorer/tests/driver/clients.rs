@@ -1,9 +1,10 @@
 //! Turns the events of a case into commands, and tells the specification what each has changed.
 
-use super::provider::{VM_SIZE, name_machine, name_pool, size_for};
+use super::provider::{VM_SIZE, name_machine, name_pool};
 use super::{CaseDriver, to_wall};
 use crate::case::{BookedTarget, CaseAction, CaseSubmission, TEAM_NAMES};
-use crate::spec::cluster::{TinyBooking, TinyRun};
+use crate::spec::cluster::{PoolAccess, TinyBooking, TinyRun};
+use crate::spec::finding::BreachKind;
 use crate::spec::gpu_set::GpuSet;
 use crate::spec::{HOUR, Seconds};
 use tidegate_scheduler::Outcome;
@@ -17,8 +18,8 @@ use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE};
 use tidegate_scheduler::job::{Elasticity, Job};
 use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::policy::Gang;
-use tidegate_scheduler::resources::Need;
-use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
+use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey, TeamChange};
 use tidegate_scheduler::time::Millis;
 
 impl<'a> CaseDriver<'a> {
@@ -30,12 +31,14 @@ impl<'a> CaseDriver<'a> {
             CaseAction::Submit(ref submission) => self.submit(submission),
             CaseAction::Save { run } => self.save(run),
             CaseAction::Cancel { run } => {
-                let run = self.cluster.job(run).name.to_string();
-                self.request(ClientCommand::Cancel(RunSelector {
-                    workspace: DEFAULT_WORKSPACE.into(),
-                    run,
-                    element: None,
-                }));
+                self.request(ClientCommand::Cancel(self.select(run)));
+            }
+            CaseAction::Retry { run } => self.retry(run),
+            CaseAction::Leave { team } => {
+                let mut change = TeamChange::new(DEFAULT_WORKSPACE, "former");
+                change.add.push(self.add_user(2 * team));
+                self.request(ClientCommand::ChangeTeam(Box::new(change))).expect("the user exists");
+                self.former_members.insert(2 * team);
             }
             CaseAction::Wait(_) => {}
             CaseAction::TeamQuota { team, guarantee, limit, lends, a100s } => {
@@ -46,10 +49,10 @@ impl<'a> CaseDriver<'a> {
                 quota.a100_limit = a100s.or(quota.a100_limit);
                 self.send_team_quota(team);
             }
-            CaseAction::SpendBudget { team } => {
-                self.cluster.teams[team].has_spent_budget = true;
+            CaseAction::Budget { team, cpu_hours } => {
+                self.cluster.teams[team].budget = Some(cpu_hours * HOUR);
                 let holder = QuotaHolder::Team(TEAM_NAMES[team].to_owned());
-                let budget = Some(Budget { vcpu_hours: 0, period: Period::Month });
+                let budget = Some(Budget { vcpu_hours: cpu_hours, period: Period::Month });
                 self.send_allowance(
                     RunQuotaKey::new(DEFAULT_WORKSPACE, QuotaUnit::Vcpus, holder),
                     Allowance { budget, ..Allowance::default() },
@@ -70,6 +73,36 @@ impl<'a> CaseDriver<'a> {
         }
     }
 
+    fn select(&self, run: usize) -> RunSelector {
+        RunSelector {
+            workspace: DEFAULT_WORKSPACE.into(),
+            run: self.cluster.job(run).name.to_string(),
+            element: None,
+        }
+    }
+
+    /// Retries a run, and with it its descendants.
+    fn retry(&mut self, run: usize) {
+        if self.request(ClientCommand::Retry(self.select(run))).is_none() {
+            return;
+        }
+        self.check_entry(run, "retry");
+        for index in run..self.runs.len() {
+            let parent = self.cluster.job(index).parent;
+            self.cluster.runs[index].is_retried |= index == run || parent.is_some();
+        }
+    }
+
+    /// Checks that the owner of a run that has entered a queue by `way` may use its team and its pool.
+    fn check_entry(&mut self, run: usize, way: &'static str) {
+        let job = self.cluster.job(run);
+        if self.former_members.contains(&job.user)
+            || self.cluster.pools[job.home].access == PoolAccess::Foreign
+        {
+            self.record(self.cluster.report(BreachKind::ForbiddenEntry, run).with([way]));
+        }
+    }
+
     fn submit(&mut self, submission: &'a CaseSubmission) {
         let queued = self.cluster.now + submission.begin_after;
         let id = match self.request(ClientCommand::SubmitJob(Box::new(self.build_job(submission)))) {
@@ -86,18 +119,24 @@ impl<'a> CaseDriver<'a> {
             queued,
             waits_since: queued,
             has_checkpoint: false,
+            is_retried: false,
             served: 0,
             promise: None,
             reserved_since: None,
             reserved_start: None,
         });
         self.cluster.release_promises_for(run);
+        if id.is_some() {
+            self.check_entry(run, "submission");
+        }
     }
 
     fn build_job(&self, submission: &CaseSubmission) -> Job {
         let tiny = &submission.job;
-        let mut job =
-            Job::from(Submit::new(tiny.name, Need::Part(size_for(tiny.gpus_per_member)), ContentId([0; 32])));
+        let [vcpu, memory_gib] = tiny.amounts;
+        let gpu_milli = tiny.gpus_per_member * tiny.gpu_milli;
+        let need = Need::Part(Resources { vcpu, memory_mib: 1024 * u64::from(memory_gib), gpu_milli });
+        let mut job = Job::from(Submit::new(tiny.name, need, ContentId([0; 32])));
         let (submit, settings) = (&mut job.submit, &mut job.settings);
         submit.pool = Some(name_pool(tiny.home));
         submit.count = tiny.min_size * tiny.elements;
@@ -107,7 +146,11 @@ impl<'a> CaseDriver<'a> {
         submit.scheduling.gang = (tiny.max_size > 1).then(Gang::default);
         submit.scheduling.expected_time = tiny.time.map(Millis::seconds);
         submit.scheduling.protected = tiny.is_protected;
+        submit.scheduling.deadline = tiny.deadline.map(Millis::seconds);
         settings.owner = Some(format!("user{}", tiny.user));
+        settings.is_service = tiny.is_service;
+        settings.tree.parent = tiny.parent.map(|parent| self.cluster.job(parent).name.to_string());
+        settings.tree.has_own_priority = tiny.parent.is_some();
         settings.elasticity = (tiny.max_size > tiny.min_size).then(|| Elasticity::new(tiny.max_size));
         settings.crosses_bookings = tiny.crosses_bookings;
         settings.begin =
@@ -199,13 +242,19 @@ impl<'a> CaseDriver<'a> {
 
     /// Opens the first pool for personal bookings and creates `user`. Returns that user as a holder.
     fn allow_personal_booking(&mut self, user: usize) -> BookingHolder {
-        let (workspace, pool, name) = (DEFAULT_WORKSPACE.to_owned(), name_pool(0), format!("user{user}"));
+        let (workspace, pool) = (DEFAULT_WORKSPACE.to_owned(), name_pool(0));
         let (id, _) =
             self.state.pools().find(|(_, known)| known.settings.name == pool).expect("a case has a pool");
         let (mut options, day) = (Box::new(self.state.pool_options(id)), Millis::seconds(86_400));
         options.personal_bookings = Some(PersonalBookingLimits::new(u32::MAX, day, day));
         self.request(ClientCommand::SetPoolOptions { workspace, pool, options })
             .expect("the options are accepted");
+        BookingHolder::Users([self.add_user(user)].into())
+    }
+
+    /// Creates `user` unless it exists, and returns its name.
+    pub(super) fn add_user(&mut self, user: usize) -> String {
+        let name = format!("user{user}");
         if self.state.users().get(&name).is_none() {
             let (token, roles) = (ContentId([user as u8; 32]), Roles::default());
             let add = UserChange::Add {
@@ -218,7 +267,7 @@ impl<'a> CaseDriver<'a> {
             };
             self.request(ClientCommand::ChangeUser(add)).expect("the user is new");
         }
-        BookingHolder::Users([name].into())
+        name
     }
 
     pub(super) fn drop_ended_bookings(&mut self) {
@@ -233,7 +282,8 @@ impl<'a> CaseDriver<'a> {
     /// Performs a drain, a failure or an eviction. It has no effect on a VM that is not rented at the moment.
     fn take_out_of_service(&mut self, node: usize, action: &CaseAction) {
         let Some(id) = self.node_ids[node] else { return };
-        let (before, mut gpus) = (self.cluster.leaving, self.cluster.nodes[node].gpus);
+        let (before, mut gpus) =
+            (self.cluster.leaving, self.cluster.nodes[node].gpus | GpuSet::host_of(node));
         let reason = String::new();
         let command = match *action {
             CaseAction::FailGpu { device, .. } => {

@@ -48,6 +48,7 @@ fn classify(cause: StopCause) -> NoticeKind {
         StopCause::Relocated => NoticeKind::Move,
         StopCause::Shrinking => NoticeKind::Shrink,
         StopCause::Growing => NoticeKind::Grow,
+        StopCause::Postponed => NoticeKind::Postpone,
         _ => NoticeKind::Other,
     }
 }
@@ -109,8 +110,12 @@ impl CaseDriver<'_> {
     fn list_units(&self, before: &TinyCluster, changes: &Changes) -> Vec<RunningUnit> {
         let mut units: Vec<RunningUnit> = Vec::new();
         for (fence, attempt) in self.state.attempts() {
-            let (id, gpus) =
-                (self.identify_unit(fence, attempt), self.to_gpu_set(attempt.node, attempt.devices));
+            let id = self.identify_unit(fence, attempt);
+            let mut gpus = self.to_gpu_set(attempt.node, attempt.devices);
+            if attempt.devices.is_empty() {
+                gpus = GpuSet::host_of(self.find_node(attempt.node));
+            }
+            let taken = [attempt.resources.vcpu, (attempt.resources.memory_mib / 1024) as u32];
             if units.last().is_none_or(|unit| unit.id != id) {
                 let old = before.units.iter().find(|unit| unit.id == id);
                 let (started, saved, notice) =
@@ -123,6 +128,7 @@ impl CaseDriver<'_> {
                     started,
                     saved,
                     notice,
+                    taken: attempt.loan.is_some().then_some(taken),
                 });
             }
             units.last_mut().into_iter().for_each(|unit| unit.members.push(gpus));

@@ -1,21 +1,23 @@
 //! Creates a case's pools and machines, and plays the provider of its VMs, which boot and vanish at once.
 
 use super::CaseDriver;
-use crate::case::CaseSupply;
-
-use crate::spec::cluster::{TinyBackfill, TinyOrder};
+use crate::case::{CaseSupply, TEAM_NAMES};
+use crate::spec::amounts::{SHARE_OF_GPU, WHOLE};
+use crate::spec::cluster::{PoolAccess, TinyBackfill, TinyOrder};
 use crate::spec::gpu_set::GpuSet;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::{ClientCommand, Command, Observation, PoolSettings, QueueOrder};
 use tidegate_scheduler::gpu_record::{GpuHealth, GpuRecord};
 use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE, NodeId};
 use tidegate_scheduler::machine::{Admits, JoinToken, JoiningMachine, Labels};
-use tidegate_scheduler::policy::{Backfill, PoolOptions, Preemption};
-use tidegate_scheduler::resources::{Resources, VmSize};
+use tidegate_scheduler::policy::{Backfill, GuaranteeBasis, PoolOptions, Preemption};
+use tidegate_scheduler::resources::{Resources, Tier, VmSize};
+use tidegate_scheduler::run_quota::TeamChange;
 use tidegate_scheduler::state::apply::Changes;
 use tidegate_scheduler::time::{Millis, WallMicros};
 
 pub(super) const VM_SIZE: &str = "gpus";
+const FOREIGN_TEAM: &str = "foreign";
 
 pub(super) fn name_pool(pool: usize) -> String {
     format!("p{}", pool + 1)
@@ -25,9 +27,10 @@ pub(super) fn name_machine(node: usize) -> String {
     format!("m{}", node + 1)
 }
 
-/// Returns `gpus` GPUs with their share of CPUs and memory, so that GPUs are the only resource that can run out.
-pub(super) fn size_for(gpus: u32) -> Resources {
-    Resources { vcpu: 4 * gpus, memory_mib: 4096 * u64::from(gpus), gpu_milli: 1000 * gpus }
+/// Returns `gpus` GPUs with their share of CPUs and memory, as a node has them.
+fn size_for(gpus: u32) -> Resources {
+    let share = SHARE_OF_GPU * gpus;
+    Resources { vcpu: share, memory_mib: 1024 * u64::from(share), gpu_milli: WHOLE * gpus }
 }
 
 impl CaseDriver<'_> {
@@ -45,6 +48,9 @@ impl CaseDriver<'_> {
             let mut options = Box::<PoolOptions>::default();
             options.yield_after = rules.yield_after.map(Millis::seconds);
             options.defragments = rules.defragments;
+            if rules.guarantees_devices {
+                options.guarantees = GuaranteeBasis::Devices;
+            }
             options.short_first = rules.short_first;
             options.fallback_after = Millis::seconds(rules.fallback_after);
             if !options.is_empty() {
@@ -59,8 +65,20 @@ impl CaseDriver<'_> {
                 self.join_machines(pool);
             }
         }
+        if self.cluster.pools.iter().any(|pool| pool.access == PoolAccess::Foreign) {
+            self.declare_teams();
+        }
         if self.case.supplies.contains(&CaseSupply::FixedVms) {
             self.plan_until_quiet();
+        }
+    }
+
+    /// Closes the team of the foreign pools. Only declared teams can be named then, so it also declares the others.
+    fn declare_teams(&mut self) {
+        for name in TEAM_NAMES.into_iter().chain([FOREIGN_TEAM]) {
+            let mut change = TeamChange::new(DEFAULT_WORKSPACE, name);
+            change.is_closed = Some(name == FOREIGN_TEAM);
+            self.request(ClientCommand::ChangeTeam(Box::new(change))).expect("the team is accepted");
         }
     }
 
@@ -90,7 +108,15 @@ impl CaseDriver<'_> {
         };
         settings.policy.min_run_time = Millis::seconds(rules.min_run_time);
         if pool == 0 {
-            settings.policy.fallbacks = (1..self.cluster.pools.len()).map(name_pool).collect();
+            let is_fallback = |other: &usize| self.cluster.pools[*other].access == PoolAccess::Fallback;
+            settings.policy.fallbacks =
+                (1..self.cluster.pools.len()).filter(is_fallback).map(name_pool).collect();
+        }
+        if rules.is_spot {
+            settings.tier = Tier::LowPriority;
+        }
+        if rules.access == PoolAccess::Foreign {
+            settings.team = Some(FOREIGN_TEAM.to_owned());
         }
         settings
     }
@@ -139,7 +165,7 @@ impl CaseDriver<'_> {
         for id in &changes.release {
             // A new VM inherits nothing from the one that it replaces.
             let node = self.find_node(*id);
-            let gpus = self.cluster.nodes[node].gpus;
+            let gpus = GpuSet::all_of(node);
             self.node_ids[node] = None;
             for set in [&mut self.unhealthy, &mut self.cluster.out_of_service, &mut self.cluster.leaving] {
                 *set = *set - gpus;

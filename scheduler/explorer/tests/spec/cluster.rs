@@ -1,6 +1,7 @@
 //! Everything that the rules know about a cluster at one moment. Pools, nodes, runs and teams are indexes.
 
 use super::Seconds;
+use super::amounts::HostAmounts;
 use super::gpu_set::GpuSet;
 
 pub(crate) const TEAMS: usize = 3;
@@ -8,7 +9,7 @@ pub(crate) const TEAMS: usize = 3;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TinyCluster {
     pub(crate) now: Seconds,
-    /// The other pools are the fallbacks of the first, in order.
+    /// The other pools are by default the fallbacks of the first, in order.
     pub(crate) pools: Vec<TinyPool>,
     pub(crate) nodes: Vec<TinyNode>,
     /// All other GPUs are A100s.
@@ -24,6 +25,8 @@ pub(crate) struct TinyCluster {
     pub(crate) runs: Vec<TinyRun>,
     /// What is on the nodes, in order of start.
     pub(crate) units: Vec<RunningUnit>,
+    /// Whether any job of the case is not [plain](TinyJob::is_plain), so that CPUs or memory can run out before GPUs do.
+    pub(crate) has_uneven_jobs: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,6 +42,21 @@ pub(crate) struct TinyPool {
     pub(crate) defragments: bool,
     pub(crate) short_first: bool,
     pub(crate) fallback_after: Seconds,
+    pub(crate) guarantees_devices: bool,
+    /// Whether the VMs are of low priority, so that runs with a deadline may leave them for any other pool.
+    pub(crate) is_spot: bool,
+    pub(crate) access: PoolAccess,
+}
+
+/// How runs get into a pool other than the first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum PoolAccess {
+    #[default]
+    Fallback,
+    /// The pool is no fallback, but everyone may use it.
+    Open,
+    /// The pool is no fallback, and belongs to a team that has none of the case's users.
+    Foreign,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,8 +88,15 @@ pub(crate) struct TeamQuota {
     pub(crate) limit: Option<u32>,
     pub(crate) lending_limit: Option<u32>,
     pub(crate) a100_limit: Option<u32>,
-    /// Whether the team has used up its budget for the month.
-    pub(crate) has_spent_budget: bool,
+    /// The team's budget for the month in seconds of one CPU, and what it has used since it got one.
+    pub(crate) budget: Option<u64>,
+    pub(crate) spent: u64,
+}
+
+impl TeamQuota {
+    pub(crate) fn has_spent_budget(&self) -> bool {
+        self.budget.is_some_and(|budget| self.spent >= budget)
+    }
 }
 
 /// The limits that each user has separately.
@@ -111,7 +136,12 @@ pub(crate) struct TinyJob {
     pub(crate) user: usize,
     /// The priority band, from 0 for low to 2 for high. All runs of a band have the same priority.
     pub(crate) band: u8,
+    /// The number of places of a member, which is 1 for a fraction and for a run without GPUs.
     pub(crate) gpus_per_member: u32,
+    /// The thousandths that a member needs of each of its GPUs.
+    pub(crate) gpu_milli: u32,
+    /// The CPUs and memory of a member.
+    pub(crate) amounts: HostAmounts,
     /// The number of members that start together. It is less than `max_size` if the run is elastic.
     pub(crate) min_size: u32,
     pub(crate) max_size: u32,
@@ -127,6 +157,11 @@ pub(crate) struct TinyJob {
     pub(crate) names_model: bool,
     pub(crate) needs_one_model: bool,
     pub(crate) needs_distinct_nodes: bool,
+    /// Whether the run is an instance of a deployment, which the scheduler knows never to end.
+    pub(crate) is_service: bool,
+    /// The run that waits for this one, and lends it its resources.
+    pub(crate) parent: Option<usize>,
+    pub(crate) deadline: Option<Seconds>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -140,6 +175,8 @@ pub(crate) struct TinyRun {
     /// The last time at which the run was queued, started, stopped or moved to another pool.
     pub(crate) waits_since: Seconds,
     pub(crate) has_checkpoint: bool,
+    /// Whether the run was retried, after which it may count as old or as new.
+    pub(crate) is_retried: bool,
     /// The time that the run has spent in interrupted attempts.
     pub(crate) served: Seconds,
     pub(crate) promise: Option<StartPromise>,
@@ -178,6 +215,8 @@ pub(crate) struct RunningUnit {
     /// The time of the last checkpoint since the start.
     pub(crate) saved: Option<Seconds>,
     pub(crate) notice: Option<UnitNotice>,
+    /// The CPUs and memory that the unit has taken from its node, if it runs on a loan.
+    pub(crate) taken: Option<HostAmounts>,
 }
 
 /// The request to a unit to stop.
@@ -199,6 +238,8 @@ pub(crate) enum NoticeKind {
     Move,
     Shrink,
     Grow,
+    /// The run is ahead of its deadline, and returns to low-priority VMs.
+    Postpone,
     /// A cause for which no case gives an occasion.
     Other,
 }
@@ -263,7 +304,15 @@ impl TinyCluster {
     pub(super) fn with_start(&self, run: usize, gpus: GpuSet) -> TinyCluster {
         let mut cluster = self.clone();
         let (members, started) = (vec![gpus], self.now);
-        cluster.units.push(RunningUnit { id: u64::MAX, run, members, started, saved: None, notice: None });
+        cluster.units.push(RunningUnit {
+            id: u64::MAX,
+            run,
+            members,
+            started,
+            saved: None,
+            notice: None,
+            taken: None,
+        });
         cluster
     }
 
@@ -272,6 +321,20 @@ impl TinyCluster {
         let mut cluster = self.clone();
         cluster.runs[run].pool = pool;
         cluster
+    }
+
+    /// Lets time pass until `time`, and charges the budgets for it. Returns whether one of them has run out.
+    pub(crate) fn spend_until(&mut self, time: Seconds) -> bool {
+        let before = self.teams.map(|quota| quota.has_spent_budget());
+        for unit in &self.units {
+            let job = &self.runs[unit.run].job;
+            let [cpus, _] = unit.taken.unwrap_or(job.amounts);
+            if self.teams[job.team].budget.is_some() {
+                self.teams[job.team].spent += u64::from(cpus * unit.size()) * (time - self.now);
+            }
+        }
+        self.now = time;
+        before != self.teams.map(|quota| quota.has_spent_budget())
     }
 
     /// Returns the cluster at a later time, if nothing starts or is stopped until then.

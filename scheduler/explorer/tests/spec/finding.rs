@@ -1,4 +1,4 @@
-//! The ways in which a scheduler can break the ten properties, and the facts that tell such failures apart.
+//! The ways in which a scheduler can break the twelve properties, and the facts that tell such failures apart.
 
 use super::cluster::{NoticeKind, TinyBackfill, TinyCluster, TinyOrder};
 use super::{RuleReading, Seconds};
@@ -28,6 +28,9 @@ pub(crate) enum BreachKind {
     Restless,
     InertRuleMatters,
     WrongNever,
+    ForbiddenEntry,
+    YieldWithoutRestart,
+    IdleInVain,
 }
 
 impl BreachKind {
@@ -59,6 +62,11 @@ impl BreachKind {
             BreachKind::Restless => (8, "never comes to rest"),
             BreachKind::InertRuleMatters => (9, "is treated differently under a rule that cannot bind"),
             BreachKind::WrongNever => (10, "is told that it can never start, although it can"),
+            BreachKind::ForbiddenEntry => {
+                (1, "enters a queue with a team or a pool that its owner may not use")
+            }
+            BreachKind::YieldWithoutRestart => (11, "yields although it cannot start again"),
+            BreachKind::IdleInVain => (12, "waits beside idle resources, for a run whose start cannot come"),
         }
     }
 }
@@ -109,6 +117,7 @@ impl NoticeKind {
             NoticeKind::Move => "move",
             NoticeKind::Shrink => "shrink",
             NoticeKind::Grow => "grow",
+            NoticeKind::Postpone => "postpone",
             NoticeKind::Other => "other",
         }
     }
@@ -127,6 +136,12 @@ impl TinyCluster {
             .with_if(job.max_size > job.min_size, "elastic")
             .with_if(job.elements > 1, "array")
             .with_if(job.is_protected, "protected")
+            .with_if(self.has_uneven_jobs, "uneven")
+            .with_if(self.runs.iter().any(|run| run.job.parent.is_some()), "children")
+            .with_if(self.runs.iter().any(|run| run.job.deadline.is_some()), "deadline")
+            .with_if(self.runs.iter().any(|run| run.job.is_service), "service")
+            .with_if(self.runs.iter().any(|run| run.is_retried), "retry")
+            .with_if(self.pool_of(run).guarantees_devices, "devices")
             .with_if(job.needs_one_model, "one-model")
             .with_if(self.is_holder(run), "holder")
             .with_if(self.is_guaranteed(run, self.count_needed(run)), "owner")

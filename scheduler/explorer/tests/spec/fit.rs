@@ -1,6 +1,7 @@
 //! Where a run may start: the rules of capacity, health, models, bookings and quota.
 
-use super::cluster::{RunningUnit, TEAMS, TinyBooking, TinyCluster};
+use super::amounts::WHOLE;
+use super::cluster::{RunningUnit, TEAMS, TinyBooking, TinyCluster, TinyJob};
 use super::gpu_set::GpuSet;
 use super::{DAY, RuleReading};
 
@@ -12,8 +13,7 @@ impl TinyCluster {
         size: u32,
         reading: RuleReading,
     ) -> impl Iterator<Item = GpuSet> {
-        let free = self.gpus_of_pool(self.runs[run].pool) - self.held_by(|_| true);
-        let sets = free.list_subsets(size * self.job(run).gpus_per_member);
+        let sets = self.find_free(run).list_subsets(size * self.job(run).gpus_per_member);
         sets.filter(move |gpus| self.find_barrier(run, *gpus, reading).is_none())
     }
 
@@ -36,7 +36,7 @@ impl TinyCluster {
         gpus: GpuSet,
         reading: RuleReading,
     ) -> Option<&'static str> {
-        if !(self.gpus_of_pool(self.runs[run].pool) - self.held_by(|_| true)).contains(gpus) {
+        if !self.find_free(run).contains(gpus) || !self.has_amounts_for(run, gpus) {
             Some("capacity")
         } else if gpus.overlaps(self.out_of_service) {
             Some("health")
@@ -120,16 +120,21 @@ impl TinyCluster {
         let job = self.job(run);
         let exceeds =
             |limit: Option<u32>, held: u32, more: u32| more > 0 && limit.is_some_and(|max| held + more > max);
-        let of_team = self.held_by(|other| other.team == job.team);
-        let of_user = self.held_by(|other| other.user == job.user);
+        let exceeds_gpus = |limit: Option<u32>, within: GpuSet, selects: &dyn Fn(&TinyJob) -> bool| {
+            limit.is_some_and(|max| {
+                exceeds(Some(max * WHOLE), self.sum_held(within, selects), job.measure(gpus & within))
+            })
+        };
         let running = self.units.iter().filter(|unit| self.job(unit.run).user == job.user).count() as u32;
         let quota = &self.teams[job.team];
-        quota.has_spent_budget
-            || exceeds(quota.limit, of_team.count(), gpus.count())
-            || exceeds(quota.a100_limit, (of_team - self.v100s).count(), (gpus - self.v100s).count())
-            || exceeds(self.user_quota.gpus, of_user.count(), gpus.count())
+        quota.has_spent_budget()
+            || exceeds_gpus(quota.limit, GpuSet::ALL, &|other| other.team == job.team)
+            || exceeds_gpus(quota.a100_limit, GpuSet::ALL - self.v100s, &|other| other.team == job.team)
+            || exceeds_gpus(self.user_quota.gpus, GpuSet::ALL, &|other| other.user == job.user)
             || exceeds(self.user_quota.runs, running, 1)
-            || (!self.is_guaranteed(run, gpus.count()) && self.takes_unlent_gpus(run, gpus, reading))
+            || (job.has_gpus()
+                && !self.is_guaranteed(run, gpus.count())
+                && self.takes_unlent_gpus(run, gpus, reading))
     }
 
     /// Returns whether a start would leave too few GPUs for what other teams own, do not use and do not lend.
@@ -137,7 +142,7 @@ impl TinyCluster {
         let count_unlent = |team: usize| {
             let quota = &self.teams[team];
             let unlent = quota.lending_limit.map_or(0, |lent| quota.guarantee.saturating_sub(lent));
-            unlent.saturating_sub(self.held_by(|job| job.team == team).count())
+            unlent.saturating_sub((self.held_by(|job| job.team == team) - GpuSet::HOSTS).count())
         };
         let unlent: u32 = (0..TEAMS).filter(|team| *team != self.job(run).team).map(count_unlent).sum();
         let in_service = self.nodes.iter().map(|node| node.gpus).collect::<GpuSet>() - self.out_of_service;
@@ -153,15 +158,18 @@ impl TinyCluster {
         unlent > 0 && (in_service - taken).count() < unlent + gpus.count()
     }
 
-    /// Returns whether the team of `run` stays within its guarantee if it gets `more` GPUs.
+    /// Returns whether the team of `run` stays within its guarantee if it gets `more` GPUs. Where devices are
+    /// guaranteed, a fraction needs a whole one.
     pub(super) fn is_guaranteed(&self, run: usize, more: u32) -> bool {
-        let team = self.job(run).team;
-        self.held_by(|job| job.team == team).count() + more <= self.teams[team].guarantee
+        let job = self.job(run);
+        let each = if self.pool_of(run).guarantees_devices { WHOLE } else { job.gpu_milli };
+        let guarantee = self.teams[job.team].guarantee * WHOLE;
+        job.has_gpus() && guarantee > 0 && self.sum_occupied(job.team, |_| true) + more * each <= guarantee
     }
 
     /// Returns whether quota alone would keep `run` waiting, even if all GPUs of its pool were free.
     pub(super) fn is_at_limit(&self, run: usize, reading: RuleReading) -> bool {
-        let usable = self.gpus_of_pool(self.runs[run].pool) - self.out_of_service;
+        let usable = self.list_places(run) - self.out_of_service;
         let mut sets =
             usable.list_subsets(self.count_needed(run)).filter(|gpus| self.suits(run, *gpus)).peekable();
         sets.peek().is_some() && sets.all(|gpus| self.exceeds_quota(run, gpus, reading))

@@ -1,21 +1,32 @@
-//! A set of a small cluster's GPUs, as a bit mask.
+//! A set of a small cluster's GPUs, as a bit mask. A run without GPUs has the *host* of a node in their place.
 
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};
 
 pub(crate) const GPUS_PER_NODE: u32 = 4;
 pub(crate) const MAX_NODES: usize = 8;
+const FIRST_HOST: u32 = MAX_NODES as u32 * GPUS_PER_NODE;
 
-/// Device `d` of node `n` is bit `4 * n + d`.
+/// Device `d` of node `n` is bit `4 * n + d`, and the host of that node is bit `32 + n`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GpuSet(u32);
+pub(crate) struct GpuSet(u64);
 
 impl GpuSet {
     pub(crate) const NONE: GpuSet = GpuSet(0);
-    pub(crate) const ALL: GpuSet = GpuSet(u32::MAX);
+    pub(crate) const ALL: GpuSet = GpuSet(u64::MAX);
+    pub(crate) const HOSTS: GpuSet = GpuSet(u64::MAX << FIRST_HOST);
 
     pub(crate) fn on_node(node: usize, devices: impl IntoIterator<Item = u32>) -> GpuSet {
         devices.into_iter().map(|device| GpuSet(1 << (node as u32 * GPUS_PER_NODE + device))).collect()
+    }
+
+    pub(crate) fn host_of(node: usize) -> GpuSet {
+        GpuSet(1 << (FIRST_HOST + node as u32))
+    }
+
+    /// Returns the host and all devices of a node.
+    pub(crate) fn all_of(node: usize) -> GpuSet {
+        GpuSet::on_node(node, 0..GPUS_PER_NODE) | GpuSet::host_of(node)
     }
 
     pub(crate) fn count(self) -> u32 {
@@ -74,8 +85,11 @@ impl FromIterator<GpuSet> for GpuSet {
 
 impl fmt::Display for GpuSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bits = (0..u32::BITS).filter(|bit| self.0 >> bit & 1 == 1);
-        let names = bits.map(|bit| format!("m{}.{}", bit / GPUS_PER_NODE + 1, bit % GPUS_PER_NODE));
+        let bits = (0..u64::BITS).filter(|bit| self.0 >> bit & 1 == 1);
+        let names = bits.map(|bit| match bit.checked_sub(FIRST_HOST) {
+            Some(node) => format!("m{}", node + 1),
+            None => format!("m{}.{}", bit / GPUS_PER_NODE + 1, bit % GPUS_PER_NODE),
+        });
         f.write_str(&names.collect::<Vec<_>>().join(" "))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The order is partial. Shares depend on a week of history, so either of two people may be ahead within a band.
 
-use super::cluster::{TinyBackfill, TinyCluster, TinyOrder};
+use super::cluster::{RunningUnit, TinyBackfill, TinyCluster, TinyOrder};
 use super::gpu_set::GpuSet;
 use super::{PINNING_TIME, RESERVATION_WAIT, RuleReading, Seconds};
 
@@ -25,6 +25,7 @@ impl TinyCluster {
             && (first < second || self.pool_of(first).order != TinyOrder::Strict);
         let goes_first =
             if self.pool_of(first).short_first { self.is_surely_shorter(first, second) } else { is_older };
+        let goes_first = goes_first && !one.is_retried && !other.is_retried;
         let is_ahead_in_queue =
             one.job.band > other.job.band || (one.job.band == other.job.band && has_same_share && goes_first);
         self.is_ahead_given(first, second, is_ahead_in_queue)
@@ -123,13 +124,14 @@ impl TinyCluster {
         after: &TinyCluster,
         is_anywhere: bool,
     ) -> StartEffect {
+        let contested = self.widen_to_rivalry(gpus);
         let usable = || -> GpuSet {
             let unbooked =
                 self.emptied().forecast(rival, RuleReading::May).map_or(GpuSet::NONE, |(_, gpus)| gpus);
             unbooked | self.booked_for(rival)
         };
         // The scheduler may keep any suitable GPUs for a run to which it owes a start.
-        if self.runs[rival].promise.is_some() && gpus.overlaps(usable()) {
+        if self.runs[rival].promise.is_some() && contested.overlaps(usable()) {
             return StartEffect::Delays;
         }
         let is_at_limit = self.is_at_limit(rival, RuleReading::May);
@@ -156,10 +158,12 @@ impl TinyCluster {
             }
             // A holder also keeps its earliest start within its booking, in case it loses an earlier one elsewhere.
             Some(_) if gpus.overlaps(self.booked_for(rival)) => StartEffect::MayCollide,
-            Some((_, reserved)) if gpus.overlaps(if is_anywhere { usable() } else { reserved }) => {
+            Some((_, reserved)) if contested.overlaps(if is_anywhere { usable() } else { reserved }) => {
                 StartEffect::MayCollide
             }
-            None if self.collects_gpus(rival) && (gpus.overlaps(usable()) || (is_at_limit && is_own)) => {
+            None if self.collects_gpus(rival)
+                && (contested.overlaps(usable()) || (is_at_limit && is_own)) =>
+            {
                 StartEffect::Delays
             }
             Some(_) | None => StartEffect::Harmless,
@@ -169,8 +173,19 @@ impl TinyCluster {
 
     /// Returns whether GPUs are reserved for `run` as they become free, although its start is unknown.
     fn collects_gpus(&self, run: usize) -> bool {
-        self.runs[run].queued + RESERVATION_WAIT <= self.now
+        let is_due = self.runs[run].queued + RESERVATION_WAIT <= self.now
             || self.is_guaranteed(run, self.count_needed(run))
-            || self.is_holder(run)
+            || self.is_holder(run);
+        is_due && !self.waits_for_service(run)
+    }
+
+    /// Returns whether `run` could start only after the end of a deployment, which never comes.
+    pub(super) fn waits_for_service(&self, run: usize) -> bool {
+        let is_service = |unit: &RunningUnit| self.job(unit.run).is_service && unit.notice.is_none();
+        if !self.units.iter().any(is_service) {
+            return false;
+        }
+        let lasting = TinyCluster { bookings: Vec::new(), ..self.without(|unit| !is_service(unit)) };
+        !self.is_holder(run) && !lasting.fits(run, RuleReading::May)
     }
 }

@@ -1,7 +1,7 @@
-//! The properties of a cluster at rest, where nothing is stopping and the scheduler has no more to decide: 6, 10, and
+//! The properties of a cluster at rest, where nothing is stopping and the scheduler has no more to decide: 6, 10, 12, and
 //! the promises of 4 and 8.
 
-use super::cluster::{NoticeKind, RunningUnit, TinyBackfill, TinyBooking, TinyCluster, TinyRun};
+use super::cluster::{NoticeKind, PoolAccess, RunningUnit, TinyBackfill, TinyBooking, TinyCluster, TinyRun};
 use super::finding::{BreachKind, PropertyBreach};
 use super::gpu_set::GpuSet;
 use super::order::StartEffect;
@@ -90,7 +90,9 @@ impl TinyCluster {
         let options: Vec<_> =
             self.units.iter().map(|unit| self.list_ways(unit, run, size, RuleReading::Must)).collect();
         let mut chance = StartChance::None;
-        for ways in list_selections(&options).iter().filter(|ways| self.respects_guarantees(ways, run, size))
+        for ways in list_selections(&options)
+            .iter()
+            .filter(|ways| self.respects_guarantees(ways, run, size, RuleReading::Must))
         {
             for outcome in self.list_outcomes(ways, run, size, RuleReading::Must) {
                 let effect = self.rate_start(run, outcome.gpus, &outcome.cluster);
@@ -119,7 +121,8 @@ impl TinyCluster {
         };
         let is_of_other_owner = |team: usize| team != self.job(run).team && self.teams[team].guarantee > 0;
         let shape = |run: usize| (self.job(run).user, self.job(run).gpus_per_member, self.job(run).min_size);
-        self.report(BreachKind::CouldStart, run)
+        let is_in_vain = ways.is_empty() && self.list_waiting().any(|rival| self.waits_for_service(rival));
+        self.report(if is_in_vain { BreachKind::IdleInVain } else { BreachKind::CouldStart }, run)
             .with_if(
                 self.list_waiting().any(|rival| rival != run && shape(rival) == shape(run)),
                 "equal-rival",
@@ -156,7 +159,11 @@ impl TinyCluster {
         let delay = self.pools[0].fallback_after.max(if pool == job.home { 0 } else { SETTLING_TIME });
         let is_due =
             job.home == 0 && self.now >= waits_since + delay && self.units.iter().all(|unit| unit.run != run);
-        (0..self.pools.len()).filter(move |other| is_due && *other != pool)
+        // A run with a deadline waits for low-priority VMs while it is on schedule.
+        let is_due = is_due && job.deadline.is_none();
+        (0..self.pools.len()).filter(move |other| {
+            is_due && *other != pool && self.pools[*other].access == PoolAccess::Fallback
+        })
     }
 
     /// Returns whether the waiting `run` starts once all units and bookings have ended.

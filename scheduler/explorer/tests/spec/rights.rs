@@ -1,5 +1,6 @@
 //! Who may stop whom, and what the cluster looks like after a set of stops.
 
+use super::amounts::WHOLE;
 use super::cluster::{NoticeKind, RunningUnit, TEAMS, TinyCluster, TinyNode, TinyOrder};
 use super::gpu_set::GpuSet;
 use super::{DAY, FRESH_FOR_RESIZE, RuleReading, SHRINK_WAIT, Seconds};
@@ -67,6 +68,7 @@ impl TinyCluster {
         if !uses_booking
             && victim.has_checkpoint
             && !victim.job.is_protected
+            && self.is_interruptible(unit, reading)
             && victim.job.band <= self.job(run).band
         {
             if self.may_yield(unit, run, reading) {
@@ -89,25 +91,78 @@ impl TinyCluster {
     ) -> bool {
         let (job, victim, pool) = (self.job(run), self.job(unit.run), self.pool_of(run));
         let is_of_other_team = victim.team != job.team;
-        let reclaims = is_of_other_team && self.is_guaranteed(run, size * job.gpus_per_member);
+        if self.reclaims_share(unit, run, size, reading) {
+            return true;
+        }
+        // A run without GPUs does not preempt its own team's runs within the guarantee.
+        let is_covered = self.weigh_member(unit) * unit.size() > self.count_borrowed(victim.team);
+        if !job.has_gpus() && !is_of_other_team && self.teams[job.team].guarantee > 0 && is_covered {
+            return false;
+        }
+
+        let reclaims =
+            is_of_other_team && victim.has_gpus() && self.is_guaranteed(run, size * job.gpus_per_member);
         let wins_by_band = pool.preempts_by_band && victim.band < job.band;
         let may_win_by_share = pool.preempts_by_share && victim.band == job.band && is_of_other_team;
         let wins = reclaims || wins_by_band || (may_win_by_share && reading == RuleReading::May);
         wins && !self.is_protected(unit)
     }
 
+    /// Returns whether `run` may preempt `unit` for the CPUs and memory that come with its team's guaranteed devices. A unit
+    /// that has GPUs must give way only if its node lacks them.
+    pub(super) fn reclaims_share(
+        &self,
+        unit: &RunningUnit,
+        run: usize,
+        size: u32,
+        reading: RuleReading,
+    ) -> bool {
+        let (job, victim) = (self.job(run), self.job(unit.run));
+        let has_right = self.pool_of(run).guarantees_devices
+            && victim.team != job.team
+            && job.is_within_share()
+            && !victim.is_within_share()
+            && self.is_guaranteed(run, size * job.gpus_per_member);
+        if !has_right || !victim.has_gpus() {
+            return has_right;
+        }
+
+        let members = if reading == RuleReading::May { size } else { 1 };
+        (0..self.nodes.len()).filter(|node| unit.gpus().overlaps(self.nodes[*node].gpus)).any(|node| {
+            let is_large = self.nodes[node].gpus.count() >= job.gpus_per_member;
+            is_large
+                && self
+                    .find_free_amounts(node)
+                    .iter()
+                    .zip(job.amounts)
+                    .any(|(free, each)| *free < members * each)
+        })
+    }
+
+    /// Deployments, runs with a deadline or with unfinished children, and borrowers neither yield nor move.
+    fn is_interruptible(&self, unit: &RunningUnit, reading: RuleReading) -> bool {
+        let job = self.job(unit.run);
+        let is_open =
+            |run: usize| self.runs[run].pending > 0 || self.units.iter().any(|other| other.run == run);
+        let has_children =
+            (0..self.runs.len()).any(|run| self.job(run).parent == Some(unit.run) && is_open(run));
+        let has_loan = unit.taken.is_some() && reading == RuleReading::Must;
+        !job.is_service && job.deadline.is_none() && !has_children && !has_loan
+    }
+
     /// Returns whether `preemptible: false` protects `unit`. Where teams own GPUs, it does so only within the guarantee,
     /// which covers a team's oldest units.
     fn is_protected(&self, unit: &RunningUnit) -> bool {
         let job = self.job(unit.run);
-        let older =
-            self.units.iter().take_while(|other| other.id != unit.id).filter(|other| other.notice.is_none());
-        let held: u32 = older
-            .filter(|other| self.job(other.run).team == job.team)
-            .map(|other| other.gpus().count())
-            .sum();
+        if !job.is_protected {
+            return false;
+        }
+        let older = Vec::from_iter(self.units.iter().map(|other| other.id).take_while(|id| *id != unit.id));
+        let held = self.sum_occupied(job.team, |other| {
+            other.id == unit.id || (older.contains(&other.id) && other.notice.is_none())
+        });
         let has_owners = self.teams.iter().any(|quota| quota.guarantee > 0);
-        job.is_protected && (!has_owners || held + unit.gpus().count() <= self.teams[job.team].guarantee)
+        !has_owners || !job.has_gpus() || held <= self.teams[job.team].guarantee * WHOLE
     }
 
     /// An elastic run that saves checkpoints shrinks at its next one, or after a bounded wait. Others shrink at once.
@@ -140,21 +195,23 @@ impl TinyCluster {
         let is_due = ran >= turn
             && self.now <= saved + (turn / 60).clamp(2, 60)
             && find_level(waiting.served) < find_level(self.runs[unit.run].served + ran);
+        // Property 11 judges the restart of a unit that has yielded.
         is_due
-            && self.can_restart(unit, reading)
+            && (reading == RuleReading::May || self.can_restart(unit, reading))
             && match reading {
                 // A yield does not pay if most of its GPUs would stand idle for days.
                 RuleReading::May => {
                     let is_endless =
                         waiting.job.time.is_some_and(|time| time > DAY) && !waiting.has_checkpoint;
-                    !is_endless || unit.gpus().count() <= 2 * self.count_needed(run)
+                    !is_endless || self.has_uneven_jobs || unit.gpus().count() <= 2 * self.count_needed(run)
                 }
                 // Between two people the shares decide, for a run with a time the scheduler weighs the cost, and a pool that
                 // can grow lets no run yield.
                 RuleReading::Must => {
                     let is_own = waiting.job.user == self.job(unit.run).user;
                     let is_idle = |node: &TinyNode| {
-                        node.pool == waiting.pool && !node.gpus.overlaps(self.held_by(|_| true))
+                        node.pool == waiting.pool
+                            && !self.widen_to_rivalry(node.gpus).overlaps(self.held_by(|_| true))
                     };
                     let may_grow = self.pool_of(run).is_rented && self.nodes.iter().any(is_idle);
                     !may_grow
@@ -166,7 +223,7 @@ impl TinyCluster {
 
     /// Returns whether quota lets `unit` start again once all other runs have ended. The scheduler need not look beyond the
     /// GPUs that the unit has.
-    fn can_restart(&self, unit: &RunningUnit, reading: RuleReading) -> bool {
+    pub(super) fn can_restart(&self, unit: &RunningUnit, reading: RuleReading) -> bool {
         let empty = self.without(|_| true);
         let gpus = unit.members.iter().copied().take(self.job(unit.run).min_size as usize).collect();
         match reading {
@@ -177,33 +234,40 @@ impl TinyCluster {
 
     /// Returns whether every other team keeps its guarantee. A unit cannot stop in part, so an owner that reclaims may
     /// take one unit or member more than a team has borrowed.
-    pub(super) fn respects_guarantees(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
+    pub(super) fn respects_guarantees(
+        &self,
+        ways: &[GivingWay<'_>],
+        run: usize,
+        size: u32,
+        reading: RuleReading,
+    ) -> bool {
         let is_owner = self.is_guaranteed(run, size * self.job(run).gpus_per_member);
         (0..TEAMS).filter(|team| *team != self.job(run).team).all(|team| {
-            let (mut lost, mut largest) = (0, 0);
-            for way in ways
-                .iter()
-                .filter(|way| self.job(way.unit.run).team == team && way.kind != NoticeKind::Booking)
-            {
-                let per_member = self.job(way.unit.run).gpus_per_member;
+            let (mut lost, mut largest, mut recalled) = (0, 0, 0);
+            for way in ways.iter().filter(|way| self.job(way.unit.run).team == team) {
+                let per_member = self.weigh_member(way.unit);
+                let exceeds_share =
+                    way.kind == NoticeKind::Preempt && self.reclaims_share(way.unit, run, size, reading);
+                if way.kind == NoticeKind::Booking || exceeds_share {
+                    recalled += way.unit.size() * per_member;
+                    continue;
+                }
                 lost += (way.unit.size() - way.restart_size) * per_member;
-                largest =
-                    largest.max(if way.restart_size == 0 { way.unit.gpus().count() } else { per_member });
+                largest = largest.max(if way.restart_size == 0 {
+                    way.unit.size() * per_member
+                } else {
+                    per_member
+                });
             }
-            let recalled = ways
-                .iter()
-                .filter(|way| self.job(way.unit.run).team == team && way.kind == NoticeKind::Booking);
-            let borrowed =
-                self.count_borrowed(team).saturating_sub(recalled.map(|way| way.unit.gpus().count()).sum());
+            let borrowed = self.count_borrowed(team).saturating_sub(recalled);
             lost <= borrowed || (is_owner && lost < borrowed + largest)
         })
     }
 
-    /// Returns the number of GPUs that a team holds beyond its guarantee, without those that it is giving up.
+    /// Returns the thousandths of GPUs that a team holds beyond its guarantee, without those that it is giving up.
     pub(super) fn count_borrowed(&self, team: usize) -> u32 {
-        let staying =
-            self.units.iter().filter(|unit| unit.notice.is_none() && self.job(unit.run).team == team);
-        staying.map(|unit| unit.gpus().count()).sum::<u32>().saturating_sub(self.teams[team].guarantee)
+        self.sum_occupied(team, |unit| unit.notice.is_none())
+            .saturating_sub(self.teams[team].guarantee * WHOLE)
     }
 
     /// Lists every outcome of giving way to `size` members of `run`. There is none if a unit that has to restart

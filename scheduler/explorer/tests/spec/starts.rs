@@ -1,6 +1,8 @@
 //! The properties of starts and of moves between pools: 1, 7, and parts of 4 and 8.
 
-use super::cluster::{PromiseReason, RunningUnit, StartPromise, TinyBackfill, TinyCluster, TinyRun};
+use super::cluster::{
+    PoolAccess, PromiseReason, RunningUnit, StartPromise, TinyBackfill, TinyCluster, TinyRun,
+};
 use super::finding::{BreachKind, PropertyBreach};
 use super::gpu_set::GpuSet;
 use super::order::StartEffect;
@@ -40,7 +42,9 @@ pub(crate) fn check_starts(
     for run in 0..before.runs.len() {
         if before.runs[run].pool != after.runs[run].pool {
             breaches.extend(before.check_move(run, after));
-            after.promise(run, PromiseReason::ChangedPool, after.job(run).min_size, true);
+            // A run that is ahead of its deadline goes back to wait for low-priority VMs.
+            let is_postponed = before.units.iter().any(|unit| unit.run == run);
+            after.promise(run, PromiseReason::ChangedPool, after.job(run).min_size, !is_postponed);
         }
     }
 }
@@ -65,6 +69,16 @@ impl TinyCluster {
             "size"
         } else if self.now < self.runs[unit.run].queued {
             "deferred"
+        } else if unit.taken.is_some() {
+            // Waiting parents lend their CPUs, their memory and their quota, also on a node that is being drained.
+            let mut lent =
+                self.without(|other| self.runs.iter().any(|run| run.job.parent == Some(other.run)));
+            for node in
+                (0..self.nodes.len()).filter(|node| self.out_of_service.contains(GpuSet::host_of(*node)))
+            {
+                lent.out_of_service = lent.out_of_service - GpuSet::all_of(node);
+            }
+            lent.find_barrier(unit.run, unit.gpus(), RuleReading::May)?
         } else {
             self.find_barrier(unit.run, unit.gpus(), RuleReading::May)?
         };
@@ -78,8 +92,10 @@ impl TinyCluster {
         models.sort_by_key(|gpus| gpus.count());
         let [scarce, plentiful] = models;
         // A promise may be for particular GPUs, and bookings go before the choice of a model.
-        let is_free_to_choose =
-            !self.job(run).names_model && self.runs[run].promise.is_none() && !self.is_holder(run);
+        let is_free_to_choose = !self.job(run).names_model
+            && unit.taken.is_none()
+            && self.runs[run].promise.is_none()
+            && !self.is_holder(run);
         if !is_free_to_choose || scarce.count() == plentiful.count() || !unit.gpus().overlaps(scarce) {
             return None;
         }
@@ -163,7 +179,8 @@ impl TinyCluster {
                 || (!unit.gpus().overlaps(wanted) && self.pool_of(first).backfill != TinyBackfill::None))
                 && self.booked_for(unit.run).contains(unit.gpus())
         };
-        let undisturbed = self.undo_starts(&is_new, &|unit| must_wait(unit.run) && !is_exempt(unit));
+        let may_pass = |unit: &RunningUnit| is_exempt(unit) || before.waits_for_lender(first, unit);
+        let undisturbed = self.undo_starts(&is_new, &|unit| must_wait(unit.run) && !may_pass(unit));
         let (reserved, _) = undisturbed.forecast(first, RuleReading::Must)?;
         let is_delayed = self.forecast(first, RuleReading::May).is_none_or(|(start, _)| start > reserved);
         let later = || started.iter().map(|unit| unit.run).filter(|run| must_wait(*run));
@@ -183,6 +200,18 @@ impl TinyCluster {
                 )
                 .with_if(self.advance_to(reserved).is_holder(first), "in-booking")
         })
+    }
+
+    /// Returns whether `unit` runs on a loan, and `first` cannot start before the lender ends, which waits for `unit`.
+    fn waits_for_lender(&self, first: usize, unit: &RunningUnit) -> bool {
+        let Some(parent) = self.job(unit.run).parent.filter(|_| unit.taken.is_some()) else { return false };
+        let start = self.forecast(first, RuleReading::Must).map(|(start, _)| start);
+        let ends_then =
+            self.units.iter().any(|lender| lender.run == parent && self.find_end(lender) == start);
+
+        let mut waiting = self.clone();
+        waiting.runs[parent].job.time = None;
+        ends_then || waiting.forecast(first, RuleReading::Must).map(|(start, _)| start) != start
     }
 
     /// Returns the cluster without the new units that `is_undone` selects, except for the members that were promised.
@@ -207,7 +236,18 @@ impl TinyCluster {
     /// it can start where it is.
     fn check_move(&self, run: usize, after: &TinyCluster) -> Option<PropertyBreach> {
         let moved = &self.runs[run];
-        let is_due = moved.job.home == 0 && self.now >= moved.queued + self.pools[0].fallback_after;
+        let access = self.pools[after.runs[run].pool].access;
+        if access == PoolAccess::Foreign {
+            return Some(self.report(BreachKind::ForbiddenEntry, run).with(["move"]));
+        }
+        // A run with a deadline chooses between low-priority and dedicated pools by its progress.
+        if moved.job.deadline.is_some() && self.pools[moved.job.home].is_spot {
+            return None;
+        }
+
+        let is_due = moved.job.home == 0
+            && access == PoolAccess::Fallback
+            && self.now >= moved.queued + self.pools[0].fallback_after;
         // The entry's other decisions may come before or after the move.
         let could_stay = [self, &after.with_move(run, moved.pool)]
             .iter()

@@ -1,4 +1,4 @@
-//! The properties of stops: 2, 3, 5, and the part of 4 that is known when the notice is given.
+//! The properties of stops: 2, 3, 5, 11, and the part of 4 that is known when the notice is given.
 
 use super::cluster::{NoticeKind, PromiseReason, RunningUnit, StartPromise, TinyBooking, TinyCluster};
 use super::finding::{BreachKind, PropertyBreach};
@@ -23,11 +23,21 @@ pub(crate) fn check_stops(before: &TinyCluster, after: &mut TinyCluster, breache
         if !notice.reaches_all_members {
             breaches.push(after.report(BreachKind::PartialNotice, unit.run).with([notice.kind.name()]));
         }
+        if notice.kind == NoticeKind::Yield && !after.can_restart(unit, RuleReading::May) {
+            breaches.push(after.report(BreachKind::YieldWithoutRestart, unit.run));
+        }
         let is_permitted = match (notice.kind, notice.beneficiary) {
             (NoticeKind::Cancel, _) => true,
             (NoticeKind::NodeLeaves, _) => unit.gpus().overlaps(after.leaving),
             (NoticeKind::Booking, _) => after.bookings.iter().any(|booking| after.may_clear(unit, booking)),
             (NoticeKind::Grow, _) => before.may_grow(unit) || after.may_grow(unit),
+            (NoticeKind::Postpone, _) => {
+                let run = &after.runs[unit.run];
+                run.job.deadline.is_some()
+                    && run.has_checkpoint
+                    && !run.job.is_protected
+                    && run.pool != run.job.home
+            }
             (_, Some(run)) => {
                 victims_by_run[run].push((unit.id, notice.kind));
                 true
@@ -232,7 +242,7 @@ impl TinyCluster {
             };
             return Err(report(BreachKind::FutileStop).with_if(options.iter().any(is_stuck), "no-restart"));
         }
-        decisions.retain(|ways| stopped.respects_guarantees(ways, run, size));
+        decisions.retain(|ways| stopped.respects_guarantees(ways, run, size, RuleReading::May));
         let Some(ways) = decisions.first() else { return Err(report(BreachKind::GuaranteeTaken)) };
         if let Some(relief) = self.find_needless_victim(ways, run, size) {
             let has_gang = ways.iter().any(|way| way.unit.size() > 1);
@@ -254,7 +264,7 @@ impl TinyCluster {
     /// also if the units that are stopping end at once.
     pub(super) fn surely_suffices(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
         let finish_stops = |cluster: &TinyCluster| cluster.without(|unit| unit.notice.is_some());
-        self.respects_guarantees(ways, run, size)
+        self.respects_guarantees(ways, run, size, RuleReading::Must)
             && self.list_outcomes(ways, run, size, RuleReading::Must).iter().any(|outcome| {
                 outcome.is_in_place
                     && self.rate_start(run, outcome.gpus, &outcome.cluster) == StartEffect::Harmless
@@ -282,7 +292,9 @@ impl TinyCluster {
     fn find_cheaper_victim(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> Option<&RunningUnit> {
         let &[GivingWay { unit: victim, kind: NoticeKind::Preempt, .. }] = ways else { return None };
         let measure = |unit: &RunningUnit| {
-            [self.job(unit.run).band.into(), self.now - unit.unsaved_since(), unit.gpus().count().into()]
+            let job = self.job(unit.run);
+            let [cpus, memory] = unit.taken.unwrap_or(job.amounts).map(|each| u64::from(each * unit.size()));
+            [job.band.into(), self.now - unit.unsaved_since(), job.measure(unit.gpus()).into(), cpus, memory]
         };
         // A unit that starts in this instant may have no attempt yet that could be stopped.
         self.units.iter().filter(|unit| unit.started < self.now).find(|unit| {
@@ -294,7 +306,7 @@ impl TinyCluster {
             let keeps_guarantee = if team == self.job(run).team {
                 size == self.job(run).min_size
             } else {
-                self.count_borrowed(team) >= unit.gpus().count()
+                self.count_borrowed(team) >= self.weigh_member(unit) * unit.size()
             };
             is_cheaper
                 && keeps_guarantee

@@ -7,6 +7,7 @@ use crate::command::{ClientCommand, Command, Entry, LoanOffer, Place};
 use crate::demand::Demand;
 use crate::ids::{Fence, RunId};
 use crate::index::{Index, Queue};
+use crate::mutants::{self, Mutant};
 use crate::plan::bookings::list_planned;
 use crate::plan::pass::{DrainMode, Plan, PlanInput};
 use crate::plan::placement::constraints::PoolConstraints;
@@ -37,7 +38,11 @@ pub(crate) fn choose_loan(
     let pool = state.pool(id)?;
 
     // Nothing else starts on a node that is being drained, and the drain waits for the lender's children.
-    if input.drain > DrainMode::No || pool.deleting || !node.is_ready() {
+    if input.drain > DrainMode::No
+        || pool.deleting
+        || !node.is_ready()
+        || mutants::is(Mutant::LendReservedCapacity)
+    {
         return Some(ClientCommand::Lend(Box::new(offers.next()?)));
     }
 

@@ -58,7 +58,7 @@ pub(crate) fn keep_permitted_pools<'a>(
     let mut permitted = dedicated.to_vec();
     permitted.retain(|(to, _)| {
         let entry = QueueEntry { pool: Some(*to), ..state.start_entry_of(id) };
-        state.check_queue_access(entry).is_ok() || is_fallback(*to)
+        state.check_queue_access(entry).is_ok() || is_fallback(*to) || mutants::is(Mutant::MoveToForeignPool)
     });
     permitted
 }

@@ -129,6 +129,7 @@ pub(crate) fn predict_end(until: Millis, now: Millis) -> Millis {
 /// for a run that waits for its end.
 pub(crate) fn is_endless(state: &State, attempt: &Attempt) -> bool {
     attempt.until == Millis::NEVER
+        && !mutants::is(Mutant::ReserveBehindEndless)
         && attempt.stopping.is_none()
         && state.settings(attempt.slot.run).is_some_and(|settings| settings.is_service)
 }

@@ -6,6 +6,7 @@
 use super::{Holding, Meter, QuotaSubject, RunQuotas};
 use crate::command::PoolSettings;
 use crate::ids::{NodeId, PoolId};
+use crate::mutants::{self, Mutant};
 use crate::policy::GuaranteeBasis;
 use crate::resources::Resources;
 use crate::state::State;
@@ -161,7 +162,7 @@ impl State {
                 self.pool(id).map(|pool| (pool.settings.workspace.clone(), pool.settings.name.clone())),
             );
         }
-        if pools.is_empty() {
+        if pools.is_empty() || mutants::is(Mutant::AddFractionsUp) {
             return;
         }
 

@@ -5,6 +5,7 @@
 use crate::access::principal;
 use crate::ids::{PoolId, RunId};
 use crate::job::JobSettings;
+use crate::mutants::{self, Mutant};
 use crate::refusal::Refusal;
 use crate::run_rules::RunValues;
 use crate::state::State;
@@ -116,7 +117,7 @@ impl State {
     /// Refuses the retry of the run `id` if its owner has lost the right to its team, its pool or its class.
     pub(in crate::state) fn check_retry_access(&self, id: RunId) -> Result<(), Refusal> {
         let Some(run) = self.run(id) else { return Ok(()) };
-        if self.version() < version::CURRENT_ACCESS {
+        if self.version() < version::CURRENT_ACCESS || mutants::is(Mutant::RetryWithLostTeam) {
             return Ok(());
         }
         let owner = self.owner(id);

@@ -2,6 +2,7 @@
 //! devices.
 
 use super::Challenger;
+use crate::mutants::{self, Mutant};
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::stopping::victims::StopUnit;
 use crate::resources::{Need, Resources};
@@ -12,6 +13,7 @@ impl Challenger<'_> {
     /// Returns whether the challenger may preempt `unit` for the share of a node that comes with its guaranteed GPUs.
     pub(super) fn reclaims_share_from(&self, unit: &StopUnit<'_>) -> bool {
         self.is_owner
+            && !mutants::is(Mutant::LeaveCpusToGuests)
             && self.view.input.state.guarantees_devices(self.view.id)
             && self.is_of_other_team(unit.id)
             && unit.list_attempts().any(|member| self.reclaims_share_beside(member))

@@ -22,7 +22,7 @@ impl Challenger<'_> {
             quota.clear_use(input.moment());
             quota
         });
-        if quota.is_empty() {
+        if quota.is_empty() || mutants::is(Mutant::YieldWithoutQuota) {
             return true;
         }
 

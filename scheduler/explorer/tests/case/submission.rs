@@ -1,0 +1,147 @@
+//! Reads the submissions of a case, and drops the words that do not apply to the finished case.
+
+use super::words::LineWords;
+use super::{CaseAction, CaseSubmission, ExploredCase, InertRule};
+use crate::spec::amounts::{SHARE_OF_GPU, WHOLE};
+use crate::spec::cluster::TinyJob;
+use crate::spec::gpu_set::GpuSet;
+
+/// The words of a submission that ask for something else than whole GPUs with their share of the node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UnevenWords {
+    gpu_milli: Option<u32>,
+    amounts: [Option<u32>; 2],
+    /// The name of the parent.
+    parent: Option<char>,
+}
+
+impl ExploredCase {
+    pub(super) fn parse_submission(
+        &self,
+        words: &mut LineWords<'_>,
+        team: usize,
+        node: Option<usize>,
+    ) -> Option<CaseSubmission> {
+        let name = words
+            .take_first()?
+            .parse()
+            .ok()
+            .filter(|name| self.list_submissions().all(|known| known.job.name != *name))?;
+        let cluster = &self.cluster;
+        let model = words.take_choice("model", &[("a100", "A100"), ("v100", "V100")]);
+        // VMs have no names by which a job could choose them.
+        let machine = node.filter(|node| !cluster.pools[cluster.nodes[*node].pool].is_rented);
+        let of_model = match model {
+            Some("V100") => cluster.v100s,
+            Some(_) => GpuSet::ALL - cluster.v100s,
+            None => GpuSet::ALL,
+        };
+        let min_size = words.take_number("nodes").unwrap_or(1).max(1);
+        let max_size = words.take_number("max-nodes").unwrap_or(1).max(min_size);
+        let gpus = words.take_number("gpus").unwrap_or(1).max(1);
+        let job = TinyJob {
+            name,
+            home: words
+                .take_number::<usize>("pool")
+                .unwrap_or(1)
+                .checked_sub(1)
+                .filter(|pool| *pool < cluster.pools.len())?,
+            team,
+            user: 2 * team + usize::from(words.take_flag("colleague")),
+            band: words.take_choice("priority", &[("low", 0), ("high", 2)]).unwrap_or(1),
+            gpus_per_member: gpus,
+            gpu_milli: WHOLE,
+            amounts: [SHARE_OF_GPU * gpus; 2],
+            min_size,
+            max_size,
+            elements: words.take_number("count").filter(|_| max_size == 1).unwrap_or(1).max(1),
+            time: words.take_number("time").filter(|time| *time > 0),
+            grace: words.take_number("grace").unwrap_or(30).max(1),
+            is_protected: words.take_flag("protected"),
+            crosses_bookings: words.take_choice("crosses", &[("yes", true), ("no", false)]),
+            suitable: of_model & machine.map_or(GpuSet::ALL, GpuSet::all_of),
+            names_model: model.is_some(),
+            needs_one_model: words.take_flag("one-model"),
+            needs_distinct_nodes: words.take_flag("distinct"),
+            is_service: words.take_flag("service"),
+            parent: None,
+            deadline: words.take_number("deadline"),
+        };
+        let begin_after = words.take_number("begin").unwrap_or(0);
+        Some(CaseSubmission {
+            job,
+            model,
+            machine,
+            begin_after,
+            uneven: UnevenWords {
+                gpu_milli: words.take_number("milli").filter(|milli| *milli < WHOLE),
+                amounts: [words.take_number("cpus"), words.take_number("memory")],
+                parent: words.take_number("parent"),
+            },
+            is_slow: words.take_flag("slow"),
+            is_fragile: words.take_flag("fragile"),
+        })
+    }
+
+    /// Applies the words that depend on other lines. The specification does not know which CPUs a booking keeps, or how
+    /// fractions count against a lending limit, so there the jobs stay plain.
+    pub(super) fn finish_submissions(&mut self) {
+        let has_action =
+            |selects: fn(&CaseAction) -> bool| self.events.iter().any(|event| selects(&event.action));
+        let has_bookings = has_action(|action| matches!(action, CaseAction::Book { .. }))
+            || self.inert_rule == Some(InertRule::Booking);
+        let has_lending_limit =
+            has_action(|action| matches!(action, CaseAction::TeamQuota { lends: Some(_), .. }));
+
+        let mut earlier: Vec<TinyJob> = Vec::new();
+        for event in &mut self.events {
+            let CaseAction::Submit(submission) = &mut event.action else { continue };
+            if !has_bookings {
+                submission.apply_amounts(!has_lending_limit);
+            }
+            submission.adopt_parent(&earlier);
+
+            let job = &mut submission.job;
+            if job.is_service {
+                job.time = None;
+            }
+            job.deadline = job
+                .deadline
+                .filter(|deadline| job.elements == 1 && job.time.is_some_and(|time| time <= *deadline));
+            self.cluster.has_uneven_jobs |= !job.is_plain();
+            earlier.push(*job);
+        }
+    }
+}
+
+impl CaseSubmission {
+    fn apply_amounts(&mut self, allows_fractions: bool) {
+        let job = &mut self.job;
+
+        // Two members of a gang could share a GPU or a host, which a set cannot express.
+        if let Some(milli) = self.uneven.gpu_milli
+            && job.max_size == 1
+            && (milli == 0 || allows_fractions)
+        {
+            (job.gpus_per_member, job.gpu_milli, job.amounts) = (1, milli, [1, 1]);
+        }
+        if job.gpu_milli == 0 {
+            job.suitable = self.machine.map_or(GpuSet::ALL, GpuSet::all_of);
+            (job.names_model, job.needs_one_model, self.model) = (false, false, None);
+        }
+
+        for (amount, stated) in job.amounts.iter_mut().zip(self.uneven.amounts) {
+            *amount = stated.unwrap_or(*amount).max(1);
+        }
+    }
+
+    /// Makes the job a child of the run that it names, if that is a single run without GPUs among the `earlier` ones.
+    fn adopt_parent(&mut self, earlier: &[TinyJob]) {
+        let is_parent =
+            |job: &TinyJob| Some(job.name) == self.uneven.parent && job.gpu_milli == 0 && job.elements == 1;
+        if let Some(parent) = earlier.iter().position(is_parent) {
+            (self.job.parent, self.job.team, self.job.user) =
+                (Some(parent), earlier[parent].team, earlier[parent].user);
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! What runs hold beside whole GPUs: CPUs, memory and fractions, and how those count against a guarantee.
+
+use super::cluster::{RunningUnit, TinyCluster, TinyJob};
+use super::gpu_set::GpuSet;
+
+/// The thousandths of one GPU.
+pub(crate) const WHOLE: u32 = 1000;
+/// A node has this many CPUs, and as many GiB of memory, for each of its GPUs.
+pub(crate) const SHARE_OF_GPU: u32 = 4;
+
+/// A number of CPUs, and one of GiB of memory.
+pub(crate) type HostAmounts = [u32; 2];
+
+impl TinyJob {
+    /// Returns the thousandths of GPUs that the job holds on `gpus`.
+    pub(super) fn measure(&self, gpus: GpuSet) -> u32 {
+        gpus.count() * self.gpu_milli
+    }
+
+    pub(super) fn has_gpus(&self) -> bool {
+        self.gpu_milli > 0
+    }
+
+    /// Returns whether the job needs exactly whole GPUs with their share of the node.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.gpu_milli == WHOLE && self.amounts == [SHARE_OF_GPU * self.gpus_per_member; 2]
+    }
+
+    /// Returns whether the job has GPUs, and needs no more than their share of CPUs and memory. CPUs are whole.
+    pub(super) fn is_within_share(&self) -> bool {
+        let share = SHARE_OF_GPU * self.gpus_per_member * self.gpu_milli;
+        let [cpus, memory] = self.amounts;
+        self.has_gpus() && cpus <= share.div_ceil(WHOLE) && memory * WHOLE <= share
+    }
+}
+
+impl TinyCluster {
+    /// Returns everything in the pool of `run` on which it could be placed: GPUs, or hosts if it needs no GPU.
+    pub(super) fn list_places(&self, run: usize) -> GpuSet {
+        let pool = self.runs[run].pool;
+        if self.job(run).has_gpus() {
+            return self.gpus_of_pool(pool);
+        }
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].pool == pool).map(GpuSet::host_of).collect()
+    }
+
+    /// Returns the places of `run` on which enough of the GPU is free.
+    pub(super) fn find_free(&self, run: usize) -> GpuSet {
+        let needed = self.job(run).gpu_milli;
+        let places = self.list_places(run);
+        if needed == WHOLE {
+            return places - self.held_by(|_| true);
+        }
+
+        let sum_on = |gpu: GpuSet| -> u32 {
+            self.units.iter().map(|unit| self.job(unit.run).measure(unit.gpus() & gpu)).sum()
+        };
+        places.list_subsets(1).filter(|gpu| sum_on(*gpu) + needed <= WHOLE).collect()
+    }
+
+    /// Returns the CPUs and memory that no unit holds on `node`.
+    pub(super) fn find_free_amounts(&self, node: usize) -> HostAmounts {
+        let mut free = [SHARE_OF_GPU * self.nodes[node].gpus.count(); 2];
+        for unit in &self.units {
+            let job = self.job(unit.run);
+            let members = (unit.gpus() & GpuSet::all_of(node)).count() / job.gpus_per_member;
+            for (left, each) in free.iter_mut().zip(unit.taken.unwrap_or(job.amounts)) {
+                *left = left.saturating_sub(members * each);
+            }
+        }
+        free
+    }
+
+    /// Returns whether the nodes of `gpus` have the CPUs and memory for the members of `run` there.
+    pub(super) fn has_amounts_for(&self, run: usize, gpus: GpuSet) -> bool {
+        let job = self.job(run);
+        !self.has_uneven_jobs
+            || (0..self.nodes.len()).all(|node| {
+                let members = (gpus & GpuSet::all_of(node)).count() / job.gpus_per_member;
+                members == 0
+                    || self
+                        .find_free_amounts(node)
+                        .iter()
+                        .zip(job.amounts)
+                        .all(|(free, each)| members * each <= *free)
+            })
+    }
+
+    /// Returns what a start on `gpus` competes for. Unless all jobs are plain, that is everything on the same nodes.
+    pub(super) fn widen_to_rivalry(&self, gpus: GpuSet) -> GpuSet {
+        if !self.has_uneven_jobs {
+            return gpus;
+        }
+        (0..self.nodes.len()).map(GpuSet::all_of).filter(|all| all.overlaps(gpus)).collect()
+    }
+
+    /// Returns the thousandths of GPUs that the selected jobs hold among `within`, also while they stop.
+    pub(super) fn sum_held(&self, within: GpuSet, selects: impl Fn(&TinyJob) -> bool) -> u32 {
+        let units = self.units.iter().filter(|unit| selects(self.job(unit.run)));
+        units.map(|unit| self.job(unit.run).measure(unit.gpus() & within)).sum()
+    }
+
+    /// Returns the thousandths of GPUs that the selected units of `team` count against its guarantee.
+    pub(super) fn sum_occupied(&self, team: usize, selects: impl Fn(&RunningUnit) -> bool) -> u32 {
+        let mut amounts = 0;
+        let mut devices = GpuSet::NONE;
+        for unit in self.units.iter().filter(|unit| self.job(unit.run).team == team && selects(unit)) {
+            if self.pool_of(unit.run).guarantees_devices {
+                devices = devices | (unit.gpus() - GpuSet::HOSTS);
+            } else {
+                amounts += self.job(unit.run).measure(unit.gpus());
+            }
+        }
+        amounts + devices.count() * WHOLE
+    }
+
+    /// Returns what one member of `unit` counts against its team's guarantee. Where devices are guaranteed, a team's
+    /// fractions on one device divide it in proportion to their sizes.
+    pub(super) fn weigh_member(&self, unit: &RunningUnit) -> u32 {
+        let job = self.job(unit.run);
+        if !self.pool_of(unit.run).guarantees_devices || job.gpu_milli.is_multiple_of(WHOLE) {
+            return job.gpus_per_member * job.gpu_milli;
+        }
+        let staying = self.without(|other| other.notice.is_some() && other.id != unit.id);
+        job.gpu_milli * WHOLE
+            / staying.sum_held(unit.gpus(), |other| other.team == job.team).max(job.gpu_milli)
+    }
+}
