@@ -130,8 +130,7 @@ pub struct RunExtras {
     pub is_team_assigned: bool,
 }
 
-/// The execution time that a run has had in attempts that were interrupted. It is counted only in pools that yield or
-/// predict.
+/// The time that a run has had in attempts that were interrupted. It is counted only in pools that yield or predict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RunService {

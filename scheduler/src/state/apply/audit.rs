@@ -102,9 +102,7 @@ impl State {
                 .with(&or_none(change.allowance.as_ref().map(format_run_allowance))),
             ClientCommand::ChangeTeam(change) if change.deletes => plain,
             ClientCommand::ChangeTeam(change) => plain.with(&format_team_change(change)),
-            ClientCommand::SetWorkspace { limits: RunLimits { max_running, max_open }, .. } => {
-                plain.with(&format!("max_running={}, max_open={}", or_none(*max_running), or_none(*max_open)))
-            }
+            ClientCommand::SetWorkspace { limits, .. } => plain.with(&format_run_limits(*limits)),
             ClientCommand::SetRun { settings, .. } => plain.with(&format_settings(settings)),
             ClientCommand::Submit(_)
             | ClientCommand::SubmitJob(_)
@@ -280,9 +278,7 @@ fn summary(command: &ClientCommand) -> Description {
         }
         Cmd::ReportAccess(_) => cluster("access.report", String::new()),
         Cmd::ReportStorage { workspace, .. } => of("workspace.report", workspace, ""),
-        Cmd::LimitStorage { workspace, max_bytes } => {
-            of("workspace.set", workspace, &format!("max_storage_bytes={}", or_none(*max_bytes)))
-        }
+        Cmd::LimitStorage { workspace, max_bytes } => describe_storage_limit(workspace, *max_bytes),
         Cmd::Track(_) => cluster("tracking.log", String::new()),
         Cmd::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
         Cmd::PrunePool { workspace, pool } => of("pool.prune", workspace, pool),
@@ -327,6 +323,14 @@ fn summary(command: &ClientCommand) -> Description {
         Cmd::TakeOver => cluster("cluster.take-over", String::new()),
         Cmd::Requested(request) => summary(&request.command),
     }
+}
+
+fn describe_storage_limit(workspace: &str, max_bytes: Option<u64>) -> Description {
+    in_workspace("workspace.set", workspace, &format!("max_storage_bytes={}", or_none(max_bytes)))
+}
+
+fn format_run_limits(limits: RunLimits) -> String {
+    format!("max_running={}, max_open={}", or_none(limits.max_running), or_none(limits.max_open))
 }
 
 fn format_settings(settings: &[RunSetting]) -> String {

@@ -25,14 +25,18 @@ use tidegate_types::names::check_name;
 
 pub(super) type CommandReply = Result<Outcome, Refusal>;
 
+/// Returns what the borrowers of the loan in `command` take first.
+fn find_source(command: &Cmd) -> LoanSource {
+    if matches!(command, Cmd::LendSparingly(_)) { LoanSource::LentFirst } else { LoanSource::FreeFirst }
+}
+
 impl State {
     pub(super) fn apply_client(&mut self, command: &Cmd, context: &mut ApplyContext<'_>) -> CommandReply {
         match command {
             Cmd::Submit(submit) => self.submit_without_settings(submit, context),
             Cmd::SubmitJob(job) => self.submit_job(job, context),
             Cmd::Tree(command) => self.steer(command, context),
-            Cmd::Lend(offer) => Ok(self.lend(offer, LoanSource::FreeFirst, context)),
-            Cmd::LendSparingly(offer) => Ok(self.lend(offer, LoanSource::LentFirst, context)),
+            Cmd::Lend(loan) | Cmd::LendSparingly(loan) => Ok(self.lend(loan, find_source(command), context)),
             Cmd::Cancel(which) => self.cancel(which, context),
             Cmd::Kill(which) => self.kill(which, context),
             Cmd::Retry(which) => self.retry_tree(self.select(which)?, which, context),

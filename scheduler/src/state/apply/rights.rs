@@ -245,12 +245,11 @@ impl State {
     fn required_right<'a>(&'a self, command: &'a ClientCommand) -> Option<Right<'a>> {
         let within = |role, workspace: &'a str| Right { role, workspace: Some(workspace), own_run: None };
         let cluster = |role| Right { role, workspace: None, own_run: None };
-        let contributor = |workspace: &'a str| within(AccessRole::Contributor, workspace);
         let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
         let operator = |workspace| Right { workspace, ..cluster(AccessRole::Operator) };
         Some(match command {
-            ClientCommand::Submit(submit) => contributor(&submit.workspace),
-            ClientCommand::SubmitJob(job) => contributor(&job.submit.workspace),
+            ClientCommand::Submit(submit) => within(AccessRole::Contributor, &submit.workspace),
+            ClientCommand::SubmitJob(job) => within(AccessRole::Contributor, &job.submit.workspace),
             ClientCommand::Cancel(which) | ClientCommand::Retry(which) => run(&which.workspace, &which.run),
             ClientCommand::Keep { workspace, run: name, .. }
             | ClientCommand::Hold { workspace, run: name, .. }
@@ -274,7 +273,9 @@ impl State {
             ClientCommand::SetSecret { workspace, .. }
             | ClientCommand::DeleteSecret { workspace, .. }
             | ClientCommand::AddEnvironment { workspace, .. }
-            | ClientCommand::DeleteEnvironment { workspace, .. } => contributor(workspace),
+            | ClientCommand::DeleteEnvironment { workspace, .. } => {
+                within(AccessRole::Contributor, workspace)
+            }
             ClientCommand::Rental(command) => operator(find_rental_workspace(command)),
             ClientCommand::Asset(command) => within(command.key.kind.role, &command.key.workspace),
             ClientCommand::EvictNode { node, .. }

@@ -23,12 +23,12 @@ pub(super) struct DeviceUse {
     /// The workspace and the name of each pool whose guarantees stand for devices.
     pools: Vec<(String, String)>,
     /// The fractions of each team, by the position of the meter.
-    teams: BTreeMap<usize, BTreeMap<String, TeamFractions>>,
+    teams: BTreeMap<usize, BTreeMap<String, OccupiedDevices>>,
 }
 
 /// The fractions that one team holds in one meter.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct TeamFractions {
+struct OccupiedDevices {
     /// The sum of the fractions on each device.
     sums: BTreeMap<(NodeId, usize), u64>,
     /// What the fractions leave of the devices that they occupy.
@@ -46,7 +46,7 @@ impl Holding<'_> {
     }
 }
 
-impl TeamFractions {
+impl OccupiedDevices {
     /// Adds the fractions in `holding` (`sign` 1), or removes them (`sign` -1).
     fn count(&mut self, holding: &Holding<'_>, sign: i64) {
         let part = i64::from(holding.resources.gpu_milli);
@@ -100,7 +100,7 @@ impl RunQuotas {
         }
     }
 
-    fn find_fractions(&self, meter: &Meter, team: &str) -> Option<&TeamFractions> {
+    fn find_fractions(&self, meter: &Meter, team: &str) -> Option<&OccupiedDevices> {
         let devices = self.devices.as_ref()?;
         devices.teams.get(&self.locate(meter.scope()).ok()?)?.get(team)
     }

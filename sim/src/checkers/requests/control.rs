@@ -26,9 +26,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
 fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State, after: &State) -> Judged {
     let of_run = |of, run, is_so: RunCheck<'_>| check_run_change(find(before, of, run), after, is_so);
     let (allowed, is_so) = match command {
-        Cmd::Hold { workspace, run, held } => {
-            of_run(workspace, run, &|_, run| run.is_some_and(|run| run.elements.is_held() == *held))
-        }
+        Cmd::Hold { workspace, run, held } => of_run(workspace, run, &|_, run| has_hold(run, *held)),
         Cmd::SetRun { workspace: of, run, settings: to } => check_settings(find(before, of, run), to, after),
         Cmd::DeleteRun { workspace, run } => of_run(workspace, run, &|_, run| run.is_none()),
         Cmd::DrainNode { node, .. } | Cmd::DrainNodeWithin { node, .. } => check_drain(*node, true, after),
@@ -92,6 +90,10 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         | Cmd::EndAuthorityRenewal { .. } => return Err(judged_elsewhere(command)),
     };
     differs.no_more_than(&allowed).and_then(|()| require_effect(is_so, command))
+}
+
+fn has_hold(run: Option<&Run>, is_held: bool) -> bool {
+    run.is_some_and(|run| run.elements.is_held() == is_held)
 }
 
 /// Checks a change of settings. A new run time may also move the expected ends of the run's attempts, to exactly that time.

@@ -27,12 +27,8 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
     let differs = Difference::between(before, after);
     let judge_sharing = || sharing::judge(command, &differs, before, after);
     match command {
-        Cmd::Submit(submit) => {
-            has_settings(check_submit(submit, &differs, before, after)?, &JobSettings::default(), after)
-        }
-        Cmd::SubmitJob(job) => {
-            has_settings(check_submit(&job.submit, &differs, before, after)?, &job.settings, after)
-        }
+        Cmd::Submit(submit) => check_job(submit, &JobSettings::default(), &differs, before, after),
+        Cmd::SubmitJob(job) => check_job(&job.submit, &job.settings, &differs, before, after),
         Cmd::Requested(request) => judge(&request.command, before, after),
         Cmd::Cancel(which) => check_selected(which, &differs, before, after, &check_cancel),
         Cmd::Retry(which) => check_selected(which, &differs, before, after, &check_requeue),
@@ -92,6 +88,16 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | Cmd::RenewAuthority(_)
         | Cmd::EndAuthorityRenewal { .. } => control::judge(command, &differs, before, after),
     }
+}
+
+fn check_job(
+    submit: &Submit,
+    settings: &JobSettings,
+    differs: &Difference,
+    before: &State,
+    after: &State,
+) -> Judged {
+    has_settings(check_submit(submit, differs, before, after)?, settings, after)
 }
 
 /// Checks that a new run has the requested settings.

@@ -27,11 +27,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         Cmd::Submit(submit) => may_refuse_run(submit, state),
         Cmd::SubmitJob(job) => may_refuse_run(&job.submit, state),
         Cmd::Cancel(which) => may_refuse_cancel(which, state),
-        Cmd::Retry(which) => {
-            may_refuse_retry(which, state)
-                || sharing::may_overfill_queue(which, state)
-                || sharing::has_lost_access(which, state)
-        }
+        Cmd::Retry(which) => may_refuse_retry(which, state) || is_kept_from_queue(which, state),
         Cmd::ApplyPool(settings) => may_refuse_pool(settings, state),
         Cmd::DeletePool { workspace: of, pool, force } => may_refuse_pool_deletion(of, pool, *force, state),
         Cmd::AddController { replaces, .. } => replaces.is_some_and(|id| is_last_voter(id, state)),
@@ -40,9 +36,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         Cmd::SetQuota { key, allowance } => is_odd(key, allowance.as_ref()),
         Cmd::SetWorkspace { workspace, .. } => !is_name(workspace),
         Cmd::Keep { workspace, run, .. } => find(state, workspace, run).is_none(),
-        Cmd::Hold { workspace: of, run, .. } => {
-            find(state, of, run).is_none_or(|(_, run)| run.ended.is_some())
-        }
+        Cmd::Hold { workspace, run, .. } => is_ended_or_gone(workspace, run, state),
         Cmd::SetRun { workspace, run, settings } => {
             find(state, workspace, run).is_none_or(|(_, run)| may_refuse_change(run, settings))
         }
@@ -95,6 +89,14 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | Cmd::RenewAuthority(_)
         | Cmd::EndAuthorityRenewal { .. } => true,
     }
+}
+
+fn is_kept_from_queue(which: &RunSelector, state: &State) -> bool {
+    sharing::may_overfill_queue(which, state) || sharing::has_lost_access(which, state)
+}
+
+fn is_ended_or_gone(workspace: &str, run: &str, state: &State) -> bool {
+    find(state, workspace, run).is_none_or(|(_, run)| run.ended.is_some())
 }
 
 fn may_refuse_pool_deletion(workspace: &str, pool: &str, force: bool, state: &State) -> bool {

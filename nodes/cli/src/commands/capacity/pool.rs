@@ -317,6 +317,7 @@ fn sizes(pool: &PoolView) -> String {
 fn pool_table(pool: &PoolView) -> String {
     let rental = pool.rental.as_ref();
     let of_vms = |text: String| (!has_machines(pool)).then_some(text);
+    let image_failure = rental.and_then(|rental| rental.image_failure.as_ref());
     pairs([
         ("name", Some(pool.name.clone())),
         ("workspace", Some(pool.workspace.clone())),
@@ -331,10 +332,7 @@ fn pool_table(pool: &PoolView) -> String {
             "tags",
             rental.filter(|rental| !rental.tags.is_empty()).map(|rental| json!(rental.tags).to_string()),
         ),
-        (
-            "new image",
-            rental.and_then(|rental| rental.image_failure.as_ref()).map(|why| format!("not used: {why}")),
-        ),
+        ("new image", image_failure.map(|why| format!("not used: {why}"))),
         (
             "price",
             rental.map(|rental| {
