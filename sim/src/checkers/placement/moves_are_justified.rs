@@ -4,6 +4,7 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
+use crate::naive::bookings::list_upcoming;
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::run_rules::NaiveRules;
 use crate::naive::runs::{self, requestable_nodes};
@@ -123,6 +124,10 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
         && at.after.pool(run.pool).is_some_and(has_quota);
     let new_nodes = requestable_nodes(before, to, now).max(requestable_nodes(at.after, to, now));
     let starts_at_home = before.home_pool(id) == Some(to) && fits(before, id, to, silent, 0);
+    // A start within a booking needs no quota, unless the booking is a personal one.
+    let is_holder = list_upcoming(before, at.after.wall(), at.commands)
+        .iter()
+        .any(|one| one.pool == to && one.is_active && !one.booking.is_personal && one.is_held_by(id));
     let has_requests = at.commands.iter().any(|command| matches!(command, Command::Client { .. }));
     let keeps_team = at.after.run(id).is_none() || before.charged_team(id) == at.after.charged_team(id);
     if is_open && has_room && leaves_nodes(before, id, silent, now) && !starts_at_home {
@@ -131,7 +136,8 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
         Some("that is no fallback whose delay has passed")
     } else if !fits(before, id, to, silent, new_nodes) {
         Some("it cannot start there")
-    } else if NaiveRunQuota::of(before, at.after.moment()).forbids(before, id, before.pool(to)?) {
+    } else if !is_holder && NaiveRunQuota::of(before, at.after.moment()).forbids(before, id, before.pool(to)?)
+    {
         Some("quota forbids it to start there")
     } else if before.home_pool(id) != Some(to) && exceeds_limits(before, id, run, to) {
         Some("it exceeds the limits of that pool")
