@@ -58,6 +58,13 @@ class Cluster:
             time.sleep(0.2)
         return json.loads(done.stdout)
 
+    def wait_for_reason(self, run: str, reason: str) -> None:
+        """`run show` has the reasons of `run explain` without its forecasts, which take too long in an unoptimised program."""
+        end = time.monotonic() + 180
+        while reason not in (shown := self.sh(f"tidegate run show {run}")).partition("it waits:")[2]:
+            assert time.monotonic() < end, shown
+            time.sleep(0.2)
+
     def pool(self, name: str, size: str = "small", **settings: Any) -> None:
         pool = {"type": "amlcompute", "name": name, "size": size, "max_instances": 3, "idle_time_before_scale_down": 0}
         (self.folder / "pool.yml").write_text(json.dumps(pool | {"tidegate": {"provider": "kubernetes", **settings}}))
@@ -227,7 +234,7 @@ def test_a_serverless_run_gets_the_smallest_size_if_none_has_a_price(cluster: Cl
 def test_a_waiting_run_reports_why_no_pod_joins(cluster: Cluster, key: str, value: str, message: str) -> None:
     cluster.pool(key, **{"image": TIDEGATE, key: value})
     cluster.submit(key, "true")
-    cluster.until(f"tidegate run explain {key}", lambda why: message in str(why))
+    cluster.wait_for_reason(key, message)
     cluster.sh(f"tidegate run cancel {key}")
     cluster.finish(key, "Canceled")
 
@@ -237,7 +244,7 @@ def test_a_kubernetes_resource_quota_is_treated_as_quota(cluster: Cluster) -> No
     cluster.until(f"{NODES} get quota team", lambda quota: "used" in quota["status"])
     cluster.pool("quota", image=TIDEGATE)
     cluster.submit("quota", "hold", 2)
-    cluster.until("tidegate run explain quota", lambda why: "exceeded quota: team" in str(why))
+    cluster.wait_for_reason("quota", "exceeded quota: team")
     assert len(cluster.running("quota", 1)) == 1
     assert "pool quota can have 1 of its 3" in cluster.run("tidegate provider check kubernetes").stdout
     cluster.finish("quota")
