@@ -59,7 +59,8 @@ pub enum BackupError {
     CutShort(PathBuf),
     #[error(
         "the backup is damaged: {0} was cut short or changed, and does not match its digest. Use another backup; if the cluster \
-         runs, delete that file and run `tidegate backup create` again"
+         runs, `touch` that file and run `tidegate backup create` again, which keeps what is intact. A damaged manifest has to be \
+         moved away first"
     )]
     Damaged(PathBuf),
     #[error(

@@ -137,6 +137,28 @@ fn many_blobs_make_few_files_that_never_change_and_a_repeat_copies_little() -> R
 }
 
 #[test]
+fn a_pack_that_is_cut_short_is_reported_and_kept_aside() -> Result<()> {
+    let temp = tempfile::tempdir()?;
+    let store = BlobStore::open(temp.path().join("store"), StoreOptions::default())?;
+    let folder = temp.path().join("backup");
+    let back_up = |entry| {
+        let bytes = stream(&store, entry, &folder)?;
+        anyhow::Ok(BackupReceiver::open(&folder)?.receive(&bytes[..], |_| drop)?.copied)
+    };
+    let blob = store.put("model")?;
+    back_up(1)?;
+    let (pack, mut bytes) = read_content(&folder)?.pop_first().context("no pack")?;
+    bytes.truncate(bytes.len() - 10);
+    fs::write(pack, &bytes)?;
+
+    let aside = BackupReceiver::open(&folder)?.damaged_packs().first().context("it is not reported")?.clone();
+    back_up(2)?;
+    ensure!(verify_backup(&folder)? == (2, vec![blob], 0));
+    ensure!(fs::read(aside)? == bytes);
+    Ok(())
+}
+
+#[test]
 fn a_backup_with_a_file_for_each_blob_is_read_and_continued() -> Result<()> {
     let temp = tempfile::tempdir()?;
     let store = BlobStore::open(temp.path().join("store"), StoreOptions::default())?;

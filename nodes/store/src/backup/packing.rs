@@ -5,11 +5,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use tidegate_os::atomic_file;
 use tidegate_types::sorting::CompactSort;
 
 use super::pack::{INDEX_ENTRY_BYTES, LOOSE_BYTES, PackEntry, PackWriter, locate_packs, read_index};
 use super::receive::{list_entries, name_of, remove};
-use super::{BackupError, copy_hashed, place, unreadable};
+use super::{BackupError, CONTENT, copy_hashed, place, unreadable};
 use crate::{Digest, StoreError};
 
 /// The size below which packs are always merged, since that costs next to nothing.
@@ -22,6 +23,8 @@ pub(super) struct PackSet {
     pub(super) packs: BTreeMap<Digest, Vec<PackEntry>>,
     /// The packs that also have damaged contents.
     damaged: HashSet<Digest>,
+    /// The packs that were found damaged when the folder was opened.
+    pub(super) found_damaged: Vec<PathBuf>,
     writer: Option<PackWriter>,
 }
 
@@ -34,19 +37,28 @@ struct PackUse {
 
 impl PackSet {
     /// Reads the indexes of the packs in `folder`, and all contents of those for which `is_checked` is false. Removes
-    /// the files that are no packs.
+    /// the files that are no packs, and moves the packs without a readable index aside.
     pub(super) fn open(folder: &Path, is_checked: &dyn Fn(&Path) -> bool) -> Result<PackSet, BackupError> {
         let mut set = PackSet {
             folder: folder.to_owned(),
             packs: BTreeMap::new(),
             damaged: HashSet::new(),
+            found_damaged: Vec::new(),
             writer: None,
         };
         for path in list_entries(&locate_packs(folder))? {
             let name = Digest::from_hex(name_of(&path).as_bytes());
             let (name, mut entries) = match name.map(|name| (name, read_index(folder, &name))) {
                 Some((name, Ok(entries))) => (name, entries),
-                Some((_, Err(BackupError::Damaged(_)))) | None => {
+                Some((name, Err(BackupError::Damaged(_)))) => {
+                    // It may have the last copy of something that the cluster has lost.
+                    let aside = folder.join(CONTENT).join(format!("{}.damaged", name.hex()));
+                    atomic_file::rename(&path, &aside)
+                        .map_err(|error| StoreError::io("rename", &path, error))?;
+                    set.found_damaged.push(aside);
+                    continue;
+                }
+                None => {
                     remove(&path)?;
                     continue;
                 }
@@ -57,6 +69,7 @@ impl PackSet {
                 entries = select_intact(&path, entries).map_err(|error| unreadable(&path, error))?;
                 if entries.len() < count {
                     set.damaged.insert(name);
+                    set.found_damaged.push(path);
                 }
             }
             set.packs.insert(name, entries);

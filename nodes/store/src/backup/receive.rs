@@ -69,6 +69,11 @@ impl BackupReceiver {
         Ok(BackupReceiver { folder: folder.to_owned(), earlier, present, packs, _lock })
     }
 
+    /// Returns the packs in the folder that are damaged.
+    pub fn damaged_packs(&self) -> &[PathBuf] {
+        &self.packs.found_damaged
+    }
+
     /// Returns the concatenated digests of the content that need not be sent, in ascending order.
     pub fn present(&self) -> Vec<u8> {
         self.present.iter().take(MAX_PRESENT).flat_map(|digest| *digest.as_bytes()).collect()

@@ -100,6 +100,12 @@ impl BackupCommand {
 fn create(folder: &Path, client: &Client) -> Result<BackupReport, CliError> {
     let status = client.status()?;
     let receiver = BackupReceiver::open(folder)?;
+    for pack in receiver.damaged_packs() {
+        note(format_args!(
+            "warning: {} is damaged; check that disk. What the cluster still has is copied again",
+            pack.display()
+        ));
+    }
     if status.standby && receiver.earlier.is_some() {
         return Err(anyhow!(
             "the cluster at {} is a restored copy in standby, and may be older than the backup in {}; choose another directory, \
