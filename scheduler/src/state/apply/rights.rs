@@ -270,12 +270,10 @@ impl State {
             ClientCommand::ChangeTeam(change) => within(AccessRole::Operator, &change.workspace),
             ClientCommand::Booking(command) => within(AccessRole::Operator, command.key().0),
             ClientCommand::SetRunQuota(change) => operator(find_managing_workspace(&change.key)),
-            ClientCommand::SetSecret { workspace, .. }
-            | ClientCommand::DeleteSecret { workspace, .. }
-            | ClientCommand::AddEnvironment { workspace, .. }
-            | ClientCommand::DeleteEnvironment { workspace, .. } => {
-                within(AccessRole::Contributor, workspace)
-            }
+            ClientCommand::AddEnvironment { workspace, .. }
+            | ClientCommand::DeleteEnvironment { workspace, .. }
+            | ClientCommand::SetSecret { workspace, .. }
+            | ClientCommand::DeleteSecret { workspace, .. } => within(AccessRole::Contributor, workspace),
             ClientCommand::Rental(command) => operator(find_rental_workspace(command)),
             ClientCommand::Asset(command) => within(command.key.kind.role, &command.key.workspace),
             ClientCommand::EvictNode { node, .. }
