@@ -37,6 +37,8 @@ pub struct Index {
     runs_with_deadline: PageMap<RunId, ()>,
     /// The runs that wait in a pool other than the one that they were submitted to.
     waiting_guests: PageMap<RunId, ()>,
+    /// The waiting runs that may change their partition, each with its pool.
+    switchable: PageMap<RunId, PoolId>,
     /// The elastic runs that have members on nodes, each with its pool.
     running_elastic: PageMap<RunId, PoolId>,
     /// Pools that changed since they were last planned.
@@ -65,6 +67,7 @@ impl Index {
             queues: self.queues.clone(),
             runs_with_deadline: self.runs_with_deadline.clone(),
             waiting_guests: self.waiting_guests.clone(),
+            switchable: self.switchable.clone(),
             running_elastic: self.running_elastic.clone(),
             ..Index::default()
         }
@@ -147,6 +150,10 @@ impl Index {
         } else {
             self.waiting_guests.remove(&id)
         };
+        match run.filter(|run| state.can_switch_partition(id, run)) {
+            Some(run) => self.switchable.insert(id, run.pool),
+            None => self.switchable.remove(&id),
+        };
         match run.filter(|run| run.elastic().is_some() && run.elements.counts().placed > 0) {
             Some(run) => self.running_elastic.insert(id, run.pool),
             None => self.running_elastic.remove(&id),
@@ -211,6 +218,22 @@ impl Index {
         // point.
         let first = RunId(min + fnv1a(FNV_OFFSET, &now.0.to_le_bytes()) % (max - min + 1));
         guests.range(first..).chain(guests.range(..first)).map(|(run, ())| run)
+    }
+
+    /// Lists some waiting runs of a pool that may change their partition: the `count` oldest, and as many from a starting
+    /// point that rotates with `now`.
+    pub(crate) fn list_switchable(&self, pool: PoolId, now: Millis, count: usize) -> BTreeSet<RunId> {
+        let list_from = |first: RunId| {
+            self.switchable
+                .range(first..)
+                .filter(move |(_, own)| **own == pool)
+                .map(|(run, _)| run)
+                .take(count)
+        };
+        let Some((last, _)) = self.switchable.last() else { return BTreeSet::new() };
+        let Some(oldest) = list_from(RunId(0)).next() else { return BTreeSet::new() };
+        let offset = fnv1a(FNV_OFFSET, &now.0.to_le_bytes()) % (last.0 - oldest.0 + 1);
+        list_from(oldest).chain(list_from(RunId(oldest.0 + offset))).collect()
     }
 
     /// Lists the elastic runs that have members on the nodes of a pool, in the order of their submission.

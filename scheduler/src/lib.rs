@@ -68,7 +68,7 @@
 //! | names | stability |
 //! |---|---|
 //! | [`Core`], [`Member`], [`Loaded`], [`Limits`], [`Input`], [`Effect`], [`Outcome`], [`Refusal`] | stable within a major version; minor versions may add variants to enums |
-//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`stall`], [`gpus`], [`gpu_record`], [`booking`], [`allowance`], [`run_quota`], [`run_rules`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
+//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`stall`], [`gpus`], [`gpu_record`], [`booking`], [`allowance`], [`run_quota`], [`run_rules`], [`partition`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
 //! | [`consensus::Restored`], [`consensus::Persist`], [`consensus::ConsensusError`] | data on disk: the same |
 //! | [`State`] and what its methods return, [`forecast::Fork`], [`forecast::explain`], [`forecast::dry_run`] | the same |
 //! | [`plan`], [`packing`], [`index`], [`demand`], [`gpu_model`], [`duration`], [`record`], [`rental`], [`tree`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`sorting`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
@@ -140,6 +140,6 @@ pub use tidegate_types::csv;
 #[doc(inline)]
 pub use tidegate_types::{
     access, action, allowance, asset, duration, event, every_asset_kind, gpu_model, gpu_record, gpus, ids,
-    job, machine, message, notification, policy, refusal, resources, run_quota, run_rules, sorting, stall,
-    time, version,
+    job, machine, message, notification, partition, policy, refusal, resources, run_quota, run_rules,
+    sorting, stall, time, version,
 };

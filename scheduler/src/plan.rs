@@ -143,6 +143,7 @@ impl PlanningPass<'_> {
         // Elastic runs may be able to grow even if the queue is empty.
         let limit = limits.of(input, index, growth, pool.workspace, &plan.over_quota);
         let elastic = &index.list_running_elastic(id);
+        let switchable = index.list_switchable(id, input.now, moves::partitions::RUNS_PER_PASS);
         let (queues, nodes) = index.parts_mut();
         let empty_queue = Queue::default();
         let queue = queues.get(&id).or((!elastic.is_empty()).then_some(&empty_queue));
@@ -179,6 +180,7 @@ impl PlanningPass<'_> {
             let stage = StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota, arrivals };
             stage.decide(plan).pass_on(pool, &mut unplaced, growth);
         }
+        moves::partitions::switch_partition(view, &switchable, &unplaced, plan);
         queue::overruns::record_overrun(view, plan);
 
         let scaled = ScaledPool { id, pool, nodes, growth: open };

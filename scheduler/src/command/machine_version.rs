@@ -52,6 +52,7 @@ impl ClientCommand {
 
     fn find_version_of_variant(&self) -> u32 {
         match self {
+            Cmd::SetRunQuota(change) if change.key.scope.needs_partitions() => version::PARTITIONS,
             Cmd::SetRunQuota(change) => find_quota_version(&change.key.scope.unit),
             Cmd::ChangeTeam(change) => find_team_version(change),
             Cmd::SetGpuDrain { .. } => version::GPU_RECORDS,
@@ -137,7 +138,9 @@ fn find_booking_version(command: &BookingCommand) -> u32 {
 }
 
 fn find_options_version(options: &PoolOptions) -> u32 {
-    if options.needs_device_guarantees() {
+    if options.needs_partitions() {
+        version::PARTITIONS
+    } else if options.needs_device_guarantees() {
         version::DEVICE_GUARANTEES
     } else if options.needs_held_limits() {
         version::HELD_LIMITS
@@ -154,7 +157,9 @@ fn find_options_version(options: &PoolOptions) -> u32 {
 
 fn find_tree_version(command: &TreeCommand) -> u32 {
     let TreeCommand::Step { job, .. } = command else { return version::TREES };
-    if job.settings.min_agent_protocol != 0 {
+    if job.settings.partitions.is_some() {
+        version::PARTITIONS
+    } else if job.settings.min_agent_protocol != 0 {
         version::AGENT_PROTOCOLS
     } else if job.settings.starts_once {
         version::SLURM_LABS
@@ -176,6 +181,7 @@ fn job_since(settings: &JobSettings) -> u32 {
         (settings.starts_once, version::SLURM_LABS),
         (settings.notifications.is_some(), version::NOTIFICATIONS),
         (settings.min_agent_protocol != 0, version::AGENT_PROTOCOLS),
+        (settings.partitions.is_some(), version::PARTITIONS),
         (settings.is_service, version::YIELDING),
         (settings.elasticity.is_some(), version::ELASTIC_RUNS),
         (!settings.machines.is_empty() || !settings.milestones.is_empty(), version::MACHINE_CHOICES),
@@ -222,6 +228,7 @@ fn setting_min_version(setting: &RunSetting) -> u32 {
         | RunSetting::ExpectedTime(_)
         | RunSetting::MaxConcurrent(_) => version::HOLD_AND_DRAIN,
         RunSetting::TimeLimit(_) => version::ATTEMPT_SETTINGS,
+        RunSetting::Repair(repair) if repair.partitions.is_some() => version::PARTITIONS,
         RunSetting::Repair(_) => version::SLURM_LABS,
         RunSetting::Resume { from: ResumeFrom::Save(_), .. } => version::SAVES,
         RunSetting::Resume { .. } => version::LASTING_CHECKPOINTS,

@@ -140,6 +140,11 @@ pub enum PlanCommand {
     RecordOverrun {
         fence: Fence,
     },
+    /// Queues a run in another of the partitions that admitted it. None of its elements may be on a node.
+    SwitchPartition {
+        run: RunId,
+        partition: String,
+    },
 }
 
 /// The node and the GPUs for a member of a gang.

@@ -231,10 +231,14 @@ impl Resubmission {
             RunSelector { workspace: submit.workspace.clone(), run: run.name.to_string(), element: None };
         // Keep the run's optional settings, such as its owner, its class and its required labels.
         let mut settings = state.settings(id).cloned().unwrap_or_default();
+        let partitions = settings.list_named_partitions().to_vec();
+        settings.reset_partitions(&partitions);
         change(&mut settings);
         let pool = submit.pool.as_ref().and_then(|pool| state.find_pool(run.workspace, pool));
         let class = settings.class.as_deref();
-        if pool.is_some_and(|(pool, _)| !state.find_run_rules(pool, class).is_empty()) {
+        if pool.is_some_and(|(pool, _)| {
+            !state.find_run_rules(pool, class).is_empty() || state.has_partitions(pool)
+        }) {
             // Mark these values as explicit, as the real job could. Otherwise a pool default could replace a value that
             // the pool's limits would refuse.
 

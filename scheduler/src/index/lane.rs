@@ -20,6 +20,7 @@ pub(super) struct LaneKey<'a> {
     pub(super) team: &'a str,
     user: &'a str,
     class: &'a str,
+    partition: &'a str,
     is_session: bool,
     /// For guests, the pool that they were submitted to, which determines the team that they are charged to.
     home: Option<PoolId>,
@@ -37,6 +38,7 @@ impl<'a> LaneKey<'a> {
                 settings.and_then(|settings| settings.owner.as_deref()).unwrap_or(SERVER_USER),
             ),
             class: settings.and_then(|settings| settings.class.as_deref()).unwrap_or_default(),
+            partition: settings.and_then(|settings| settings.find_partition()).unwrap_or_default(),
             is_session: settings.is_some_and(|settings| settings.is_session),
             home: state.home_pool(id),
         }
@@ -50,6 +52,7 @@ pub struct Lane {
     team: Box<str>,
     user: Box<str>,
     class: Box<str>,
+    partition: Box<str>,
     is_session: bool,
     home: Option<PoolId>,
     shapes: PageMap<Demand, ShapeQueue>,
@@ -59,11 +62,12 @@ pub struct Lane {
 }
 
 impl Lane {
-    pub(super) fn new(LaneKey { team, user, class, is_session, home }: LaneKey<'_>) -> Lane {
+    pub(super) fn new(LaneKey { team, user, class, partition, is_session, home }: LaneKey<'_>) -> Lane {
         Lane {
             team: team.into(),
             user: user.into(),
             class: class.into(),
+            partition: partition.into(),
             is_session,
             home,
             ..Lane::default()
@@ -75,6 +79,7 @@ impl Lane {
             team: &self.team,
             user: &self.user,
             class: &self.class,
+            partition: &self.partition,
             is_session: self.is_session,
             home: self.home,
         }

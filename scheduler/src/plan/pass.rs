@@ -103,6 +103,7 @@ impl Plan {
             PlanCommand::Start { slot, .. } => Some(slot.run),
             PlanCommand::StartGang { run, .. }
             | PlanCommand::Move { run, .. }
+            | PlanCommand::SwitchPartition { run, .. }
             | PlanCommand::Claim { run, .. } => Some(*run),
             PlanCommand::Rearrange(decision) => decision.by,
             _ => None,

@@ -35,7 +35,7 @@ impl State {
             let (bound, asked) = (format_exact(job.submit.grace.0), format_exact(asked.0));
             warnings.push(format!("pool {name} allows a grace period of at most {bound}, so the run gets that instead of {asked}"));
         }
-        let max = self.find_run_rules(id, job.settings.class.as_deref()).limits.time;
+        let max = self.find_job_rules(id, &job.submit, &job.settings).limits.time;
         let max = max.filter(|_| !self.is_exempt(owner, &job.submit.workspace));
         if let Some(max) = max.filter(|max| preparation > Some(*max)).map(|max| format_exact(max.0)) {
             warnings.push(format!(

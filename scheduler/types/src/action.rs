@@ -283,8 +283,12 @@ fn format_run_quota(RunQuotaKey { scope, holder }: &RunQuotaKey, allowance: &All
     };
     let pool = if let PoolSelector::Named(pool) = &scope.pools { Some(pool) } else { None };
     let workspace = scope.workspace.as_ref().filter(|workspace| *workspace != DEFAULT_WORKSPACE);
-    let scope = [("pool", pool), ("class", scope.class.as_ref()), ("for-workspace", workspace)];
-    let scope = scope.map(|(name, value)| option(name, value)).concat();
+    let mut names =
+        vec![("pool", pool), ("partition", scope.partition.as_ref()), ("class", scope.class.as_ref())];
+    names.extend(scope.except_classes.iter().map(|class| ("except-class", Some(class))));
+    names.extend(scope.except_partitions.iter().map(|partition| ("except-partition", Some(partition))));
+    names.push(("for-workspace", workspace));
+    let scope = String::from_iter(names.into_iter().map(|(name, value)| option(name, value)));
     format!("quota set {}{amounts}{holder}{scope}", quoted(unit))
 }
 

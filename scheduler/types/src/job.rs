@@ -6,6 +6,7 @@
 use crate::gpu_record::GpuRequirement;
 use crate::ids::{ContentId, FNV_OFFSET, PoolId, fnv1a};
 use crate::machine::{Labels, MachineChoice, requirement_hash};
+use crate::partition::PartitionChoice;
 use crate::policy::{Gang, Serverless};
 use crate::resources::{Need, Resources};
 use crate::stall::StallRules;
@@ -132,6 +133,9 @@ pub struct JobSettings {
     /// on a node whose agent is known to be older.
     #[serde(default)]
     pub min_agent_protocol: u32,
+    /// The [partitions](crate::policy::PoolOptions::partitions) that the job names, and the one that the run is in.
+    #[serde(default)]
+    pub partitions: Option<Box<PartitionChoice>>,
 }
 
 /// A dependency that can be met while the other run goes on.
@@ -195,6 +199,26 @@ pub struct StatedSettings {
 }
 
 impl JobSettings {
+    /// Returns the partition that the run is in, if its pool has any.
+    #[inline]
+    pub fn find_partition(&self) -> Option<&str> {
+        self.partitions.as_ref()?.current.as_deref()
+    }
+
+    /// Lists the partitions that the job names.
+    pub fn list_named_partitions(&self) -> &[String] {
+        self.partitions.as_ref().map_or(&[], |choice| choice.named.as_slice())
+    }
+
+    /// Replaces the named partitions, and removes the restriction to the machines of the present one.
+    #[doc(hidden)]
+    pub fn reset_partitions(&mut self, named: &[String]) {
+        if let Some(choice) = self.partitions.take().filter(|choice| choice.current.is_some()) {
+            self.machines.only = choice.own_machines;
+        }
+        self.partitions = PartitionChoice::from_names(named);
+    }
+
     /// Returns the time limit of the run's attempts, as far as the core knows it. 0 means that there is none.
     #[inline]
     pub fn find_time_limit(&self) -> Option<Millis> {
@@ -341,6 +365,9 @@ pub struct RunRepair {
     pub begin: Option<WallMicros>,
     /// Replaces all dependencies and milestones. They may also be set on an ended run before a retry.
     pub after: Option<Vec<After>>,
+    /// The run's partitions. An empty list selects the pool's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<Vec<String>>,
 }
 
 /// The stored checkpoint from which an element resumes.

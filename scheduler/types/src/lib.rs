@@ -30,6 +30,7 @@ pub mod message;
 #[doc(hidden)]
 pub mod names;
 pub mod notification;
+pub mod partition;
 pub mod policy;
 pub mod refusal;
 pub mod replica;

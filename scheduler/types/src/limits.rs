@@ -90,6 +90,12 @@ pub mod agreed {
     pub const TEAMS: u64 = 1000;
     /// The maximum number of classes of a pool.
     pub const CLASSES: u64 = 64;
+    /// The maximum number of partitions of a pool.
+    pub const PARTITIONS: u64 = 256;
+    /// The maximum number of machines that a partition names.
+    pub const PARTITION_MACHINES: u64 = 10_000;
+    /// The maximum number of partitions that a job names.
+    pub const NAMED_PARTITIONS: u64 = 16;
     /// The maximum number of bookings of a cluster.
     pub const BOOKINGS: u64 = 1000;
     /// The maximum number of windows of a booking. It is enough for one on every day of a year.

@@ -4,6 +4,7 @@ use crate::booking::PersonalBookingLimits;
 use crate::gpu_record::GpuPolicy;
 use crate::limits::agreed;
 use crate::names::check_name;
+use crate::partition::{PoolPartition, TeamRules};
 use crate::refusal::{Refusal, check_limit};
 use crate::resources::{Tier, VmSize};
 use crate::run_rules::{ClassAccess, RunRules, RunValues};
@@ -64,6 +65,15 @@ pub struct PoolOptions {
     pub short_first: bool,
     #[serde(default)]
     pub guarantees: GuaranteeBasis,
+    /// Named sets of machines with their own rules. If there are any, each run is in one.
+    #[serde(default)]
+    pub partitions: BTreeMap<String, PoolPartition>,
+    /// The partition of the jobs that name none.
+    #[serde(default)]
+    pub default_partition: Option<String>,
+    /// The rules for the runs that are charged to each team.
+    #[serde(default)]
+    pub team_rules: BTreeMap<String, TeamRules>,
 }
 
 /// What a team's guarantee of GPUs stands for in a pool.
@@ -241,9 +251,11 @@ impl PoolOptions {
             let reason = "`yield_after` is 0; give a longer time, or leave it out".to_owned();
             return Err(Refusal::BadPool { pool: pool.to_owned(), reason });
         }
+        self.check_partitions(pool)?;
         let classes = self.classes.iter().map(|(name, rules)| (format!("class {name}"), rules));
+        let partitions = self.partitions.iter().map(|(name, one)| (format!("partition {name}"), &one.rules));
         for (place, RunRules { defaults, limits }) in
-            [("the pool".to_owned(), &self.rules)].into_iter().chain(classes)
+            [("the pool".to_owned(), &self.rules)].into_iter().chain(classes).chain(partitions)
         {
             let reason = if limits.describe_violation(*defaults).is_some() {
                 format!("a default of {place} exceeds its limit; lower the default, or raise the limit")

@@ -9,6 +9,7 @@ use crate::machine::MACHINES_REGION;
 use crate::resources::Tier;
 use crate::settings::{PoolSettings, QuotaKey};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The unit that a run quota counts. An [`Allowance`] gives its amounts in whole units, and its budget in hours of one
@@ -102,7 +103,7 @@ pub enum QuotaHolder {
 }
 
 /// The runs that a run quota counts, and its unit. Start from the default, since later releases may add fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[non_exhaustive]
 pub struct QuotaScope {
     /// The workspace of the runs, or `None` for all workspaces.
@@ -111,6 +112,15 @@ pub struct QuotaScope {
     /// The [class](crate::policy::PoolOptions::classes) of the runs that count, or `None` for all runs.
     pub class: Option<String>,
     pub unit: QuotaUnit,
+    /// The [partition](crate::policy::PoolOptions::partitions) of the runs that count, or `None` for all runs.
+    #[serde(default)]
+    pub partition: Option<String>,
+    /// The classes whose runs count, but are never held back by the quota.
+    #[serde(default)]
+    pub except_classes: BTreeSet<String>,
+    /// The partitions whose runs count, but are never held back by the quota.
+    #[serde(default)]
+    pub except_partitions: BTreeSet<String>,
 }
 
 /// Identifies one allowance of a run quota.
@@ -144,7 +154,8 @@ impl RunQuotaKey {
 
 impl fmt::Display for RunQuotaKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let QuotaScope { workspace, pools, class, unit } = &self.scope;
+        let QuotaScope { workspace, pools, class, unit, partition, except_classes, except_partitions } =
+            &self.scope;
         write!(f, "{unit} of ")?;
         match (&self.holder, workspace) {
             (QuotaHolder::Everyone, Some(workspace)) => write!(f, "workspace {workspace}")?,
@@ -156,13 +167,21 @@ impl fmt::Display for RunQuotaKey {
         if let Some(class) = class {
             write!(f, " in class {class}")?;
         }
+        if let Some(partition) = partition {
+            write!(f, " in partition {partition}")?;
+        }
         match pools {
-            PoolSelector::All => Ok(()),
-            PoolSelector::Machines { family: None, .. } => f.write_str(" on static pools"),
+            PoolSelector::All => {}
+            PoolSelector::Machines { family: None, .. } => f.write_str(" on static pools")?,
             PoolSelector::Machines { family: Some(pool), .. } | PoolSelector::Named(pool) => {
-                write!(f, " in pool {pool}")
+                write!(f, " in pool {pool}")?;
             }
         }
+
+        let classes = except_classes.iter().map(|class| format!("class {class}"));
+        let partitions = except_partitions.iter().map(|partition| format!("partition {partition}"));
+        let exceptions = Vec::from_iter(classes.chain(partitions));
+        if exceptions.is_empty() { Ok(()) } else { write!(f, " (except in {})", exceptions.join(", ")) }
     }
 }
 
@@ -215,6 +234,12 @@ impl TeamChange {
 }
 
 impl QuotaScope {
+    /// Returns whether the scope needs the machine version [`PARTITIONS`](crate::version::PARTITIONS).
+    #[doc(hidden)]
+    pub fn needs_partitions(&self) -> bool {
+        self.partition.is_some() || !self.except_classes.is_empty() || !self.except_partitions.is_empty()
+    }
+
     /// Returns whether the scope includes runs of `pool`.
     pub fn covers(&self, pool: &PoolSettings) -> bool {
         self.workspace.as_ref().is_none_or(|workspace| *workspace == pool.workspace)
@@ -237,8 +262,12 @@ impl RunQuotaKey {
     /// The nodes of static pools always exist, so such a quota can only count the vCPUs that runs hold.
     pub fn from_machines_key(key: &QuotaKey) -> Option<RunQuotaKey> {
         let pools = PoolSelector::Machines { family: key.family.clone(), tier: key.tier };
-        let scope =
-            QuotaScope { workspace: key.workspace.clone(), pools, class: None, unit: QuotaUnit::Vcpus };
+        let scope = QuotaScope {
+            workspace: key.workspace.clone(),
+            pools,
+            unit: QuotaUnit::Vcpus,
+            ..QuotaScope::default()
+        };
         let holder = key.team.clone().map_or(QuotaHolder::Everyone, QuotaHolder::Team);
         (key.region == MACHINES_REGION).then_some(RunQuotaKey { scope, holder })
     }

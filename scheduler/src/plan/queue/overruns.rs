@@ -11,7 +11,7 @@ pub(crate) fn record_overrun(view: PoolInPass<'_>, plan: &mut Plan) {
     let state = view.input.state;
     let now = view.input.now;
     let Some(options) = state.pool_options.get(&view.id) else { return };
-    if options.classes.values().chain([&options.rules]).all(|rules| rules.limits.time.is_none()) {
+    if options.list_all_limits().all(|limits| limits.time.is_none()) {
         return;
     }
 

@@ -177,7 +177,19 @@ fn check_key(key: &RunQuotaKey) -> Result<(), Refusal> {
         QuotaHolder::Everyone | QuotaHolder::EachUser => {}
         _ => unreachable_variant(),
     }
-    key.scope.class.iter().try_for_each(|class| check_name("class", class))?;
+    let scope = &key.scope;
+    check_limit("the number of excepted classes", scope.except_classes.len() as u64, agreed::CLASSES)?;
+    check_limit(
+        "the number of excepted partitions",
+        scope.except_partitions.len() as u64,
+        agreed::PARTITIONS,
+    )?;
+    for class in scope.class.iter().chain(&scope.except_classes) {
+        check_name("class", class)?;
+    }
+    for partition in scope.partition.iter().chain(&scope.except_partitions) {
+        check_name("partition", partition)?;
+    }
     if let PoolSelector::Named(pool) = &key.scope.pools {
         check_name("pool name", pool)?;
     }
@@ -209,6 +221,8 @@ fn find_flaw(key: &RunQuotaKey, allowance: &Allowance) -> Option<&'static str> {
     } else if key.to_machines_key().is_some() {
         // Release 0.3.0 accepted every combination for these keys.
         None
+    } else if key.scope.needs_partitions() && (nominal > 0 || lending_limit.is_some() || weight != 1) {
+        Some("a quota with a partition or with exceptions can have only a limit and a budget")
     } else if !may_own && (nominal > 0 || lending_limit.is_some()) {
         Some("only a team can own or lend GPUs or vCPUs, and not within a class; set a limit instead")
     } else if weight != 1 && !has_weight {

@@ -243,6 +243,7 @@ fn format_setting(setting: &RunSetting) -> String {
             let values = [
                 repair.pool.as_ref().map(|pool| format!("pool={pool:.255}")),
                 repair.class.as_ref().map(|class| format!("class={class:.255}")),
+                repair.partitions.as_ref().map(|names| format!("partitions={:.255}", names.join(","))),
                 repair.begin.map(|begin| format!("begin=@{}", begin.0 / 1_000_000)),
                 repair.after.as_ref().map(|after| format!("dependencies={}", after.len())),
             ];

@@ -32,6 +32,11 @@ impl State {
         if self.home_pool(id) == Some(to) || !self.has_run_rules(to) {
             return Some((home, None));
         }
+        if self.has_partitions(to) {
+            let reason =
+                format!("pool {} has partitions, and so takes no runs from other pools", pool.settings.name);
+            return Some((home, Some(reason)));
+        }
         let mut submit = Submit {
             workspace: pool.settings.workspace.clone(),
             count: run.submitted_count(),
@@ -39,11 +44,13 @@ impl State {
             grace: home.grace,
             ..Submit::new(&*run.name, home.need, run.digest)
         };
+        submit.scheduling.team = Some(self.charged_team(id).to_owned());
         submit.scheduling.gang = run.gang();
         submit.scheduling.protected = home.is_protected;
         submit.scheduling.expected_time = home.expected_time;
         submit.scheduling.deadline = run.terms.as_ref().and_then(|extras| extras.deadline);
         let mut settings = self.settings(id).cloned().unwrap_or_default();
+        settings.partitions = None;
         let options = self.pool_options.get(&to);
         settings.class = home
             .class

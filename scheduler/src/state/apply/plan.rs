@@ -41,6 +41,9 @@ impl State {
                 .is_some(),
             PlanCommand::Postpone { run } => self.postpone(*run, context).is_some(),
             PlanCommand::Move { run, pool } => self.move_run(*run, *pool, context).is_some(),
+            PlanCommand::SwitchPartition { run, partition } => {
+                self.switch_partition(*run, partition, context).is_some()
+            }
             PlanCommand::ReleaseNode { node, reason } => self.release_node(*node, *reason, context),
             PlanCommand::ForgetController { id } => self.forget_controller(*id, context),
             PlanCommand::Promote { runs } => self.promote(runs, context),

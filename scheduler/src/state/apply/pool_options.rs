@@ -1,5 +1,7 @@
 //! Applies changes to the options of a pool, and the pool's defaults and limits to its runs.
 
+mod partitions;
+
 use super::client::CommandReply;
 use super::job_defaults::apply_rules;
 use super::{ApplyContext, IndexUpdate, State};
@@ -8,6 +10,7 @@ use crate::command::{Outcome, Submit};
 use crate::ids::{PoolId, RunId};
 use crate::job::{AttemptSettings, Job, JobSettings, RunSetting, StatedSettings};
 use crate::mutants::{self, Mutant};
+use crate::partition::RuleSelector;
 use crate::policy::PoolOptions;
 use crate::refusal::Refusal;
 use crate::resources::{Need, Resources};
@@ -32,6 +35,11 @@ impl State {
     ) -> CommandReply {
         let id = self.open_pool(workspace, name)?;
         options.check(name)?;
+        if !self.machines.has_pool(id) && options.partitions.values().any(|one| !one.machines.is_empty()) {
+            let reason =
+                "only machines that join have names; remove `machines` from its partitions".to_owned();
+            return Err(Refusal::BadPool { pool: name.to_owned(), reason });
+        }
         let is_reordered = options.short_first != self.puts_short_first(id);
         if options.is_empty() {
             self.pool_options.remove(&id);
@@ -68,10 +76,8 @@ impl State {
     /// Returns the limits on what the run `id` holds, or `None` if none can apply to it.
     pub(crate) fn find_limits_of(&self, id: RunId) -> Option<RunValues> {
         let run = self.run(id).filter(|run| self.pool_options.contains(&run.pool))?;
-        let class = self.settings(id).and_then(|settings| settings.class.as_deref());
         let is_exempt = self.is_exempt(self.owner(id), self.workspace_name(run.workspace));
-        (self.version >= version::HELD_LIMITS && !is_exempt)
-            .then(|| self.find_run_rules(run.pool, class).limits)
+        (self.version >= version::HELD_LIMITS && !is_exempt).then(|| self.find_rules_of(id).limits)
     }
 
     /// Returns the settings for the agent of an attempt, with the limits that only the agent can enforce.
@@ -92,13 +98,19 @@ impl State {
             .filter(|_| self.version >= version::HELD_LIMITS)
     }
 
-    /// Removes a deleted user from the `users` of all classes, which must not be open to a namesake.
+    /// Removes a deleted user from the `users` of all classes, partitions and teams, which must not be open to a namesake.
     pub(super) fn remove_from_classes(&mut self, user: &str) {
         let pools: Vec<PoolId> = self.pool_options.iter().map(|(id, _)| id).collect();
         for id in pools {
             let Some(options) = self.pool_options.get_mut(&id) else { continue };
             for access in options.class_access.values_mut() {
                 access.users.remove(user);
+            }
+            for users in options.partitions.values_mut().filter_map(|one| one.allowed_users.as_mut()) {
+                users.remove(user);
+            }
+            for rules in options.team_rules.values_mut() {
+                rules.users.remove(user);
             }
         }
     }
@@ -149,10 +161,23 @@ impl State {
         submit: &mut Submit,
         settings: &mut JobSettings,
     ) -> Option<String> {
+        if settings.partitions.is_some() || self.has_partitions(id) {
+            self.impose_partitions(id, submit, settings)
+        } else {
+            self.impose_selected_rules(id, submit, settings)
+        }
+    }
+
+    /// Does the work of [`State::impose_run_rules`] for a job whose partition is settled.
+    fn impose_selected_rules(
+        &self,
+        id: PoolId,
+        submit: &mut Submit,
+        settings: &mut JobSettings,
+    ) -> Option<String> {
         let pool = self.pool(id)?;
-        let refuse =
-            |class: Option<&str>, reason: String| Some(format!("{} {reason}", describe_place(pool, class)));
-        settings.class = self.resolve_class(id, settings.class.as_deref()).map(str::to_owned);
+        let refuse = |reason: String| Some(format!("pool {} {reason}", pool.settings.name));
+        settings.class = self.select_job_rules(id, submit, settings).class.map(str::to_owned);
         let classes = self.pool_options.get(&id).into_iter().flat_map(|options| options.classes.keys());
         if let Some(class) =
             settings.class.as_ref().filter(|class| classes.clone().all(|known| known != *class))
@@ -160,24 +185,30 @@ impl State {
             let known = classes.map(String::as_str).collect::<Vec<_>>().join(", ");
             let advice =
                 if known.is_empty() { "remove `class`".into() } else { format!("choose one of {known}") };
-            return refuse(None, format!("has no class {class}; {advice}"));
+            return refuse(format!("has no class {class}; {advice}"));
         }
         let owner = settings.owner.as_deref().unwrap_or(SERVER_USER);
         let is_exempt = self.is_exempt(owner, &submit.workspace);
-        let class = settings.class.as_deref();
-        let entry =
-            QueueEntry { class: class.map(|class| (id, class)), ..QueueEntry::new(owner, &submit.workspace) };
+        let selector = self.select_job_rules(id, submit, settings);
+        let entry = QueueEntry {
+            class: selector.class.map(|class| (id, class)),
+            rules: Some((id, selector)),
+            ..QueueEntry::new(owner, &submit.workspace)
+        };
         if let Err(AccessDenial::Class(reason)) = self.check_queue_access(entry) {
             return Some(reason);
         }
-        let rules = self.find_run_rules(id, class);
+        let rules = self.find_selected_rules(id, selector);
         if let Some(reason) = apply_rules(&rules, pool.capacity(), submit, settings, is_exempt) {
-            return refuse(settings.class.as_deref(), reason);
+            return Some(format!(
+                "{} {reason}",
+                describe_place(pool, self.select_job_rules(id, submit, settings))
+            ));
         }
         if let Some(bound) = self.find_grace_bound(pool, &rules.limits).filter(|_| !is_exempt) {
             submit.grace = submit.grace.min(bound);
         }
-        refuse(None, self.describe_stranding(id, pool, submit.need)?)
+        refuse(self.describe_stranding(id, pool, submit.need)?)
     }
 
     /// Returns a message if a run without GPUs fits on no node of `pool` once the CPUs and memory that the GPUs need
@@ -214,11 +245,13 @@ impl State {
         settings: &'a JobSettings,
     ) -> Option<QuotaSubject<'a>> {
         let pool = self.pool(id).filter(|_| !self.run_quota.is_empty())?;
+        let selector = self.select_job_rules(id, submit, settings);
         Some(QuotaSubject {
             pool: &pool.settings,
             team: submit.scheduling.team.as_deref().or(pool.settings.team.as_deref()).unwrap_or_default(),
             user: principal::user_of(settings.owner.as_deref().unwrap_or(SERVER_USER)),
-            class: self.resolve_class(id, settings.class.as_deref()).unwrap_or_default(),
+            class: selector.class.unwrap_or_default(),
+            partition: selector.partition.unwrap_or_default(),
             is_session: settings.is_session,
         })
     }
@@ -229,12 +262,18 @@ impl State {
         let is_serverless = submit.pool.is_none() && submit.scheduling.serverless.is_some();
         let pool = self.resolve_pool(above.workspace, submit).ok().filter(|_| !is_serverless)?;
         let inherited = self.find_inherited_class(parent, submit, false);
+        let partitions = self.list_inherited_partitions(parent, submit, false);
         let mut subject = self.find_job_subject(pool, submit, settings)?;
         subject.user = principal::user_of(self.owner(parent));
-        subject.class = settings.class.as_deref().or(inherited.as_deref()).unwrap_or(subject.class);
+        if let (None, Some(first)) = (&settings.partitions, partitions.first()) {
+            subject.partition = first;
+        }
         if submit.scheduling.team.is_none() && !above.team().is_empty() {
             subject.team = above.team();
         }
+        let default =
+            self.pool_options.get(&pool).and_then(|own| own.find_default_class(subject.team, subject.user));
+        subject.class = settings.class.as_deref().or(inherited.as_deref()).or(default).unwrap_or_default();
         Some(self.run_quota.count_allowed(
             &subject,
             &[Holding { queued: 1, ..Holding::default() }],
@@ -272,8 +311,10 @@ impl State {
         user: &str,
     ) -> Result<(), Refusal> {
         let mut values = RunValues::default();
+        let mut team = None;
         for change in changes {
             match change {
+                RunSetting::Team(new) => team = Some(new.as_deref().unwrap_or_default()),
                 RunSetting::Priority(priority) => values.priority = Some(*priority),
                 RunSetting::TimeLimit(time) => {
                     values.time = Some(if time.0 == 0 { Millis::NEVER } else { *time })
@@ -285,18 +326,23 @@ impl State {
         let open = descendants.filter(|child| self.run(*child).is_some_and(|run| run.ended.is_none()));
         for id in [id].into_iter().chain(open) {
             let Some(run) = self.run(id) else { continue };
-            let class = self.settings(id).and_then(|settings| settings.class.as_deref());
+            let mut own = self.select_run_rules(id);
+            own.team = team.unwrap_or(own.team);
+            if team.is_some() && !self.is_exempt(user, self.workspace_name(run.workspace)) {
+                self.check_changed_team(id, own, values)?;
+            }
+
             // A guest keeps the change when it returns, and its return is never checked.
             let home = self.home_pool(id).filter(|_| self.version >= version::HELD_LIMITS);
-            let home_class = self.find_home_terms(id).map_or(class, |terms| terms.class.as_deref());
-            for (pool_id, class) in [(run.pool, class)].into_iter().chain(home.map(|home| (home, home_class)))
-            {
+            let home_class = self.find_home_terms(id).map_or(own.class, |terms| terms.class.as_deref());
+            let at_home = home.map(|home| (home, RuleSelector { class: home_class, ..own }));
+            for (pool_id, selector) in [(run.pool, own)].into_iter().chain(at_home) {
                 if let Some(pool) = self.pool(pool_id)
                     && let Some(reason) =
-                        self.find_run_rules(pool_id, class).limits.describe_violation(values)
+                        self.find_selected_rules(pool_id, selector).limits.describe_violation(values)
                     && !self.is_exempt(user, &pool.settings.workspace)
                 {
-                    let reason = format!("{} {reason}", describe_place(pool, class));
+                    let reason = format!("{} {reason}", describe_place(pool, selector));
                     return Err(Refusal::BadRun { run: run.name.to_string(), reason });
                 }
             }
@@ -304,11 +350,39 @@ impl State {
         Ok(())
     }
 
+    /// Refuses to give the run `id` the team of `selector` if the rules of its pool forbid that. `changed` has the values
+    /// that change together with the team.
+    fn check_changed_team(
+        &self,
+        id: RunId,
+        selector: RuleSelector<'_>,
+        changed: RunValues,
+    ) -> Result<(), Refusal> {
+        let Some(run) = self.run(id) else { return Ok(()) };
+        let home = self.home_pool(id).unwrap_or(run.pool);
+        let Some((pool, options)) = self.pool(home).zip(self.pool_options.get(&home)) else { return Ok(()) };
+        let entry = QueueEntry { rules: Some((home, selector)), ..self.start_entry_of(id) };
+        self.check_queue_access(entry).map_err(|denial| denial.into_refusal(&run.name))?;
+        if options.team_rules.is_empty() {
+            return Ok(());
+        }
+
+        let time = self.settings(id).and_then(JobSettings::find_time_limit);
+        let mut values = RunValues::of_run(run.need, run.priority, run.is_protected(), time);
+        values.nodes = Some(run.members());
+        values.gpus =
+            Some(run.need.on(pool.capacity()).gpu_milli.saturating_mul(run.members()).div_ceil(1000));
+        let Some(reason) = options.find_rules(selector).limits.describe_violation(changed.or(values)) else {
+            return Ok(());
+        };
+        let reason = format!("for that team, {} {reason}", describe_place(pool, selector));
+        Err(Refusal::BadRun { run: run.name.to_string(), reason })
+    }
+
     /// Returns the highest priority that the owner of a run may give it, or `None` if there is no limit.
     pub(crate) fn find_max_priority(&self, id: RunId) -> Option<u8> {
         let run = self.run(id)?;
-        let class = self.settings(id).and_then(|settings| settings.class.as_deref());
-        let max = self.find_run_rules(run.pool, class).limits.priority;
+        let max = self.find_rules_of(id).limits.priority;
         max.filter(|_| !self.is_exempt(self.owner(id), self.workspace_name(run.workspace)))
     }
 
@@ -345,7 +419,12 @@ impl State {
     }
 }
 
-fn describe_place(pool: &Pool, class: Option<&str>) -> String {
+fn describe_place(pool: &Pool, selector: RuleSelector<'_>) -> String {
     let pool = &pool.settings.name;
-    class.map_or_else(|| format!("pool {pool}"), |class| format!("class {class} of pool {pool}"))
+    match (selector.class, selector.partition) {
+        (None, None) => format!("pool {pool}"),
+        (Some(class), None) => format!("class {class} of pool {pool}"),
+        (None, Some(partition)) => format!("partition {partition} of pool {pool}"),
+        (Some(class), Some(partition)) => format!("class {class} in partition {partition} of pool {pool}"),
+    }
 }

@@ -111,6 +111,7 @@ impl State {
         }
         self.require_agents_to_resume(id, settings);
         self.change_home_terms(id, settings);
+        self.bind_to_partition(id, settings);
         self.update_backfill_time(id, context);
         if has_new_time && self.version >= version::UPDATED_ENDS {
             self.update_expected_ends(id, context);

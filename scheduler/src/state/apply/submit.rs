@@ -124,6 +124,8 @@ impl State {
         let ruled = self.admit_to_pool(pool_id, submit, settings, kind)?;
         let (submit, settings) =
             ruled.as_ref().map_or((submit, settings), |job| (&job.submit, &job.settings));
+        // A partition has added its machines to the requirements.
+        let require = if settings.partitions.is_some() { settings.requirement_hash() } else { require };
         let extras = build_extras(submit, settings, after, require);
         let run = self.runs.add(new_run(submit, workspace, pool_id, extras, self.now, context));
         let stated = self.keep_stated(pool_id, settings.stated);
@@ -176,6 +178,11 @@ impl State {
                     "a class belongs to a pool; name that pool as `compute`, or remove `class`".to_owned();
                 Err(Refusal::BadRun { run: submit.name.clone(), reason })
             }
+            (None, Some(_)) if settings.partitions.is_some() => {
+                let reason =
+                    "a partition belongs to a pool; remove the VM size or tier, or `partitions`".to_owned();
+                Err(Refusal::BadRun { run: submit.name.clone(), reason })
+            }
             (None, Some(serverless)) => {
                 self.ensure_serverless_pools(workspace, submit, serverless, &settings.other_accounts, context)
             }
@@ -193,14 +200,20 @@ impl State {
         kind: SubmittedAs,
     ) -> Result<Option<Job>, Refusal> {
         settings.class.iter().try_for_each(|class| check_name("class", class))?;
-        if kind == SubmittedAs::Run {
+        // The quotas of a job with partitions are known only once one of them has admitted it.
+        let has_partitions = self.has_partitions(id);
+        if kind == SubmittedAs::Run && !has_partitions {
             self.check_queue_limit(id, submit, settings)?;
         }
-        let Some(pool) = self.pool(id).filter(|_| self.has_run_rules(id) || settings.class.is_some()) else {
+        let Some(pool) = self.pool(id) else { return Ok(None) };
+        if !self.has_run_rules(id) && settings.class.is_none() && settings.partitions.is_none() {
             return Ok(None);
-        };
+        }
         let mut job = Job::new(submit.clone(), settings.clone());
         self.apply_run_rules(id, &mut job.submit, &mut job.settings)?;
+        if kind == SubmittedAs::Run && has_partitions {
+            self.check_queue_limit(id, &job.submit, &job.settings)?;
+        }
         // Check again, because the per-GPU defaults may have increased the run's demand.
         self.check_fits(id, pool, &job.submit.need)?;
         Ok(Some(job))

@@ -105,6 +105,13 @@ impl State {
         if settings.class.is_none() {
             settings.class = self.find_inherited_class(parent, &submit, settings.tree.has_steps);
         }
+        if settings.partitions.is_none() {
+            settings.reset_partitions(&self.list_inherited_partitions(
+                parent,
+                &submit,
+                settings.tree.has_steps,
+            ));
+        }
         settings.owner = inherited.and_then(|settings| settings.owner.clone());
         settings.keep_until = settings.keep_until.max(inherited.and_then(|settings| settings.keep_until));
         let outcome = self.submit_to(above.workspace, &submit, &settings, kind, context)?;

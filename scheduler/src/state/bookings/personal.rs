@@ -51,7 +51,7 @@ impl State {
     ) -> QuotaSubject<'a> {
         let team = self.list_teams_of(user, &pool.settings.workspace).first().copied();
         let team = team.or(pool.settings.team.as_deref()).unwrap_or_default();
-        QuotaSubject { pool: &pool.settings, team, user, class: "", is_session: false }
+        QuotaSubject { pool: &pool.settings, team, user, class: "", partition: "", is_session: false }
     }
 
     /// Charges budgets for the part of a personal booking that its holder has left unused for `span`. The holder's runs

@@ -25,13 +25,15 @@ pub(crate) struct QuotaSubject<'a> {
     pub(crate) user: &'a str,
     /// The class of the run, which is empty if it has none.
     pub(crate) class: &'a str,
+    /// The partition of the run, which is empty if it has none.
+    pub(crate) partition: &'a str,
     pub(crate) is_session: bool,
 }
 
 impl QuotaSubject<'_> {
     /// Returns a subject without a team, a user or a class, for measuring the resources of `pool`.
     fn anonymous(pool: &Pool) -> QuotaSubject<'_> {
-        QuotaSubject { pool: &pool.settings, team: "", user: "", class: "", is_session: false }
+        QuotaSubject { pool: &pool.settings, team: "", user: "", class: "", partition: "", is_session: false }
     }
 }
 
@@ -72,6 +74,7 @@ impl State {
                 settings.and_then(|settings| settings.owner.as_deref()).unwrap_or(SERVER_USER),
             ),
             class: settings.and_then(|settings| settings.class.as_deref()).unwrap_or_default(),
+            partition: settings.and_then(|settings| settings.find_partition()).unwrap_or_default(),
             is_session: settings.is_some_and(|settings| settings.is_session),
         }
     }

@@ -142,6 +142,7 @@ impl Meter {
     pub(crate) fn measure(&self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>]) -> u64 {
         if !self.scope.covers(subject.pool)
             || self.scope.class.as_ref().is_some_and(|class| class != subject.class)
+            || self.scope.partition.as_ref().is_some_and(|partition| partition != subject.partition)
         {
             return 0;
         }
@@ -181,8 +182,17 @@ impl Meter {
         Some(self.users.get(user)?.allowance?.weight).filter(|weight| *weight != 1)
     }
 
+    /// Returns whether the runs of `subject` count without being held back.
+    fn is_excepted(&self, subject: &QuotaSubject<'_>) -> bool {
+        self.scope.except_classes.contains(subject.class)
+            || self.scope.except_partitions.contains(subject.partition)
+    }
+
     /// Calls `visit` with each bound on how much `subject` may add to its usage.
     pub(super) fn visit_bounds(&self, subject: &QuotaSubject<'_>, now: Now, visit: &mut dyn FnMut(UseBound)) {
+        if self.is_excepted(subject) {
+            return;
+        }
         let scale = self.scope.unit.scale();
         let unused = MeterAccount::default();
         let accounts = [
@@ -223,6 +233,9 @@ impl Meter {
 
     /// Lists the budgets of `subject`, each with what is left of it in steps multiplied by milliseconds.
     pub(crate) fn list_budgets_left(&self, subject: &QuotaSubject<'_>, now: Now) -> Vec<(RunQuotaKey, u128)> {
+        if self.is_excepted(subject) {
+            return Vec::new();
+        }
         let accounts = [
             (AccountLevel::Everyone, Some(&self.everyone), None),
             (AccountLevel::Team, self.teams.get(subject.team), None),

@@ -6,6 +6,7 @@ use crate::access::principal;
 use crate::ids::{PoolId, RunId};
 use crate::job::JobSettings;
 use crate::mutants::{self, Mutant};
+use crate::partition::RuleSelector;
 use crate::refusal::Refusal;
 use crate::run_rules::RunValues;
 use crate::state::State;
@@ -22,11 +23,13 @@ pub(crate) struct QueueEntry<'a> {
     pub(crate) pool: Option<PoolId>,
     /// A class, with the pool that has it.
     pub(crate) class: Option<(PoolId, &'a str)>,
+    /// What the partitions of a pool and its rules for teams must allow, with that pool.
+    pub(crate) rules: Option<(PoolId, RuleSelector<'a>)>,
 }
 
 impl<'a> QueueEntry<'a> {
     pub(crate) fn new(owner: &'a str, workspace: &'a str) -> QueueEntry<'a> {
-        QueueEntry { owner, workspace, team: None, pool: None, class: None }
+        QueueEntry { owner, workspace, team: None, pool: None, class: None, rules: None }
     }
 }
 
@@ -35,7 +38,7 @@ pub(crate) enum AccessDenial {
     Team(Refusal),
     /// The pool spends the quota of another team.
     Pool(Refusal),
-    /// The class is reserved for others, as the text says.
+    /// The class or the partition is reserved for others, as the text says.
     Class(String),
 }
 
@@ -52,12 +55,20 @@ impl AccessDenial {
 impl State {
     /// Checks the rights of a run that enters a queue: by submission, schedule, step, retry, repair or move.
     pub(crate) fn check_queue_access(&self, entry: QueueEntry<'_>) -> Result<(), AccessDenial> {
-        let QueueEntry { owner, workspace, team, pool, class } = entry;
+        let QueueEntry { owner, workspace, team, pool, class, rules } = entry;
         if team.is_some() {
             self.check_team(owner, workspace, team).map_err(AccessDenial::Team)?;
         }
         if let Some(team) = pool.and_then(|id| self.pool(id)?.settings.team.as_deref()) {
             self.check_team(owner, workspace, Some(team)).map_err(AccessDenial::Pool)?;
+        }
+
+        if let Some((id, selector)) = rules
+            && let Some((pool, options)) = self.pool(id).zip(self.pool_options.get(&id))
+            && let Some(reason) = options.describe_denial(&pool.settings.name, selector)
+            && !self.is_exempt(owner, workspace)
+        {
+            return Err(AccessDenial::Class(reason));
         }
 
         let Some((id, class)) = class else { return Ok(()) };
@@ -132,6 +143,7 @@ impl State {
             team: self.find_chosen_team(id),
             pool: Some(home),
             class: class.map(|class| (home, class)),
+            rules: Some((home, RuleSelector { class, ..self.select_run_rules(id) })),
             ..self.start_entry_of(id)
         };
 

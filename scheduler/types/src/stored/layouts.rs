@@ -8,7 +8,7 @@ use crate::access::User;
 use crate::job::{AttemptSettings, JobSettings};
 use crate::message::{Assignment, ResumeOrder};
 use crate::policy::PoolOptions;
-use crate::run_quota::TeamChange;
+use crate::run_quota::{QuotaScope, TeamChange};
 use crate::run_rules::RunValues;
 
 /// Implements `Serialize` for a struct, omitting trailing empty fields. Fields are stored by position, so an empty
@@ -84,6 +84,7 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     starts_once if *starts_once,
     notifications if notifications.is_some(),
     min_agent_protocol if *min_agent_protocol != 0,
+    partitions if partitions.is_some(),
 });
 
 layout!(PoolOptions always { fallback_after, rules, classes, gpus, yield_after, defragments } then {
@@ -93,6 +94,15 @@ layout!(PoolOptions always { fallback_after, rules, classes, gpus, yield_after, 
     class_access if !class_access.is_empty(),
     short_first if *short_first,
     guarantees if *guarantees != Default::default(),
+    partitions if !partitions.is_empty(),
+    default_partition if default_partition.is_some(),
+    team_rules if !team_rules.is_empty(),
+});
+
+layout!(QuotaScope always { workspace, pools, class, unit } then {
+    partition if partition.is_some(),
+    except_classes if !except_classes.is_empty(),
+    except_partitions if !except_partitions.is_empty(),
 });
 
 layout!(Assignment always {

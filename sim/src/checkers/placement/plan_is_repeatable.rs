@@ -83,6 +83,7 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::Rearrange(_)
         | PlanCommand::Pin { .. }
         | PlanCommand::RecordOverrun { .. }
+        | PlanCommand::SwitchPartition { .. }
         | PlanCommand::Move { .. } => DecisionDeadline::Soon,
         PlanCommand::Forget { .. }
         | PlanCommand::Vacate { .. }

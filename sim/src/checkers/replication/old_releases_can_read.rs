@@ -31,6 +31,9 @@ fn unreadable<'a>(
         Command::Plan(
             PlanCommand::Rearrange(_) | PlanCommand::Pin { .. } | PlanCommand::RecordOverrun { .. },
         ) => version < REARRANGEMENTS,
+        Command::Plan(PlanCommand::SwitchPartition { .. }) => {
+            version < tidegate_scheduler::version::PARTITIONS
+        }
         Command::Observed(Observation::GpusReported { .. }) => version < GPU_RECORDS,
         Command::Plan(_) | Command::Observed(_) => false,
     };

@@ -34,7 +34,7 @@ impl State {
         let (Some(repair), None) = (repairs.next(), repairs.next()) else {
             return Err(refuse(run, "a change can have only one repair; combine them"));
         };
-        let changes_place = repair.pool.is_some() || repair.class.is_some();
+        let changes_place = repair.pool.is_some() || repair.class.is_some() || repair.partitions.is_some();
         if (run.ended.is_some() || run.cancel_requested) && (changes_place || repair.begin.is_some()) {
             return Err(Refusal::AlreadyEnded(name));
         }
@@ -84,6 +84,13 @@ impl State {
         changes: &[RunSetting],
     ) -> Result<(PoolId, Job), Refusal> {
         let Job { mut submit, mut settings, .. } = self.rebuild_job(id, run);
+        // Partitions belong to their pool, and do not follow the run to another.
+        let leaves_pool = repair
+            .pool
+            .as_ref()
+            .is_some_and(|new| submit.pool.as_ref().is_none_or(|old| !old.eq_ignore_ascii_case(new)));
+        let kept = if leaves_pool { Vec::new() } else { settings.list_named_partitions().to_vec() };
+        settings.reset_partitions(repair.partitions.as_ref().unwrap_or(&kept));
         submit.pool = repair.pool.clone().or(submit.pool);
         if let Some(class) = &repair.class {
             settings.class = (!class.is_empty()).then(|| class.clone());
@@ -116,7 +123,7 @@ impl State {
     /// Returns the job of a run, without the priority and the time limit that it has from its pool or class.
     fn rebuild_job(&self, id: RunId, run: &Run) -> Job {
         let mut settings = self.settings(id).cloned().unwrap_or_default();
-        let rules = self.find_run_rules(run.pool, settings.class.as_deref());
+        let rules = self.find_rules_of(id);
         let mut expected_time = run.terms.as_ref().and_then(|extras| extras.expected_time);
         let default_time = rules.defaults.time.or(rules.limits.time);
         if settings.stated.time_limit.is_none() && settings.attempts.time_limit == default_time {
@@ -156,6 +163,12 @@ impl State {
     fn adopt_place(&mut self, id: RunId, pool: PoolId, job: Job, context: &mut ApplyContext<'_>) {
         let Job { submit, settings, .. } = job;
         self.refund_queued_run(id);
+        let require = settings.requirement_hash();
+        if settings.partitions.is_some() || self.settings(id).is_some_and(|own| own.partitions.is_some()) {
+            // The move must judge the new pool by the machines of the new partition, and not of the old one.
+            self.settings.change(id, |own| own.machines.clone_from(&settings.machines));
+            self.change_extras(id, &|extras| extras.require = require, context);
+        }
         self.move_run(id, pool, context);
         self.guests.remove(&id);
         self.settings.change(id, |own| *own = settings);
