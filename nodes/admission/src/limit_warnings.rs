@@ -13,6 +13,17 @@ use tidegate_spec::CommandJob;
 /// The state and the time at which a request first read them, or `None` if the cluster has no limits.
 pub(crate) type KnownLimits = OnceCache<(), Option<(Arc<State>, Now)>>;
 
+pub(crate) async fn load_limits(
+    controller: &Controller,
+    known: &KnownLimits,
+) -> Result<Option<(Arc<State>, Now)>, Stopping> {
+    let read = |core: &Core| {
+        let now = Now { time: core.cluster_now(), wall: tidegate_controller::wall() };
+        core.state().has_run_limits().then(|| (Arc::new(core.state().fork()), now))
+    };
+    known.get((), || controller.read(read)).await
+}
+
 pub(crate) async fn warn_of_limits(
     controller: &Controller,
     known: &KnownLimits,
@@ -20,11 +31,7 @@ pub(crate) async fn warn_of_limits(
     job: &Job,
     pinned: &CommandJob,
 ) -> Result<Vec<String>, Stopping> {
-    let read = |core: &Core| {
-        let now = Now { time: core.cluster_now(), wall: tidegate_controller::wall() };
-        core.state().has_run_limits().then(|| (Arc::new(core.state().fork()), now))
-    };
-    let Some((state, now)) = known.get((), || controller.read(read)).await? else { return Ok(Vec::new()) };
+    let Some((state, now)) = load_limits(controller, known).await? else { return Ok(Vec::new()) };
     let has_pool = job.submit.pool.is_some() || job.submit.scheduling.serverless.is_none();
     let pool = target_pool(&state, &job.submit.workspace, job.submit.pool.as_deref()).filter(|_| has_pool);
     let Some((pool, _)) = pool else { return Ok(Vec::new()) };

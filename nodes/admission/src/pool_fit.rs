@@ -3,8 +3,10 @@
 mod exclusive;
 mod features;
 mod machine_choice;
+mod partitions;
 mod script_cpus;
 
 pub(crate) use exclusive::reserve_whole_nodes;
 pub(crate) use machine_choice::{RequestedMachines, choose_machines};
+pub(crate) use partitions::choose_partitions;
 pub(crate) use script_cpus::apply_default_cpus;

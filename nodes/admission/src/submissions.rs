@@ -10,11 +10,13 @@ use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::gpu_numbers::{gpu_warning, warn_if_no_gpu, warn_if_training_alone};
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
-use crate::limit_warnings::{KnownLimits, warn_of_limits};
+use crate::limit_warnings::{KnownLimits, load_limits, warn_of_limits};
 use crate::obvious_pool::{ObviousPools, PoolProbe};
 use crate::once_cache::OnceCache;
 use crate::passwords::password_warning;
-use crate::pool_fit::{RequestedMachines, apply_default_cpus, choose_machines, reserve_whole_nodes};
+use crate::pool_fit::{
+    RequestedMachines, apply_default_cpus, choose_machines, choose_partitions, reserve_whole_nodes,
+};
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::request::{CommandRequest, JobRequest};
@@ -242,6 +244,9 @@ impl<'a> Submissions<'a> {
         let references = references.collect::<Result<Vec<_>, _>>()?;
         let checked = admission.check_secrets(&submit.workspace, secrets).await;
         checked.map_err(|error| error.at("job.environment_variables"))?;
+        if let Some((state, _)) = load_limits(controller, &self.lookups.limits).await? {
+            choose_partitions(&state, self.user, &mut submit, &mut settings);
+        }
         if submit.pool.is_none()
             && submit.scheduling.serverless.is_none()
             && load_choice(controller, &self.lookups.machine_choices, &submit).await?.1
@@ -311,7 +316,7 @@ impl<'a> Submissions<'a> {
         }
         let imitated = choose_this_machine(controller, &self.lookups.machine_choices, submit).await?;
         if pinned.has_implied_cpus() {
-            Box::pin(apply_default_cpus(controller, pinned, submit, settings)).await?;
+            Box::pin(apply_default_cpus(controller, self.user, pinned, submit, settings)).await?;
         }
         if let Some(request) = machines {
             let has_pool = imitated.is_none() && submit.scheduling.serverless.is_none();

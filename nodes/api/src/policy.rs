@@ -224,6 +224,12 @@ pub struct PolicyQuota {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub except_classes: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub except_partitions: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nominal: Option<u64>,
@@ -239,8 +245,21 @@ pub struct PolicyQuota {
 
 impl PolicyQuota {
     /// The keys that tell one quota from another.
-    pub const IDENTITY: [&str; 10] =
-        ["unit", "family", "tier", "region", "workspace", "team", "user", "each_user", "pool", "class"];
+    pub const IDENTITY: [&str; 13] = [
+        "unit",
+        "family",
+        "tier",
+        "region",
+        "workspace",
+        "team",
+        "user",
+        "each_user",
+        "pool",
+        "class",
+        "partition",
+        "except_classes",
+        "except_partitions",
+    ];
 
     /// Returns whether this is the quota of a whole region, whose limit is stored as its nominal amount.
     fn is_for_region(&self) -> bool {
@@ -312,12 +331,27 @@ impl PolicyQuota {
             each_user,
             pool,
             class,
+            partition,
+            except_classes,
+            except_partitions,
             ..
         } = self
         else {
             return Err("a quota of runs has a `unit`, and no `family`, `tier`, `region` or `workspace`");
         };
-        Ok(RunQuotaPut { unit, team, user, each_user, pool, class, limit: None, allowance })
+        Ok(RunQuotaPut {
+            unit,
+            team,
+            user,
+            each_user,
+            pool,
+            class,
+            partition,
+            except_classes: except_classes.unwrap_or_default(),
+            except_partitions: except_partitions.unwrap_or_default(),
+            limit: None,
+            allowance,
+        })
     }
 
     /// Converts the keys to a quota of VMs.
@@ -332,6 +366,9 @@ impl PolicyQuota {
             each_user: false,
             pool: None,
             class: None,
+            partition: None,
+            except_classes: None,
+            except_partitions: None,
             family,
             tier,
             region,
@@ -340,7 +377,9 @@ impl PolicyQuota {
             ..
         } = self
         else {
-            return Err("a quota of VMs has no `unit`, `user`, `each_user`, `pool` or `class`");
+            return Err(
+                "a quota of VMs has no `unit`, `user`, `each_user`, `pool`, `class`, `partition` or exceptions",
+            );
         };
         Ok(QuotaPut {
             family: family.filter(|family| family != "all"),

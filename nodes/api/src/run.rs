@@ -3,9 +3,12 @@
 pub(crate) mod goodput;
 pub(crate) mod many;
 pub(crate) mod outcome;
+mod settings;
 pub(crate) mod stalls;
 pub(crate) mod tree;
 pub(crate) mod trials;
+
+pub use settings::RunSettings;
 
 use crate::resource_use::AttemptUseView;
 use crate::spelling::UnknownWord;
@@ -14,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use tidegate_types::job::JobSettings;
 use utoipa::ToSchema;
 
 /// State of a run, with the names that Azure ML uses.
@@ -333,79 +335,6 @@ pub struct InstanceRange {
     pub max: u32,
     /// The increment between two allowed numbers of instances.
     pub step: u32,
-}
-
-/// How long a run is kept, the labels that it requires, and further settings.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct RunSettings {
-    /// The run, its logs and its outputs are kept at least until this time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keep_until: Option<Timestamp>,
-    /// When the run, its logs and its outputs will be removed. Only after the run has ended. The end of the year
-    /// 9999 means never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub removed_after: Option<Timestamp>,
-    /// When the outputs will be removed, if that is earlier than `removed_after`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outputs_removed_after: Option<Timestamp>,
-    /// Labels that a machine must have to execute the run.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub require: BTreeMap<String, String>,
-    /// The only machines that the run may use.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub machines: Vec<String>,
-    /// The machines that the run must not use.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub exclude_machines: Vec<String>,
-    /// `true` if each instance needs a machine of its own.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub distinct_machines: bool,
-    /// The memory that each of the run's GPUs must have, in MiB. A serverless run has this in its job instead.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gpu_memory_mib: Option<u64>,
-    /// `true` if all GPUs of the run must be of one model, and its pool could give it several.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub same_gpu_model: bool,
-    /// The class of the pool whose defaults, limits and quota apply to the run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub class: Option<String>,
-    /// The earliest start time, from the job's `tidegate.begin`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub begin: Option<Timestamp>,
-    /// The job's `tidegate.cross_bookings`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cross_bookings: Option<bool>,
-    /// The time limit in seconds that replaces the job's, set by the pool or by a later change. 0 means no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<u64>,
-    /// The job's `tidegate.keep_files` in bytes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keep_files: Option<u64>,
-    /// The address in the job's `tidegate.code_times`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub code_times: Option<String>,
-}
-
-impl From<&JobSettings> for RunSettings {
-    fn from(settings: &JobSettings) -> RunSettings {
-        RunSettings {
-            keep_until: settings.keep_until.and_then(Timestamp::of),
-            removed_after: None,
-            outputs_removed_after: None,
-            require: settings.require.clone(),
-            machines: settings.machines.only.iter().cloned().collect(),
-            exclude_machines: settings.machines.except.iter().cloned().collect(),
-            distinct_machines: settings.machines.is_distinct,
-            gpu_memory_mib: Some(settings.gpus.min_memory_mib).filter(|mib| *mib > 0),
-            same_gpu_model: settings.gpus.is_uniform,
-            class: settings.class.clone(),
-            begin: settings.begin.and_then(Timestamp::of),
-            cross_bookings: settings.crosses_bookings,
-            timeout: settings.attempts.time_limit.map(|limit| limit.0 / 1000),
-            keep_files: settings.attempts.keep_bytes,
-            code_times: None,
-        }
-    }
 }
 
 /// Priority band: runs of a higher band start first.

@@ -31,6 +31,9 @@ pub struct RunChange {
     /// The class of a queued run, or an empty string for the default of its pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
+    /// The partitions of a queued run, or an empty list for the default of its pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<Vec<String>>,
     /// The earliest start of a queued run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begin: Option<Timestamp>,

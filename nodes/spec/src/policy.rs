@@ -43,6 +43,9 @@ const QUOTA: MapSchema = declare(&[
     "each_user",
     "pool",
     "class",
+    "partition",
+    "except_classes",
+    "except_partitions",
     "limit",
     "nominal",
     "borrowing_limit",
@@ -162,7 +165,7 @@ fn read_plain_keys(map: &Field<'_>, schema: &'static MapSchema) -> Result<Value,
             "weight" | "max_running" | "max_open" => json!(field.count(0)?),
             "requests_per_second" => json!(field.count(1)?),
             "closed" | "each_user" | "sign_in" => json!(field.boolean()?),
-            "members" | "default_for" => {
+            "members" | "default_for" | "except_classes" | "except_partitions" => {
                 json!(field.list()?.iter().map(Field::text).collect::<Result<Vec<_>, _>>()?)
             }
             "role" => json!(read_role(&field)?),

@@ -21,6 +21,7 @@ mod accelerator;
 mod identity;
 mod instance;
 pub(crate) mod machines;
+mod partitions;
 mod rented;
 mod run_rules;
 pub(crate) mod sharing;

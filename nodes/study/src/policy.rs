@@ -11,6 +11,7 @@ use std::path::Path;
 use tidegate_api::read_region;
 use tidegate_planner::scenario::{PlannedPool, Scenario};
 use tidegate_scheduler::command::QueueOrder;
+use tidegate_scheduler::policy::PoolOptions;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::PoolSpec;
 
@@ -18,7 +19,17 @@ use tidegate_spec::PoolSpec;
 fn apply_sharing(scenario: &mut Scenario, mut spec: PoolSpec) {
     let pool = &mut scenario.pools[0];
     spec.fill_order(Some(pool.order), QueueOrder::People);
-    (pool.order, pool.policy, pool.options) = (spec.order(), spec.policy().clone(), spec.options().clone());
+    (pool.order, pool.policy, pool.options) =
+        (spec.order(), spec.policy().clone(), select_planned_options(&spec));
+}
+
+/// Returns the options of `spec` that a plan simulates. Its jobs name no partition, and its machines have no names.
+fn select_planned_options(spec: &PoolSpec) -> PoolOptions {
+    let mut options = spec.options().clone();
+    options.partitions.clear();
+    options.default_partition = None;
+    options.team_rules.clear();
+    options
 }
 
 /// Adds or updates the pool that `spec` describes.
@@ -78,7 +89,7 @@ fn apply_pool_spec(pool: PlannedPool, spec: &PoolSpec) -> PlannedPool {
         idle: Millis::seconds(spec.idle_time_before_scale_down()),
         order: spec.order(),
         policy: spec.policy().clone(),
-        options: spec.options().clone(),
+        options: select_planned_options(spec),
         ..pool
     }
 }

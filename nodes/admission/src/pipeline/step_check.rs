@@ -17,11 +17,20 @@ pub(super) struct StepCheck<'a> {
     tried: BTreeSet<String>,
     /// Whether the pool of any step has the class of the parent.
     has_found_class: bool,
+    /// Whether the pool of any step has a partition of the parent.
+    has_found_partition: bool,
 }
 
 impl<'a> StepCheck<'a> {
     pub(super) fn new(state: &'a State, parent: &'a Submit, settings: &'a JobSettings) -> StepCheck<'a> {
-        StepCheck { state, parent, settings, tried: BTreeSet::new(), has_found_class: false }
+        StepCheck {
+            state,
+            parent,
+            settings,
+            tried: BTreeSet::new(),
+            has_found_class: false,
+            has_found_partition: false,
+        }
     }
 
     /// Tries a step with what it will inherit from its parent.
@@ -45,13 +54,43 @@ impl<'a> StepCheck<'a> {
                 settings.class.get_or_insert_with(|| class.clone());
             }
         }
+        self.pass_partitions(submit, settings, is_last);
         let Submit { pool, need, count, priority, scheduling, .. } = submit;
-        let JobSettings { require, gpus, class, stated, stall_rules, .. } = settings;
-        let kind =
-            json!([pool, need, count, priority, scheduling, require, gpus, class, stated, stall_rules]);
+        let JobSettings { require, gpus, class, partitions, stated, stall_rules, .. } = settings;
+        let kind = json!([
+            pool,
+            need,
+            count,
+            priority,
+            scheduling,
+            require,
+            gpus,
+            class,
+            partitions,
+            stated,
+            stall_rules
+        ]);
         if self.tried.insert(kind.to_string()) {
             try_out(self.state, ClientCommand::SubmitJob(step))?;
         }
         Ok(())
+    }
+
+    /// Gives a step the partitions of the parent that its pool has. If no pool has any, the last step gets all of them, so
+    /// that the core reports the error.
+    fn pass_partitions(&mut self, submit: &Submit, settings: &mut JobSettings, is_last: bool) {
+        let named = self.settings.list_named_partitions();
+        let pool = target_pool(self.state, &submit.workspace, submit.pool.as_deref());
+        let options = pool.and_then(|(id, _)| self.state.find_pool_options(id));
+        let mut inherited = named.to_vec();
+        inherited.retain(|name| {
+            submit.scheduling.serverless.is_none()
+                && options.is_some_and(|options| options.partitions.contains_key(name))
+        });
+
+        self.has_found_partition |= !inherited.is_empty() || settings.partitions.is_some();
+        if settings.partitions.is_none() {
+            settings.reset_partitions(if is_last && !self.has_found_partition { named } else { &inherited });
+        }
     }
 }

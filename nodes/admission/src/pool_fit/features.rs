@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
-use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::ids::{NodeId, PoolId};
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::state::machines::MachineNode;
@@ -23,6 +23,34 @@ fn find_label<'a>(machine: &'a MachineNode, feature: &str) -> Option<(&'a String
             || value.eq_ignore_ascii_case(feature)
             || (name.eq_ignore_ascii_case(feature) && ["true", "yes"].contains(&value.as_str()))
     })
+}
+
+/// The label with the type that a machine's GPUs have in Slurm.
+const GPU_TYPE_LABEL: &str = "gres";
+
+/// Makes a script's GPU type select the machines that have it as their label, if there are any. A site's type can be any
+/// word, and need not occur in the name of the model.
+pub(super) fn require_gpu_type(
+    state: &State,
+    pool: PoolId,
+    machines: &[(NodeId, &MachineNode)],
+    settings: &mut JobSettings,
+) {
+    let Some(wanted) = settings.require.get(GPU_LABEL) else { return };
+
+    // In a pool that 0.5.0 converted, a type that matches a model also selects other machines and VMs with that model.
+    let has_partitions = state.find_pool_options(pool).is_some_and(|options| !options.partitions.is_empty());
+    if !has_partitions
+        && machines.iter().any(|(node, _)| !state.select_gpus(*node, Some(wanted), 0).is_empty())
+    {
+        return;
+    }
+
+    let mut types = machines.iter().filter_map(|(_, machine)| machine.labels.get(GPU_TYPE_LABEL));
+    if let Some(found) = types.find(|own| own.eq_ignore_ascii_case(wanted)) {
+        settings.require.insert(GPU_TYPE_LABEL.to_owned(), found.clone());
+        settings.require.remove(GPU_LABEL);
+    }
 }
 
 impl PoolFeatures<'_> {

@@ -3,7 +3,7 @@
 //! A job file gets what it states. A batch script may come from another site, so it loses the names that mean nothing here, and
 //! gets distinct machines only if the pool has enough.
 
-use super::features::PoolFeatures;
+use super::features::{PoolFeatures, require_gpu_type};
 use crate::error::AdmissionError;
 use crate::target_pool::{list_reachable_pools, target_pool};
 use std::cmp::Reverse;
@@ -46,7 +46,8 @@ impl RequestedMachines {
             is_default: keys.distinct_machines.is_none(),
         };
         let has_names = !keys.machines.is_empty() || !keys.exclude_machines.is_empty();
-        (has_names || request.is_distinct || request.constraint.is_some()).then_some(request)
+        let has_gpu_type = request.is_script && keys.require.contains_key(GPU_LABEL);
+        (has_names || has_gpu_type || request.is_distinct || request.constraint.is_some()).then_some(request)
     }
 }
 
@@ -118,6 +119,11 @@ impl MachineChooser {
         let is_short = self.request.is_script && self.settings.machines.only.len() < self.members;
         let listed =
             if is_short { std::mem::take(&mut self.settings.machines.only) } else { BTreeSet::new() };
+        if self.request.is_script
+            && let Some((id, _)) = pool
+        {
+            require_gpu_type(state, id, choices, &mut self.settings);
+        }
         if let Some(constraint) = self.request.constraint.take() {
             let has_gpus = !matches!(self.need, Need::Part(part) if part.gpu_milli == 0);
             let features =
@@ -188,6 +194,17 @@ impl MachineChooser {
         }
     }
 
+    /// Returns whether a machine is in a partition that the job may get, if its pool has any.
+    fn is_in_partition(&self, state: &State, node: NodeId, machine: &str) -> bool {
+        let Some(options) = state.node(node).and_then(|node| state.find_pool_options(node.pool)) else {
+            return true;
+        };
+        let named = self.settings.list_named_partitions();
+        let names = if named.is_empty() { options.default_partition.as_slice() } else { named };
+        let mut partitions = names.iter().filter_map(|name| options.partitions.get(name));
+        names.is_empty() || partitions.any(|one| one.machines.is_empty() || one.machines.contains(machine))
+    }
+
     fn is_suitable(&self, state: &State, pool: &Pool, (id, machine): (NodeId, &MachineNode)) -> bool {
         let JobSettings { require, gpus, machines, least_machine, .. } = &self.settings;
         let Some(capacity) = state.node(id).filter(|node| node.is_ready()).map(|node| node.capacity(pool))
@@ -197,6 +214,7 @@ impl MachineChooser {
         let need = self.need.on(capacity);
         let matching = state.select_gpus(id, require.get(GPU_LABEL).map(String::as_str), gpus.min_memory_mib);
         machines.allows(Some(&*machine.name))
+            && self.is_in_partition(state, id, &machine.name)
             && capacity.fits(&need)
             && least_machine.as_ref().is_none_or(|min| capacity.fits(min))
             && require

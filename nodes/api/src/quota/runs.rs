@@ -54,6 +54,15 @@ pub struct RunQuotaView {
     /// The class whose runs the quota counts. Absent if it counts all runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
+    /// The partition whose runs the quota counts. If absent, it counts all runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<String>,
+    /// The classes whose runs count, but are never held back by the quota.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_classes: Vec<String>,
+    /// The partitions whose runs count, but are never held back by the quota.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_partitions: Vec<String>,
     /// The allowance that was set. Absent for a user who is covered only by the `each_user` quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowance: Option<RunAllowance>,
@@ -145,12 +154,25 @@ pub struct RunQuotaPut {
     /// The class whose runs the quota counts. If absent, it counts all runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
+    /// The partition whose runs the quota counts. If absent, it counts all runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<String>,
+    /// The classes whose runs count, but are never held back by the quota.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_classes: Vec<String>,
+    /// The partitions whose runs count, but are never held back by the quota.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_partitions: Vec<String>,
     /// An upper limit without a guarantee. Cannot be combined with `allowance`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
     /// The full allowance. Cannot be combined with `limit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowance: Option<RunAllowance>,
+}
+
+fn has_same_names(first: &[String], second: &[String]) -> bool {
+    first.iter().all(|name| second.contains(name)) && second.iter().all(|name| first.contains(name))
 }
 
 impl RunQuotaPut {
@@ -161,5 +183,8 @@ impl RunQuotaPut {
             && fold(&self.pool) == fold(&quota.pool)
             && (&self.team, &self.user, self.each_user) == (&quota.team, &quota.user, quota.each_user)
             && self.class == quota.class
+            && self.partition == quota.partition
+            && has_same_names(&self.except_classes, &quota.except_classes)
+            && has_same_names(&self.except_partitions, &quota.except_partitions)
     }
 }

@@ -31,7 +31,7 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 pub(crate) use jobs::{JobReference, find_job_references};
 pub(crate) use machines::SlurmCluster;
-pub(crate) use policy::{apply_nice, find_class};
+pub(crate) use policy::{apply_nice, find_class, list_partition_machines};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::OnceLock;

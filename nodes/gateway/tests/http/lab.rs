@@ -1,5 +1,7 @@
 //! Pools that people share: their defaults, limits and classes, teams, and quota on what runs hold.
 
+mod partitions;
+
 use crate::harness::TestGateway;
 use crate::users::{create, send};
 use serde_json::{Value, json};

@@ -136,7 +136,7 @@ impl LiveRun {
             dedicated_after: options.and_then(|options| options.dedicated_after),
             deadline: options.and_then(|options| options.deadline),
             settings: state.settings(id).cloned().unwrap_or_default(),
-            rules: state.find_run_rules(run.pool, state.settings(id).and_then(|own| own.class.as_deref())),
+            rules: state.find_rules_of(id),
             retention: core.limits().retention,
             progress: progress(core, run),
             stall: stall(core, id, run_state),
@@ -185,7 +185,9 @@ impl LiveRun {
         let limit = self.settings.attempts.time_limit?;
         let class =
             self.settings.class.as_ref().map(|class| format!("class {class} of ")).unwrap_or_default();
-        let (place, time) = (format!("{class}pool {}", self.pool), span(limit.0 as f64 / 1000.0));
+        let partition =
+            self.settings.find_partition().map(|name| format!("partition {name} of ")).unwrap_or_default();
+        let (place, time) = (format!("{class}{partition}pool {}", self.pool), span(limit.0 as f64 / 1000.0));
         if self.rules.limits.time == Some(limit) {
             Some(format!("{place} allows at most {time}"))
         } else {

@@ -16,6 +16,7 @@ pub fn restore_command(run: &LiveRun, body: &[u8]) -> ReconcileResult<Value> {
         run.settings.attempts.code_times.map(|blob| ContentAddress::Blob(blob.into()).to_string());
     job.tidegate.keep_files = settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
     job.tidegate.class = settings.class;
+    job.tidegate.partitions = settings.partitions;
     // These requirements include those that were translated from a batch script's constraint.
     job.tidegate.require.extend(settings.require);
     job.tidegate.machines = settings.machines;

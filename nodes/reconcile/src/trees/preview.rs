@@ -45,6 +45,9 @@ pub async fn as_array(
     own.scheduling.after.clone_from(&of_parent.scheduling.after);
     job.settings.tree.parent = parent.settings.tree.parent.clone();
     job.settings.class.clone_from(&parent.settings.class);
+    if job.settings.partitions.is_none() {
+        job.settings.reset_partitions(parent.settings.list_named_partitions());
+    }
     job.settings.starts_held = parent.settings.starts_held;
     job.settings.begin = parent.settings.begin;
     warnings.push(format!(

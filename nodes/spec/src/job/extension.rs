@@ -62,6 +62,10 @@ job_keys! {
         #[key(text(|field| field.name("the name of a class")), changes = Nothing, of_parent)]
         pub class: Option<String>,
 
+        /// The [partitions](partitions.md) in which the run may start, in order of preference.
+        #[key(TEXTS, changes = Nothing, of_parent, default = "the pool's")]
+        pub partitions: Vec<String>,
+
         /// Up to 1000 runs that must finish first. Each entry is a name or `{run: NAME, on: completed}`. `on` can also be
         /// `failed`, which includes cancelled runs, `ended` or `started`. With `element: 3`, only the fourth element of an array counts.
         #[key(after::DEPENDENCIES, changes = Run, of_parent)]
@@ -364,6 +368,7 @@ impl TidegateSettings {
         settings.gpus.min_memory_mib = self.gpu_memory.map_or(0, MemorySize::mib);
         settings.gpus.is_uniform = self.same_gpu_model == Some(true);
         settings.class = self.class.clone();
+        settings.reset_partitions(&self.partitions);
         settings.attempts.keep_bytes = self.keep_files.map(MemorySize::bytes);
         let rules = StallRules {
             no_progress: self.on_stall.map(StallRuleSpec::for_stalls),

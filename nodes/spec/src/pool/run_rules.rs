@@ -87,6 +87,6 @@ pub(super) fn read_classes(field: &Field<'_>, options: &mut PoolOptions) -> Resu
     Ok(())
 }
 
-fn read_names(field: &Field<'_>) -> Result<BTreeSet<String>, SpecError> {
+pub(super) fn read_names(field: &Field<'_>) -> Result<BTreeSet<String>, SpecError> {
     field.list()?.iter().map(Field::text).collect()
 }

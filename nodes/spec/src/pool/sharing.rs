@@ -8,6 +8,7 @@ use tidegate_types::settings::QueueOrder;
 use tidegate_types::stall::StallRules;
 use tidegate_types::time::Millis;
 
+use super::partitions::{read_partitions, read_team_rules};
 use super::run_rules::{read_classes, read_defaults, read_limits};
 use crate::booking::read_personal_limits;
 use crate::diagnostics::error::SpecError;
@@ -17,7 +18,7 @@ use crate::keys::DeclaredKeys;
 use crate::reader::fields::Field;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 27] = [
+pub const POOL_SETTINGS: [&str; 30] = [
     "provider",
     "team",
     "order",
@@ -28,6 +29,9 @@ pub const POOL_SETTINGS: [&str; 27] = [
     "limits",
     "classes",
     "default_class",
+    "partitions",
+    "default_partition",
+    "team_rules",
     "headroom",
     "fallbacks",
     "fallback_after",
@@ -104,6 +108,11 @@ impl PoolSharing {
                 "limits" => sharing.options.rules.limits = read_limits(&value)?,
                 "classes" => read_classes(&value, &mut sharing.options)?,
                 "default_class" => sharing.options.default_class = Some(value.name("the name of a class")?),
+                "partitions" => sharing.options.partitions = read_partitions(&value)?,
+                "default_partition" => {
+                    sharing.options.default_partition = Some(value.name("the name of a partition")?)
+                }
+                "team_rules" => sharing.options.team_rules = read_team_rules(&value)?,
                 "headroom" => policy.headroom = value.count(0)?,
                 "fallbacks" => policy.fallbacks = parse_pools(&value)?,
                 "fallback_after" => sharing.options.fallback_after = Millis::seconds(value.duration(0)?),

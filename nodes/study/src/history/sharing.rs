@@ -51,6 +51,13 @@ pub(super) fn add_sharing(
         listed => listed?.items,
     };
     let mut notes = add_run_quotas(pools, &of_runs, of_vms, scenario);
+    for pool in pools
+        .iter()
+        .filter(|pool| pool.tidegate.get("partitions").or(pool.tidegate.get("team_rules")).is_some())
+    {
+        notes
+            .push(format!("The partitions of pool {} and its rules for teams are not simulated.", pool.name));
+    }
     scenario.operators = vec![SERVER_USER.to_owned()];
     match client.users() {
         Err(ClientError::Refused(problem)) if problem.status == 403 => {
@@ -109,6 +116,9 @@ fn plan_quota(
     scenario: &Scenario,
 ) -> Result<PlannedRunQuota, &'static str> {
     let ClusterQuota { key: RunQuotaKey { scope, holder, .. }, allowance, pools } = quota;
+    if scope.needs_partitions() {
+        return Err("a plan has neither partitions nor exceptions");
+    }
     let has_unknown_model = |pool: &&PoolView| {
         let planned = scenario.pools.iter().filter(|planned| planned.name == pool.name);
         planned.flat_map(|planned| scenario.list_gpu_kinds(planned)).any(|gpu| gpu.model.is_empty())
@@ -142,6 +152,9 @@ fn convert_run_quota<'a>(quota: &RunQuotaView, pools: &'a [PoolView]) -> Option<
     };
     let mut key = RunQuotaKey::new(&quota.workspace, parse_quota_unit(&quota.unit)?, holder);
     key.scope.class.clone_from(&quota.class);
+    key.scope.partition.clone_from(&quota.partition);
+    key.scope.except_classes = quota.except_classes.iter().cloned().collect();
+    key.scope.except_partitions = quota.except_partitions.iter().cloned().collect();
     let key = quota.pool.iter().fold(key, RunQuotaKey::in_pool);
     let is_counted = |pool: &&PoolView| {
         pool.workspace == quota.workspace

@@ -107,6 +107,9 @@ impl PlannedPolicy {
     /// stands for the policy's pool.
     pub(crate) fn apply(&mut self, today: &Scenario, sizes: Option<&Sizes>) -> Result<Scenario, PlanError> {
         let mut scenario = today.clone();
+        if self.pools.iter().any(|pool| pool.options().needs_partitions()) {
+            self.add_note("Partitions and the rules for teams are not simulated.".to_owned());
+        }
         if sizes.is_none() && self.pools.len() > 1 {
             return Err(refuse(
                 &self.path,
@@ -190,6 +193,9 @@ fn add_run_quota(
     let unit = keys.unit.as_deref().and_then(parse_quota_unit).ok_or("its unit is unknown")?;
     if unit == QuotaUnit::Sessions {
         return Err("a plan does not tell interactive sessions from other runs");
+    }
+    if keys.partition.is_some() || keys.except_classes.is_some() || keys.except_partitions.is_some() {
+        return Err("a plan has neither partitions nor exceptions");
     }
     let holder = match (keys.team, keys.user) {
         (Some(team), _) => QuotaHolder::Team(team),

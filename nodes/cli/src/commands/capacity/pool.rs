@@ -360,6 +360,9 @@ fn pool_table(pool: &PoolView) -> String {
         ("limits", format_run_values(&pool.tidegate["limits"])),
         ("classes", format_classes(&pool.tidegate["classes"])),
         ("default class", pool.tidegate["default_class"].as_str().map(str::to_owned)),
+        ("partitions", format_classes(&pool.tidegate["partitions"])),
+        ("default partition", pool.tidegate["default_partition"].as_str().map(str::to_owned)),
+        ("team rules", format_classes(&pool.tidegate["team_rules"])),
         ("Slurm level", pool.tidegate["slurm"]["defaults"].as_u64().map(|level| level.to_string())),
         ("Slurm cluster", pool.tidegate["slurm"]["cluster_name"].as_str().map(str::to_owned)),
         ("headroom", (pool.headroom > 0).then(|| format!("{} more than in use", pool.headroom))),
@@ -419,11 +422,20 @@ fn format_classes(classes: &Value) -> Option<String> {
     let format_class = |(name, rules): (&String, &Value)| {
         let parts = ["defaults", "limits"].into_iter();
         let parts = parts.filter_map(|key| Some(format!("; {key}: {}", format_run_values(&rules[key])?)));
-        let access = ["teams", "users"].into_iter().filter_map(|key| {
+        let plain = ["machines", "priority", "default_class"].into_iter().filter_map(|key| {
+            let value = rules.get(key)?;
+            Some(format!("; {key}: {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+        });
+        let exceptions = ["class_limits", "users"].into_iter().filter_map(|key| {
+            let names = Vec::from_iter(rules[key].as_object()?.keys().map(String::as_str));
+            Some(format!("; exceptions for {}", names.join(", ")))
+        });
+        let lists = ["teams", "users", "allow_teams", "allow_users", "allow_classes", "allow_partitions"];
+        let access = lists.into_iter().filter_map(|key| {
             let names = Vec::from_iter(rules[key].as_array()?.iter().filter_map(Value::as_str));
             Some(format!("; {key}: {}", if names.is_empty() { "none".to_owned() } else { names.join(", ") }))
         });
-        format!("{name}{}", parts.chain(access).collect::<String>())
+        format!("{name}{}", plain.chain(parts).chain(access).chain(exceptions).collect::<String>())
     };
     Some(classes.as_object()?.iter().map(format_class).collect::<Vec<_>>().join("\n"))
 }

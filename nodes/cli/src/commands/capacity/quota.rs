@@ -69,6 +69,15 @@ pub(crate) struct QuotaSetArgs {
     /// Count only runs of this class
     #[arg(long, value_name = "NAME", conflicts_with = "region")]
     class: Option<String>,
+    /// Count only runs in this partition
+    #[arg(long, value_name = "NAME", conflicts_with = "region")]
+    partition: Option<String>,
+    /// Never hold back runs of this class, although they count; can be repeated
+    #[arg(long, value_name = "NAME", conflicts_with = "region")]
+    except_class: Vec<String>,
+    /// Never hold back runs in this partition, although they count; can be repeated
+    #[arg(long, value_name = "NAME", conflicts_with = "region")]
+    except_partition: Vec<String>,
     /// Amount that is guaranteed, and lent while it is idle
     #[arg(long, value_name = "N", conflicts_with = "limit")]
     nominal: Option<u64>,

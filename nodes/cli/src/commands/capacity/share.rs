@@ -66,14 +66,16 @@ fn format_pool(pool: &PoolShareView) -> String {
 }
 
 fn format_row(pool: &PoolShareView, team: &str, user: &str, share: &ShareView) -> [String; 12] {
-    let is_of_gpus = |quota: &RunQuotaView| quota.unit == "gpus" && quota.class.is_none();
+    let is_of_gpus =
+        |quota: &RunQuotaView| quota.unit == "gpus" && quota.class.is_none() && quota.partition.is_none();
     let guarantees = share.quotas.iter().filter_map(|quota| {
         let nominal = quota.allowance.map(|allowance| allowance.nominal).filter(|nominal| *nominal > 0)?;
         Some(if is_of_gpus(quota) { nominal.to_string() } else { format!("{nominal} {}", quota.unit) })
     });
     let limit = share.quotas.iter().filter(|quota| is_of_gpus(quota)).filter_map(|quota| quota.limit).min();
     let others = share.quotas.iter().flat_map(|quota| {
-        let class = quota.class.as_ref().map(|class| format!(" in {class}")).unwrap_or_default();
+        let class =
+            String::from_iter(quota.partition.iter().chain(&quota.class).map(|name| format!(" in {name}")));
         let limit = quota.limit.filter(|_| !is_of_gpus(quota)).map(|limit| format!("{}/{limit}", quota.used));
         limit
             .into_iter()

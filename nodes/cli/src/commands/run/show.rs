@@ -247,6 +247,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("elements", (run.count > 1).then(|| elements(run.count, &run.elements))),
         ("experiment", Some(one_line(&run.experiment).into_owned())),
         ("pool", Some(run.pool.clone())),
+        ("partition", details.settings.partition.clone()),
         ("class", details.settings.class.clone()),
         ("command", command(details)),
         ("inputs", run.steps.map(|_| inputs(&details.job))),

@@ -3,7 +3,7 @@
 use super::columns::{SlurmRow, SlurmTableStyle};
 use super::jobs::is_own_name;
 use super::machines::SlurmCluster;
-use super::policy::{admits, apply_nice, list_classes};
+use super::policy::{admits, apply_nice, find_default_class, find_member_rule, has_item, list_classes};
 use super::times::format_long;
 use crate::error::CliError;
 use crate::output::note;
@@ -176,18 +176,18 @@ fn add_limits(
 /// Returns a row for each team, followed by one for each of its members.
 pub(super) fn list_associations(cluster: &SlurmCluster) -> Result<Vec<SlurmRow>, ClientError> {
     let (teams, quotas) = (list_members(cluster)?, cluster.fetch_quotas()?);
-    let default_class = cluster
-        .pools
-        .iter()
-        .find(|pool| pool.is_default)
-        .and_then(|pool| pool.tidegate["default_class"].as_str());
+    let default_pool = cluster.pools.iter().find(|pool| pool.is_default);
     let mut rows = Vec::new();
     for (team, members) in &teams {
         for user in [None].into_iter().chain(members.iter().map(Some)) {
+            let name = user.map_or("", String::as_str);
+            let default_class = default_pool.and_then(|pool| find_default_class(pool, team, name));
             let mut classes = BTreeSet::new();
             for pool in &cluster.pools {
+                let allowed = find_member_rule(pool, team, name, "allow_classes");
                 classes.extend(list_classes(pool).filter(|class| {
-                    admits(pool, class, user.map_or("", String::as_str), std::slice::from_ref(team))
+                    admits(pool, class, name, std::slice::from_ref(team))
+                        && (allowed.is_null() || has_item(allowed, class))
                 }));
             }
             let mut row = SlurmRow::from([
@@ -197,7 +197,7 @@ pub(super) fn list_associations(cluster: &SlurmCluster) -> Result<Vec<SlurmRow>,
                 ("QOS", Vec::from_iter(classes).join(",")),
                 ("DefaultQOS", default_class.unwrap_or_default().to_owned()),
             ]);
-            let general = quotas.iter().filter(|quota| quota.class.is_none());
+            let general = quotas.iter().filter(|quota| quota.class.is_none() && quota.partition.is_none());
             if let Some(user) = user {
                 row.insert("User", user.clone());
                 row.extend(find_default_team(cluster, user)?.map(|team| ("DefaultAccount", team)));
@@ -239,7 +239,7 @@ fn list_qos(cluster: &SlurmCluster) -> Result<Vec<SlurmRow>, ClientError> {
             .filter_map(|(name, key)| Some(format!("{name}={}", limits[key].as_u64()?)));
         let mut row = SlurmRow::from([
             ("Name", class.to_owned()),
-            ("Priority", apply_nice(pool, Some(class), 0).to_string()),
+            ("Priority", apply_nice(pool, None, Some(class), 0).to_string()),
             ("MaxWall", limits["time"].as_u64().map(format_long).unwrap_or_default()),
             ("MaxTRES", per_job.collect::<Vec<_>>().join(",")),
         ]);

@@ -81,12 +81,10 @@ impl JobFilter {
         let allows = |list: &[String], value: &str| list.is_empty() || list.iter().any(|one| one == value);
         let mut selected = Vec::new();
         for job in jobs {
-            let RunSummary { owner, pool, .. } = job.summary();
+            let RunSummary { owner, .. } = job.summary();
             let fits = allows(&self.names, job.name())
                 && (allows(&self.users, owner) || self.users.iter().any(|user| is_own_name(user)))
-                && (self.partitions.is_empty()
-                    || self.partitions.iter().any(|name| name.eq_ignore_ascii_case(pool))
-                    || has_name(&self.partitions, job.find_class_as_partition()?))
+                && (self.partitions.is_empty() || job.is_in_any_partition(&self.partitions)?)
                 && (self.states.is_empty() || self.states.iter().any(|name| names_state(name, job.state())))
                 && (machines.is_empty() || job.list_machines()?.iter().any(|name| machines.contains(name)))
                 && (self.accounts.is_empty()

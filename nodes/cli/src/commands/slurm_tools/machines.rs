@@ -173,7 +173,15 @@ impl SlurmMachine {
     /// Formats the GPU model and the other labels.
     pub(super) fn format_features(&self) -> String {
         let format = |(name, value): (&String, &String)| {
-            if name == "gpu" { format_gpu_model(value) } else { format!("{name}={value}") }
+            if name == "gpu" {
+                format_gpu_model(value)
+            } else if value == "true" {
+                name.clone()
+            } else if name.strip_prefix("feature.") == Some(value.as_str()) {
+                value.clone()
+            } else {
+                format!("{name}={value}")
+            }
         };
         let features: Vec<String> = self.first().labels.iter().map(format).collect();
         if features.is_empty() { "(null)".to_owned() } else { features.join(",") }

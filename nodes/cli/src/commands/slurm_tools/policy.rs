@@ -1,13 +1,15 @@
 //! The one mapping between Slurm's names and Tidegate's, for submitting, changing and listing jobs.
 //!
-//! An account is a team, a reservation is a booking, a QOS is a class, and a partition is a pool or a class. The server
-//! enforces who may use them. This module predicts its answer, so that a name from another cluster earns only a warning.
+//! An account is a team, a reservation is a booking, a QOS is a class, and a partition is a partition, a pool or a class. The
+//! server enforces who may use them. This module predicts its answer, so that a name from another cluster earns only a warning.
 
-use super::machines::{SlurmCluster, fetch_once};
+use super::machines::{SlurmCluster, SlurmMachine, fetch_once};
 use serde_json::Value;
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use tidegate_api::{BookingState, BookingView, Page, PoolView, RoleName, RunQuotaView, TeamView, UserView};
 use tidegate_client::ClientError;
+use tidegate_spec::expand_host_list;
 use tidegate_types::access::principal::user_of;
 use tidegate_types::policy::Band;
 
@@ -45,20 +47,50 @@ pub(super) fn find_rule<'a>(pool: &'a PoolView, class: Option<&str>, kind: &str,
 }
 
 /// Returns the priority of a job with this `--nice`. It stays in its band, because a nice job is not preempted in Slurm.
-pub(crate) fn apply_nice(pool: &PoolView, class: Option<&str>, nice: u32) -> u8 {
+pub(crate) fn apply_nice(pool: &PoolView, partition: Option<&str>, class: Option<&str>, nice: u32) -> u8 {
     let find = |kind| find_rule(pool, class, kind, "priority").as_u64();
-    let normal = find("defaults").unwrap_or(find("limits").unwrap_or(50).min(50)) as u8;
+    let mut normal = find("defaults").unwrap_or(find("limits").unwrap_or(50).min(50));
+    if let Some(name) = partition.or(pool.tidegate["default_partition"].as_str()) {
+        let own = &pool.tidegate["partitions"][name];
+        let shifted = (normal + own["priority"].as_u64().unwrap_or(50)).saturating_sub(50);
+        normal = shifted.min(own["limits"]["priority"].as_u64().unwrap_or(100));
+    }
+    let normal = normal as u8;
     let lowest = normal.saturating_sub(nice.div_ceil(NICE_PER_POINT).min(100) as u8);
     (lowest..normal).find(|priority| Band::of(*priority) == Band::of(normal)).unwrap_or(normal)
 }
 
 /// Returns whether a class is open to a user who belongs to `teams`.
 pub(super) fn admits(pool: &PoolView, class: &str, user: &str, teams: &[String]) -> bool {
-    let list = |key: &str| pool.tidegate["classes"][class][key].as_array().cloned().unwrap_or_default();
-    let (users, allowed) = (list("users"), list("teams"));
-    (users.is_empty() && allowed.is_empty())
-        || users.iter().any(|name| name == user)
-        || allowed.iter().any(|name| teams.iter().any(|team| name == team))
+    let rules = &pool.tidegate["classes"][class];
+    (rules["users"].is_null() && rules["teams"].is_null())
+        || has_item(&rules["users"], user)
+        || teams.iter().any(|team| has_item(&rules["teams"], team))
+}
+
+pub(super) fn has_item(list: &Value, name: &str) -> bool {
+    list.as_array().is_some_and(|names| names.iter().any(|own| own == name))
+}
+
+/// Returns a rule that a pool has for `user` in `team`, or else for the whole team.
+pub(super) fn find_member_rule<'a>(pool: &'a PoolView, team: &str, user: &str, key: &str) -> &'a Value {
+    let rules = &pool.tidegate["team_rules"][team];
+    rules["users"][user].get(key).unwrap_or(&rules[key])
+}
+
+/// Returns the class of the jobs of `user` in `team` that name none.
+pub(super) fn find_default_class<'a>(pool: &'a PoolView, team: &str, user: &str) -> Option<&'a str> {
+    find_member_rule(pool, team, user, "default_class").as_str().or(pool.tidegate["default_class"].as_str())
+}
+
+fn list_own_partitions(pool: &PoolView) -> impl Iterator<Item = &str> {
+    pool.tidegate["partitions"].as_object().into_iter().flatten().map(|(name, _)| name.as_str())
+}
+
+/// Returns the machines of one of a pool's partitions, or `None` if it has the whole pool.
+pub(crate) fn list_partition_machines(pool: &PoolView, name: &str) -> Option<BTreeSet<String>> {
+    let list = pool.tidegate["partitions"][name]["machines"].as_str()?;
+    Some(expand_host_list(list).into_iter().flatten().collect())
 }
 
 impl SlurmCluster {
@@ -156,8 +188,28 @@ impl SlurmCluster {
             || admits(pool, class, self.fetch_own_name()?, &self.list_own_teams()?))
     }
 
-    pub(super) fn find_pool(&self, name: &str) -> Option<&PoolView> {
+    pub(crate) fn find_pool(&self, name: &str) -> Option<&PoolView> {
         self.pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name))
+    }
+
+    /// Returns the class that the caller's jobs get in `pool` if they name none. `team` defaults to the caller's first.
+    pub(crate) fn find_own_default_class(
+        &self,
+        pool: &PoolView,
+        team: Option<&str>,
+    ) -> Result<Option<String>, ClientError> {
+        if pool.tidegate["team_rules"].is_null() {
+            return Ok(pool.tidegate["default_class"].as_str().map(str::to_owned));
+        }
+        let own = self.list_own_teams()?;
+        let team = team.or(own.first().map(String::as_str)).unwrap_or_default();
+        Ok(find_default_class(pool, team, self.fetch_own_name()?).map(str::to_owned))
+    }
+
+    /// Returns the pool that has `name` among its `partitions`. The default pool comes first.
+    pub(crate) fn find_owning_pool(&self, name: &str) -> Option<&PoolView> {
+        let owning = self.pools.iter().filter(|pool| list_own_partitions(pool).any(|own| own == name));
+        owning.min_by_key(|pool| !pool.is_default)
     }
 
     /// Returns the pool that a partition names, or else the class with its pool. A class that several pools have is
@@ -186,46 +238,100 @@ impl SlurmCluster {
     /// Returns whether a class may stand for a partition. The policy does not say which classes do.
     pub(super) fn may_have_partition_classes(&self) -> bool {
         self.pools.iter().any(|pool| {
-            list_classes(pool).any(|class| pool.tidegate["default_class"].as_str() != Some(class))
+            pool.tidegate["partitions"].is_null()
+                && list_classes(pool).any(|class| pool.tidegate["default_class"].as_str() != Some(class))
         })
     }
 
-    /// Returns the partitions that `names` select, or all pools if there are no names.
+    /// Returns the partitions that `names` select, or all if there are no names. A pool without partitions counts as one.
     pub(super) fn list_partitions(&self, names: &[String]) -> Vec<SlurmPartition> {
         let mut partitions = Vec::new();
         for pool in &self.pools {
-            if names.is_empty() || names.iter().any(|name| name.eq_ignore_ascii_case(&pool.name)) {
-                partitions.push(SlurmPartition { pool: pool.clone(), class: None });
+            let mut add = |kind, name: &str| {
+                let machines = list_partition_machines(pool, name);
+                partitions.push(SlurmPartition { pool: pool.clone(), kind, name: name.to_owned(), machines });
+            };
+            if !pool.tidegate["partitions"].is_null() {
+                for name in list_own_partitions(pool)
+                    .filter(|own| names.is_empty() || names.iter().any(|name| name == own))
+                {
+                    add(PartitionKind::Partition, name);
+                }
+                continue;
             }
-            let classes = names
-                .iter()
-                .filter(|name| self.find_pool(name).is_none())
-                .filter_map(|name| find_class(pool, name));
-            partitions.extend(
-                classes.map(|class| SlurmPartition { pool: pool.clone(), class: Some(class.to_owned()) }),
-            );
+
+            if names.is_empty() || names.iter().any(|name| name.eq_ignore_ascii_case(&pool.name)) {
+                add(PartitionKind::Pool, &pool.name);
+            }
+            let others =
+                names.iter().filter(|name| self.find_pool(name).or(self.find_owning_pool(name)).is_none());
+            for class in others.filter_map(|name| find_class(pool, name)) {
+                add(PartitionKind::Class, class);
+            }
         }
         partitions
     }
 }
 
-/// A pool, or one of its classes.
+/// What stands for one of Slurm's partitions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PartitionKind {
+    Partition,
+    Pool,
+    Class,
+}
+
+/// A partition as Slurm's commands list it.
 pub(super) struct SlurmPartition {
     pub(super) pool: PoolView,
-    class: Option<String>,
+    kind: PartitionKind,
+    name: String,
+    /// The names of the machines, or `None` for the whole pool.
+    machines: Option<BTreeSet<String>>,
 }
 
 impl SlurmPartition {
     pub(super) fn name(&self) -> &str {
-        self.class.as_ref().unwrap_or(&self.pool.name)
+        &self.name
     }
 
     pub(super) fn is_default(&self) -> bool {
-        self.pool.is_default && self.class.is_none()
+        match self.kind {
+            PartitionKind::Partition => {
+                self.pool.is_default && self.pool.tidegate["default_partition"] == self.name()
+            }
+            PartitionKind::Pool => self.pool.is_default,
+            PartitionKind::Class => false,
+        }
+    }
+
+    pub(super) fn has_machine(&self, machine: &SlurmMachine) -> bool {
+        machine.first().pool == self.pool.name
+            && self.machines.as_ref().is_none_or(|names| names.contains(&machine.name))
+    }
+
+    /// Returns one of the partition's own keys, which is null for a pool or a class.
+    pub(super) fn find_key(&self, key: &str) -> &Value {
+        &self.pool.tidegate["partitions"][self.name()][key]
     }
 
     /// Returns the seconds that the partition has under `limits` or `defaults`.
     pub(super) fn find_time(&self, kind: &str) -> Option<u64> {
-        find_rule(&self.pool, self.class.as_deref(), kind, "time").as_f64().map(|seconds| seconds as u64)
+        let class = (self.kind == PartitionKind::Class).then(|| self.name());
+        let time = self.find_key(kind).get("time").unwrap_or(find_rule(&self.pool, class, kind, "time"));
+        time.as_f64().map(|seconds| seconds as u64)
+    }
+
+    /// Returns a number that is higher for a partition whose jobs come first. It is 1 at the ordinary priority or below.
+    pub(super) fn find_tier(&self) -> u64 {
+        self.find_key("priority").as_u64().map_or(1, |priority| priority.saturating_sub(49).max(1))
+    }
+
+    /// Formats one of the lists of what the partition allows.
+    pub(super) fn format_allowed(&self, key: &str) -> String {
+        match self.find_key(key).as_array() {
+            Some(names) => Vec::from_iter(names.iter().filter_map(Value::as_str)).join(","),
+            None => "ALL".to_owned(),
+        }
     }
 }

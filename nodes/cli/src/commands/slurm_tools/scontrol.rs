@@ -274,8 +274,12 @@ fn refuse_unknown(kind: &str, name: &str) -> CliError {
 
 fn describe_machines(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec<String>>, CliError> {
     let machines = cluster.list_machines()?;
+    let partitions = cluster.list_partitions(&[]);
     if names.is_empty() {
-        return Ok(machines.iter().map(|machine| describe_machine(machine, &machine.name)).collect());
+        return Ok(machines
+            .iter()
+            .map(|machine| describe_machine(machine, &machine.name, &partitions))
+            .collect());
     }
     let own_name = crate::this_machine::find_host_name();
     let caller = find_calling_run(&cluster.client);
@@ -294,12 +298,14 @@ fn describe_machines(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec
             machines.iter().find(|machine| machine.name == *name || machine.format_address() == *name);
         let of_caller = machines.iter().find(|machine| *name == own_name && has_caller(machine));
         let found = named.or(of_caller).or_else(|| machines.iter().find(is_local));
-        found.map(|machine| describe_machine(machine, name)).ok_or_else(|| refuse_unknown("Node", name))
+        found
+            .map(|machine| describe_machine(machine, name, &partitions))
+            .ok_or_else(|| refuse_unknown("Node", name))
     };
     names.iter().map(describe).collect()
 }
 
-fn describe_machine(machine: &SlurmMachine, name: &str) -> Vec<String> {
+fn describe_machine(machine: &SlurmMachine, name: &str, partitions: &[SlurmPartition]) -> Vec<String> {
     let (cpus, memory) = (machine.count_cpus(), machine.sum(|node| node.memory_mib));
     let (used_cpus, used_memory) = (machine.count_allocated_cpus(), machine.count_allocated_memory());
     let model = find_gpu_type(machine.first()).filter(|_| is_strict());
@@ -308,6 +314,7 @@ fn describe_machine(machine: &SlurmMachine, name: &str) -> Vec<String> {
         Some(model) => format!(",gres/gpu={count},gres/gpu:{model}={count}"),
         None => format!(",gres/gpu={count}"),
     };
+    let own = partitions.iter().filter(|partition| partition.has_machine(machine));
     let billing = if is_strict() { format!(",billing={cpus}") } else { String::new() };
     let mut lines = vec![
         format!("NodeName={name}"),
@@ -318,7 +325,7 @@ fn describe_machine(machine: &SlurmMachine, name: &str) -> Vec<String> {
         format!("NodeAddr={} NodeHostName={name}", machine.format_address()),
         format!("RealMemory={memory} AllocMem={used_memory}"),
         format!("State={}", machine.find_state()[0].to_uppercase()),
-        format!("Partitions={}", machine.first().pool),
+        format!("Partitions={}", Vec::from_iter(own.map(SlurmPartition::name)).join(",")),
         format!("CfgTRES=cpu={cpus},mem={memory}M{billing}{}", gpus(machine.sum(|node| node.gpus as u64))),
         format!(
             "AllocTRES=cpu={used_cpus},mem={used_memory}M{}",
@@ -334,15 +341,23 @@ fn describe_pools(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec<St
     let describe = |partition: &SlurmPartition| {
         let pool = &partition.pool;
         let own: Vec<SlurmMachine> =
-            machines.iter().filter(|machine| machine.first().pool == pool.name).cloned().collect();
+            machines.iter().filter(|machine| partition.has_machine(machine)).cloned().collect();
         let time = |key, absent: &str| partition.find_time(key).map_or(absent.to_owned(), format_long);
         let state = if pool.drained.is_some() { "DOWN" } else { "UP" };
+        let max_nodes = partition.find_key("limits")["nodes"]
+            .as_u64()
+            .map_or(UNLIMITED.to_owned(), |max| max.to_string());
         let cpus: u64 = own.iter().map(SlurmMachine::count_cpus).sum();
         vec![
             format!("PartitionName={}", partition.name()),
+            format!(
+                "AllowAccounts={} AllowQos={}",
+                partition.format_allowed("allow_teams"),
+                partition.format_allowed("allow_classes")
+            ),
             format!("AllocNodes=ALL Default={}", if partition.is_default() { "YES" } else { "NO" }),
             format!("DefaultTime={}", time("defaults", "NONE")),
-            format!("MaxNodes=UNLIMITED MaxTime={}", time("limits", UNLIMITED)),
+            format!("MaxNodes={max_nodes} MaxTime={}", time("limits", UNLIMITED)),
             format!("Nodes={}", or_null(Some(format_names(&own)).filter(|list| !list.is_empty()))),
             format!("State={state} TotalCPUs={cpus} TotalNodes={}", own.len()),
         ]

@@ -1,4 +1,4 @@
-//! `sinfo` lists pools as partitions, with their machines.
+//! `sinfo` lists partitions, with their machines.
 
 use super::columns::{CodedField, SlurmColumns, add_empty_fields};
 use super::jobs::SlurmClusters;
@@ -63,15 +63,16 @@ const FIELDS: &[CodedField<MachineGroup>] = &[
     ("E", "Reason", "REASON", |group| {
         group.describe(|machine| machine.first().reason.clone().unwrap_or("none".to_owned()))
     }),
-    // Toil reads the tier as a number. No pool takes precedence over another.
-    ("p", "PriorityTier", "PRIO_TIER", |_| Ok("1".to_owned())),
+    // Toil reads the tier as a number.
+    ("p", "PriorityTier", "PRIO_TIER", |group| Ok(group.partition.find_tier().to_string())),
+    ("V", "Cluster", "CLUSTER", |group| Ok(group.cluster.name().to_owned())),
 ];
 
 const EMPTY_FIELDS: &str = "MaxCPUsPerNode:B:MAX_CPUS_PER_NODE Disk:d:TMP_DISK Groups:g:GROUPS \
     TimeStamp:H:TIMESTAMP OverSubscribe:h:OVERSUBSCRIBE \
     PriorityJobFactor:I:PRIO_JOB_FACTOR PreemptMode:M:PREEMPT_MODE CPUsLoad:O:CPU_LOAD \
     Root:r:ROOT AllocNodes:S:ALLOCNODES Size:s:JOB_SIZE UserLong:U:USER User:u:USER \
-    Version:v:VERSION Cluster:V:CLUSTER Weight:w:WEIGHT Sockets:X:SOCKETS Cores:Y:CORES \
+    Version:v:VERSION Weight:w:WEIGHT Sockets:X:SOCKETS Cores:Y:CORES \
     Threads:Z:THREADS SocketCoreThread:z:S:C:T Comment Extra Port StateComplete";
 
 #[derive(Debug, Args)]
@@ -108,6 +109,9 @@ pub(super) struct SinfoArgs {
     /// Ignored: machines that differ always get separate lines
     #[arg(short = 'e', long = "exact")]
     _exact: bool,
+    /// Ignored: amounts are always printed in their original units
+    #[arg(long = "noconvert")]
+    _no_convert: bool,
     #[command(flatten)]
     _clusters: SlurmClusters,
     #[arg(long = "help", action = clap::ArgAction::Help)]
@@ -157,10 +161,8 @@ impl SinfoArgs {
         let machines = cluster.list_machines()?;
         let mut rows = Vec::new();
         for partition in cluster.list_partitions(&self.partition).into_iter().map(Rc::new) {
-            let own: Vec<_> = machines
-                .iter()
-                .filter(|machine| machine.first().pool == partition.pool.name && fits(machine))
-                .collect();
+            let own: Vec<_> =
+                machines.iter().filter(|machine| partition.has_machine(machine) && fits(machine)).collect();
             if own.is_empty() && !self.by_node && !self.list_reasons {
                 rows.push(MachineGroup {
                     cluster: cluster.clone(),
@@ -223,7 +225,14 @@ fn merge_rows(
             .map(|column| (column.value)(&row));
         let at = *positions.entry(cells.collect::<Result<Vec<_>, _>>()?).or_insert(groups.len());
         match groups.get_mut(at) {
-            Some(group) => group.machines.extend(row.machines),
+            Some(group) => {
+                // A machine that is in several partitions counts once on a line that does not tell them apart.
+                for machine in row.machines {
+                    if has_pools || group.machines.iter().all(|known| known.name != machine.name) {
+                        group.machines.push(machine);
+                    }
+                }
+            }
             None => groups.push(row),
         }
     }

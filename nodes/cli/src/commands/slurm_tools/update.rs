@@ -54,7 +54,7 @@ pub(super) fn run(cluster: &Rc<SlurmCluster>, words: &[String]) -> Result<(), Cl
         if releases {
             call_as_owner(job.client(), &|client| client.release_run(name))?;
         }
-        if change.pool.is_some() && pairs.iter().all(|(key, _)| key != "qos") {
+        if change.pool.is_some() && change.partitions.is_none() && pairs.iter().all(|(key, _)| key != "qos") {
             let class = change.class.as_ref().or(job.details()?.settings.class.as_ref());
             // A job has one class for both its partition and its QOS, so the result can be a surprise.
             if let Some(class) = class.filter(|class| !class.is_empty()) {
@@ -96,14 +96,19 @@ fn add_change(job: &SlurmJob, change: &mut RunChange, key: &str, value: &str) ->
             let class = pool.and_then(|pool| find_class(pool, value)).or(value.is_empty().then_some(""));
             change.class = Some(class.ok_or_else(|| invalid("see `sacctmgr show qos`"))?.to_owned());
         }
+        "partition" if let Some(pool) = value.split(',').find_map(|name| cluster.find_owning_pool(name)) => {
+            change.pool = Some(pool.name.clone());
+            change.partitions = Some(value.split(',').map(str::to_owned).collect());
+        }
         "partition" => {
             let (pool, class) = cluster
                 .find_partition(value, Some(&job.summary().pool))?
                 .ok_or_else(|| invalid("see `sinfo`"))?;
             // A class that the job has from its partition, or by default, does not follow it.
             let default = job.find_pool().and_then(|own| own.tidegate["default_class"].as_str());
-            let drops_class = job.find_partition()? != job.summary().pool
-                || job.details()?.settings.class.as_deref() == default;
+            let is_in_class =
+                job.details()?.settings.partition.is_none() && job.find_partition()? != job.summary().pool;
+            let drops_class = is_in_class || job.details()?.settings.class.as_deref() == default;
             change.class = class.or(drops_class.then(String::new));
             change.pool = Some(pool.name);
         }
@@ -114,7 +119,10 @@ fn add_change(job: &SlurmJob, change: &mut RunChange, key: &str, value: &str) ->
                 .as_deref()
                 .or(job.details()?.settings.class.as_deref())
                 .filter(|class| !class.is_empty());
-            change.priority = Some(apply_nice(pool, class.or(pool.tidegate["default_class"].as_str()), nice));
+            let partition =
+                change.partitions.iter().flatten().next().or(job.details()?.settings.partition.as_ref());
+            let class = class.or(pool.tidegate["default_class"].as_str());
+            change.priority = Some(apply_nice(pool, partition.map(String::as_str), class, nice));
         }
         _ => return Err(refuse_unknown(key)),
     }

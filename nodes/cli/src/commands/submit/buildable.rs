@@ -129,9 +129,18 @@ pub(super) fn find_pool(client: &Client, job: &CommandJob) -> Option<PoolView> {
         let mut pools = client.pools().ok()?.items.into_iter();
         pools.find(|pool| pool.workspace == workspace && !pool.deleting && !pool.name.starts_with(SERVERLESS))
     };
+    let find_owning_pool = |partition: &str| {
+        client
+            .pools()
+            .ok()?
+            .items
+            .into_iter()
+            .find(|pool| pool.tidegate["partitions"].get(partition).is_some())
+    };
     match job.pool() {
         _ if job.serverless().is_some() => None,
-        Some(name) => client.pool(name).ok(),
+        Some(name) => client.pool(name).ok().or_else(|| find_owning_pool(name)),
+        None if !job.tidegate.partitions.is_empty() => find_owning_pool(&job.tidegate.partitions[0]),
         None => client.pool(DEFAULT_POOL).ok().or_else(oldest_pool),
     }
 }

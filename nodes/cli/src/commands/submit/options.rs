@@ -15,7 +15,7 @@ use tidegate_spec::{
 
 #[derive(Debug, Default, Args)]
 pub(super) struct JobKeyOptions {
-    /// Pool to run in
+    /// Pool or partition to run in
     #[arg(short, long, value_name = "NAME", alias = "partition")]
     pub(super) pool: Option<String>,
     /// vCPUs per node
@@ -62,6 +62,9 @@ pub(super) struct JobKeyOptions {
     /// Class of the pool, such as `debug`, with its own limits and quota
     #[arg(long, value_name = "NAME", alias = "qos")]
     class: Option<String>,
+    /// Partitions in which the run may start, in order of preference
+    #[arg(long, value_name = "A,B,...", value_delimiter = ',')]
+    partitions: Vec<String>,
     /// Run on spot VMs instead of in a named pool
     #[arg(long, conflicts_with = "pool", alias = "low-priority", alias = "use-spot")]
     spot: bool,
@@ -193,6 +196,11 @@ impl JobKeyOptions {
             ("--priority", "tidegate.priority", level.map(|level| json!(level.ok()))),
             ("--priority", "queue_settings.priority", level.and_then(Result::err).map(Value::from)),
             ("--class", "tidegate.class", self.class.as_deref().map(Value::from)),
+            (
+                "--partitions",
+                "tidegate.partitions",
+                (!self.partitions.is_empty()).then(|| json!(self.partitions)),
+            ),
             ("--spot", "compute", self.spot.then_some(Value::Null)),
             ("--spot", "queue_settings.job_tier", self.spot.then(|| "spot".into())),
             ("--hold", "tidegate.hold", self.hold.then_some(true.into())),

@@ -205,7 +205,7 @@ impl SubmitArgs {
         for (option, key, value) in self.keys.collect_changes()?.into_iter().chain(team) {
             let key = match option {
                 "--pool" => "settings.default_compute",
-                "--priority" | "--class" | "--hold" | "--begin" | "--team" | "--time" => key,
+                "--priority" | "--class" | "--partitions" | "--hold" | "--begin" | "--team" | "--time" => key,
                 "--notify" | "--notify-email" => key,
                 "--retries" => "settings.default_step.tidegate.retries",
                 "--checkpoint-dir" => "settings.default_step.tidegate.checkpoint_dir",

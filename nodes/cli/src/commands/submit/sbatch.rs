@@ -109,10 +109,12 @@ impl SbatchArgs {
         }
         let dependencies = resolve_dependencies(&mut call, &as_written, global)?;
         let pool = names.pool.clone();
+        let partitions = names.partitions.clone();
         if let Some(pool) = &pool {
-            spread::add_nodes(&mut call, &as_written, pool, &client)?;
-            submit.has_pool_without_rules =
-                ["defaults", "limits", "classes"].iter().all(|key| pool.tidegate[*key].is_null());
+            spread::add_nodes(&mut call, &as_written, pool, partitions.first(), &client)?;
+            submit.has_pool_without_rules = ["defaults", "limits", "classes", "partitions", "team_rules"]
+                .iter()
+                .all(|key| pool.tidegate[*key].is_null());
         }
         if let Some(value) = directory::in_place(&client, &as_written.keys, pool.as_ref(), &cluster.pools)? {
             directory::warn_about_output(&as_written.keys, Path::new(&value));
@@ -129,8 +131,10 @@ impl SbatchArgs {
         differences::warn_about_node_range(call.find_option(text, "nodes")?.as_deref());
         let _input_directory = source.move_to_input(&mut script)?;
         submit.counterparts = dependencies.add_to(&mut script);
+        let partition =
+            if partitions.is_empty() { pool.map(|pool| pool.name) } else { Some(partitions.join(",")) };
         for (name, value) in
-            shell::describe_submitter().chain(pool.map(|pool| ("SLURM_JOB_PARTITION", pool.name)))
+            shell::describe_submitter().chain(partition.map(|name| ("SLURM_JOB_PARTITION", name)))
         {
             script.keys["environment_variables"][name] = value.into();
         }

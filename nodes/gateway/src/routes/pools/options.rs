@@ -6,10 +6,11 @@ use crate::problem::ApiResult;
 use crate::routes::runs::defaults::format_memory;
 use serde_json::{Map, Value};
 use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::partition::{AllowedNames, MemberRules, PoolPartition};
 use tidegate_scheduler::policy::{GuaranteeBasis, PoolOptions};
 use tidegate_scheduler::run_rules::{RunRules, RunValues};
 use tidegate_scheduler::{Refusal, version};
-use tidegate_spec::PoolSpec;
+use tidegate_spec::{PoolSpec, compress_host_list};
 
 /// Returns the command that sets the options in `spec` on the pool, or `None` if the pool already has them.
 pub(super) async fn change(
@@ -28,6 +29,7 @@ pub(super) async fn change(
     if state.version() < version::POOL_OPTIONS
         || (spec.options().needs_held_limits() && state.version() < version::HELD_LIMITS)
         || (spec.options().needs_device_guarantees() && state.version() < version::DEVICE_GUARANTEES)
+        || (spec.options().needs_partitions() && state.version() < version::PARTITIONS)
     {
         return Err(Refusal::NotUpgraded.into());
     }
@@ -56,6 +58,7 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
     let stated = [
         ("yield_after", options.yield_after.map(|time| Value::from(time.0 / 1000))),
         ("default_class", options.default_class.as_deref().map(Value::from)),
+        ("default_partition", options.default_partition.as_deref().map(Value::from)),
         ("short_first", options.short_first.then_some(true.into())),
         ("guarantees", (options.guarantees == GuaranteeBasis::Devices).then(|| "devices".into())),
         ("defragment", options.defragments.then_some(true.into())),
@@ -81,7 +84,52 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
             settings["classes"][name]["users"] = access.users.iter().map(String::as_str).collect();
         }
     }
+    for (name, partition) in &options.partitions {
+        settings["partitions"][name] = format_partition(partition);
+    }
+    for (team, rules) in &options.team_rules {
+        settings["team_rules"][team] = format_member_rules(&rules.everyone);
+        for (user, rules) in &rules.users {
+            settings["team_rules"][team]["users"][user] = format_member_rules(rules);
+        }
+    }
     settings
+}
+
+fn format_partition(partition: &PoolPartition) -> Value {
+    let mut keys = Value::Object(format_rules(&partition.rules));
+    if !partition.machines.is_empty() {
+        keys["machines"] = compress_host_list(&Vec::from_iter(partition.machines.iter().cloned())).into();
+    }
+    if let Some(priority) = partition.priority {
+        keys["priority"] = priority.into();
+    }
+    for (class, limits) in &partition.class_limits {
+        keys["class_limits"][class] = format_values(limits);
+    }
+    add_names(&mut keys, "allow_teams", &partition.allowed_teams);
+    add_names(&mut keys, "allow_users", &partition.allowed_users);
+    add_names(&mut keys, "allow_classes", &partition.allowed_classes);
+    keys
+}
+
+fn format_member_rules(rules: &MemberRules) -> Value {
+    let mut keys = Value::Object(Map::new());
+    if let Some(class) = &rules.default_class {
+        keys["default_class"] = class.as_str().into();
+    }
+    add_names(&mut keys, "allow_classes", &rules.allowed_classes);
+    add_names(&mut keys, "allow_partitions", &rules.allowed_partitions);
+    if rules.limits != RunValues::default() {
+        keys["limits"] = format_values(&rules.limits);
+    }
+    keys
+}
+
+fn add_names(keys: &mut Value, key: &str, names: &AllowedNames) {
+    if let Some(names) = names {
+        keys[key] = names.iter().map(String::as_str).collect();
+    }
 }
 
 /// Returns the keys `defaults` and `limits` as a pool file has them, without empty ones.

@@ -74,7 +74,19 @@ pub(crate) fn fork_with_time(core: &Core) -> (State, Now) {
 }
 
 pub(super) fn parse_change(workspace: String, wanted: RunQuotaPut) -> ApiResult<RunQuotaChange> {
-    let RunQuotaPut { unit, team, user, each_user, pool, class, limit, allowance } = wanted;
+    let RunQuotaPut {
+        unit,
+        team,
+        user,
+        each_user,
+        pool,
+        class,
+        partition,
+        except_classes,
+        except_partitions,
+        limit,
+        allowance,
+    } = wanted;
     let refuse =
         |detail: &str, key: &str| ApiError::new(422, "bad-quota", "The quota is invalid", detail).at(key);
     let unit = parse_quota_unit(&unit).ok_or_else(|| {
@@ -96,6 +108,9 @@ pub(super) fn parse_change(workspace: String, wanted: RunQuotaPut) -> ApiResult<
     let mut key = RunQuotaKey::new(workspace, unit, holder);
     key.scope.pools = pool.map_or(PoolSelector::All, PoolSelector::Named);
     key.scope.class = class;
+    key.scope.partition = partition;
+    key.scope.except_classes = except_classes.into_iter().collect();
+    key.scope.except_partitions = except_partitions.into_iter().collect();
     let allowance = allowance.map(|allowance| allowance_from(allowance.into()));
     Ok(RunQuotaChange::new(key, limit.map(Allowance::capped).or(allowance)))
 }
@@ -127,6 +142,9 @@ pub(super) fn view_unused(RunQuotaKey { scope, holder, .. }: &RunQuotaKey) -> Ru
         each_user: *holder == QuotaHolder::EachUser,
         pool: if let PoolSelector::Named(pool) = &scope.pools { Some(pool.clone()) } else { None },
         class: scope.class.clone(),
+        partition: scope.partition.clone(),
+        except_classes: scope.except_classes.iter().cloned().collect(),
+        except_partitions: scope.except_partitions.iter().cloned().collect(),
         allowance: None,
         limit: None,
         used: 0.0,

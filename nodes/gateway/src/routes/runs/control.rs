@@ -121,10 +121,21 @@ fn convert_dependency(RunDependency { run, on }: RunDependency) -> After {
 }
 
 fn parse_settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
-    let RunChange { priority, team, expected_time, max_concurrent, timeout, pool, class, begin, after } =
-        change;
+    let RunChange {
+        priority,
+        team,
+        expected_time,
+        max_concurrent,
+        timeout,
+        pool,
+        class,
+        partitions,
+        begin,
+        after,
+    } = change;
     let mut repair = RunRepair::default();
     (repair.pool, repair.class) = (pool, class);
+    repair.partitions = partitions;
     repair.after = after.map(|after| after.into_iter().map(convert_dependency).collect());
     if let Some(begin) = begin {
         let invalid = || bad_request("`begin` must be a time such as 2027-03-31T16:00:00Z").at("begin");

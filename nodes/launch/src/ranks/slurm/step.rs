@@ -99,7 +99,12 @@ impl JobStep {
                 step.take(job, &SlurmOption { name, value })?;
             }
         }
-        options.iter().try_for_each(|option| step.take(job, option))?;
+        for (at, option) in options.iter().enumerate() {
+            // As in Slurm, only the last value of a repeated option has to be valid.
+            if options[at + 1..].iter().all(|later| later.name != option.name) {
+                step.take(job, option)?;
+            }
+        }
         if step.tasks == 0 {
             let nodes = step.nodes.unwrap_or(step.candidates.len() as u32);
             step.tasks = step.tasks_per_node.map_or(settings.tasks(nodes), |each| each.saturating_mul(nodes));

@@ -27,6 +27,7 @@ import {
 } from "../../parts";
 import { WaitReason } from "../run/cells";
 import { NodeList } from "./Nodes";
+import { Partitions } from "./Partitions";
 import { capitalize, Drain, Events, PoolLink, sum, tierName } from "./shared";
 
 type Pool = Schema<"PoolView">;
@@ -145,6 +146,7 @@ export function PoolPage({ name }: { name: string }) {
               <History of={of} />
               <Settings pool={pool} />
             </div>
+            <Partitions pool={pool} />
             <NodeList of={of} boot={pool.boot_seconds} />
             <Events of={of} />
           </>

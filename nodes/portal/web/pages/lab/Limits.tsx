@@ -34,9 +34,19 @@ const UNITS: Record<string, string> = {
 };
 
 export const nameUnit = (unit: string) => UNITS[unit] ?? `${unit.replace("gpus:", "")} GPUs`;
-export const nameScope = (quota: Pick<Quota, "pool" | "class">) =>
-  `${quota.pool ? ` in ${quota.pool}` : ""}${quota.class ? ` in class ${quota.class}` : ""}`;
-export const scopeKey = (quota: Pick<Quota, "unit" | "pool" | "class">) => [quota.unit, quota.pool, quota.class].join("/");
+type Scope = Pick<Quota, "pool" | "class" | "partition" | "except_classes" | "except_partitions">;
+
+export function nameScope(quota: Scope): string {
+  const places = [quota.pool, quota.partition && `partition ${quota.partition}`, quota.class && `class ${quota.class}`];
+  const exceptions = [
+    ...(quota.except_classes ?? []).map((name) => `class ${name}`),
+    ...(quota.except_partitions ?? []).map((name) => `partition ${name}`),
+  ];
+  const within = places.map((place) => (place ? ` in ${place}` : "")).join("");
+  return exceptions.length > 0 ? `${within}, except in ${exceptions.join(", ")}` : within;
+}
+
+export const scopeKey = (quota: Scope & Pick<Quota, "unit">) => `${quota.unit}${nameScope(quota)}`;
 const nameHolder = (quota: Partial<Quota>) =>
   quota.team ? `Team ${quota.team}` : (quota.user ?? (quota.each_user ? "Each user" : "Everyone together"));
 
@@ -127,6 +137,9 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
     unit: who.unit,
     pool: who.pool || undefined,
     class: quota?.class,
+    partition: quota?.partition,
+    except_classes: quota?.except_classes,
+    except_partitions: quota?.except_partitions,
     each_user: who.holder === "each-user",
     ...(isNamed && { [who.holder]: who.name }),
   };
@@ -172,7 +185,11 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
       form.pool,
       key.class && "--class",
       key.class,
+      key.partition && "--partition",
+      key.partition,
     ],
+    ...(key.except_classes ?? []).flatMap((name) => ["--except-class", name]),
+    ...(key.except_partitions ?? []).flatMap((name) => ["--except-partition", name]),
   ];
   const exempt = related.flatMap((other) => (other.allowance?.borrowing_limit != null && other.user) || []);
   const over = useHoldings(key, related).filter(
@@ -251,7 +268,7 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
 }
 
 /** Lists what teams and users hold of a unit. Before a first quota counts it, only the shares of the pools know. */
-function useHoldings(key: Pick<Quota, "unit" | "pool" | "class">, related: Quota[]) {
+function useHoldings(key: Scope & Pick<Quota, "unit">, related: Quota[]) {
   const pools = useGet<Paged<Schema<"PoolShareView">>>("/shares", { workspace: workspace.value }, { live: 5 }).data?.items ?? [];
   const field = ({ gpus: "gpus", vcpus: "vcpu", runs: "running" } as const)[key.unit];
   const holdings = new Map<string, { holder: string; used: number; isUser: boolean }>();
@@ -259,7 +276,7 @@ function useHoldings(key: Pick<Quota, "unit" | "pool" | "class">, related: Quota
     const holder = nameHolder(who);
     holdings.set(holder, { holder, used: (holdings.get(holder)?.used ?? 0) + amount, isUser: !!who.user });
   };
-  if (!field || key.class) {
+  if (!field || key.class || key.partition) {
     for (const quota of related) add(quota, quota.used);
     return [...holdings.values()];
   }

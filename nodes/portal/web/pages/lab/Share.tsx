@@ -20,7 +20,7 @@ type Quota = Schema<"RunQuotaView">;
 type Row = { team?: string | null; user?: string; share: Schema<"ShareView"> };
 
 const percent = (fraction?: number) => (fraction == null ? "" : `${Math.round(100 * fraction)}%`);
-const isOfGpus = (quota: Quota) => quota.unit === "gpus" && !quota.class;
+const isOfGpus = (quota: Quota) => quota.unit === "gpus" && !quota.class && !quota.partition;
 
 export function Share() {
   const pools = useGet<Paged<Pool>>("/shares", { workspace: workspace.value }, { live: 2 });
@@ -124,7 +124,7 @@ function formatLimit({ share }: Row) {
 function formatOtherLimits({ share }: Row) {
   const parts = share.quotas.flatMap((quota) => {
     const { unit, used, limit, budget, spent_hours: spent } = quota;
-    const name = quota.class ? `${unit} in ${quota.class}` : unit;
+    const name = [unit, quota.partition, quota.class].filter(Boolean).join(" in ");
     return [
       limit != null && !isOfGpus(quota) && `${name}: ${count(used)} of ${count(limit)}`,
       budget && `${name}: ${count(spent ?? 0)} of ${count(budget.hours)} hours per ${budget.period}`,

@@ -258,6 +258,7 @@ function About({ run }: Props) {
           ["GPU model", gpuModels.join(held.length > 0 ? ", " : " or ") || run.require?.gpu],
           ["Instances", run.instance_range && `${run.count} (elastic: ${run.instance_range.min} to ${run.instance_range.max})`],
           ["Priority", `${run.priority} (${run.band})`],
+          ["Partition", run.partition],
           ["Class", run.class],
           [
             "Pool defaults",

@@ -29,6 +29,7 @@ import {
   Warnings,
   workspace,
 } from "../../parts";
+import { listPartitions } from "../cluster/Partitions";
 import { shortenModel } from "../lab/machines";
 import { normalizeTime, splitGpus, warnOfBareTime } from "../run/changes";
 import { Forecast, problemAt, useSubmission } from "../Submit";
@@ -267,11 +268,7 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
         <details>
           <summary>Pool, CPUs and memory</summary>
           <div class="fields">
-            <Field
-              label="Pool"
-              options={[["", "Automatic"], ...choices.pools.map((pool): [string, string] => [pool.name, pool.name])]}
-              {...bind("pool")}
-            />
+            <Field label="Pool" options={[["", "Automatic"], ...choices.pools.flatMap(listPlaces)]} {...bind("pool")} />
             <Field label="vCPU" placeholder="The pool's default" problem={problemAt("resources.cpus", error)} {...bind("cpus")} />
             <Field label="Memory" placeholder="Such as 32Gi" problem={problemAt("resources.memory", error)} {...bind("memory")} />
           </div>
@@ -307,4 +304,10 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
       </Card>
     </div>
   );
+}
+
+/** Lists a pool and its partitions as choices. The server takes the name of a partition in place of its pool's. */
+function listPlaces(pool: Schema<"PoolView">): [string, string][] {
+  const others = listPartitions(pool).filter(({ name }) => name !== pool.name);
+  return [[pool.name, pool.name], ...others.map(({ name }): [string, string] => [name, `${pool.name}: partition ${name}`])];
 }

@@ -172,18 +172,25 @@ fn list_quotas(client: &Client, user: &str) -> Result<Vec<RunQuotaPut>, CliError
         .into_iter()
         .filter(|quota| quota.allowance.is_some() && quota.user.as_deref() == Some(user));
     Ok(own
-        .map(|RunQuotaView { unit, user, pool, class, .. }| RunQuotaPut {
-            unit,
-            user,
-            pool,
-            class,
-            ..RunQuotaPut::default()
-        })
+        .map(
+            |RunQuotaView {
+                 unit, user, pool, class, partition, except_classes, except_partitions, ..
+             }| RunQuotaPut {
+                unit,
+                user,
+                pool,
+                class,
+                partition,
+                except_classes,
+                except_partitions,
+                ..RunQuotaPut::default()
+            },
+        )
         .collect())
 }
 
 fn describe_quota(quota: &RunQuotaPut) -> String {
-    let scope = [("class", &quota.class), ("pool", &quota.pool)].into_iter();
+    let scope = [("class", &quota.class), ("partition", &quota.partition), ("pool", &quota.pool)].into_iter();
     let scope =
         Vec::from_iter(scope.filter_map(|(key, name)| Some(format!(" for {key} {}", name.as_ref()?))));
     format!("a quota of {}{}", quota.unit, scope.concat())

@@ -13,7 +13,9 @@ impl QuotaSetArgs {
     pub(super) fn counts_runs(&self, client: &Client) -> Result<bool, CliError> {
         let is_unit = parse_quota_unit(&self.family).is_some();
         let is_for_vms = self.region.is_some() || self.tier != "dedicated";
-        if self.for_user.is_some() || self.for_each_user || self.pool.is_some() || self.class.is_some() {
+        let has_exceptions = !self.except_class.is_empty() || !self.except_partition.is_empty();
+        let is_selective = self.class.is_some() || self.partition.is_some() || has_exceptions;
+        if self.for_user.is_some() || self.for_each_user || self.pool.is_some() || is_selective {
             return if is_unit && !is_for_vms {
                 Ok(true)
             } else {
@@ -43,6 +45,9 @@ impl QuotaSetArgs {
             each_user: self.for_each_user,
             pool: self.pool.clone(),
             class: self.class.clone(),
+            partition: self.partition.clone(),
+            except_classes: self.except_class.clone(),
+            except_partitions: self.except_partition.clone(),
             limit: self.limit.and_then(|limit| limit.0),
             allowance: None,
         };

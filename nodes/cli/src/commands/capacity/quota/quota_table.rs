@@ -39,8 +39,20 @@ pub(super) fn quota_table(quotas: &[QuotaView]) -> String {
 }
 
 pub(super) fn run_quota_table(quotas: &[RunQuotaView]) -> String {
-    let headings =
-        ["UNIT", "WORKSPACE", "FOR", "POOL", "CLASS", "USED", "LIMIT", "NOMINAL", "WEIGHT", "BUDGET"];
+    let headings = [
+        "UNIT",
+        "WORKSPACE",
+        "FOR",
+        "POOL",
+        "PARTITION",
+        "CLASS",
+        "EXCEPT",
+        "USED",
+        "LIMIT",
+        "NOMINAL",
+        "WEIGHT",
+        "BUDGET",
+    ];
     let row = |quota: &RunQuotaView| {
         let holder = match (&quota.team, &quota.user) {
             (Some(team), _) => format!("team {team}"),
@@ -49,12 +61,17 @@ pub(super) fn run_quota_table(quotas: &[RunQuotaView]) -> String {
             _ => "all runs".to_owned(),
         };
         let allowance = quota.allowance.map(QuotaAllowance::from);
+        let classes = quota.except_classes.iter().map(|name| format!("class {name}"));
+        let partitions = quota.except_partitions.iter().map(|name| format!("partition {name}"));
+        let exceptions = Vec::from_iter(classes.chain(partitions));
         [
             Some(quota.unit.clone()),
             Some(quota.workspace.clone()),
             Some(holder),
             Some(quota.pool.clone().unwrap_or_else(|| "(all)".to_owned())),
+            quota.partition.clone(),
             quota.class.clone(),
+            (!exceptions.is_empty()).then(|| exceptions.join(", ")),
             (!quota.each_user).then(|| quota.used.to_string()),
             Some(quota.limit.map_or_else(|| "none".to_owned(), |limit| limit.to_string())),
             allowance.filter(|allowance| allowance.nominal > 0).as_ref().map(nominal),
@@ -63,7 +80,11 @@ pub(super) fn run_quota_table(quotas: &[RunQuotaView]) -> String {
         ]
         .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
     };
-    table_without_empty(headings, quotas.iter().map(row).collect(), &["CLASS", "NOMINAL", "WEIGHT", "BUDGET"])
+    table_without_empty(
+        headings,
+        quotas.iter().map(row).collect(),
+        &["PARTITION", "CLASS", "EXCEPT", "NOMINAL", "WEIGHT", "BUDGET"],
+    )
 }
 
 /// Formats the quota's budget and the hours spent from it. Returns `None` if the quota has no budget.

@@ -49,6 +49,7 @@ pub(in crate::commands::submit) fn warn_about_quota(client: &Client, name: &str,
             && own.iter().any(|other| {
                 other.user.is_some()
                     && (&other.unit, &other.pool, &other.class) == (&quota.unit, &quota.pool, &quota.class)
+                    && other.partition == quota.partition
             });
         let (amount, unit) = match quota.unit.as_str() {
             "gpus" => (run.need.gpus, "GPUs"),
@@ -71,6 +72,9 @@ fn counts_run(quota: &RunQuotaView, run: &RunDetails) -> bool {
         && quota.user.as_ref().is_none_or(|user| user == user_of(&run.summary.owner))
         && (quota.team.is_none() || quota.team == run.team)
         && (quota.class.is_none() || quota.class == run.settings.class)
+        && (quota.partition.is_none() || quota.partition == run.settings.partition)
+        && run.settings.class.as_ref().is_none_or(|class| !quota.except_classes.contains(class))
+        && run.settings.partition.as_ref().is_none_or(|name| !quota.except_partitions.contains(name))
 }
 
 /// If this process is `sbatch`, rewrites the suggested submissions in its options. A change for which it has no option

@@ -20,6 +20,9 @@ pub(in crate::commands::submit) struct ResolvedNames {
     pub(super) pool: Option<PoolView>,
     /// The name of the cluster, if `sbatch` prints it after the job's ID.
     pub(super) cluster: Option<String>,
+    /// The partitions of pools that the script names, or else the default one of its pool.
+    pub(super) partitions: Vec<String>,
+    team: Option<String>,
     booking: Option<BookingView>,
     settings: Vec<(&'static str, Value)>,
     variables: Vec<(&'static str, String)>,
@@ -80,12 +83,21 @@ pub(super) fn resolve_names(
     }
     let partition = pool.map(|name| compute_name(name).to_owned()).or(partition?);
     let of_partition = names.take_partition(call, partition.as_deref(), cluster)?;
+    if names.partitions.is_empty() {
+        let default = names.pool.as_ref().and_then(|pool| pool.tidegate["default_partition"].as_str());
+        names.partitions.extend(default.map(str::to_owned));
+    }
+    if !names.partitions.is_empty() {
+        // Agents put this variable in place of the pool's name.
+        names.variables.push((SLURM_PARTITION_CLASS, names.partitions.join(",")));
+    }
     let class = names.take_class(call, qos?, of_partition, cluster)?;
     // Slurm's default for `--nice` is 100. A negative value needs an administrator there.
     let nice = nice?.and_then(|value| if value.is_empty() { Some(100) } else { value.parse::<u32>().ok() });
     if let Some((nice, pool)) = nice.zip(names.pool.as_ref()) {
         call.obeyed.push("nice");
-        names.settings.push(("priority", json!(apply_nice(pool, class.as_deref(), nice))));
+        let partition = names.partitions.first().map(String::as_str);
+        names.settings.push(("priority", json!(apply_nice(pool, partition, class.as_deref(), nice))));
     }
     Ok(names)
 }
@@ -124,6 +136,7 @@ impl ResolvedNames {
         };
         call.obeyed.push("account");
         self.settings.push(("team", json!(team)));
+        self.team = Some(team.clone());
         self.variables.push(("SLURM_JOB_ACCOUNT", team));
         Ok(())
     }
@@ -135,6 +148,11 @@ impl ResolvedNames {
         list: Option<&str>,
         cluster: &SlurmCluster,
     ) -> Result<Option<String>, CliError> {
+        if let Some(list) = list
+            && list.split(',').any(|name| cluster.find_owning_pool(name).is_some())
+        {
+            return self.take_partition_list(call, list, cluster).map(|()| None);
+        }
         let booked = self.booking.as_ref().map(|booking| booking.pool.as_str());
         let Some(name) = list.and_then(|list| list.split(',').next()).or(booked) else {
             self.pool = cluster.pools.iter().find(|pool| pool.is_default).cloned();
@@ -143,6 +161,47 @@ impl ResolvedNames {
         let Some((pool, class)) = cluster.find_partition(compute_name(name), booked)? else {
             return refuse_if_strict("Invalid partition name specified", name, "sinfo").map(|()| None);
         };
+        self.check_booking(&pool)?;
+        if class.is_some() || list.is_none() {
+            // Keep the rest of a list, of which the conversion warns.
+            let rest = list.and_then(|list| list.get(list.find(',')?..)).unwrap_or_default();
+            call.options.push(SlurmOption { name: "partition", value: format!("{}{rest}", pool.name) });
+        }
+        self.pool = Some(pool);
+        Ok(class)
+    }
+
+    /// Takes a list in which at least one name is among the `partitions` of a pool.
+    fn take_partition_list(
+        &mut self,
+        call: &mut SbatchCall,
+        list: &str,
+        cluster: &SlurmCluster,
+    ) -> Result<(), CliError> {
+        let mut pools = Vec::new();
+        for name in list.split(',') {
+            match cluster.find_owning_pool(name).or(cluster.find_pool(name)) {
+                Some(pool) => pools.push(pool),
+                None => refuse_if_strict("Invalid partition name specified", name, "sinfo")?,
+            }
+            self.partitions.push(name.to_owned());
+        }
+        self.settings.push(("partitions", json!(self.partitions)));
+
+        let Some(&first) = pools.first() else { return Ok(()) };
+        self.check_booking(first)?;
+        if pools.iter().all(|pool| pool.name == first.name) {
+            call.options.push(SlurmOption { name: "partition", value: first.name.clone() });
+        } else {
+            // The server chooses among the pools.
+            call.obeyed.push("partition");
+        }
+        self.pool = Some(first.clone());
+        Ok(())
+    }
+
+    /// Drops a booking that is not in `pool`.
+    fn check_booking(&mut self, pool: &PoolView) -> Result<(), CliError> {
         if let Some(booking) = self.booking.take_if(|booking| booking.pool != pool.name) {
             let what = format!("Requested reservation is invalid in partition {}", pool.name);
             refuse_if_strict(&what, &booking.name, "scontrol show reservation")?;
@@ -151,13 +210,7 @@ impl ResolvedNames {
                 booking.name, booking.pool
             ));
         }
-        if class.is_some() || list.is_none() {
-            // Keep the rest of a list, of which the conversion warns.
-            let rest = list.and_then(|list| list.get(list.find(',')?..)).unwrap_or_default();
-            call.options.push(SlurmOption { name: "partition", value: format!("{}{rest}", pool.name) });
-        }
-        self.pool = Some(pool);
-        Ok(class)
+        Ok(())
     }
 
     /// Chooses the class, and returns the one that the job will have.
@@ -169,7 +222,8 @@ impl ResolvedNames {
         cluster: &SlurmCluster,
     ) -> Result<Option<String>, CliError> {
         let Some(pool) = &self.pool else { return Ok(None) };
-        let default = pool.tidegate["default_class"].as_str();
+        let default = cluster.find_own_default_class(pool, self.team.as_deref())?;
+        let default = default.as_deref();
         let mut class = of_partition.clone();
         if let Some(name) = qos {
             match find_class(pool, &name) {

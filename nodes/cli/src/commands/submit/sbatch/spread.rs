@@ -1,6 +1,7 @@
 //! Gives a script without `--nodes` as many nodes as its tasks or GPUs need, as Slurm does.
 
 use crate::commands::run::list::all_pages;
+use crate::commands::slurm_tools::list_partition_machines;
 use crate::error::CliError;
 use tidegate_api::{NodeView, PoolView};
 use tidegate_client::{Client, NodeSelection};
@@ -16,11 +17,12 @@ fn fits(script: &Converted, node: &NodeView) -> bool {
         && mebibytes.unwrap_or(0) <= node.memory_mib
 }
 
-/// Adds `--nodes` if the script fits on no single machine of the pool, but does on several. VMs are never rented unasked.
+/// Adds `--nodes` if the script fits on no single machine of its partition, but does on several. VMs are never rented unasked.
 pub(super) fn add_nodes(
     call: &mut SbatchCall,
     script: &Converted,
     pool: &PoolView,
+    partition: Option<&String>,
     client: &Client,
 ) -> Result<(), CliError> {
     let text = super::text_of(script);
@@ -39,7 +41,10 @@ pub(super) fn add_nodes(
             machine: None,
         })
     };
-    let nodes = all_pages(&list)?;
+    let mut nodes = all_pages(&list)?;
+    if let Some(machines) = partition.and_then(|name| list_partition_machines(pool, name)) {
+        nodes.retain(|node| node.machine.as_ref().is_some_and(|name| machines.contains(name)));
+    }
     if nodes.iter().any(|node| fits(script, node)) {
         return Ok(());
     }

@@ -144,8 +144,18 @@ impl PolicyObject {
                 })
             }
             PolicyObject::Quota(key) => state.run_quota().allowance(key).map(|allowance| {
-                let RunQuotaView { unit, team, user, each_user, pool, class, .. } =
-                    run_quotas::view_unused(key);
+                let RunQuotaView {
+                    unit,
+                    team,
+                    user,
+                    each_user,
+                    pool,
+                    class,
+                    partition,
+                    except_classes,
+                    except_partitions,
+                    ..
+                } = run_quotas::view_unused(key);
                 let keys = PolicyQuota {
                     unit: Some(unit),
                     team,
@@ -153,6 +163,9 @@ impl PolicyObject {
                     each_user,
                     pool,
                     class,
+                    partition,
+                    except_classes: Some(except_classes).filter(|names| !names.is_empty()),
+                    except_partitions: Some(except_partitions).filter(|names| !names.is_empty()),
                     ..PolicyQuota::default()
                 };
                 json!(keys.with_allowance(quotas::allowance_view(allowance)))

@@ -65,6 +65,14 @@ fn list_missing_rights(state: &State, id: RunId, run: &Run) -> Vec<String> {
     if !team.is_empty() && state.check_team(owner, workspace, Some(team)).is_err() {
         missing.push(format!("its owner may no longer submit runs for team {team}"));
     }
+    if let Some(partition) = state.settings(id).and_then(|settings| settings.find_partition())
+        && state.home_pool(id).is_none()
+        && !state
+            .find_pool_options(run.pool)
+            .is_some_and(|options| options.partitions.contains_key(partition))
+    {
+        missing.push(format!("its pool no longer has partition {partition}"));
+    }
     let Some(class) = state.settings(id).and_then(|settings| settings.class.as_ref()) else { return missing };
     let options = state.pool_options(run.pool);
     if !options.classes.contains_key(class) {
@@ -115,6 +123,11 @@ fn explain_unused(state: &State, key: &RunQuotaKey) -> Option<String> {
         && !pools.iter().any(|(id, _)| state.pool_options(*id).classes.contains_key(class))
     {
         return Some(format!("no pool has class {class}"));
+    }
+    if let Some(partition) = &key.scope.partition
+        && !pools.iter().any(|(id, _)| state.pool_options(*id).partitions.contains_key(partition))
+    {
+        return Some(format!("no pool has partition {partition}"));
     }
 
     let workspace = key.scope.workspace.as_deref()?;

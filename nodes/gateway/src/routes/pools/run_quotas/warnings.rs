@@ -76,10 +76,16 @@ fn explain_no_pool(
         _ => (format!("the pools of workspace {workspace} have no"), "pool".to_owned()),
     };
     let has_class = |class| pools.iter().any(|(id, _)| state.pool_options(*id).classes.contains_key(class));
+    let has_partition =
+        |name| pools.iter().any(|(id, _)| state.pool_options(*id).partitions.contains_key(name));
+    let mut classes = key.scope.class.iter().chain(&key.scope.except_classes);
+    let mut partitions = key.scope.partition.iter().chain(&key.scope.except_partitions);
     if pools.is_empty() {
         Some(format!("workspace {workspace} has no {missing}"))
-    } else if let Some(class) = key.scope.class.as_ref().filter(|class| !has_class(*class)) {
+    } else if let Some(class) = classes.find(|class| !has_class(*class)) {
         Some(format!("{none_has} class {class}"))
+    } else if let Some(partition) = partitions.find(|name| !has_partition(*name)) {
+        Some(format!("{none_has} partition {partition}"))
     } else {
         (key.scope.unit.is_gpus() && capacity == 0).then(|| format!("{none_has} {}", key.scope.unit))
     }
