@@ -71,9 +71,9 @@ pub use import::rest::{
 };
 pub use import::slurm::{
     GpuBinding, HostListError, LimitSignal, SPLIT_ARRAY_LIMIT, SbatchCall, SlurmDependency, SlurmOption,
-    SlurmOptionError, SlurmPolicy, SlurmSettings, clock_time, compress_host_list, expand_host_list,
-    format_slurm_now, is_batch_script, parse_slurm_options, resolve_begin, resolve_slurm_begin,
-    shorten_sacctmgr_names, split_exports, split_slurm_words,
+    SlurmOptionError, SlurmPolicy, SlurmPolicyError, SlurmSettings, clock_time, compress_host_list,
+    expand_host_list, format_slurm_now, is_batch_script, parse_slurm_options, resolve_begin,
+    resolve_slurm_begin, shorten_sacctmgr_names, split_exports, split_slurm_words,
 };
 pub use job::changes;
 pub use job::mltable::{TABLE_FILE, TableError, select_table_files};

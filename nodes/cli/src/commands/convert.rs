@@ -13,7 +13,7 @@ use tidegate_spec::{Converted, SlurmPolicy, SpecError, detect_file_kind, read_fi
 pub(crate) struct ConvertArgs {
     /// Slurm script, `slurm.conf`, Batch AI file or Azure ML file
     file: PathBuf,
-    /// More files of a Slurm cluster: `gres.conf`, and the output of `sacctmgr dump` and `sacctmgr -P show qos`
+    /// More files of a Slurm cluster: `gres.conf`, and the output of `sacctmgr dump`, `sacctmgr -P show qos` and `getent group`
     more: Vec<PathBuf>,
     /// Write the policy of a Slurm cluster to this new directory instead of printing it
     #[arg(long, value_name = "DIR")]
@@ -32,13 +32,15 @@ impl ConvertArgs {
 
     fn convert_cluster(&self, format: OutputFormat) -> Result<(), CliError> {
         let files: Vec<PathBuf> = [&self.file].into_iter().chain(&self.more).cloned().collect();
-        let SlurmPolicy { keys, machines, losses } = SlurmPolicy::from_files(&files)?;
+        let converted = SlurmPolicy::from_files(&files)?;
         if !files.iter().any(|file| SlurmPolicy::recognizes(file)) {
             return Err(CliError::Usage(
                 "several files and --into are only for a Slurm cluster; convert other files one by one"
                     .to_owned(),
             ));
         }
+        converted.check().context("these files give no policy that a server would accept")?;
+        let SlurmPolicy { keys, machines, losses } = converted;
         losses.iter().for_each(note);
         if keys["pools"].is_null() {
             note(

@@ -19,7 +19,7 @@ pub use dependency::SlurmDependency;
 pub use gpu_binding::GpuBinding;
 pub use host_list::{HostListError, compress_host_list, expand_host_list};
 pub use options::{SlurmOption, SlurmOptionError, parse_slurm_options};
-pub use policy::SlurmPolicy;
+pub use policy::{SlurmPolicy, SlurmPolicyError};
 pub(crate) use script::convert;
 pub use script::{SbatchCall, is_batch_script, split_slurm_words};
 pub use settings::{SPLIT_ARRAY_LIMIT, SlurmSettings};

@@ -1,93 +1,118 @@
-//! Translates accounts into teams, and the limits of associations into quotas.
+//! Translates accounts into teams, and their members into users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
-use tidegate_types::limits::agreed;
+use serde_json::json;
 
+use super::SlurmPolicy;
 use super::entries::{SiteEntry, SiteFiles};
-use super::{SlurmPolicy, name_unit};
+use super::losses::Consequence;
 
-const GROUP_LIMITS: [&str; 3] = ["grptres", "grpjobs", "grpsubmit"];
+const ROOT: &str = "root";
 
 /// Lists the associations of users. Slurm's `root` is left out, because the cluster's owner takes its place.
 pub(super) fn list_users(site: &SiteFiles) -> impl Iterator<Item = &SiteEntry> {
-    site.list("user").filter(|user| user.name != "root")
+    site.list("user").filter(|user| user.name != ROOT)
+}
+
+pub(super) fn group_by_user<'a>(
+    associations: impl Iterator<Item = &'a SiteEntry>,
+) -> BTreeMap<&'a str, Vec<&'a SiteEntry>> {
+    let mut users: BTreeMap<&str, Vec<&SiteEntry>> = BTreeMap::new();
+    for association in associations {
+        users.entry(&association.name).or_default().push(association);
+    }
+    users
+}
+
+/// Lists the names of the teams, each with its association. That of the cluster is one only if it has users of its own.
+pub(super) fn list_accounts(site: &SiteFiles) -> Vec<(&str, &SiteEntry)> {
+    let mut accounts = Vec::from_iter(site.list("account").map(|account| (account.name.as_str(), account)));
+    if list_users(site).any(|user| user.parent == ROOT) {
+        accounts.extend(site.list("cluster").next().map(|cluster| (ROOT, cluster)));
+    }
+    accounts
 }
 
 pub(super) fn convert(site: &SiteFiles, policy: &mut SlurmPolicy) {
     for cluster in site.list("cluster") {
         cluster.accept(&["cluster"]);
-        policy.add_quotas(cluster, GROUP_LIMITS, &json!({}));
     }
-    for account in site.list("account") {
+    for root in site.list("user").filter(|user| user.name == ROOT) {
+        root.accept(&["user", "defaultaccount", "adminlevel"]);
+    }
+
+    for (team, account) in list_accounts(site) {
         account.accept(&["account"]);
-        let members = || list_users(site).filter(|user| user.parent == account.name);
-        let default_for: BTreeSet<&str> = members()
-            .filter(|user| user.peek("defaultaccount") == Some(account.name.as_str()))
-            .map(|user| user.name.as_str())
-            .collect();
-        let members: BTreeSet<&str> = members().map(|user| user.name.as_str()).collect();
-        policy.keys["teams"][&account.name] =
-            json!({"members": members, "closed": true, "default_for": default_for});
-        if account.parent != "root" {
-            account.remark(
-                "account",
-                "becomes a team of its own, outside the limits and the share of its parent",
-            );
+        let mut members = BTreeSet::new();
+        let mut default_for = BTreeSet::new();
+        for user in list_users(site).filter(|user| user.parent == team) {
+            members.insert(&user.name);
+            if user.peek("defaultaccount").is_some_and(|name| name.eq_ignore_ascii_case(team)) {
+                default_for.insert(&user.name);
+            }
         }
-        // Slurm fills in the account's name for these.
-        account.take_if("description", &account.name);
-        account.take_if("organization", &account.name);
-        add_group_limits(site, account, &json!({"team": account.name}), policy);
+        policy.keys["teams"][team] = json!({"members": members, "closed": true, "default_for": default_for});
+        remark_on_parent(site, account);
     }
-    let mut users: BTreeMap<&str, Vec<&SiteEntry>> = BTreeMap::new();
-    list_users(site).for_each(|user| users.entry(&user.name).or_default().push(user));
-    for (name, associations) in users {
-        for association in &associations {
+
+    for (name, associations) in group_by_user(list_users(site)) {
+        let mut role = "contributor";
+        let unix_user = associations[0].peek("user").unwrap_or(name);
+        for association in associations {
             association.accept(&["user", "defaultaccount"]);
-            let is_operator = association.take_if("adminlevel", "operator")
-                || association.take_if("adminlevel", "administrator");
-            if is_operator {
+            if association.take_if("adminlevel", "operator")
+                || association.take_if("adminlevel", "administrator")
+            {
+                role = "operator";
+                let text = "the user is an operator, who may use every partition and class, and is exempt from their limits on a job";
+                association.remark("adminlevel", Consequence::Access, text);
+            }
+            if unix_user != name {
                 association.remark(
-                    "adminlevel",
-                    "makes the user an operator, who is exempt from the limits of pools and classes",
+                    "user",
+                    Consequence::Access,
+                    &format!("the user is called {name}, because {unix_user} owns the cluster"),
                 );
             }
-            policy.keys["users"][name] =
-                json!({"role": if is_operator { "operator" } else { "contributor" }, "unix_user": name});
-            let (common, scope) = (association.keep_common(&associations), json!({"user": name}));
-            add_group_limits(site, &common, &scope, policy);
-            policy.add_quotas(&common, ["", "maxjobs", "maxsubmit"], &scope);
         }
+        policy.keys["users"][name] = json!({"role": role, "unix_user": unix_user});
+    }
+    remark_on_enforcement(site);
+}
+
+/// Teams do not nest, so an account loses its place below another.
+fn remark_on_parent(site: &SiteFiles, account: &SiteEntry) {
+    let Some(parent) = site.find("account", &account.parent) else {
+        return;
+    };
+    account.remark(
+        "account",
+        Consequence::Order,
+        "a team has a share of its own, and not a part of its parent's",
+    );
+    for setting in parent.settings.values().filter(|setting| setting.key.starts_with("grp")) {
+        setting.remark(
+            Consequence::Limits,
+            "it holds for the account itself, and no longer for the jobs of its sub-accounts",
+        );
     }
 }
 
-/// Adds the limits, the weight and the budgets that hold for all jobs of an association or a QOS together.
-pub(super) fn add_group_limits(site: &SiteFiles, entry: &SiteEntry, scope: &Value, policy: &mut SlurmPolicy) {
-    policy.add_quotas(entry, GROUP_LIMITS, scope);
-    if let Some(share @ 2..) = entry.take("share", parse_share) {
-        // Only the ratios matter, so shares above the highest weight are scaled down together.
-        let peers = site.list(if scope["team"].is_null() { "user" } else { "account" });
-        let highest = peers
-            .filter_map(|peer| parse_share(peer.peek("share")?))
-            .fold(u64::from(agreed::WEIGHT), u64::max);
-        let weight = (share * u64::from(agreed::WEIGHT)).div_ceil(highest);
-        policy.set_quota(scope, "gpus", "weight", json!(weight));
+fn remark_on_enforcement(site: &SiteFiles) {
+    let has_word = |word: &&str| site.general.has_word("accountingstorageenforce", word);
+    let has_rules = site.list("qos").chain(site.list("account")).next().is_some();
+    if has_rules && !["all", "limits", "safe"].iter().any(has_word) {
+        site.note(Consequence::Limits, "Slurm enforced no limit of an account or a QOS, because AccountingStorageEnforce lacks `limits`. They hold now.");
     }
-    for (resource, setting) in entry.list_resources("grptresmins") {
-        let periods = [("daily", "day"), ("weekly", "week"), ("monthly", "month")];
-        if let Some((_, period)) =
-            periods.iter().find(|(name, _)| site.general.take_if("priorityusageresetperiod", name))
-            && let Some(unit) = name_unit(resource).filter(|unit| unit != "memory")
-            && let Some(minutes) = setting.take(|text| text.parse::<u64>().ok())
-        {
-            policy.set_quota(scope, &unit, "budget", json!(format!("{}/{period}", minutes.div_ceil(60))));
-        }
+    if has_rules && !["all", "qos"].iter().any(has_word) {
+        site.note(Consequence::Access, "Slurm let everyone use every QOS, because AccountingStorageEnforce lacks `qos`. Now an association has only its own.");
     }
-}
 
-/// Parses a number of shares. A dump writes `Fairshare=parent` as the highest 32-bit integer.
-fn parse_share(text: &str) -> Option<u64> {
-    text.parse().ok().filter(|share| (1..i32::MAX as u64).contains(share))
+    let is_enforced = ["all", "associations", "limits", "qos", "safe"].iter().any(has_word);
+    if is_enforced && site.list("cluster").next().is_none() {
+        let text = "no account, user or limit of an association is carried over; also convert the output of `sacctmgr dump`";
+        site.general.remark("accountingstorageenforce", Consequence::Access, text);
+    }
+    site.general.accept(&["accountingstorageenforce"]);
 }

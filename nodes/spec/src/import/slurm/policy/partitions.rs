@@ -1,56 +1,76 @@
-//! Translates partitions and QOS into pools and classes.
+//! Translates partitions into pools and their partitions.
 //!
-//! A machine has one pool, so partitions that overlap become one pool. It takes the name of the default partition, or
-//! else of the largest, and the others become its classes.
+//! A machine has one pool, so partitions that overlap are in the same one. It takes the name of the default partition, or
+//! else of the largest.
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use tidegate_types::names::check_name;
 use tidegate_types::sorting::CompactSort;
 
 use super::SlurmPolicy;
-use super::accounts::{add_group_limits, list_users};
+use super::accounts::list_accounts;
+use super::classes::SiteClasses;
 use super::entries::{SiteEntry, SiteFiles};
+use super::job_limits::{SiteLimits, format_minutes};
+use super::losses::Consequence;
+use super::machines::{list_commands, list_features};
+use super::priorities::add_priorities;
+use crate::import::slurm::compress_host_list;
 
-/// The partitions that become one pool, each with its machines. The one that names the pool comes first.
-type PartitionGroup<'a> = Vec<(&'a SiteEntry, BTreeSet<String>)>;
+/// A partition with its machines.
+pub(super) struct SitePartition<'a> {
+    pub(super) entry: &'a SiteEntry,
+    machines: BTreeSet<String>,
+    /// Whether the partition has all machines, including any that the files do not describe.
+    has_all: bool,
+}
 
-/// Slurm's settings for each CPU and GPU, with the key and the unit that they have in a pool.
-const AMOUNTS: [(&str, &str, &str, &str); 4] = [
-    ("defmempercpu", "defaults", "memory_per_cpu", "Mi"),
-    ("maxmempercpu", "limits", "memory_per_cpu", "Mi"),
-    ("defmempergpu", "defaults", "memory_per_gpu", "Mi"),
-    ("defcpupergpu", "defaults", "cpus_per_gpu", ""),
-];
-
-fn list_machines(site: &SiteFiles, partition: &SiteEntry) -> BTreeSet<String> {
-    let mut machines = BTreeSet::new();
-    for name in partition.take_hosts("nodes") {
-        if name.eq_ignore_ascii_case("all") {
-            machines.extend(site.list("nodename").flat_map(|node| node.take_hosts("nodename")));
-        } else if let Some(set) = site.list("nodeset").find(|set| set.take_if("nodeset", &name)) {
-            machines.extend(set.take_hosts("nodes"));
-        } else {
-            machines.insert(name);
+impl<'a> SitePartition<'a> {
+    fn new(site: &SiteFiles, entry: &'a SiteEntry) -> SitePartition<'a> {
+        let mut partition = SitePartition { entry, machines: BTreeSet::new(), has_all: false };
+        for name in entry.take_hosts("nodes") {
+            if name.eq_ignore_ascii_case("all") {
+                partition.has_all = true;
+                partition.machines.extend(site.list("nodename").flat_map(|node| node.take_hosts("nodename")));
+            } else if let Some(set) = site.find("nodeset", &name) {
+                let feature = set.take_text("feature");
+                let nodes =
+                    site.list("nodename").filter(|node| list_features(node).any(|own| Some(own) == feature));
+                partition.machines.extend(nodes.flat_map(|node| node.take_hosts("nodename")));
+                partition.machines.extend(set.take_hosts("nodes"));
+            } else {
+                partition.machines.insert(name);
+            }
         }
+        partition
     }
-    machines
+
+    pub(super) fn overlaps(&self, other: &SitePartition<'_>) -> bool {
+        let spans = |all: &SitePartition<'_>, one: &SitePartition<'_>| {
+            all.has_all && (one.has_all || !one.machines.is_empty())
+        };
+        spans(self, other) || spans(other, self) || !self.machines.is_disjoint(&other.machines)
+    }
 }
 
 /// Returns the groups of partitions that overlap, beginning with that of the default partition.
-fn group_partitions(site: &SiteFiles) -> Vec<PartitionGroup<'_>> {
-    let mut rest: PartitionGroup<'_> =
-        site.list("partitionname").map(|one| (one, list_machines(site, one))).collect();
-    rest.compact_sort_by_key(|(partition, machines)| {
-        (!partition.take_if("default", "yes"), Reverse(machines.len()))
-    });
+fn group_partitions(site: &SiteFiles) -> Vec<Vec<SitePartition<'_>>> {
+    // If several partitions claim to be the default, Slurm takes the last.
+    let default =
+        site.list("partitionname").filter(|one| one.take_if("default", "yes")).last().map(|one| &one.name);
+    let mut rest = Vec::from_iter(site.list("partitionname").map(|one| SitePartition::new(site, one)));
+    if default.is_none() && !rest.is_empty() {
+        site.note(Consequence::Access, "No partition is the default. A job that names none is no longer rejected, and goes to the largest.");
+    }
+    rest.compact_sort_by_key(|one| (Some(&one.entry.name) != default, Reverse(one.machines.len())));
+
     let mut groups = Vec::new();
     while !rest.is_empty() {
         let mut group = vec![rest.remove(0)];
-        while let Some(at) =
-            rest.iter().position(|(_, own)| group.iter().any(|(_, other)| !own.is_disjoint(other)))
-        {
+        while let Some(at) = rest.iter().position(|own| group.iter().any(|other| own.overlaps(other))) {
             group.push(rest.remove(at));
         }
         groups.push(group);
@@ -58,233 +78,248 @@ fn group_partitions(site: &SiteFiles) -> Vec<PartitionGroup<'_>> {
     groups
 }
 
-pub(super) fn convert(site: &SiteFiles, policy: &mut SlurmPolicy) {
-    let mut homeless: BTreeSet<String> =
-        site.list("nodename").flat_map(|node| node.take_hosts("nodename")).collect();
+/// Returns a name like that of `partition` which a pool can have, and which none of `pools` has yet.
+fn name_pool(partition: &str, pools: &Value) -> String {
+    let mut name = format!("{:.200}", partition.replace('.', "-"));
+    if name.to_lowercase().starts_with("serverless") {
+        name.insert_str(0, "slurm-");
+    }
+    while pools.as_object().is_some_and(|pools| pools.keys().any(|known| known.eq_ignore_ascii_case(&name))) {
+        name.push_str("-2");
+    }
+    name
+}
+
+pub(super) fn convert(site: &SiteFiles, classes: &SiteClasses<'_>, policy: &mut SlurmPolicy) {
+    for set in site.list("nodeset") {
+        set.accept(&["nodeset", "nodes", "feature"]);
+    }
+
+    let declared = BTreeSet::from_iter(site.list("nodename").flat_map(|node| node.take_hosts("nodename")));
+    let mut pools_of_machines = BTreeMap::new();
     for group in group_partitions(site) {
-        let pool = PoolConversion::new(site, group[0].0);
-        let machines: BTreeSet<&String> = group.iter().flat_map(|(_, machines)| machines).collect();
-        let mut settings = pool.convert_pool(policy);
-        for (at, (partition, own)) in group.iter().enumerate() {
-            partition.accept(&["partitionname"]);
-            if own.len() < machines.len() {
-                partition
-                    .remark("nodes", "overlaps other partitions, so its jobs can use their machines too");
+        let machines = BTreeSet::from_iter(group.iter().flat_map(|one| one.machines.iter().cloned()));
+        let is_complete = machines.is_subset(&declared) || group.iter().all(|one| !one.has_all);
+        let mut pool = convert_general(site);
+        pool["default_partition"] = json!(group[0].entry.name);
+        for partition in &group {
+            let mut keys = json!({});
+            let is_whole_pool = partition.has_all || (is_complete && partition.machines == machines);
+            if !is_whole_pool {
+                keys["machines"] =
+                    json!(compress_host_list(&Vec::from_iter(partition.machines.iter().cloned())));
             }
-            if at > 0 {
-                pool.add_partition(partition, &mut settings, policy);
-            }
-        }
-        policy.keys["pools"][&pool.main.name] = json!({"tidegate": settings});
-        for node in site.list("nodename") {
-            let mut names = node.take_hosts("nodename");
-            names.retain(|name| machines.contains(name) && homeless.remove(name));
-            if !names.is_empty() {
-                policy.add_machines(site, node, &names, &pool.main.name);
-            }
-        }
-    }
-    for node in site
-        .list("nodename")
-        .filter(|node| node.take_hosts("nodename").iter().any(|name| homeless.contains(name)))
-    {
-        node.remark("nodename", "has machines that are in no partition, and so get no pool");
-    }
-}
-
-struct PoolConversion<'a> {
-    site: &'a SiteFiles,
-    main: &'a SiteEntry,
-    default_qos: &'a str,
-    preempts_by_qos: bool,
-    preempts_by_tier: bool,
-}
-
-impl<'a> PoolConversion<'a> {
-    fn new(site: &'a SiteFiles, main: &'a SiteEntry) -> Self {
-        let default_qos =
-            site.list("cluster").find_map(|cluster| cluster.take_text("defaultqos")).unwrap_or("normal");
-        let [preempts_by_qos, preempts_by_tier] =
-            ["preempt/qos", "preempt/partition_prio"].map(|kind| site.general.take_if("preempttype", kind));
-        site.general.remark("preempttype", "becomes preemption between three bands of priority");
-        PoolConversion { site, main, default_qos, preempts_by_qos, preempts_by_tier }
-    }
-
-    fn find_qos(&self, name: &str) -> Option<&'a SiteEntry> {
-        self.site.list("qos").find(|qos| qos.name.eq_ignore_ascii_case(name))
-    }
-
-    fn convert_pool(&self, policy: &mut SlurmPolicy) -> Value {
-        let general = &self.site.general;
-        let order = if general.take_if("prioritytype", "priority/basic") { "strict" } else { "people" };
-        let mut pool = json!({"provider": "static", "order": order, "slurm": {"defaults": 2}, "limits": {"priority": 50}});
-        if let Some(name) = general.take_text("clustername") {
-            pool["slurm"]["cluster_name"] = json!(name);
-        }
-        if general.take_if("schedulertype", "sched/builtin") {
-            pool["backfill"] = json!("none");
-        }
-        if self.preempts_by_qos || self.preempts_by_tier {
-            pool["preemption"] = json!("bands");
-            if let Some(minutes) = general.take_minutes("preemptexempttime") {
-                pool["min_run_time"] = json!(format!("{minutes}m"));
-            }
-        }
-        self.add_rules(self.main, None, &mut pool);
-        if let Some(qos) = self.main.take("qos", |name| self.find_qos(name)) {
-            self.add_qos_quotas(qos, &json!({"pool": self.main.name}), policy);
-        }
-        let mut names: BTreeSet<&str> = self.site.list("qos").map(|qos| qos.name.as_str()).collect();
-        for association in ["cluster", "account", "user"].into_iter().flat_map(|kind| self.site.list(kind)) {
-            association.accept(&["qos"]);
-            association.take_if("defaultqos", self.default_qos);
-            names.extend(association.qos.iter().map(String::as_str));
-            if association.qos.iter().any(|name| self.find_qos(name).is_none()) {
-                association.remark(
-                    "qos",
-                    "names a QOS whose limits are unknown; also convert the output of `sacctmgr -P show qos`",
+            if !partition.machines.is_subset(&declared) {
+                partition.entry.remark(
+                    "nodes",
+                    Consequence::Placement,
+                    "some of these machines have no NodeName line, and so no command to join",
                 );
             }
+            let conversion = PartitionConversion { site, classes, partition: partition.entry };
+            conversion.add_limits(&mut keys);
+            conversion.add_amounts(&mut keys);
+            conversion.add_teams(&mut keys, policy);
+            conversion.add_access(&mut keys);
+            pool["partitions"][&partition.entry.name] = keys;
         }
-        if names.contains(self.default_qos) {
-            pool["default_class"] = json!(self.default_qos);
-        }
-        for name in names {
-            pool["classes"][name] = self.convert_qos(name, policy);
-        }
-        pool
+        classes.add_classes(&mut pool);
+        classes.add_team_rules(&mut pool, &group.iter().map(|one| one.entry.name.as_str()).collect());
+        add_priorities(site, classes, &group, &mut pool);
+
+        let name = name_pool(&group[0].entry.name, &policy.keys["pools"]);
+        pools_of_machines.extend(machines.into_iter().map(|machine| (machine, name.clone())));
+        policy.keys["pools"][&name] = json!({"tidegate": pool});
+    }
+    policy.machines = list_commands(site, &pools_of_machines);
+}
+
+/// Returns the settings that all pools have.
+fn convert_general(site: &SiteFiles) -> Value {
+    let general = &site.general;
+    let order = if general.take_if("prioritytype", "priority/basic") { "strict" } else { "people" };
+    if general.peek("prioritytype").is_none() {
+        site.note(
+            Consequence::Order,
+            "There is no PriorityType, with which Slurm before 23.11 starts jobs in order of arrival. Now people take turns; \
+             `order: strict` restores that order.",
+        );
     }
 
-    /// Adds the defaults and limits of the jobs that have `partition` and `qos`. The lowest limit holds.
-    fn add_rules(&self, partition: &SiteEntry, qos: Option<&SiteEntry>, rules: &mut Value) {
-        let of_partition = partition.take("qos", |name| self.find_qos(name));
-        let sources: Vec<&SiteEntry> = [Some(partition), of_partition, qos, self.site.list("cluster").next()]
-            .into_iter()
-            .flatten()
-            .collect();
-        let time = sources
-            .iter()
-            .filter_map(|source| source.take_minutes("maxtime").or(source.take_minutes("maxwall")))
-            .min();
-        let default_time =
-            partition.take_minutes("defaulttime").map(|minutes| minutes.min(time.unwrap_or(minutes)));
-        for (kind, minutes) in [("limits", time), ("defaults", default_time)] {
-            if let Some(minutes) = minutes {
-                rules[kind]["time"] = json!(if minutes.is_multiple_of(60) {
-                    format!("{}h", minutes / 60)
-                } else {
-                    format!("{minutes}m")
-                });
-            }
-        }
-        for (key, names) in
-            [("gpus", &["maxtres:gres/gpu"][..]), ("nodes", &["maxtres:node", "maxnodes"][..])]
-        {
-            if let Some(limit) = sources
-                .iter()
-                .flat_map(|source| names.iter().filter_map(|name| source.take_number(name)))
-                .min()
+    let mut pool = json!({"provider": "static", "order": order, "slurm": {"defaults": 2}});
+    if let Some(name) =
+        general.take("clustername", |name| check_name("cluster", name).is_ok().then_some(name))
+    {
+        pool["slurm"]["cluster_name"] = json!(name);
+    }
+    if general.take_if("schedulertype", "sched/builtin") {
+        pool["backfill"] = json!("none");
+    }
+    general.take_if("selecttypeparameters", "cr_cpu_memory");
+    pool
+}
+
+struct PartitionConversion<'a> {
+    site: &'a SiteFiles,
+    classes: &'a SiteClasses<'a>,
+    partition: &'a SiteEntry,
+}
+
+impl PartitionConversion<'_> {
+    /// Adds the limits on a job, and its default time.
+    ///
+    /// In Slurm, the partition's own limits hold together with the first of these: the limit of the partition's QOS, of the
+    /// job's QOS, and of its association. Here the lowest holds, so each class for which that differs gets an exception.
+    fn add_limits(&self, keys: &mut Value) {
+        self.partition.accept(&["partitionname"]);
+        let own = SiteLimits::take(self.partition);
+        let of_qos = self.site.find_partition_qos(self.partition).map(SiteLimits::take).unwrap_or_default();
+        let limits = own.restrict(of_qos);
+        limits.write(keys, "limits");
+
+        let associations = ["cluster", "account", "user"].into_iter().flat_map(|kind| self.site.list(kind));
+        let lowest = associations.map(SiteLimits::take).fold(SiteLimits::default(), SiteLimits::restrict);
+        let mut shortest = limits.minutes;
+        for name in &self.classes.names {
+            let qos = self.site.find("qos", name);
+            let has_flag = |flag| qos.is_some_and(|qos| qos.has_word("flags", flag));
+            let of_class = qos.map(SiteLimits::take).unwrap_or_default();
+            let first = if has_flag("overpartqos") { of_class.or(of_qos) } else { of_qos.or(of_class) };
+            let mut in_slurm = first.restrict(own);
+            if has_flag("partitiontimelimit") && first.minutes.is_some() {
+                in_slurm.minutes = first.minutes;
+            } else if let Some(qos) = qos
+                && has_flag("partitiontimelimit")
+                && own.minutes.is_some()
             {
-                rules["limits"][key] = json!(limit);
+                qos.remark(
+                    "flags",
+                    Consequence::Limits,
+                    "a QOS without MaxWall no longer lifts the time limit of a partition",
+                );
             }
-        }
-        for (name, kind, key, unit) in AMOUNTS {
-            if let Some(amount @ 1..) = partition.take_number(name).or(self.site.general.take_number(name)) {
-                rules[kind][key] =
-                    if unit.is_empty() { json!(amount) } else { json!(format!("{amount}{unit}")) };
+
+            // Where no QOS has a limit, the association's holds here too.
+            let exceptions = in_slurm.subtract(of_class.or(lowest).restrict(limits)).select(first);
+            if exceptions != SiteLimits::default() {
+                exceptions.write(&mut keys["class_limits"], name);
             }
+            shortest = shortest.into_iter().chain(in_slurm.minutes).chain(first.or(lowest).minutes).min();
         }
-        for source in [partition, &self.site.general] {
-            source.remark("maxmempercpu", "rejects a larger job, where Slurm gives it more CPUs");
-            ["defmempergpu", "defcpupergpu"]
-                .iter()
-                .for_each(|key| source.remark(key, "is also kept free for each idle GPU"));
+
+        let Some(minutes) = self.partition.take_minutes("defaulttime") else { return };
+        keys["defaults"]["time"] = format_minutes(minutes.min(limits.minutes.unwrap_or(minutes)));
+        if shortest.is_some_and(|shortest| shortest < minutes) {
+            let text = "a job without --time whose limit is shorter than this gets that limit, where Slurm never started it";
+            self.partition.remark("defaulttime", Consequence::Limits, text);
         }
     }
 
-    fn add_qos_quotas(&self, qos: &SiteEntry, scope: &Value, policy: &mut SlurmPolicy) {
-        let narrow = |key: &str, value: Value| {
-            let mut scope = scope.clone();
-            scope[key] = value;
-            scope
+    /// Adds the CPUs and the memory that a job gets by default, or may have.
+    fn add_amounts(&self, keys: &mut Value) {
+        let take = |key: &str| {
+            self.partition
+                .take_number(key)
+                .or(self.site.general.take_number(key))
+                .filter(|amount| *amount > 0)
         };
-        add_group_limits(self.site, qos, scope, policy);
-        policy.add_quotas(qos, ["maxtrespu", "maxjobspu", "maxsubmitpu"], &narrow("each_user", json!(true)));
-        for account in self.site.list("account") {
-            policy.add_quotas(
-                qos,
-                ["maxtrespa", "maxjobspa", "maxsubmitpa"],
-                &narrow("team", json!(account.name)),
+        let max = take("maxmempercpu");
+        let default = take("defmempercpu").map(|amount| amount.min(max.unwrap_or(amount)));
+        for (kind, key, amount) in [
+            ("limits", "memory_per_cpu", max),
+            ("defaults", "memory_per_cpu", default),
+            ("defaults", "memory_per_gpu", take("defmempergpu")),
+        ] {
+            if let Some(mebibytes) = amount {
+                keys[kind][key] = json!(format!("{mebibytes}Mi"));
+            }
+        }
+        if let Some(cpus) = take("defcpupergpu") {
+            keys["defaults"]["cpus_per_gpu"] = json!(cpus);
+        }
+
+        if max.is_some() {
+            let source = if self.partition.peek("maxmempercpu").is_some() {
+                self.partition
+            } else {
+                &self.site.general
+            };
+            source.remark(
+                "maxmempercpu",
+                Consequence::Limits,
+                "a job that asks for more is rejected, where Slurm gave it more CPUs",
             );
         }
     }
 
-    /// Sets the priority of a class from its `rank` against the default. In a pool with preemption, it leaves the middle
-    /// band only if it takes part in that.
-    fn set_priority(&self, class: &mut Value, rank: Ordering, takes_part: bool) {
-        let step = if takes_part || !(self.preempts_by_qos || self.preempts_by_tier) { 25 } else { 12 };
-        for kind in ["defaults", "limits"] {
-            class[kind]["priority"] = json!(50 + step * rank as i32);
+    /// Adds the teams that a job may be charged to.
+    fn add_teams(&self, keys: &mut Value, policy: &mut SlurmPolicy) {
+        let known =
+            BTreeSet::from_iter(list_accounts(self.site).into_iter().map(|(team, _)| team.to_owned()));
+        if let Some(mut allowed) = self.partition.take_names("allowaccounts") {
+            // Slurm ignores this setting beside the other.
+            self.partition.accept(&["denyaccounts"]);
+            allowed.retain(|name| check_name("team", name).is_ok());
+            for team in allowed.difference(&known) {
+                policy.keys["teams"][team] = json!({"closed": true});
+                let text = "an account that is not in a dump of `sacctmgr` is a team without members, until you add them";
+                self.partition.remark("allowaccounts", Consequence::Access, text);
+            }
+            if self
+                .site
+                .list("account")
+                .any(|account| allowed.contains(&account.parent) && !allowed.contains(&account.name))
+            {
+                let text = "sub-accounts may not use the partition, although Slurm lets them from 23.02 on; add them to `allow_teams`";
+                self.partition.remark("allowaccounts", Consequence::Access, text);
+            }
+            keys["allow_teams"] = json!(allowed);
+        } else if let Some(denied) = self.partition.take_names("denyaccounts") {
+            if known.is_empty() {
+                let text = "the partition is open to every team; also convert the output of `sacctmgr dump`";
+                return self.partition.remark("denyaccounts", Consequence::Access, text);
+            }
+            self.partition.remark(
+                "denyaccounts",
+                Consequence::Access,
+                "a team that is added later may use the partition only if you add it to `allow_teams`",
+            );
+            keys["allow_teams"] = json!(Vec::from_iter(known.difference(&denied)));
         }
     }
 
-    fn convert_qos(&self, name: &str, policy: &mut SlurmPolicy) -> Value {
-        let mut class = json!({});
-        if list_users(self.site).any(|user| !user.qos.is_empty() && !user.qos.contains(name)) {
-            let users = list_users(self.site).filter(|user| user.qos.contains(name)).map(|user| &user.name);
-            class["users"] = json!(users.collect::<BTreeSet<_>>());
+    /// Adds the classes and the users that the partition takes.
+    fn add_access(&self, keys: &mut Value) {
+        let classes = &self.classes.names;
+        let denied = self.partition.take_names("denyqos");
+        if let Some(allowed) = self.partition.take_names("allowqos") {
+            keys["allow_classes"] = json!(Vec::from_iter(allowed.intersection(classes)));
+        } else if let Some(denied) = denied.filter(|denied| !denied.is_disjoint(classes)) {
+            keys["allow_classes"] = json!(Vec::from_iter(classes.difference(&denied)));
         }
-        let Some(qos) = self.find_qos(name) else { return class };
-        qos.accept(&["qos"]);
-        self.add_rules(self.main, Some(qos), &mut class);
-        self.add_qos_quotas(qos, &json!({"class": name}), policy);
-        let preempts = |qos: &SiteEntry, victim: &str| {
-            self.preempts_by_qos
-                && qos.take_text("preempt").is_some_and(|list| list.split(',').any(|name| name == victim))
-        };
-        let normal = self.find_qos(self.default_qos).and_then(|qos| qos.take_number("priority"));
-        let rank = qos.take_number("priority").unwrap_or(0).cmp(&normal.unwrap_or(0));
-        if preempts(qos, self.default_qos) {
-            self.set_priority(&mut class, Ordering::Greater, true);
-        } else if name != self.default_qos && self.site.list("qos").any(|other| preempts(other, name)) {
-            self.set_priority(&mut class, Ordering::Less, true);
-        } else {
-            self.set_priority(&mut class, rank, false);
-        }
-        if rank.is_ne() {
-            qos.remark("priority", "keeps only whether it is above or below the default QOS");
-        }
-        class
-    }
 
-    /// Adds a partition as a class. It has the limits of the default QOS, which most of its jobs had.
-    fn add_partition(&self, partition: &SiteEntry, pool: &mut Value, policy: &mut SlurmPolicy) {
-        let namesake = self.find_qos(&partition.name);
-        let qos = namesake.or(self.find_qos(self.default_qos));
-        let mut class = pool["classes"][&partition.name].take();
-        class["limits"] = json!({});
-        self.add_rules(partition, qos, &mut class);
-        let scope = json!({"class": partition.name});
-        for qos in [qos, partition.take("qos", |name| self.find_qos(name))].into_iter().flatten() {
-            self.add_qos_quotas(qos, &scope, policy);
+        if let Some(groups) = self.partition.take_names("allowgroups") {
+            let members = groups.iter().filter_map(|group| self.site.groups.get(group)).flatten();
+            keys["allow_users"] = json!(BTreeSet::from_iter(members));
+            let text = if groups.iter().all(|group| self.site.groups.contains_key(group)) {
+                "`allow_users` has the listed members of today, without those for whom it is only the primary group"
+            } else {
+                "the partition is closed to the members of these groups; also convert the output of `getent group`, or add them to `allow_users`"
+            };
+            self.partition.remark("allowgroups", Consequence::Access, text);
         }
-        partition.remark("partitionname", "becomes a class, whose quotas count apart from those of the default QOS, and which another --qos replaces");
-        if ["time", "gpus", "nodes"]
-            .iter()
-            .any(|key| class["limits"].get(*key).is_none() && pool["limits"].get(*key).is_some())
+
+        for (key, value) in
+            [("rootonly", "yes"), ("state", "down"), ("state", "drain"), ("state", "inactive")]
         {
-            partition.remark("partitionname", "inherits the limits of its pool where it has none of its own");
+            if self.partition.take_if(key, value) {
+                keys["allow_users"] = json!([]);
+                self.partition.remark(
+                    key,
+                    Consequence::Access,
+                    "only operators may submit to the partition, and their jobs start",
+                );
+            }
         }
-        let [own, main] =
-            [partition, self.main].map(|partition| partition.take_number("prioritytier").unwrap_or(1));
-        if own != main || namesake.is_none() {
-            self.set_priority(&mut class, own.cmp(&main), self.preempts_by_tier);
-        }
-        if let Some(teams) =
-            partition.take_text("allowaccounts").filter(|list| !list.eq_ignore_ascii_case("all"))
-        {
-            class["teams"] = json!(teams.split(',').collect::<Vec<_>>());
-        }
-        pool["classes"][&partition.name] = class;
     }
 }

@@ -3,7 +3,6 @@
 use serde_json::json;
 
 use super::SlurmPolicy;
-use crate::reader::source::SourceText;
 
 fn read_example() -> [(&'static str, &'static str); 4] {
     ["slurm.conf", "gres.conf", "accounts.cfg", "qos.txt"].map(|name| {
@@ -12,18 +11,31 @@ fn read_example() -> [(&'static str, &'static str); 4] {
     })
 }
 
+/// Converts files, and checks that the result applies.
+fn convert(files: &[(&str, &str)]) -> SlurmPolicy {
+    let policy = SlurmPolicy::from_texts(files);
+    policy.check().unwrap();
+    policy
+}
+
+#[track_caller]
+fn assert_keys(policy: &SlurmPolicy, expected: &[(&str, serde_json::Value)]) {
+    for (pointer, value) in expected {
+        assert_eq!(policy.keys.pointer(pointer), Some(value), "{pointer} in {:#}", policy.keys);
+    }
+}
+
 #[test]
 fn a_cluster_becomes_a_policy_with_its_limits() {
-    let SlurmPolicy { keys, machines, .. } = SlurmPolicy::from_texts(&read_example());
-    crate::policy::read_policy(&SourceText::new("policy.yml", keys.to_string())).unwrap();
+    let SlurmPolicy { keys, machines, .. } = convert(&read_example());
     for (pointer, value) in [
         ("/pools/main/tidegate/slurm", json!({"defaults": 2, "cluster_name": "lab"})),
         ("/pools/main/tidegate/default_class", json!("normal")),
-        ("/pools/main/tidegate/classes/short/limits/time", json!("2h")),
+        ("/pools/main/tidegate/partitions/short/limits/time", json!("2h")),
         ("/pools/main/tidegate/classes/debug/limits", json!({"time": "30m", "priority": 62})),
         ("/pools/main/tidegate/classes/debug/users", json!(["ann"])),
         ("/pools/main/tidegate/classes/scavenger/defaults/priority", json!(25)),
-        ("/pools/cpu/tidegate/limits/time", json!("72h")),
+        ("/pools/cpu/tidegate/partitions/cpu/limits/time", json!("72h")),
         ("/teams/nlp", json!({"members": ["ann"], "closed": true, "default_for": ["ann"]})),
     ] {
         assert_eq!(keys.pointer(pointer), Some(&value), "{pointer}");
@@ -44,31 +56,125 @@ fn a_cluster_becomes_a_policy_with_its_limits() {
     );
 }
 
-/// Removing a line must change the result, unless the line is listed as lost.
+/// Emptying a line must change the result, or what is listed as lost.
 #[test]
 fn no_line_is_dropped_in_silence() {
     let whole = SlurmPolicy::from_texts(&read_example());
-    for (at, (name, text)) in read_example().into_iter().enumerate() {
-        for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.starts_with("Parent")) {
-            let rest: Vec<&str> = text.lines().take(index).chain(text.lines().skip(index + 1)).collect();
+    let is_setting = |line: &str| !line.starts_with("Parent") && !line.starts_with("User - 'root'");
+    for (at, (_, text)) in read_example().into_iter().enumerate() {
+        for (index, line) in text.lines().enumerate().filter(|(_, line)| is_setting(line)) {
+            let mut rest: Vec<&str> = text.lines().collect();
+            rest[index] = "";
             let rest = rest.join("\n");
             let mut files = read_example();
             files[at].1 = &rest;
-            let without = SlurmPolicy::from_texts(&files);
-            let is_listed =
-                whole.losses.iter().any(|loss| loss.starts_with(&format!("{name}:{}: ", index + 1)));
-            assert!(is_listed || without.keys != whole.keys || without.machines != whole.machines, "{line}");
+            let SlurmPolicy { keys, machines, losses } = SlurmPolicy::from_texts(&files);
+            assert!(keys != whole.keys || machines != whole.machines || losses != whole.losses, "{line}");
         }
     }
 }
 
 #[test]
-fn invalid_values_are_listed_and_passwords_are_not() {
-    let text = "AccountingStoragePass=secret\nPartitionName=a \\\n MaxTime=soon # late\nInclude more.conf\n";
+fn losses_are_listed_by_consequence_and_passwords_are_not() {
+    let text = "AccountingStoragePass=secret Waittime=0 PriorityType=priority/basic\nPartitionName=a Default=YES \\\n MaxTime=soon # late\n\
+                Include more.conf\nJobRequeue=0\nProlog=/p\n";
     let expected = [
-        "f:1: `AccountingStoragePass` only concerns Slurm's daemons",
-        "f:2: `MaxTime=soon` is not carried over",
-        "f:4: `Include more.conf` is not followed; name that file too",
+        "Changes of access:",
+        "f:4: `Include more.conf`: whatever it defines is missing, unless you also name its files",
+        "Changes of limits:",
+        "f:2: `MaxTime=soon`: this limit no longer holds",
+        "Changes of preemption:",
+        "f:5: `JobRequeue=0`: a job that is preempted or loses its machine starts again, unless it has --no-requeue",
+        "Other settings:",
+        "f:6: `Prolog=/p` is not carried over",
+        "Without an effect on jobs: AccountingStoragePass, Waittime",
     ];
-    assert_eq!(SlurmPolicy::from_texts(&[("f", text)]).losses, expected);
+    assert_eq!(convert(&[("f", text)]).losses, expected);
+}
+
+#[test]
+fn an_included_file_and_a_repeated_qos_are_no_losses() {
+    let main = "PriorityType=priority/basic\nAccountingStorageEnforce=all\nPartitionName=DEFAULT MaxTime=60\nInclude /etc/slurm/more.conf\n";
+    let dump = "QOS - 'normal':MaxWallDurationPerJob=30\nCluster - 'lab':QOS='normal'\n";
+    let more = "NodeName=n1\nPartitionName=a Nodes=n1 Default=YES\n";
+    let policy = convert(&[
+        ("d/more.conf", more),
+        ("main", main),
+        ("dump", dump),
+        ("qos", "Name|MaxWall\nnormal|00:30:00\n"),
+    ]);
+    assert_eq!(policy.losses, [""; 0]);
+    assert_keys(&policy, &[("/pools/a/tidegate/partitions/a/limits/time", json!("1h"))]);
+}
+
+#[test]
+fn overlapping_partitions_keep_their_machines_access_and_tiers() {
+    let text = "PreemptType=preempt/partition_prio\nNodeName=n[1-3]\nPartitionName=std.q Nodes=ALL Default=YES DefaultTime=4:00:00\n\
+                PartitionName=own Nodes=n[2-3] PriorityTier=9 AllowAccounts=nlp AllowGroups=staff\nPartitionName=safe Nodes=n3 PreemptMode=OFF\n";
+    let dump = "Cluster - 'lab'\nParent - 'root'\nAccount - 'nlp'\nParent - 'nlp'\nUser - 'admin':DefaultAccount='nlp'\n";
+    let own = json!({"machines": "n[2-3]", "allow_teams": ["nlp"], "allow_users": ["admin-slurm", "ben"], "priority": 75});
+    assert_keys(
+        &convert(&[("conf", text), ("dump", dump), ("groups", "staff:x:50:ben,admin\n")]),
+        &[
+            ("/pools/std-q/tidegate/default_partition", json!("std.q")),
+            (
+                "/pools/std-q/tidegate/partitions/std.q",
+                json!({"defaults": {"time": "4h"}, "limits": {"preemptible": true}}),
+            ),
+            ("/pools/std-q/tidegate/partitions/own", own),
+            ("/pools/std-q/tidegate/partitions/safe/defaults", json!({"preemptible": false})),
+            ("/users/admin-slurm/unix_user", json!("admin")),
+        ],
+    );
+}
+
+/// Slurm 22.05 gives a job of `small` two hours with the QOS `short`, and ten with `over`.
+#[test]
+fn limits_keep_the_precedence_that_they_have_in_slurm() {
+    let text = "NodeName=n1\nPartitionName=main Nodes=n1 Default=YES\nPartitionName=small Nodes=n1 MaxTime=1-0 QOS=part\n";
+    let dump = "Cluster - 'lab':QOS='normal,over,short'\nParent - 'root'\nAccount - 'course':DefaultQOS='short':QOS='short':MaxWallDurationPerJob=300\n\
+                Parent - 'course'\nUser - 'ann':MaxJobs=1\n";
+    let qos = "Name|Flags|MaxWall|MaxJobsPU\nnormal|||\nshort||01:00:00|5\npart||02:00:00|3\nover|OverPartQOS|10:00:00|9\n";
+    let policy = convert(&[("conf", text), ("dump", dump), ("qos", qos)]);
+    let course = json!({"default_class": "short", "allow_classes": ["short"], "limits": {"time": "5h"}});
+    assert_keys(
+        &policy,
+        &[
+            (
+                "/pools/main/tidegate/partitions/small/class_limits",
+                json!({"over": {"time": "10h"}, "short": {"time": "2h"}}),
+            ),
+            ("/pools/main/tidegate/team_rules/course", course),
+        ],
+    );
+    for quota in [
+        json!({"unit": "runs", "user": "ann", "limit": 1, "except_classes": ["over", "part", "short"], "except_partitions": ["small"]}),
+        json!({"unit": "runs", "each_user": true, "class": "short", "limit": 5, "except_partitions": ["small"]}),
+        json!({"unit": "runs", "each_user": true, "class": "over", "limit": 9}),
+        json!({"unit": "runs", "each_user": true, "partition": "small", "limit": 3, "except_classes": ["over"]}),
+    ] {
+        assert!(policy.keys["quotas"].as_array().unwrap().contains(&quota), "{quota}");
+    }
+}
+
+#[test]
+fn a_machine_keeps_its_type_its_features_and_its_choice_of_gpus() {
+    let text = "NodeName=n[1-2] Gres=gpu:volta:2 Feature=gpu\nPartitionName=a Nodes=ALL\n";
+    let policy = convert(&[("conf", text), ("gres", "NodeName=n2 Name=gpu File=/dev/nvidia[2-3]\n")]);
+    let lines = Vec::from_iter(policy.machines.iter().map(|line| line.replace('\'', "")));
+    let join = "tidegate worker join TOKEN --label feature.gpu=gpu --label gres=volta";
+    assert_eq!(
+        lines,
+        [format!("n1 in pool a: {join}"), format!("n2 in pool a: CUDA_VISIBLE_DEVICES=2,3 {join}")]
+    );
+}
+
+#[test]
+fn extreme_values_and_too_many_qos_still_give_a_policy_that_applies() {
+    let text = "ClusterName=a/b\nNodeName=n1\nPartitionName=serverless Nodes=n1 MaxNodes=0 MaxTime=9999-0 DefaultTime=10000-0 DefMemPerCPU=9 \
+                MaxMemPerCPU=5 AllowQos=q99,a/b AllowAccounts=x/y\nPartitionName=a.b\nPartitionName=A-b MaxTime=0:20\nPartitionName=_x\n";
+    let qos = String::from_iter((0..100).map(|number| format!("q{number}|gres/gpu=4294967295\n")));
+    let policy = convert(&[("conf", text), ("qos", &format!("Name|GrpTRES\n{qos}"))]);
+    assert_eq!(policy.keys["pools"].as_object().unwrap().len(), 3);
+    assert!(policy.losses.iter().any(|line| line.contains("more than 64 QOS")), "{:?}", policy.losses);
 }
