@@ -90,3 +90,15 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
     lab.finish();
     Ok(())
 }
+
+#[test]
+fn converted_clusters_answer_as_slurm_does() -> Result<()> {
+    let test = "converted_clusters_answer_as_slurm_does";
+    let Some(lab) = start_both(test, "cpus: 2, memory: 2Gi, gpus: 2")? else { return Ok(()) };
+    let output =
+        lab.machines().get("w1")?.output("python3 /shared/tests/compare_conversion.py /usr/bin/tidegate")?;
+    let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure!(output.status.success(), "{report}");
+    lab.finish();
+    Ok(())
+}
