@@ -10,6 +10,7 @@ mod inspecting_runs;
 mod plain_disk;
 mod run_files;
 mod sbatch;
+mod scripts;
 mod submit_options;
 
 use std::io::Write;

@@ -39,6 +39,8 @@ pub(crate) enum CliError {
     Unreachable(String),
     /// The HTTPS server is not trusted. Retrying does not help.
     Untrusted(String),
+    /// The time that the user has allowed for a wait has passed.
+    TimedOut(String),
     /// The command was ended with Ctrl-C.
     Interrupted,
     /// The exit code of a command inside a run.
@@ -75,6 +77,8 @@ impl CliError {
             CliError::RunCanceled => 5,
             // The systemd unit `tidegate-worker.service` relies on this exit code.
             CliError::LeftCluster(_) => 6,
+            // The program `timeout` has the same exit code.
+            CliError::TimedOut(_) => 124,
             // As in shells: 128 plus the number of the signal, SIGINT or SIGPIPE.
             CliError::Interrupted => 130,
             CliError::OutputClosed => 141,
@@ -119,6 +123,7 @@ impl fmt::Display for CliError {
             CliError::Usage(text)
             | CliError::Unreachable(text)
             | CliError::Untrusted(text)
+            | CliError::TimedOut(text)
             | CliError::Damaged(text)
             | CliError::Broken(text)
             | CliError::LeftCluster(text) => {

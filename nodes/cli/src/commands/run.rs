@@ -96,7 +96,7 @@ pub(crate) enum RunCommand {
     Explain(RunExplainArgs),
     /// Download the outputs of a run
     Download(RunDownloadArgs),
-    /// Wait until a run ends, and exit with its result
+    /// Wait until runs end, and exit with their result
     Wait(RunWaitArgs),
     /// Keep a run, its logs and its outputs beyond the retention period
     Keep(RunKeepArgs),
@@ -110,7 +110,9 @@ impl RunCommand {
     /// Returns the run names among the command's arguments, and whether the command reads or changes those runs.
     fn names_mut(&mut self) -> (&mut [String], NameUse) {
         match self {
-            RunCommand::Cp(_) | RunCommand::Retry(_) | RunCommand::Continue(_) => (&mut [], NameUse::Read),
+            RunCommand::Cp(_) | RunCommand::Retry(_) | RunCommand::Continue(_) | RunCommand::Wait(_) => {
+                (&mut [], NameUse::Read)
+            }
             RunCommand::List(list) => (list.job(), NameUse::Read),
             RunCommand::Compare(RunCompareArgs { names, .. })
             | RunCommand::Metrics(RunMetricsArgs { names, .. }) => (names, NameUse::Read),
@@ -121,8 +123,9 @@ impl RunCommand {
             | RunCommand::Saves(RunSavesArgs { name, .. })
             | RunCommand::Stacks(RunStacksArgs { name, .. })
             | RunCommand::Explain(RunExplainArgs { name, .. })
-            | RunCommand::Download(RunDownloadArgs { name, .. })
-            | RunCommand::Wait(RunWaitArgs { name, .. }) => (std::slice::from_mut(name), NameUse::Read),
+            | RunCommand::Download(RunDownloadArgs { name, .. }) => {
+                (std::slice::from_mut(name), NameUse::Read)
+            }
             RunCommand::Exec(RunExecArgs { name, .. })
             | RunCommand::Open(RunOpenArgs { name, .. })
             | RunCommand::Set(RunSetArgs { name, .. })
