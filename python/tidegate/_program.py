@@ -85,7 +85,7 @@ async def _run(
     ):
         given.write(stdin)
         given.seek(0)
-        variables = {**environment, "NO_COLOR": "1", "TERM": "xterm"}
+        variables = {**environment, "NO_COLOR": "1", "TERM": "xterm", "TIDEGATE_ERROR_FORMAT": "text"}
         variables["TIDEGATE_ERROR_FILE"] = str(reported)
         try:
             process = subprocess.Popen(command, stdin=given, stdout=printed, stderr=stderr, cwd=folder, env=variables)

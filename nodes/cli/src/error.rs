@@ -1,5 +1,6 @@
 //! Errors of commands, and their exit codes.
 
+pub(crate) mod json;
 pub(crate) mod report;
 #[cfg(feature = "server")]
 mod server;
@@ -103,7 +104,11 @@ impl CliError {
     /// Prints the error on standard error, unless it was already reported. Adds `workspace` to the commands that the
     /// message suggests.
     pub(crate) fn print_in(&self, workspace: Option<&str>) {
-        let text = in_workspace(&self.to_string(), workspace.unwrap_or(DEFAULT_WORKSPACE));
+        let workspace = workspace.unwrap_or(DEFAULT_WORKSPACE);
+        if json::is_requested() {
+            return json::print(self, workspace);
+        }
+        let text = in_workspace(&self.to_string(), workspace);
         if !text.is_empty() {
             // Nothing can be done if standard error is closed.
             drop(writeln!(std::io::stderr(), "{text}"));

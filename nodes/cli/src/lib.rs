@@ -78,7 +78,7 @@ pub fn run() -> ExitCode {
     }
     #[cfg(windows)]
     exec::enable_escape_codes();
-    let cli = args::read();
+    let cli = error::json::check_variable().and_then(|()| args::read());
     let workspace = cli.iter().flatten().find_map(|cli| cli.global.workspace.clone());
     match cli.and_then(|cli| cli.map_or(Ok(()), args::Cli::run)) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,6 +1,6 @@
-//! What scripts rely on: waits for several runs and with a timeout.
+//! What scripts rely on: waits for several runs and with a timeout, and errors as JSON.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::Value;
 use tidegate_tests::TestCluster;
@@ -48,5 +48,41 @@ fn a_timeout_has_its_own_exit_code_and_leaves_the_run_alone() -> Result<()> {
     let unanswered = sh(&cluster, "tidegate wait held --timeout 0");
     cluster.signal(Signal::CONT)?;
     assert_contains(&unanswered?.ended_with(124)?.stderr, &["the server has not answered"]);
+    Ok(())
+}
+
+#[test]
+fn errors_are_json_on_request_and_keep_their_exit_codes() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    sh(&cluster, RUNS)?.succeeded()?;
+    cluster.home().write("project/wrong.yml", "command: x\ncomand: y\n")?;
+    let fail = |line: &str, code: i32| -> Result<Value> {
+        let as_text = sh(&cluster, line)?.ended_with(code)?;
+        assert!(!as_text.stderr.contains("\"type\""), "{as_text}");
+        let as_json = sh(&cluster, &format!("TIDEGATE_ERROR_FORMAT=json {line}"))?.ended_with(code)?;
+        assert_eq!(as_json.stderr.lines().filter(|line| line.starts_with('{')).count(), 1, "{as_json}");
+        Ok(serde_json::from_str(as_json.stderr.lines().last().context("nothing was printed")?)?)
+    };
+
+    for (line, code, kind) in [
+        ("tidegate show missing", 3, "unknown-run"),
+        ("tidegate run delete missing", 3, "unknown-run"),
+        ("tidegate submit --name good -- false", 3, "name-conflict"),
+        ("tidegate submit --no-such-option", 2, "usage"),
+        ("tidegate sbatch --wrap true script", 2, "usage"),
+        ("tidegate wait bad", 1, "failed"),
+        ("tidegate wait gone", 5, "canceled"),
+    ] {
+        assert_eq!(fail(line, code)?["type"], kind, "{line}");
+    }
+    let invalid = fail("tidegate submit wrong.yml", 2)?;
+    assert_eq!(invalid["type"], "invalid-file");
+    assert_eq!(invalid["findings"][0]["line"], 2);
+    let late = fail("tidegate wait held --timeout 0", 124)?;
+    assert_eq!(late["type"], "timeout");
+    assert_eq!(late["commands"][0], "tidegate wait held");
+
+    let unknown = sh(&cluster, "TIDEGATE_ERROR_FORMAT=xml tidegate list")?.ended_with(2)?;
+    assert_contains(&unknown.stderr, &["`json` or `text`"]);
     Ok(())
 }

@@ -167,6 +167,10 @@ pub(crate) fn read() -> Result<Option<Cli>, CliError> {
             note(help::text(line.command, HelpDetail::Brief).to_string().trim_end());
             Err(CliError::Reported(2))
         }
+        _ if crate::error::json::is_requested() => {
+            let text = tips::with_tip(error, &line).to_string();
+            Err(CliError::Usage(text.trim_start_matches("error: ").trim_end().to_owned()))
+        }
         _ => tips::with_tip(error, &line).exit(),
     }
 }
