@@ -1,7 +1,7 @@
 """Builds the manual as a static site with mdBook: `docs.py DIRECTORY`.
 
 The site has the layout of the repository, so that the same relative links work in both. Its table of contents follows
-the index, docs/README.md.
+the index, docs/README.md. For language models, it also has each page as Markdown, and lists these in llms.txt.
 """
 
 import os
@@ -31,6 +31,8 @@ playground.runnable = false
 
 [output.html.redirect]
 """
+
+LLMS_ADVICE = "To use the command line from a program, first read [the guide for scripts](docs/guides/scripts.md)."
 
 # The site redirects these former pages of docs/. Messages of released programs name some of them, so never remove an entry.
 MOVED = {
@@ -78,14 +80,35 @@ def read_sections() -> dict[str, list[Path]]:
     return found
 
 
+def format_link(page: Path) -> str:
+    title = page.read_text().partition("\n")[0].removeprefix("# ")
+    return f"- [{title}]({page.relative_to(ROOT)})"
+
+
+def read_first_sentence(page: Path) -> str:
+    """The first sentence below the title, without links. It is empty if the page does not begin with a paragraph."""
+    paragraph = " ".join(page.read_text().split("\n\n")[1].split())
+    sentence = re.match(r"(?!```)[\w`\[].*?\.(?= |$)", re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", paragraph))
+    return sentence[0] if sentence else ""
+
+
 def format_summary(contents: dict[str, list[Path]]) -> str:
     lines = []
     for heading, pages in contents.items():
         lines.append(f"\n# {heading or 'Summary'}\n")
         for page in pages:
-            title = page.read_text().partition("\n")[0].removeprefix("# ")
-            lines.append(f"- [{title}]({page.relative_to(ROOT)})")
+            lines.append(format_link(page))
     return "\n".join(lines)
+
+
+def format_llms_txt(contents: dict[str, list[Path]]) -> str:
+    """The index in the format of llmstxt.org: a title, a summary, and lists of links below headings."""
+    lines = ["# Tidegate", "", f"> {read_first_sentence(INDEX)}", "", LLMS_ADVICE]
+    for heading, pages in contents.items():
+        if pages:
+            lines += ["", f"## {heading or 'Overview'}", ""]
+            lines += [f"{format_link(page)}: {read_first_sentence(page)}".removesuffix(": ") for page in pages]
+    return "\n".join(lines) + "\n"
 
 
 def format_redirects() -> str:
@@ -108,6 +131,9 @@ def build(site: Path) -> None:
         (source / "SUMMARY.md").write_text(format_summary(contents))
         Path(book, "book.toml").write_text(SETTINGS + format_redirects())
         subprocess.run(["mdbook", "build", "--dest-dir", site, book], check=True)
+    for page in pages:
+        shutil.copy(page, site / page.relative_to(ROOT))
+    (site / "llms.txt").write_text(format_llms_txt(contents))
 
 
 if __name__ == "__main__":

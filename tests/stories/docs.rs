@@ -240,6 +240,7 @@ pages! {
     guides_pipelines: "docs/guides/pipelines.md",
     guides_portal: "docs/guides/portal.md",
     guides_rest: "docs/guides/rest.md",
+    guides_scripts: "docs/guides/scripts.md",
     guides_runs: "docs/guides/runs.md",
     guides_schedules: "docs/guides/schedules.md",
     guides_notifications: "docs/guides/notifications.md",
