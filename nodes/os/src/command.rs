@@ -11,7 +11,6 @@ use std::{
 
 /// The maximum number of bytes of a command's output that are read.
 const RESPONSE_MAX_BYTES: u64 = 64 << 10;
-const POLL: Duration = Duration::from_millis(5);
 
 /// The result of a command that has ended.
 pub struct CommandResponseBody {
@@ -138,7 +137,32 @@ fn wait_or_kill(mut child: Child, deadline: Instant, limit: Duration) -> io::Res
     Err(CommandTimeout { limit, process }.into())
 }
 
+/// Returns the status of `child` as soon as it has exited, or `None` at `deadline`.
+#[cfg(unix)]
 fn wait_until(child: &mut Child, deadline: Instant) -> io::Result<Option<ExitStatus>> {
+    use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+
+    if let Some(status) = child.try_wait()? {
+        return Ok(Some(status));
+    }
+    let pid = Pid::from_child(child);
+    let (sender, exited) = mpsc::channel::<()>();
+    thread::spawn(move || {
+        // The thread must not reap the child, whose ID could otherwise be reused before the caller kills it.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        // Ignore the error: `try_wait` reports it.
+        let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), options));
+        drop(sender);
+    });
+    // The child's status tells an exit from a timeout.
+    let _ = exited.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+    child.try_wait()
+}
+
+#[cfg(windows)]
+fn wait_until(child: &mut Child, deadline: Instant) -> io::Result<Option<ExitStatus>> {
+    const POLL: Duration = Duration::from_millis(1);
+
     loop {
         let status = child.try_wait()?;
         if status.is_some() || Instant::now() >= deadline {
@@ -159,6 +183,15 @@ mod tests {
         let output = exchange_up_to(&mut shell, b"input".to_vec(), Duration::from_secs(60), 3).unwrap();
         assert_eq!(output.stdout, b"inp");
         assert_eq!(output.stderr, b"err");
+    }
+
+    #[test]
+    fn a_command_that_closes_its_output_early_is_awaited() {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "echo done; exec >&-; head -c 1000000 /dev/zero | cksum >/dev/null"]);
+        let result = run_with_timeout(&mut shell, Duration::from_secs(3600)).unwrap();
+        assert!(result.succeeded);
+        assert_eq!(result.text.as_deref(), Some("done\n"));
     }
 
     #[test]
