@@ -276,8 +276,8 @@ pub(crate) fn note_code(
     folder: &Path,
     options: CodeOptions<'_>,
 ) -> Result<Vec<IgnoredPath>, CliError> {
-    let rules =
-        CodeRules { as_git: options.as_git, command: &job.command, outside_links: options.outside_links };
+    let CodeOptions { as_git, git_status, outside_links, .. } = options;
+    let rules = CodeRules { as_git, git_status, command: &job.command, outside_links };
     let mut all_ignored = Vec::new();
     for code in job.local_paths(folder).into_iter().filter(|local| local.role == LocalPathRole::Code) {
         if !code.path.is_dir() {

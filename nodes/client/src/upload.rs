@@ -13,6 +13,7 @@ use crate::error::{ClientError, UploadError};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tidegate_api::MissingBlobs;
 use tidegate_os::permissions::is_marked_executable;
 use tidegate_spec::{
@@ -20,8 +21,8 @@ use tidegate_spec::{
     SpecError,
 };
 use tidegate_store::{
-    CodeRules, ContentAddress, Digest, FileTimes, FolderTree, IgnoreRules, IgnoredPath, OutsideLinks,
-    ScanOptions, ScannedFolder, TreeEntry, TreeKind, hash_reader, scan_folder_by,
+    CodeRules, ContentAddress, Digest, FileTimes, FolderTree, GitStatus, IgnoreRules, IgnoredPath,
+    OutsideLinks, ScanOptions, ScannedFolder, TreeEntry, TreeKind, hash_reader, scan_folder_by,
 };
 
 /// The maximum size of one input folder in bytes, in case a path such as `/` was given by mistake.
@@ -52,6 +53,8 @@ pub enum UploadEvent<'a> {
 pub struct CodeOptions<'a> {
     /// Whether everything that git ignores is left out, as for a typed command.
     pub as_git: bool,
+    /// The status of the code's directory, if it was read already.
+    pub git_status: Option<&'a Arc<GitStatus>>,
     pub included: &'a [IncludedPath],
     pub outside_links: OutsideLinks,
 }
@@ -111,9 +114,9 @@ pub fn gather_files_as(
         };
         let is_data = find_data_mut(job, &local.role).is_some_and(|data| is_data_file(data.kind));
         let is_code = local.role == LocalPathRole::Code;
-        let CodeOptions { as_git, included, outside_links } =
+        let CodeOptions { as_git, git_status, included, outside_links } =
             if is_code { options } else { CodeOptions::default() };
-        let rules = CodeRules { as_git, command: &job.command, outside_links };
+        let rules = CodeRules { as_git, git_status, command: &job.command, outside_links };
         let gathered = upload.gather(&local, found, is_data, rules, included, report)?;
         if is_code {
             code_times = upload.add_times(&gathered.address, &local.path, found, included)?;

@@ -7,6 +7,7 @@ mod error;
 mod follow;
 mod git_excludes;
 mod git_ignores;
+mod git_status;
 mod ignore_file;
 mod normal_form;
 mod stored_code;
@@ -19,12 +20,14 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub use credentials::{CREDENTIALS, find_credentials, is_home_or_root};
 pub use default_ignores::{
     CACHE, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, VIRTUAL_ENVIRONMENT, is_placeholder, is_recreated,
 };
 pub use error::{LargestFiles, ScanError};
+pub use git_status::GitStatus;
 pub use ignore_file::{IgnoredPath, find_ignored};
 pub use stored_code::select_code;
 
@@ -53,6 +56,8 @@ pub struct CodeRules<'a> {
     /// Whether to leave out everything that git ignores, wherever the rule is defined. Applies only if there is no
     /// `.amlignore`.
     pub as_git: bool,
+    /// The status of the folder, if it was read already, so that the scan need not start git again.
+    pub git_status: Option<&'a Arc<GitStatus>>,
     /// The command of the run. Folders downloaded from runs are left out unless the command names them.
     pub command: &'a str,
     pub outside_links: OutsideLinks,

@@ -127,3 +127,33 @@ fn credential_files_are_not_uploaded_unless_explicitly_included() -> Result<()> 
     assert_contains(&run_stdout(&cluster, &format!("cd app; {FILES}"))?, &["vm.pem"]);
     Ok(())
 }
+
+#[test]
+fn one_start_of_git_finds_both_the_commit_and_the_ignored_files() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    if !sh(&cluster, "git --version")?.stdout.starts_with("git") {
+        tidegate_skip::report_skipped(
+            "one_start_of_git_finds_both_the_commit_and_the_ignored_files",
+            "git is missing",
+        );
+        return Ok(());
+    }
+    let lines = r#"git init -q -b main . && git config user.name ann && git config user.email ann@example.org
+        mkdir app ../counting; echo '*.csv' > .gitignore; touch app/train.py app/big.csv
+        git add . && git commit -qm first && git rev-parse HEAD
+        printf '#!/bin/sh\necho >> %s/starts\nexec %s "$@"\n' "$HOME" "$(command -v git)" > ../counting/git
+        chmod +x ../counting/git; PATH=$HOME/counting:$PATH; cd app
+        tidegate submit --name clean --stream -- find . -type f
+        touch new.py; tidegate submit --name changed --hold -- true >&2
+        wc -l < "$HOME/starts""#;
+    let output = run_stdout(&cluster, lines)?;
+    let (commit, rest) = output.split_once('\n').unwrap_or_default();
+    assert_eq!(rest, "./train.py\n2\n");
+    for (run, dirty) in [("clean", "False"), ("changed", "True")] {
+        let properties = &cluster.run(run)?["properties"];
+        assert_eq!(properties["azureml.git.commit"], commit);
+        assert_eq!(properties["azureml.git.branch"], "main");
+        assert_eq!(properties["azureml.git.dirty"], dirty);
+    }
+    Ok(())
+}

@@ -8,23 +8,19 @@ use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+use std::sync::Arc;
 
 use ignore::gitignore::Gitignore;
-use tidegate_os::command::exchange_up_to;
 
+use super::git_status::{GitStatus, describe_timeout};
 use super::normal_form::{compose, compose_path};
 use super::{ScanError, git_excludes};
-
-/// The timeout of `git status`. It is long enough for a large repository on a network file system.
-const GIT_LIMIT: Duration = Duration::from_secs(300);
-/// The maximum size of the output of `git status`. It is large because git also lists every untracked file.
-const MAX_STATUS_BYTES: u64 = 1 << 30;
 
 pub(super) struct GitIgnores {
     /// The scanned folder, without links in its path.
     folder: PathBuf,
+    /// The status of `folder`, if the caller of the scan has read it already.
+    status: Option<Arc<GitStatus>>,
     known: RefCell<HashMap<PathBuf, FolderIgnores>>,
     /// The error, if any, because of which the scan could include files that git ignores.
     failure: RefCell<Option<ScanError>>,
@@ -43,9 +39,10 @@ struct FolderIgnores {
 }
 
 impl GitIgnores {
-    pub(super) fn new(folder: PathBuf) -> GitIgnores {
+    pub(super) fn new(folder: PathBuf, status: Option<Arc<GitStatus>>) -> GitIgnores {
         GitIgnores {
             folder,
+            status,
             known: RefCell::default(),
             failure: RefCell::default(),
             warnings: RefCell::default(),
@@ -136,23 +133,17 @@ impl GitIgnores {
             return Ok(None);
         }
         let start = if repository.starts_with(&self.folder) { repository } else { &self.folder };
-        let mut git = Command::new("git");
-        git.current_dir(start).args(["--no-optional-locks", "status", "--porcelain", "-z", "--no-renames"]);
-        git.args(["--ignored=matching", "--untracked-files=all", "--ignore-submodules=all", "."]);
-        let output = match exchange_up_to(&mut git, Vec::new(), GIT_LIMIT, MAX_STATUS_BYTES) {
-            Ok(output) if output.status.success() => output.stdout,
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-                *self.failure.borrow_mut() = Some(ScanError::io("run `git status` in", start, "", error));
-                return Ok(None);
-            }
-            Ok(output) => {
-                let message = String::from_utf8_lossy(&output.stderr);
-                let first_line = message.lines().next().unwrap_or("`git status` has failed");
-                return Err(io::Error::other(format!("{first_line:.200}")));
-            }
-            Err(error) => return Err(io::Error::new(error.kind(), format!("it cannot be run: {error}"))),
+        let status = match &self.status {
+            Some(status) if status.directory == start => status.clone(),
+            _ => match GitStatus::read(start, "--ignore-submodules=all") {
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                    *self.failure.borrow_mut() = Some(describe_timeout(start, error));
+                    return Ok(None);
+                }
+                status => Arc::new(status?),
+            },
         };
-        let ignored = output.split(|byte| *byte == 0).filter_map(|line| line.strip_prefix(b"!! "));
+        let ignored = status.list_ignored();
         #[cfg(unix)]
         let ignored = ignored.map(<std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes);
         #[cfg(windows)]

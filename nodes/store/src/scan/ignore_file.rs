@@ -83,6 +83,11 @@ pub fn find_ignored<'a>(folder: &Path, files: &[&'a str]) -> Result<(Vec<&'a str
     rules.check_git().map(|warnings| (ignored, warnings))
 }
 
+/// Returns `true` if `folder` has an `.amlignore`, which replaces all of git's rules.
+pub(super) fn has_azure_file(folder: &Path) -> bool {
+    folder.join(AZURE).is_file()
+}
+
 impl IgnoreFile {
     /// Returns rules that leave nothing out, for scans that do not use ignore files.
     pub(super) fn nothing() -> Self {
@@ -95,11 +100,11 @@ impl IgnoreFile {
         if let Some(rules) = &mut read.0 {
             let tokens = code.command.split(|c: char| c.is_whitespace() || "'\"=,;<>|&()".contains(c));
             rules.named = tokens.map(|token| token.trim_start_matches("./").into()).collect();
-            if code.as_git && !folder.join(AZURE).is_file() {
+            if code.as_git && !has_azure_file(folder) {
                 let real =
                     folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
                 rules.file = FILES[1];
-                rules.git = Some(GitIgnores::new(real));
+                rules.git = Some(GitIgnores::new(real, code.git_status.cloned()));
             }
         }
         Ok(read)

@@ -2,7 +2,7 @@
 
 use super::checkout::record_checkout;
 use super::command_line::file_head;
-use super::git_commit::record_commit;
+use super::git_commit::{record_commit, record_commit_before_scan};
 use super::included::IncludedPaths;
 use super::run_warnings::check_build_folder;
 use super::source::JobSource;
@@ -15,6 +15,7 @@ use crate::upload::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tidegate_client::{Client, CodeOptions};
 use tidegate_os::permissions::is_only_in_cloud;
 use tidegate_spec::recorded::CHECKOUT;
@@ -51,25 +52,29 @@ impl SubmitArgs {
         code.iter().try_for_each(|code| super::portability::check_command(&job.command, code))?;
         code.iter().try_for_each(|code| checkpoint_dir::check(job, code))?;
         let mut included = IncludedPaths::resolve(&self.include, code.as_deref(), &|| Ok(client.clone()))?;
-        if !self.dry_run {
+        let mut git_status = None;
+        if is_typed && !self.dry_run {
+            git_status = record_commit_before_scan(job, folder)?.map(Arc::new);
+        } else if !self.dry_run {
             record_commit(job, folder);
         }
         record_checkout(job, folder);
-        let outside_links = self.session.choose_outside_links();
+        let options = CodeOptions {
+            as_git: is_typed,
+            git_status: git_status.as_ref(),
+            included: &[],
+            outside_links: self.session.choose_outside_links(),
+        };
         let (mut ignored, earlier_job) = if self.dry_run {
             *job = with_included_inputs(job, &included)?;
-            let ignored = note_code(
-                job,
-                folder,
-                CodeOptions { as_git: is_typed, included: &included.paths, outside_links },
-            )?;
+            let ignored = note_code(job, folder, CodeOptions { included: &included.paths, ..options })?;
             check_build_folder(client, job, folder)?;
             preview_files(job, folder)?;
             (ignored, None)
         } else {
             let (uploaded, gathered) = included.gather_within_limit(&|included| {
                 let mut job = with_included_inputs(job, included)?;
-                let options = CodeOptions { as_git: is_typed, included: &included.paths, outside_links };
+                let options = CodeOptions { included: &included.paths, ..options };
                 gather_files_as(&mut job, folder, options).map(|gathered| (job, gathered))
             })?;
             *job = uploaded;

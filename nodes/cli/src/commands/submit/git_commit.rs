@@ -1,15 +1,19 @@
 //! Records the git commit of a job's code in its properties, under the names that Azure ML uses.
 
+use super::code_upload::find_code_directory;
 use super::git_version::find_version;
+use crate::error::CliError;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tidegate_api::RunDetails;
+use tidegate_client::{ClientError, UploadError};
 use tidegate_os::command::run_with_timeout;
 use tidegate_os::env_vars::GIT_DIR;
 use tidegate_spec::recorded::{GIT_BRANCH, GIT_COMMIT, GIT_DIRTY, GIT_VERSION};
 use tidegate_spec::shell_record::GIT_DIRECTORY;
 use tidegate_spec::{CommandJob, LocalPathRole};
+use tidegate_store::GitStatus;
 
 const GIT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -32,13 +36,39 @@ pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
     else {
         return;
     };
+    let records: Vec<String> = status.lines().map(str::to_owned).collect();
+    record_status(job, folder, &records);
+}
+
+/// Records the commit like [`record_commit`], for code that is about to be scanned by git's rules. Returns the status, if the
+/// scan can use it too.
+pub(super) fn record_commit_before_scan(
+    job: &mut CommandJob,
+    folder: &Path,
+) -> Result<Option<GitStatus>, CliError> {
+    if !job.properties.contains_key(GIT_COMMIT)
+        && let Some(code) = find_code_directory(job, folder)
+        && may_be_in_repository(&code)
+        && let Some(status) =
+            GitStatus::read_before_scan(&code).map_err(|error| ClientError::from(UploadError::from(error)))?
+    {
+        record_status(job, &code, &status.list_records());
+        return Ok(Some(status));
+    }
+    record_commit(job, folder);
+    Ok(None)
+}
+
+/// Records what `git status --porcelain=v2 --branch` has printed in `folder`.
+fn record_status(job: &mut CommandJob, folder: &Path, records: &[String]) {
     // Skip git's placeholders: `(initial)` before the first commit, and `(detached)` without a branch.
-    let header =
-        |name| status.lines().find_map(|line| line.strip_prefix(name)).filter(|text| !text.starts_with('('));
+    let header = |name: &str| {
+        records.iter().find_map(|line| line.strip_prefix(name)).filter(|text| !text.starts_with('('))
+    };
     let Some(commit) = header("# branch.oid ") else { return };
-    let dirty = if status.lines().any(|line| !line.starts_with('#')) { "True" } else { "False" };
+    let dirty = if records.iter().any(|line| !line.starts_with('#')) { "True" } else { "False" };
     // As for `git describe --dirty`, untracked files do not change the version.
-    let version = find_version(folder, commit, status.lines().any(|line| !line.starts_with(['#', '?'])));
+    let version = find_version(folder, commit, records.iter().any(|line| !line.starts_with(['#', '?'])));
     for (name, value) in [
         (GIT_BRANCH, header("# branch.head ")),
         (GIT_COMMIT, Some(commit)),
