@@ -43,7 +43,12 @@ pub(crate) fn open_folder_at(root: impl AsFd, path: &str) -> io::Result<OwnedFd>
 /// Opens the regular file at the relative `path` for reading.
 pub(crate) fn open_file_at(root: impl AsFd, path: &str) -> io::Result<File> {
     let (parent, name) = split(path);
-    open_regular(open_folder_at(root, parent)?, Path::new(name))
+    // Start at `root` itself, because a copy of it would cost two system calls for each file of a scan.
+    let mut folder: Option<OwnedFd> = None;
+    for part in parent.split('/').filter(|part| !part.is_empty()) {
+        folder = Some(open_folder(folder.as_ref().map_or(root.as_fd(), AsFd::as_fd), part)?);
+    }
+    open_regular(folder.as_ref().map_or(root.as_fd(), AsFd::as_fd), Path::new(name))
 }
 
 /// Opens the regular file at `path` for reading. Only its folders may be links.

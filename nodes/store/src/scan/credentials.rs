@@ -101,14 +101,26 @@ pub fn is_home_or_root(folder: &Path) -> bool {
 /// # Errors
 /// The directory or its ignore file cannot be read.
 pub fn find_credentials(folder: &Path, files: &[&str]) -> Result<BTreeSet<String>, ScanError> {
+    find_among(folder, files, &|_| true)
+}
+
+/// Does the work of [`find_credentials`]. Resolving a path takes a system call for each of its parts, so that is done only
+/// for the indexes in `files` that `may_have_link` selects.
+fn find_among(
+    folder: &Path,
+    files: &[&str],
+    may_have_link: &dyn Fn(usize) -> bool,
+) -> Result<BTreeSet<String>, ScanError> {
     let real = folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
     let servers = server_directories(&real, files);
     let mut found = BTreeSet::new();
-    for file in files {
+    for (index, file) in files.iter().enumerate() {
         let path = real.join(file);
         let target = || path.canonicalize().ok().filter(|target| *target != path);
         let is_of_server = servers.iter().any(|server| path.starts_with(server));
-        if is_of_server || has_credentials(&path) || target().is_some_and(|target| has_credentials(&target)) {
+        let leads_to_credentials =
+            || may_have_link(index) && target().is_some_and(|target| has_credentials(&target));
+        if is_of_server || has_credentials(&path) || leads_to_credentials() {
             found.insert((*file).to_owned());
         }
     }
@@ -122,7 +134,7 @@ pub fn find_credentials(folder: &Path, files: &[&str]) -> Result<BTreeSet<String
 /// Moves the files with credentials from `contents.files` to `contents.ignored`.
 pub(super) fn leave_out(folder: &Path, contents: &mut FolderContents) -> Result<(), ScanError> {
     let files: Vec<&str> = contents.files.iter().map(|file| file.path.as_str()).collect();
-    let private = find_credentials(folder, &files)?;
+    let private = find_among(folder, &files, &|index| contents.files[index].followed)?;
     contents.files.retain(|file| !private.contains(&file.path));
     let ignored = |path| IgnoredPath { path, rule: CREDENTIALS.to_owned(), is_default: true };
     contents.ignored.extend(private.into_iter().map(ignored));
