@@ -21,15 +21,16 @@ fn main() {
         version.push_str(" client");
     }
     println!("cargo::rustc-env=BUILD_VERSION={version}");
-    link_debug_build_at_fixed_address();
+    link_at_fixed_address();
 }
 
-/// A position-independent debug program spends most of a short command on relocations, and the tests start it tens of
-/// thousands of times. Optimised builds run as network servers, so they keep their random address.
-fn link_debug_build_at_fixed_address() {
+/// A position-independent program spends much of a short command on relocations. The client has only such commands, and the
+/// tests start the debug program tens of thousands of times. The optimised full program runs as a network server, so it keeps
+/// its random address.
+fn link_at_fixed_address() {
     let has =
         |name: &str, value: &str| env::var(name).is_ok_and(|list| list.split(',').any(|item| item == value));
-    if has("PROFILE", "debug")
+    if (has("PROFILE", "debug") || cfg!(not(feature = "server")))
         && has("CARGO_CFG_TARGET_OS", "linux")
         && has("CARGO_CFG_TARGET_ENV", "gnu")
         && !has("CARGO_CFG_TARGET_FEATURE", "crt-static")
