@@ -209,13 +209,16 @@ impl State {
         command: &ClientCommand,
         context: &mut ApplyContext<'_>,
     ) -> Result<Outcome, Refusal> {
-        // Submissions need no idempotency key, because the run's name serves as one.
-        let Some(key) =
-            key.filter(|_| !matches!(command, ClientCommand::Submit(_) | ClientCommand::SubmitJob(_)))
-        else {
+        let Some(key) = key else { return self.apply_client(command, context) };
+        let is_submission = matches!(command, ClientCommand::Submit(_) | ClientCommand::SubmitJob(_));
+        let is_tagged = idempotency_keys::identifies_submission(key)
+            && self.version() >= crate::version::KEYED_SUBMISSIONS;
+        // Most submissions need no idempotency key, because the run's name serves as one.
+        if is_submission && !is_tagged {
             return self.apply_client(command, context);
-        };
-        let digest = idempotency_keys::digest(command);
+        }
+        // The repetition of a submission with a tagged key has another name, so its content must not count.
+        let digest = if is_submission { 0 } else { idempotency_keys::digest(command) };
         if let Some(known) = self.keys.answer(key, digest) {
             return known;
         }

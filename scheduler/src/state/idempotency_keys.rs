@@ -16,6 +16,9 @@ type KeyedReply = Result<Outcome, Refusal>;
 /// The maximum number of replies that one entry expires, in addition to two for each reply that the entry may add.
 const DROPPED_AT_ONCE: usize = 64;
 
+/// The first bytes of a key that identifies a submission. The rest of the key has 80 random bits.
+const SUBMISSION_TAG: &[u8; 6] = b"submit";
+
 /// The replies of the last 24 hours, by key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct IdempotencyKeys {
@@ -78,6 +81,19 @@ impl IdempotencyKeys {
     pub fn is_empty(&self) -> bool {
         self.answers.is_empty()
     }
+}
+
+/// Derives a key under which at most one submission is applied, whatever its name and job.
+///
+/// A run's name identifies other submissions. That fails if the controller chooses the name, because a repeated request then
+/// gets another one.
+pub fn tag_for_submission(mut key: RequestKey) -> RequestKey {
+    key.0[..SUBMISSION_TAG.len()].copy_from_slice(SUBMISSION_TAG);
+    key
+}
+
+pub(super) fn identifies_submission(key: RequestKey) -> bool {
+    key.0.starts_with(SUBMISSION_TAG)
 }
 
 /// Returns a hash that distinguishes requests: FNV-1a over the encoded `command`.

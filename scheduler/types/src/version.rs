@@ -364,6 +364,9 @@ pub const EXCLUSIVE_GPUS: u32 = 7;
 /// The first machine version in which a VM that has run out of memory fails only the attempts that took too much.
 pub const EXHAUSTED_NODES: u32 = 7;
 
+/// From this version on, a submission whose name a controller chooses is identified by its idempotency key.
+pub const KEYED_SUBMISSIONS: u32 = 7;
+
 /// The highest machine version that this build supports. The build also supports all earlier versions.
 pub const NEWEST: u32 = 7;
 
