@@ -147,6 +147,9 @@ pub use status::{
     AuthorityView, BuildTool, LocalPreparationView, MachineView, MemberView, PreparationView, RenewalView,
     StatusView,
 };
+pub use submit::submission::{
+    OUTDATED_SETTINGS, SubmissionAnswer, SubmissionFacts, SubmissionRequest, SubmitSettings,
+};
 pub use submit::{
     BatchAnswer, BatchItem, BatchSubmit, BlobUpload, JobCopy, MissingBlobs, ResubmitRequest, SubmitAnswer,
     SubmitRequest, UPLOAD_OFFSET_HEADER, VERIFY_HEADER,

@@ -1,5 +1,7 @@
 //! Types for submitting runs and checking blobs.
 
+pub(crate) mod submission;
+
 use crate::job::Job;
 use crate::problem::Problem;
 use serde::{Deserialize, Serialize};

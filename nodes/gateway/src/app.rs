@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_admission::AdmissionConfig;
 use tidegate_admission::shares::{budgets, on_thread};
+use tidegate_api::BuildTool;
 use tidegate_controller::Controller;
 use tidegate_os::erased::erase;
 use tidegate_reconcile::{Services, storage};
@@ -44,6 +45,8 @@ pub(crate) struct App {
     pub(crate) request_durations: RequestDurations,
     /// The lowest ID for a Slurm job that this controller has not handed out.
     pub(crate) next_job_number: Mutex<u32>,
+    /// The programs that build environments, as the last search on this machine has found them.
+    pub(crate) found_tools: Mutex<Option<Vec<BuildTool>>>,
     /// The URL for clients on this machine.
     pub(crate) url: String,
 }
@@ -82,6 +85,7 @@ impl App {
             conditions: RecordedConditions::load(services.controller.folder()),
             request_durations: RequestDurations::default(),
             next_job_number: Mutex::default(),
+            found_tools: Mutex::default(),
             services,
             config,
         }

@@ -10,6 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use tidegate_controller::Controller;
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::ids::RequestKey;
+use tidegate_scheduler::state::idempotency_keys::tag_for_submission;
 use tidegate_scheduler::{State, version};
 use tidegate_store::Digest;
 
@@ -109,6 +110,11 @@ impl IdempotencyKey {
             0 => self,
             _ => IdempotencyKey::of(&[&self.0.0[..], &(position as u64).to_be_bytes()].concat()),
         }
+    }
+
+    /// Derives a key under which the core queues at most one run, whatever its name.
+    pub(crate) fn for_submission(self) -> IdempotencyKey {
+        IdempotencyKey(tag_for_submission(self.0))
     }
 
     /// Derives a name for the unnamed run at `position` in the request. The same key always gives the same names.

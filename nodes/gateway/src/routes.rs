@@ -73,6 +73,7 @@ fn by_role() -> Vec<Route> {
         Anywhere(Contributor) => [
             submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put, blobs::upload, folders::upload,
         ],
+        Anywhere(Contributor) => [runs::submission::submit_at_once],
         Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],
         User => [access::notifications::show, access::notifications::set, access::notifications::clear, access::notifications::send_test],
         InWorkspaces(Reader) => [access::waste::report],

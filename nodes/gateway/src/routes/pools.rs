@@ -48,15 +48,17 @@ use tidegate_spec::{POOL_SETTINGS, PoolSpec, find_unsupported_in_pool, pool_sett
 ))]
 #[get("/api/v1/pools")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
-    let only = scope.into_inner().workspace;
-    let pools = app
-        .read(move |core| {
-            let wanted = |pool: &Pool| only.as_ref().is_none_or(|name| *name == pool.settings.workspace);
-            let pools = core.state().pools().filter(|(_, pool)| wanted(pool) && !pool.is_pruned);
-            pools.map(|(id, pool)| view(core, id, pool)).collect::<Vec<_>>()
-        })
-        .await?;
-    Ok(HttpResponse::Ok().json(Page::whole(pools)))
+    Ok(HttpResponse::Ok().json(Page::whole(load_views(&app, scope.into_inner().workspace).await?)))
+}
+
+/// Returns the pools of the workspace `only`, or of all workspaces.
+pub(crate) async fn load_views(app: &App, only: Option<String>) -> ApiResult<Vec<PoolView>> {
+    app.read(move |core| {
+        let wanted = |pool: &Pool| only.as_ref().is_none_or(|name| *name == pool.settings.workspace);
+        let pools = core.state().pools().filter(|(_, pool)| wanted(pool) && !pool.is_pruned);
+        pools.map(|(id, pool)| view(core, id, pool)).collect::<Vec<_>>()
+    })
+    .await
 }
 
 /// Returns a pool.

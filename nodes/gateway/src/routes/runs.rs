@@ -27,6 +27,7 @@ pub(crate) mod saves;
 pub(crate) mod show;
 pub(crate) mod stacks;
 pub(crate) mod stored_job;
+pub(crate) mod submission;
 pub(crate) mod submit;
 pub(crate) mod top;
 pub(crate) mod tracked;

@@ -1,5 +1,7 @@
 //! Runs over HTTP: submit, list, explain, cancel and retry.
 
+mod submissions;
+
 use crate::harness::{TestGateway, job};
 use serde_json::{Value, json};
 

@@ -104,6 +104,17 @@ pub(crate) async fn store_shell(
     scope: web::Query<WorkspaceQuery>,
     shell: JsonBody<ShellCreate>,
 ) -> ApiResult {
+    let address = seal_shell(&app, &caller, &scope.name(), &shell).await?;
+    Ok(HttpResponse::Ok().json(ShellView { address }))
+}
+
+/// Stores `shell` and returns its address, or `None` until all controllers are upgraded.
+pub(crate) async fn seal_shell(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    shell: &ShellCreate,
+) -> ApiResult<Option<String>> {
     if shell
         .variables
         .iter()
@@ -123,12 +134,10 @@ pub(crate) async fn store_shell(
         return Err(too_large(detail).at("variables"));
     }
     if app.read(|core| core.state().version()).await? < version::SHELL_VARIABLES {
-        return Ok(HttpResponse::Ok().json(ShellView { address: None }));
+        return Ok(None);
     }
-    let sealed = app.controller.seal_shell(&scope.name(), caller.user(), &text).await?;
+    let sealed = app.controller.seal_shell(workspace, caller.user(), &text).await?;
     let blobs = app.controller.blobs();
     blobs.check_space_for(sealed.len() as u64).await?;
-    let address =
-        blobs.put_many(vec![sealed]).await?.first().map(|digest| ContentAddress::Blob(*digest).to_string());
-    Ok(HttpResponse::Ok().json(ShellView { address }))
+    Ok(blobs.put_many(vec![sealed]).await?.first().map(|digest| ContentAddress::Blob(*digest).to_string()))
 }

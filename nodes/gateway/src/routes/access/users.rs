@@ -88,12 +88,16 @@ fn list_members(users: &Users, caller: &Caller, named: Option<&str>) -> ApiResul
 ))]
 #[get("/api/v1/whoami")]
 pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpRequest) -> ApiResult {
+    Ok(HttpResponse::Ok().json(load_own_view(&app, &caller, &request).await?))
+}
+
+pub(crate) async fn load_own_view(app: &App, caller: &Caller, request: &HttpRequest) -> ApiResult<UserView> {
     let users = app.controller.users();
     let state = app.read(|core| core.state().fork()).await?;
     let Some(account) = view(&users, principal::user_of(caller.user())) else {
-        return Ok(HttpResponse::Ok().json(add_teams(&state, &caller, server_user(&users))));
+        return Ok(add_teams(&state, caller, server_user(&users)));
     };
-    let account = add_teams(&state, &caller, account);
+    let account = add_teams(&state, caller, account);
     // A node passes on the requests of its runs without their tokens, which last as long as the attempt.
     let expires = match caller.attempt() {
         Some(_) => None,
@@ -102,7 +106,7 @@ pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpReq
     let UserView { name, cluster, workspaces, .. } =
         UserView::with_roles(caller.user(), &users.roles(caller.user()));
     let expires_at = expires.and_then(Timestamp::of);
-    Ok(HttpResponse::Ok().json(UserView { name, cluster, workspaces, expires_at, ..account }))
+    Ok(UserView { name, cluster, workspaces, expires_at, ..account })
 }
 
 /// Creates a user: a person or a program.

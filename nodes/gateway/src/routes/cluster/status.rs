@@ -6,6 +6,7 @@ use crate::problem::ApiResult;
 use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use tidegate_api::{LocalPreparationView, MachineView, PreparationView, StatusView};
+use tidegate_os::locked;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
 use tidegate_scheduler::state::runs::Run;
@@ -19,55 +20,78 @@ const QUEUE_HEAD: usize = 1000;
 ))]
 #[get("/api/v1/status")]
 pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
-    let process = app.controller.leader_process();
-    let authority = ca::load_view(&app).await?;
-    let preparation = PreparationView {
+    let preparation = describe_preparation(&app, ToolSearch::Again);
+    Ok(HttpResponse::Ok().json(load_view(&app, preparation).await?))
+}
+
+/// Whether the file system is searched for the programs that build environments.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ToolSearch {
+    Again,
+    /// The result of the last search is used, if there was one.
+    Once,
+}
+
+pub(crate) fn describe_preparation(app: &App, search: ToolSearch) -> PreparationView {
+    let known = locked(&app.found_tools).clone();
+    let tools = match known {
+        Some(tools) if search == ToolSearch::Once => tools,
+        _ => {
+            let tools = (app.config.local_tools)();
+            *locked(&app.found_tools) = Some(tools.clone());
+            tools
+        }
+    };
+    PreparationView {
         conda: app.controller.settings().conda(),
         containers: app.controller.settings().containers(),
         addresses: app.config.outside.mirrors.keys().cloned().collect(),
         local: Some(LocalPreparationView {
             packages: app.controller.settings().local_packages(),
             serverless: !app.controller.accounts().values().any(|account| account.settings.serverless),
-            tools: (app.config.local_tools)(),
+            tools,
             search_path: std::env::var(tidegate_os::env_vars::PATH).ok(),
         }),
-    };
-    let view = app
-        .read(move |core| {
-            let state = core.state();
-            let leader = core.leader_status();
-            let queues = state.pools().filter_map(|(id, _)| core.index().queue(id));
-            StatusView {
-                version: process.version,
-                commit: process.commit,
-                machine_version: state.version(),
-                data: process.data,
-                controller: leader.controller.0,
-                leader: leader.leads,
-                term: leader.term,
-                controllers: controllers::views(core),
-                draining: leader.is_draining,
-                drain_persists: state.drain_persists(),
-                standby: state.is_standby(),
-                applied: state.applied(),
-                uptime_seconds: process.uptime_seconds,
-                refusing: leader.pressure,
-                environments: Some(process.environments),
-                preparation: Some(preparation),
-                pools: state.pools().filter(|(_, pool)| !pool.is_pruned).count() as u64,
-                nodes: vocabulary::node_counts(core, state.nodes()),
-                idle_machines: vocabulary::idle_machines(core),
-                evictions: state.pools().map(|(_, pool)| pool.evictions).sum(),
-                open_runs: state.runs().len() as u64 - state.runs().count_ended() as u64,
-                ended_runs: state.runs().count_ended() as u64,
-                queued_elements: queues.map(|queue| queue.waiting()).sum(),
-                running_elements: state.attempts().count() as u64,
-                this_machine: state.pools().map(|(_, pool)| pool).find_map(|pool| this_machine(core, pool)),
-                authority: Some(authority),
-            }
-        })
-        .await?;
-    Ok(HttpResponse::Ok().json(view))
+    }
+}
+
+pub(crate) async fn load_view(app: &App, preparation: PreparationView) -> ApiResult<StatusView> {
+    let process = app.controller.leader_process();
+    let authority = ca::load_view(app).await?;
+    app.read(move |core| {
+        let state = core.state();
+        let leader = core.leader_status();
+        let queues = state.pools().filter_map(|(id, _)| core.index().queue(id));
+        StatusView {
+            version: process.version,
+            commit: process.commit,
+            machine_version: state.version(),
+            data: process.data,
+            controller: leader.controller.0,
+            leader: leader.leads,
+            term: leader.term,
+            controllers: controllers::views(core),
+            draining: leader.is_draining,
+            drain_persists: state.drain_persists(),
+            standby: state.is_standby(),
+            applied: state.applied(),
+            uptime_seconds: process.uptime_seconds,
+            refusing: leader.pressure,
+            environments: Some(process.environments),
+            preparation: Some(preparation),
+            pools: state.pools().filter(|(_, pool)| !pool.is_pruned).count() as u64,
+            nodes: vocabulary::node_counts(core, state.nodes()),
+            idle_machines: vocabulary::idle_machines(core),
+            evictions: state.pools().map(|(_, pool)| pool.evictions).sum(),
+            open_runs: state.runs().len() as u64 - state.runs().count_ended() as u64,
+            ended_runs: state.runs().count_ended() as u64,
+            queued_elements: queues.map(|queue| queue.waiting()).sum(),
+            running_elements: state.attempts().count() as u64,
+            this_machine: state.pools().map(|(_, pool)| pool).find_map(|pool| this_machine(core, pool)),
+            authority: Some(authority),
+        }
+    })
+    .await
 }
 
 fn this_machine(core: &Core, pool: &Pool) -> Option<MachineView> {

@@ -29,21 +29,35 @@ pub(crate) async fn missing(
     caller: Caller,
     wanted: JsonBody<MissingBlobs>,
 ) -> ApiResult {
-    if wanted.digests.len() > MAX_DIGESTS {
+    let digests = list_missing(&app, &caller, &wanted.digests, "digests").await?;
+    Ok(HttpResponse::Ok().json(MissingBlobs { digests }))
+}
+
+/// Returns those of `wanted` that `caller` must upload. `key` is their place in the request's body.
+pub(crate) async fn list_missing(
+    app: &App,
+    caller: &Caller,
+    wanted: &[String],
+    key: &str,
+) -> ApiResult<Vec<String>> {
+    if wanted.len() > MAX_DIGESTS {
         return Err(problem::too_large(format!(
             "a request has at most {MAX_DIGESTS} digests; send several requests"
         ))
-        .at("digests"));
+        .at(key));
     }
-    let digests: Vec<Digest> = wanted.digests.iter().map(|text| digest(text)).collect::<Result<_, _>>()?;
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
+    let digests: Vec<Digest> = wanted.iter().map(|text| digest(text)).collect::<Result<_, _>>()?;
     let blobs = app.controller.blobs().local().clone();
     let requested = digests.clone();
     let absent: HashSet<Digest> =
         run_blocking(move || blobs.find_missing(&requested)).await?.into_iter().collect();
     let stored: Vec<Digest> = digests.iter().copied().filter(|digest| !absent.contains(digest)).collect();
     let foreign = app.admission.find_unreadable(caller.user(), &stored).await?;
-    let missing = digests.iter().filter(|digest| absent.contains(digest) || foreign.contains(digest));
-    Ok(HttpResponse::Ok().json(MissingBlobs { digests: missing.map(Digest::to_string).collect() }))
+    let needed = digests.iter().filter(|digest| absent.contains(digest) || foreign.contains(digest));
+    Ok(needed.map(Digest::to_string).collect())
 }
 
 /// Stores a blob. When the response arrives, the blob is durable on a majority of the controllers.

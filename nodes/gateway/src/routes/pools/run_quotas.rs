@@ -27,15 +27,20 @@ use tidegate_scheduler::{Core, State};
 ))]
 #[get("/api/v1/run-quotas")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspacesQuery>) -> ApiResult {
+    Ok(HttpResponse::Ok().json(Page::whole(load_views(&app, scope.into_inner().workspace).await?)))
+}
+
+/// Returns the quotas of the workspace `only`, or of all workspaces.
+pub(crate) async fn load_views(app: &App, only: Option<String>) -> ApiResult<Vec<RunQuotaView>> {
     let (state, now) = app.read(fork_with_time).await?;
     let mut accounts = state.run_quota().list_accounts(now);
     // Exclude the accounts of the region `machines`, which `GET /quotas` lists.
     accounts.retain(|account| {
         (account.allowance.is_some() || account.limit.is_some() || account.spending.is_some())
             && !matches!(account.key.scope.pools, PoolSelector::Machines { .. })
-            && (scope.workspace.is_none() || scope.workspace == account.key.scope.workspace)
+            && (only.is_none() || only == account.key.scope.workspace)
     });
-    Ok(HttpResponse::Ok().json(Page::whole(accounts.iter().map(view).collect::<Vec<_>>())))
+    Ok(accounts.iter().map(view).collect())
 }
 
 /// Sets or removes a quota on the resources that the runs of a workspace hold. Lowering a quota stops no run.

@@ -39,9 +39,14 @@ pub(crate) async fn reserve(
     query: web::Query<JobNumbersQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let count = query.count.unwrap_or(1);
+    let first = take_numbers(&app, &scope.name(), query.count.unwrap_or(1), "count").await?;
+    Ok(HttpResponse::Ok().json(JobNumbers { first }))
+}
+
+/// Reserves `count` numbers, and returns the first. `key` is the place of `count` in the request.
+pub(super) async fn take_numbers(app: &App, workspace: &str, count: u32, key: &str) -> ApiResult<u32> {
     if !(1..=agreed::ELEMENTS).contains(&count) {
-        return Err(bad_request(format!("`count` must be 1 to {}", agreed::ELEMENTS)).at("count"));
+        return Err(bad_request(format!("`{key}` must be 1 to {}", agreed::ELEMENTS)).at(key));
     }
     // Derive a lower bound from the clock, so that numbers keep increasing after the runs of earlier jobs have been
     // deleted.
@@ -60,9 +65,9 @@ pub(crate) async fn reserve(
             *next = first + count;
             first
         };
-        let workspace = scope.name();
+        let workspace = workspace.to_owned();
         if app.read(move |core| core.state().find_run(&workspace, &first.to_string()).is_none()).await? {
-            return Ok(HttpResponse::Ok().json(JobNumbers { first }));
+            return Ok(first);
         }
     }
 }

@@ -48,58 +48,63 @@ pub(crate) async fn show(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
-    let slot = live_view::check_element(&run, query.element)?;
-    let position = live_view::load_position(&app, slot).await?;
-    let (row, body) = history_view::run(&app, run.id).await?;
+    Ok(HttpResponse::Ok().json(load_details(&app, run, query.element).await?))
+}
+
+/// Returns the [`RunDetails`] of a run as JSON, with passwords hidden.
+pub(super) async fn load_details(app: &App, run: LiveRun, element: Option<u32>) -> ApiResult<Value> {
+    let slot = live_view::check_element(&run, element)?;
+    let position = live_view::load_position(app, slot).await?;
+    let (row, body) = history_view::run(app, run.id).await?;
     let job: Value = serde_json::from_slice(&body).map_err(crate::problem::internal)?;
-    let attempts = history_view::load_attempts(&app, slot).await?;
+    let attempts = history_view::load_attempts(app, slot).await?;
     let mut details = details(&run, slot.element, job, &row, &attempts, position);
-    add_stop_reasons(&app, run.id, &attempts, &mut details).await?;
-    add_interruptions(&app, &run, slot, &body, &mut details).await?;
+    add_stop_reasons(app, run.id, &attempts, &mut details).await?;
+    add_interruptions(app, &run, slot, &body, &mut details).await?;
     // A damaged checkpoint must not hide the run. The list of saves reports the error.
-    details.save_count = count_saves(&app, &run, slot.element).await.ok().flatten();
-    details.cost = costs::load_for_run(&app, run.id).await?;
+    details.save_count = count_saves(app, &run, slot.element).await.ok().flatten();
+    details.cost = costs::load_for_run(app, run.id).await?;
     details.summary.children = app.read(move |core| live_view::children(core, slot.run)).await?;
     if run.settings.tree.has_steps {
-        let plan = trees::pipeline::load_plan(&app, &body).await?;
+        let plan = trees::pipeline::load_plan(app, &body).await?;
         describe_plan(&mut details, &plan);
         if run.state.is_over() && !plan.is_sweep {
-            details.notes.extend(step_notes(&app, run.id, &plan).await?);
+            details.notes.extend(step_notes(app, run.id, &plan).await?);
         }
     }
-    if run.gang.is_some() && query.element.is_none() {
-        let outputs = RunOutputs::of(&app, run.id, OutputScope::default()).await?;
+    if run.gang.is_some() && element.is_none() {
+        let outputs = RunOutputs::of(app, run.id, OutputScope::default()).await?;
         details.outputs =
             outputs.names().iter().map(|name| name.unwrap_or(DEFAULT_OUTPUT).to_owned()).collect();
     }
-    details.notes.extend(clash_notes(&app, &run).await?);
-    details.notes.extend(divergence::build_notes(&app, &run).await?);
-    details.after = live_view::load_dependencies(&app, run.id).await?;
+    details.notes.extend(clash_notes(app, &run).await?);
+    details.notes.extend(divergence::build_notes(app, &run).await?);
+    details.after = live_view::load_dependencies(app, run.id).await?;
     let expire = app.controller.outputs_retention().and_then(|span| removal_time(&run, &row, span));
     details.settings.outputs_removed_after =
         expire.filter(|time| Some(time) != details.settings.removed_after.as_ref());
-    details.notes.splice(0..0, history_view::queue_notes(&app, run.id).await?);
-    if run.count > 1 && query.element.is_none() {
+    details.notes.splice(0..0, history_view::queue_notes(app, run.id).await?);
+    if run.count > 1 && element.is_none() {
         let mut others =
-            history_view::load_missing_result_notes(&app, run.id, run.count, Some(slot.element)).await?;
+            history_view::load_missing_result_notes(app, run.id, run.count, Some(slot.element)).await?;
         others.retain(|line| !details.notes.contains(line));
         details.notes.extend(others);
     }
     let reuse = app.read(move |core| core.state().trees().step(slot.run).and_then(trees::reuse::note));
     details.notes.extend(reuse.await?);
     details.notes.extend(app.read(move |core| live_view::list_node_warnings(core, slot.run)).await?);
-    details.notes.extend(live_view::storage_note(&app, run.state));
-    details.notes.extend(live_view::blockage_notes(&app, &run.workspace, &run.name));
+    details.notes.extend(live_view::storage_note(app, run.state));
+    details.notes.extend(live_view::blockage_notes(app, &run.workspace, &run.name));
     details.notes.extend(app.read(move |core| stall_view::notes(core.state(), slot)).await?);
-    use_view::add_live_notes(&app, slot, &mut details.notes).await?;
-    details.notes.extend(over_reservation::build_notes(&app, &run).await?);
+    use_view::add_live_notes(app, slot, &mut details.notes).await?;
+    details.notes.extend(over_reservation::build_notes(app, &run).await?);
     if run.instance_range.is_some() {
-        add_sizes(&app, run.id, &mut details).await?;
+        add_sizes(app, run.id, &mut details).await?;
     }
-    add_running_attempt(&app, &run, slot, position, &mut details).await?;
+    add_running_attempt(app, &run, slot, position, &mut details).await?;
     let mut details = serde_json::to_value(details).map_err(crate::problem::internal)?;
     tidegate_spec::hide_passwords_in(&mut details);
-    Ok(HttpResponse::Ok().json(details))
+    Ok(details)
 }
 
 /// Adds what the element uses at present, and what keeps it from yielding, if it is on a node.

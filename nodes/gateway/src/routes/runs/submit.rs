@@ -42,12 +42,22 @@ pub(super) async fn submit(
     request: SubmitRequest,
     warnings: Vec<String>,
 ) -> ApiResult {
+    let mut admitted = admit(app, caller, key, request).await?;
+    admitted.warnings.extend(warnings);
+    Ok(build_response(queue_run(app, caller, key, admitted).await?))
+}
+
+pub(super) async fn admit(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    request: SubmitRequest,
+) -> ApiResult<AdmittedJob> {
     let workspace = request.workspace.as_deref().unwrap_or_default();
     run_token::check_submission(app, caller, workspace, &request.job).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
-    let mut admitted = admit_request(app, caller, &submissions, request, &|| key.run_name(0)).await?;
-    admitted.warnings.extend(warnings);
-    Ok(build_response(queue_run(app, caller, key, admitted).await?))
+    let admitted = admit_request(app, caller, &submissions, request, &|| key.run_name(0)).await?;
+    Ok(admitted)
 }
 
 pub(super) fn build_response(answer: SubmitAnswer) -> HttpResponse {
@@ -74,6 +84,10 @@ pub(crate) async fn queue_run(
                 .push(format!("run {name} belongs to {owner}; for a run of your own, choose another name"));
         }
     }
+    Ok(SubmitAnswer { known, ..describe_new_run(name, workspace, warnings) })
+}
+
+pub(super) fn describe_new_run(name: String, workspace: String, warnings: Vec<String>) -> SubmitAnswer {
     let url = format!("/api/v1/runs/{name}?workspace={workspace}");
-    Ok(SubmitAnswer { name, workspace, known, url, warnings })
+    SubmitAnswer { name, workspace, known: false, url, warnings }
 }
