@@ -8,6 +8,7 @@ mod included_data;
 mod inline_commands;
 mod inspecting_runs;
 mod plain_disk;
+mod round_trips;
 mod run_files;
 mod sbatch;
 mod scripts;

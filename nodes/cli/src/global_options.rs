@@ -122,6 +122,11 @@ pub(crate) fn is_in_batch_script() -> bool {
         .is_some_and(|folder| Path::new(&folder).join("slurm").is_dir())
 }
 
+/// Returns `true` if the client uses the token of the run in which this process executes.
+pub(crate) fn has_run_token(client: &Client) -> bool {
+    std::env::var(env_vars::TIDEGATE_RUN_TOKEN).is_ok_and(|token| client.token() == Some(token.as_str()))
+}
+
 /// Returns the run in which this process executes, if the client uses that run's token.
 pub(crate) fn find_calling_run(client: &Client) -> Option<String> {
     let token = std::env::var(env_vars::TIDEGATE_RUN_TOKEN).ok()?;

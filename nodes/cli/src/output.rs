@@ -140,8 +140,30 @@ pub(crate) fn release_notes() -> bool {
     !held.is_empty()
 }
 
+/// The messages of work that may have to be done again, or `None` if there is no such work.
+static DRAFT_NOTES: Mutex<Option<Vec<String>>> = Mutex::new(None);
+
+/// Collects all messages until [`publish_draft`] or [`discard_draft`].
+pub(crate) fn begin_draft() {
+    *locked(&DRAFT_NOTES) = Some(Vec::new());
+}
+
+pub(crate) fn publish_draft() {
+    let draft = locked(&DRAFT_NOTES).take();
+    for text in draft.unwrap_or_default() {
+        note(text);
+    }
+}
+
+pub(crate) fn discard_draft() {
+    *locked(&DRAFT_NOTES) = None;
+}
+
 /// Prints a message on standard error.
 pub(crate) fn note(text: impl std::fmt::Display) {
+    if let Some(draft) = &mut *locked(&DRAFT_NOTES) {
+        return draft.push(text.to_string());
+    }
     match &mut *locked(&HELD_NOTES) {
         Some(held) => held.push(text.to_string()),
         None => note_at_once(text),

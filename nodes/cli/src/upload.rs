@@ -135,6 +135,14 @@ pub(crate) fn send_and_count(upload: &Upload, client: &Client) -> Result<u64, Cl
     Ok(missing.get())
 }
 
+/// Calls [`Upload::send_missing`], and shows a progress bar.
+pub(crate) fn send_missing(upload: &Upload, client: &Client, missing: &[String]) -> Result<(), CliError> {
+    let bar = OnceCell::new();
+    let sent = upload.send_missing(client, missing, &|event| report(event, &bar));
+    bar.get().into_iter().for_each(ProgressBar::finish_and_clear);
+    Ok(sent?)
+}
+
 /// Inlines the content of the environment's files into `job`, for a preview that does not submit it.
 pub(crate) fn preview_files(job: &mut CommandJob, folder: &Path) -> Result<(), CliError> {
     Ok(tidegate_client::preview_files(job, folder, &|event| report(event, &OnceCell::new()))?)

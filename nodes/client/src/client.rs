@@ -6,6 +6,7 @@ use crate::request::{ApiRequest, OpenedBody, RequestBody};
 use crate::retry::RETRY_TIMEOUT;
 use crate::send::{READY_TIMEOUT, RequestSender, agent};
 use crate::servers::Servers;
+use crate::shortcuts::SubmitShortcuts;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -27,6 +28,7 @@ pub struct Client {
     workspace: Option<String>,
     escape: Option<fn(&mut Value)>,
     pub(crate) lends: bool,
+    pub(crate) shortcuts: Option<Arc<SubmitShortcuts>>,
 }
 
 impl Client {
@@ -48,7 +50,7 @@ impl Client {
             retry_timeout: RETRY_TIMEOUT,
             notify: Arc::new(drop),
         };
-        Client { sender, workspace: None, escape: None, lends: true }
+        Client { sender, workspace: None, escape: None, lends: true, shortcuts: None }
     }
 
     /// Returns this client with a callback for human-readable notices, such as that a request is being retried.

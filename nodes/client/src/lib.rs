@@ -35,6 +35,7 @@ mod run_port;
 mod send;
 mod server_time;
 mod servers;
+mod shortcuts;
 #[cfg(test)]
 mod tests;
 mod transfer;

@@ -29,6 +29,8 @@ use tidegate_store::{
 const INPUT_MAX_BYTES: u64 = 1 << 40;
 
 const DIGESTS_PER_REQUEST: usize = 4096;
+/// The maximum number of digests that go along with a submission.
+const DIGESTS_PER_SUBMISSION: usize = 256;
 
 /// An event that is reported while a job's files are gathered and uploaded.
 pub enum UploadEvent<'a> {
@@ -340,8 +342,42 @@ impl Upload {
             let response: MissingBlobs = client.post("/blobs:missing", &[], &request)?;
             missing.extend(response.digests);
         }
+        self.send_only(client, &missing, report)
+    }
+
+    /// Returns the digests that a submission asks the server to look for. Of a large upload, these are only the trees and the
+    /// like: the server checks the files of a tree anyway when it admits the job.
+    pub fn list_checked(&self) -> Vec<String> {
+        let is_small = self.contents.len() <= DIGESTS_PER_SUBMISSION;
+        let checked = self
+            .contents
+            .iter()
+            .filter(|(_, (_, source))| is_small || matches!(source, UploadSource::Bytes(_)));
+        checked.map(|(digest, _)| digest.to_string()).collect()
+    }
+
+    /// Uploads what the server lacks, after it has named `missing` among [`Upload::list_checked`].
+    pub fn send_missing(
+        &self,
+        client: &Client,
+        missing: &[String],
+        report: UploadReporter<'_>,
+    ) -> Result<(), ClientError> {
+        if self.contents.len() <= DIGESTS_PER_SUBMISSION {
+            self.send_only(client, missing, report)
+        } else {
+            self.send(client, report)
+        }
+    }
+
+    fn send_only(
+        &self,
+        client: &Client,
+        missing: &[String],
+        report: UploadReporter<'_>,
+    ) -> Result<(), ClientError> {
         let known: BTreeMap<String, &Digest> =
-            digests.into_iter().map(|digest| (digest.to_string(), digest)).collect();
+            self.contents.keys().map(|digest| (digest.to_string(), digest)).collect();
         let missing: Vec<&Digest> = missing.iter().filter_map(|digest| known.get(digest).copied()).collect();
         let length = |digest: &&Digest| self.contents.get(*digest).map_or(0, |(length, _)| *length);
         report(UploadEvent::Begun(missing.iter().map(length).sum()));

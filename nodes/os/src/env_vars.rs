@@ -110,8 +110,8 @@ names! {
     AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE;
     /// The address of the API server as seen from a Pod, and the input for a kubeconfig's credential plugin.
     KUBERNETES_SERVICE_HOST, KUBERNETES_SERVICE_PORT, KUBERNETES_EXEC_INFO;
-    /// The XDG base directories, which contain the contexts, the default data directories and podman's files.
-    XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
+    /// The XDG base directories, which contain the cached settings of servers, the contexts, the default data directories and podman's files.
+    XDG_CACHE_HOME, XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
     /// If `json`, servers and agents write each log line as a JSON object.
     TIDEGATE_LOG_FORMAT;
     /// A directory from which a server serves the portal instead of its built-in files, for portal development.

@@ -34,8 +34,9 @@ pub(crate) use machines::SlurmCluster;
 pub(crate) use policy::{apply_nice, find_class, list_partition_machines};
 use std::ffi::OsString;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::Mutex;
 use tidegate_os::env_vars::{TIDEGATE_RUN, TIDEGATE_SLURM_DEFAULTS};
+use tidegate_os::locked;
 
 /// The job property that holds the script's path, as it was given to `sbatch`.
 pub(crate) const SCRIPT_PROPERTY: &str = "slurm.script";
@@ -189,12 +190,17 @@ impl SlurmToolArgs {
 }
 
 /// The level of Slurm's defaults that an operator has chosen. It is known once a [`SlurmCluster`] has been opened.
-static CLUSTER_DEFAULTS: OnceLock<u64> = OnceLock::new();
+static CLUSTER_DEFAULTS: Mutex<Option<u64>> = Mutex::new(None);
+
+/// Forgets the operator's level of defaults, which may have come from outdated settings.
+pub(crate) fn forget_cluster_defaults() {
+    *locked(&CLUSTER_DEFAULTS) = None;
+}
 
 /// Returns how closely Slurm is followed, from 0 to 2. The user's choice overrides the operator's.
 pub(crate) fn find_defaults_level() -> u64 {
     let own = std::env::var(TIDEGATE_SLURM_DEFAULTS).ok().and_then(|level| level.parse::<u64>().ok());
-    own.filter(|level| *level <= 2).or(CLUSTER_DEFAULTS.get().copied()).unwrap_or(0)
+    own.filter(|level| *level <= 2).or(*locked(&CLUSTER_DEFAULTS)).unwrap_or(0)
 }
 
 /// Returns whether Slurm's exit codes, limit on open files and default columns apply.

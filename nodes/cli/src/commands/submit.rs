@@ -30,6 +30,7 @@ mod portability;
 mod run_source;
 mod run_warnings;
 mod sbatch;
+mod sending;
 mod session;
 mod source;
 mod sweep;
@@ -50,6 +51,7 @@ pub(super) use invoke::BatchInvokeOptions;
 pub(super) use job_file::JobFile;
 pub(super) use run_warnings::about_environment as environment_warning;
 pub(crate) use sbatch::SbatchArgs;
+use sending::{JobDraft, ScriptConnection, send, try_with_cache};
 use source::{JobSource, SourceJob};
 pub(crate) use sweep::SweepArgs;
 pub(super) use taken_name::fetch_tree;
@@ -61,7 +63,7 @@ use crate::commands::warnings::{ClusterNames, is_known_team};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::log::{self, LogTarget};
-use crate::output::{self, OutputFormat, note};
+use crate::output::{self, OutputFormat, note, note_at_once};
 use crate::reader_watch::exit_with_reader;
 use crate::{follow, interrupt, wait_reason};
 use clap::Args;
@@ -240,13 +242,13 @@ impl SubmitArgs {
         self.submit_with(source, format, global, None)
     }
 
-    /// Submits with the client `connected`, if the caller has one, whose connection is then used again.
+    /// Submits with the client of `connected`, if the caller has one, whose connection is then used again.
     fn submit_with(
         &self,
         source: Option<JobSource<'_>>,
         format: OutputFormat,
         global: &GlobalOptions,
-        connected: Option<Client>,
+        connected: Option<ScriptConnection<'_>>,
     ) -> Result<(), CliError> {
         // Read the job before connecting, so that its errors are reported even without a server.
         let folder = source.map_or(Path::new("."), JobSource::folder);
@@ -261,7 +263,11 @@ impl SubmitArgs {
             SourceJob::Pipeline(document) => return self.submit_pipeline(*document, folder, format, global),
             SourceJob::Command(job) => self.with_options(*job)?,
         };
-        let client = connected.map_or_else(|| self.session.build_client(&job, global), Ok)?;
+        let client = match &connected {
+            Some(connected) => connected.client.clone(),
+            // A person should learn at once that the server does not answer, even while other messages are a draft.
+            None => self.session.build_client(&job, global)?.notifying(note_at_once),
+        };
         let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         for after in job.tidegate.after.iter_mut().rev().take(self.after.len()) {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
@@ -272,34 +278,18 @@ impl SubmitArgs {
         if let Some(JobSource::File(file)) = source {
             super::batch_ai::store_needs(file, &[], &client, self.dry_run)?;
         }
-        outside_inputs::check(&client, &job)?;
-        let obstacle = self.fit_environment(&client, &mut job, source)?;
-        let unused_environment = match source {
-            Some(JobSource::Args(_)) => active_environment::apply_default(&client, &mut job, true)?,
-            Some(JobSource::File(_)) => active_environment::apply_default(&client, &mut job, false)?,
-            _ => None,
+
+        let draft = JobDraft {
+            checked: CheckedJob { job, without_effect },
+            source,
+            count,
+            shell: connected.as_ref().and_then(|connected| connected.shell),
+            random_name: friendly_name(),
         };
-        run_warnings::warn_about_keys(&client, &job, without_effect);
-        let args = source.map_or(&[][..], JobSource::args);
-        let is_array = count.is_some() || job.tidegate.array.is_some();
-        let warnings = command_warnings::command_warnings(&job, folder, args, is_array);
-        warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-        let earlier_job = self.upload_code(&client, &mut job, source, unused_environment)?;
-        if let Some(array) = sbatch::SplitArray::find(&job, &self.counterparts)? {
-            return array.submit(self, format, &client);
+        if connected.is_some() || self.dry_run {
+            return self.send_job(&client, &draft, format);
         }
-        let request = self.request(&client, &job, count)?;
-        if self.dry_run {
-            dry_run::run(format, &client, &request, obstacle.as_deref())?;
-            if obstacle.is_none() {
-                run_warnings::warn(&client, &job);
-            }
-            return Ok(());
-        }
-        let response = send_with(&client, request, earlier_job, &|request| self.send_once(&client, request))
-            .inspect_err(|error| sbatch::advise(error, &job))?;
-        response.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-        self.finish(format, &client, &response, &job)
+        try_with_cache(&client, &|client| self.send_job(client, &draft, format))
     }
 
     /// Adapts the environment given with `--environment` to the job's nodes, and fails if they cannot build it. In a
@@ -328,9 +318,25 @@ impl SubmitArgs {
         count: Option<u32>,
     ) -> Result<SubmitRequest, CliError> {
         // The client chooses the name, so that a retried request cannot create a second run.
-        let name = self.name.clone().or_else(|| job.name.clone());
+        let name =
+            self.find_name(job).or_else(|| sbatch::job_number(client, job)).unwrap_or_else(friendly_name);
+        self.build_request(client, job, count, Some(name))
+    }
+
+    /// Returns the name that the user has given the run.
+    fn find_name(&self, job: &CommandJob) -> Option<String> {
+        self.name.clone().or_else(|| job.name.clone())
+    }
+
+    fn build_request(
+        &self,
+        client: &Client,
+        job: &CommandJob,
+        count: Option<u32>,
+        name: Option<String>,
+    ) -> Result<SubmitRequest, CliError> {
         Ok(SubmitRequest {
-            name: name.or_else(|| sbatch::job_number(client, job)).or_else(|| Some(friendly_name())),
+            name,
             job: serde_json::to_value(job).map_err(anyhow::Error::from)?,
             count,
             experiment: self.experiment.clone(),
@@ -382,8 +388,12 @@ impl SubmitArgs {
 
     fn warn(&self, client: &Client, response: &SubmitAnswer, job: &CommandJob) {
         run_warnings::warn(client, &run_warnings::with_chosen_pool(client, response, job));
-        let may_have_notes =
-            !self.has_pool_without_rules || job.max_instance_count() > 1 || job.tidegate.begin.is_some();
+        let may_have_notes = match client.find_submitted(&response.name) {
+            Some(facts) => facts.details.is_some(),
+            None => {
+                !self.has_pool_without_rules || job.max_instance_count() > 1 || job.tidegate.begin.is_some()
+            }
+        };
         if may_have_notes && let Ok(run) = client.clone().without_retries().run(&response.name, None) {
             run_warnings::note_imitated_nodes(&run, job);
             if self.shows_hints() {
@@ -465,6 +475,9 @@ impl SubmitArgs {
         }
         self.warn(client, response, job);
         output::release_notes();
+        let facts = client.find_submitted(name);
+        // From here on, the run changes, so the answer to its submission is out of date.
+        let client = &client.without_shortcuts();
         interrupt::detach_with(format!(
             "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \
              `tidegate run cancel {name}{workspace_option}`"
@@ -479,7 +492,8 @@ impl SubmitArgs {
             tail: None,
             label: None,
         };
-        let is_pipeline = follow::steps::is_pipeline(client, name);
+        let is_pipeline =
+            facts.map_or_else(|| follow::steps::is_pipeline(client, name), |facts| facts.is_pipeline);
         if self.stream {
             note(format_args!("run {name}"));
         }
@@ -558,27 +572,5 @@ struct CheckedJob {
 fn note_page(format: OutputFormat, client: &Client, name: &str, job: &CommandJob) {
     if format == OutputFormat::Table && job.parent_job_name.is_none() {
         note(format_args!("in the portal: {}", crate::commands::access::ui::page(client, Some(name))));
-    }
-}
-
-fn send(
-    client: &Client,
-    request: SubmitRequest,
-    earlier_job: Option<CommandJob>,
-) -> Result<SubmitAnswer, CliError> {
-    send_with(client, request, earlier_job, &|request| client.submit(request))
-}
-
-fn send_with(
-    client: &Client,
-    request: SubmitRequest,
-    earlier_job: Option<CommandJob>,
-    call: &dyn Fn(&SubmitRequest) -> Result<SubmitAnswer, ClientError>,
-) -> Result<SubmitAnswer, CliError> {
-    match taken_name::send_or_compare(client, &request, earlier_job.as_ref(), call) {
-        Err(CliError::Refused(problem)) if environment::is_unknown_form(&problem) => {
-            Err(environment::older_server(problem))
-        }
-        response => response,
     }
 }

@@ -25,6 +25,9 @@ impl Client {
     }
 
     pub fn whoami(&self) -> Result<UserView, ClientError> {
+        if let Some(user) = self.find_known(|settings| Some(settings.user.clone())) {
+            return Ok(user);
+        }
         self.get("/whoami", &[])
     }
 

@@ -20,10 +20,21 @@ pub struct NodeSelection {
 
 impl Client {
     pub fn pools(&self) -> Result<Page<PoolView>, ClientError> {
+        // Without a workspace, the list covers all of them.
+        if self.workspace().is_some()
+            && let Some(pools) = self.find_known(|settings| Some(settings.pools.clone()))
+        {
+            return Ok(Page::whole(pools));
+        }
         self.get("/pools", &[])
     }
 
     pub fn pool(&self, name: &str) -> Result<PoolView, ClientError> {
+        if let Some(pool) =
+            self.find_known(|settings| settings.pools.iter().find(|pool| pool.name == name).cloned())
+        {
+            return Ok(pool);
+        }
         self.get(&format!("/pools/{}", segment(name)), &[])
     }
 
@@ -102,6 +113,9 @@ impl Client {
 
     /// Lists the quotas on the resources that runs hold.
     pub fn run_quotas(&self) -> Result<Page<RunQuotaView>, ClientError> {
+        if let Some(quotas) = self.find_submission().and_then(|(_, facts)| facts.quotas.clone()) {
+            return Ok(Page::whole(quotas));
+        }
         self.get("/run-quotas", &[])
     }
 

@@ -12,6 +12,9 @@ use tidegate_api::{
 
 impl Client {
     pub fn status(&self) -> Result<StatusView, ClientError> {
+        if let Some(status) = self.find_known_status() {
+            return Ok(status);
+        }
         self.get("/status", &[])
     }
 

@@ -254,6 +254,11 @@ impl Client {
 
     /// Returns the details of a run, with the attempts of `element`, or of element 0 if it is `None`.
     pub fn run(&self, name: &str, element: Option<u32>) -> Result<RunDetails, ClientError> {
+        if element.is_none()
+            && let Some(details) = self.find_submitted(name).and_then(|facts| facts.details.clone())
+        {
+            return Ok(serde_json::from_value(details)?);
+        }
         self.get(&format!("/runs/{}", segment(name)), &of_element(element))
     }
 

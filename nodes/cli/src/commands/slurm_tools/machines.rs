@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use tidegate_api::{GpuView, NodeState, NodeView, PoolView};
 use tidegate_client::{Client, ClientError, NodeSelection};
+use tidegate_os::locked;
 
 /// One workspace of a cluster.
 pub(crate) struct SlurmCluster {
@@ -49,7 +50,7 @@ impl SlurmCluster {
             page => page?.items,
         };
         let levels = pools.iter().filter_map(|pool| pool.tidegate["slurm"]["defaults"].as_u64());
-        super::CLUSTER_DEFAULTS.get_or_init(|| levels.max().unwrap_or(0));
+        locked(&super::CLUSTER_DEFAULTS).get_or_insert(levels.max().unwrap_or(0));
         Ok(Rc::new(SlurmCluster {
             client,
             pools,

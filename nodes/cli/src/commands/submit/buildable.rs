@@ -2,10 +2,10 @@
 
 use super::environment;
 use crate::error::CliError;
+use crate::global_options::has_run_token;
 use crate::output::note;
 use tidegate_api::{BuildTool, PoolView, PreparationView, Problem, StatusView};
 use tidegate_client::Client;
-use tidegate_os::env_vars::TIDEGATE_RUN_TOKEN;
 use tidegate_spec::{CommandJob, EnvironmentRef, azure_environment};
 use tidegate_types::ids::DEFAULT_WORKSPACE;
 use tidegate_types::ids::{DEFAULT_POOL, SERVERLESS};
@@ -92,10 +92,7 @@ pub(in crate::commands) fn require(
 /// is either reported elsewhere or the server has already accepted the run.
 pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {
     // A run token is not allowed to read the status, and the request would add a refusal to the audit log.
-    if client
-        .token()
-        .is_some_and(|token| std::env::var(TIDEGATE_RUN_TOKEN).is_ok_and(|of_run| of_run == *token))
-    {
+    if has_run_token(client) {
         return None;
     }
     let client = client.clone().without_retries();

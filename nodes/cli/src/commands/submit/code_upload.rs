@@ -11,12 +11,12 @@ use crate::error::CliError;
 use crate::output::note;
 use crate::printable::one_line;
 use crate::upload::{
-    first_few, gather_files_as, is_supplied, note_code, preview_files, send_files, warn_about_named,
+    GatheredFiles, first_few, gather_files_as, is_supplied, note_code, preview_files, warn_about_named,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tidegate_client::{Client, CodeOptions};
+use tidegate_client::{Client, CodeOptions, Upload};
 use tidegate_os::permissions::is_only_in_cloud;
 use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::shell_record::{GIT_DIRECTORY, ShellRecord, UnusedEnvironment};
@@ -36,16 +36,24 @@ const MAX_SCRIPTS: usize = 20;
 const UNNEEDED_NAMES: &str = "outputs logs multirun mlruns wandb lightning_logs build dist .idea .vscode .DS_Store .coverage .python-version";
 const UNNEEDED_ENDINGS: [&str; 6] = [".pyc", ".egg-info", ".log", ".out", ".swp", "~"];
 
+/// The files of a job, which may have to be uploaded. A dry run has none.
+pub(super) struct JobFiles {
+    pub(super) upload: Upload,
+    /// The job as an older release would have sent it, if that differs.
+    pub(super) earlier_job: Option<CommandJob>,
+    /// This keeps the temporary files of `--include` until they are uploaded.
+    _included: IncludedPaths,
+}
+
 impl SubmitArgs {
-    /// Uploads the job's files, and adds them and the [`ShellRecord`] to `job`. A dry run only lists the files. Returns
-    /// the job as an older release would have sent it, if that differs.
-    pub(super) fn upload_code(
+    /// Reads the job's files, and adds them and the [`ShellRecord`] to `job`. A dry run only lists the files.
+    pub(super) fn gather_code(
         &self,
         client: &Client,
         job: &mut CommandJob,
         source: Option<JobSource<'_>>,
         environment: Option<UnusedEnvironment>,
-    ) -> Result<Option<CommandJob>, CliError> {
+    ) -> Result<JobFiles, CliError> {
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let is_typed = matches!(source, Some(JobSource::Args(_) | JobSource::Script(_)));
         let code = find_code_directory(job, folder);
@@ -65,12 +73,12 @@ impl SubmitArgs {
             included: &[],
             outside_links: self.session.choose_outside_links(),
         };
-        let (mut ignored, earlier_job) = if self.dry_run {
+        let GatheredFiles { upload, earlier_job, mut ignored } = if self.dry_run {
             *job = with_included_inputs(job, &included)?;
             let ignored = note_code(job, folder, CodeOptions { included: &included.paths, ..options })?;
             check_build_folder(client, job, folder)?;
             preview_files(job, folder)?;
-            (ignored, None)
+            GatheredFiles { upload: Upload::default(), earlier_job: None, ignored }
         } else {
             let (uploaded, gathered) = included.gather_within_limit(&|included| {
                 let mut job = with_included_inputs(job, included)?;
@@ -78,8 +86,7 @@ impl SubmitArgs {
                 gather_files_as(&mut job, folder, options).map(|gathered| (job, gathered))
             })?;
             *job = uploaded;
-            send_files(&gathered.upload, client)?;
-            (gathered.ignored, gathered.earlier_job)
+            gathered
         };
         ignored.retain(|out| !included.provides(&out.path));
         if !self.dry_run {
@@ -91,7 +98,7 @@ impl SubmitArgs {
             note(one_line(&summary));
         }
         job.properties.extend(record.to_properties());
-        Ok(earlier_job)
+        Ok(JobFiles { upload, earlier_job, _included: included })
     }
 
     /// Returns the part of the record that is about the directory `code`.

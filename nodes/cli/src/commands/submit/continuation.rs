@@ -104,7 +104,8 @@ impl RunContinueArgs {
         if job.code == earlier.code {
             warn_about_changed_code_with(client, &name, &copy, "add `--set code=DIRECTORY`");
         }
-        submit.upload_code(client, &mut job, None, None)?;
+        let files = submit.gather_code(client, &mut job, None, None)?;
+        crate::upload::send_files(&files.upload, client)?;
 
         let is_stopped = continuation.needs_stop()?;
         let mut start = StartingPoint::fetch(&continuation, &earlier)?;

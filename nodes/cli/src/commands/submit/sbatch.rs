@@ -12,12 +12,14 @@ mod shell;
 mod split_array;
 mod spread;
 
-pub(super) use advice::{print_held_notes, translate_suggestions, warn_about_quota};
+pub(super) use advice::{may_exceed_quota, print_held_notes, translate_suggestions, warn_about_quota};
 pub(super) use dependencies::{CorrespondingArray, resolve_dependencies, submit_or_cancel};
 pub(super) use exit_code::repeat_exit_code;
 pub(super) use names::resolve_names_for_submit;
+pub(super) use shell::store_late;
 pub(super) use split_array::SplitArray;
 
+use super::sending::{ScriptConnection, try_with_cache};
 use super::{JobSource, SubmitArgs};
 use crate::commands::slurm_tools::{SCRIPT_PROPERTY, SlurmCluster, is_strict};
 use crate::error::CliError;
@@ -25,6 +27,7 @@ use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, hold_notes, note_at_once, release_notes};
 use clap::Args;
 use script_text::ScriptText;
+use shell::ScriptShell;
 use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::path::Path;
@@ -84,7 +87,34 @@ impl SbatchArgs {
         let (source, name) = read_script(&mut call, rest.first())?;
         let text = source.text.as_str();
         // Convert the script before connecting, so that its errors are reported even without a server.
-        let mut as_written = call.convert_text(text, name)?;
+        let as_written = call.convert_text(text, name)?;
+        let is_dry_run = call.find_option(text, "test-only")?.is_some();
+
+        let script = ReadScript { call, as_written, source, name, file: rest.first().map(String::as_str) };
+        let client = connect(global)?;
+        if is_dry_run {
+            return script.submit(&client, format, global);
+        }
+        try_with_cache(&client, &|client| script.submit(client, format, global))
+    }
+}
+
+/// A script with the options of its command line, before anything has been asked of the server.
+struct ReadScript<'a> {
+    call: SbatchCall,
+    as_written: Converted,
+    source: ScriptText,
+    /// The name of the script in messages.
+    name: &'a str,
+    file: Option<&'a str>,
+}
+
+impl ReadScript<'_> {
+    fn submit(&self, client: &Client, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let text = self.source.text.as_str();
+        let name = self.name;
+        let mut call = self.call.clone();
+        let mut as_written = self.as_written.clone();
         let has = |name: &str| call.find_option(text, name).map(|value| value.is_some());
         let is_parsable = has("parsable")?;
         let mut submit = SubmitArgs {
@@ -95,8 +125,7 @@ impl SbatchArgs {
             repeats_exit_code: true,
             ..SubmitArgs::default()
         };
-        let client = connect(global)?;
-        let cluster = SlurmCluster::open(&client)?;
+        let cluster = SlurmCluster::open(client)?;
         let of_variables = option_variables::read_options();
         if !of_variables.is_empty() {
             // As in Slurm, the command line overrides the variables, and both override the script.
@@ -111,12 +140,12 @@ impl SbatchArgs {
         let pool = names.pool.clone();
         let partitions = names.partitions.clone();
         if let Some(pool) = &pool {
-            spread::add_nodes(&mut call, &as_written, pool, partitions.first(), &client)?;
+            spread::add_nodes(&mut call, &as_written, pool, partitions.first(), client)?;
             submit.has_pool_without_rules = ["defaults", "limits", "classes", "partitions", "team_rules"]
                 .iter()
                 .all(|key| pool.tidegate[*key].is_null());
         }
-        if let Some(value) = directory::in_place(&client, &as_written.keys, pool.as_ref(), &cluster.pools)? {
+        if let Some(value) = directory::in_place(client, &as_written.keys, pool.as_ref(), &cluster.pools)? {
             directory::warn_about_output(&as_written.keys, Path::new(&value));
             if !submit.dry_run {
                 directory::make_expected(text, Path::new(&value))?;
@@ -124,12 +153,12 @@ impl SbatchArgs {
             call.options.push(SlurmOption { name: "chdir", value });
         }
         let exports_all = take_export_all(&mut call, text)?;
-        let shell = if exports_all { shell::store(&client, submit.dry_run)? } else { None };
+        let shell = if exports_all { shell::store(client, submit.dry_run)? } else { ScriptShell::default() };
         let mut script = call.convert_text(text, name)?;
         names.add_to(&mut script);
         differences::warn(text, &script.keys, exports_all);
         differences::warn_about_node_range(call.find_option(text, "nodes")?.as_deref());
-        let _input_directory = source.move_to_input(&mut script)?;
+        let _input_directory = self.source.move_to_input(&mut script)?;
         submit.counterparts = dependencies.add_to(&mut script);
         let partition =
             if partitions.is_empty() { pool.map(|pool| pool.name) } else { Some(partitions.join(",")) };
@@ -138,15 +167,16 @@ impl SbatchArgs {
         {
             script.keys["environment_variables"][name] = value.into();
         }
-        if let Some(file) = rest.first() {
-            script.keys["properties"][SCRIPT_PROPERTY] = file.as_str().into();
+        if let Some(file) = self.file {
+            script.keys["properties"][SCRIPT_PROPERTY] = file.into();
         }
-        if let Some(address) = shell {
+        if let Some(address) = shell.address {
             // Pass the address in an environment variable, because nodes of earlier releases would reject a new job
             // key.
             script.keys["environment_variables"][TIDEGATE_SHELL] = address.into();
         }
-        submit.submit_with(Some(JobSource::Script(&script)), format, global, Some(client))
+        let connection = ScriptConnection { client, shell: shell.pending.as_ref() };
+        submit.submit_with(Some(JobSource::Script(&script)), format, global, Some(connection))
     }
 }
 
@@ -188,12 +218,17 @@ fn take_export_all(call: &mut SbatchCall, script: &str) -> Result<bool, SpecErro
     Ok(has_all)
 }
 
+/// Returns how many job numbers a Slurm script takes, or `None` for other jobs.
+pub(super) fn count_job_numbers(job: &CommandJob) -> Option<u32> {
+    job.tidegate.slurm.as_ref()?;
+    Some(job.tidegate.array.as_ref().map_or(1, tidegate_spec::ArrayElements::count))
+}
+
 /// Returns an unused numeric name for the run of a Slurm script, or `None` for other jobs. Scripts expect a 31-bit
 /// number, which is also their `SLURM_JOB_ID`.
 pub(super) fn job_number(client: &Client, job: &CommandJob) -> Option<String> {
-    job.tidegate.slurm.as_ref()?;
+    let tasks = count_job_numbers(job)?;
     let client = client.clone().without_retries().notifying(drop);
-    let tasks = job.tidegate.array.as_ref().map_or(1, tidegate_spec::ArrayElements::count);
     if let Ok(reserved) = client.reserve_job_numbers(tasks) {
         return Some(reserved.first.to_string());
     }

@@ -27,13 +27,18 @@ fn are_streams_joined() -> bool {
     false
 }
 
-/// Warns if the script that has become the run `name` exceeds a quota all by itself.
-pub(in crate::commands::submit) fn warn_about_quota(client: &Client, name: &str, job: &CommandJob) {
+/// Returns `true` for a script that is large enough to be compared with the quotas.
+pub(in crate::commands::submit) fn may_exceed_quota(job: &CommandJob) -> bool {
     let is_large = job
         .resources
         .as_ref()
         .is_some_and(|all| all.gpus.is_some() || all.memory.is_some() || all.cpus > Some(1));
-    if job.tidegate.slurm.is_none() || !is_large {
+    job.tidegate.slurm.is_some() && is_large
+}
+
+/// Warns if the script that has become the run `name` exceeds a quota all by itself.
+pub(in crate::commands::submit) fn warn_about_quota(client: &Client, name: &str, job: &CommandJob) {
+    if !may_exceed_quota(job) {
         return;
     }
     // The job is accepted, so a failed request must not fail the command.

@@ -10,9 +10,10 @@ use tidegate_api::ShellCreate;
 use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::{
     LOCAL_RANK, MASTER_ADDR, MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PATH, PREFIX, PYTHONPATH, RANK,
-    TIDEGATE_RANKS_FOLDER, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_SLURM_DEFAULTS, TIDEGATE_TOKEN,
-    WORLD_SIZE,
+    TIDEGATE_RANKS_FOLDER, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_SHELL, TIDEGATE_SLURM_DEFAULTS,
+    TIDEGATE_TOKEN, WORLD_SIZE,
 };
+use tidegate_spec::{CommandJob, Literal};
 
 /// The variables that every shell sets for itself.
 const OF_ONE_SHELL: [&str; 4] = ["_", "PWD", "OLDPWD", "SHLVL"];
@@ -21,20 +22,51 @@ const OF_ONE_SHELL: [&str; 4] = ["_", "PWD", "OLDPWD", "SHLVL"];
 const OF_ONE_JOB: &str = "SLURM AZUREML_ AZURE_ML_ AZ_BATCH MLFLOW_RUN_ID MASTER_ OMPI_ PRTE_ PMIX_ PET_ BASH_FUNC_mpi \
     GLOO_SOCKET_IFNAME NCCL_SOCKET_IFNAME TP_SOCKET_IFNAME";
 
-/// Stores this shell's variables on the server, and returns the address by which the job refers to them. The address is
-/// empty in a dry run. Returns `None` if the server cannot store variables.
-pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<Option<String>, CliError> {
+/// How a script gets the variables of this shell. By default, it does not.
+#[derive(Default)]
+pub(super) struct ScriptShell {
+    /// The address by which the job refers to the variables. It is empty if they are not stored yet.
+    pub(super) address: Option<String>,
+    /// The variables, if the submission itself is to store them.
+    pub(super) pending: Option<ShellCreate>,
+}
+
+/// Stores this shell's variables on the server, unless this is a dry run or they can go along with the submission.
+pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<ScriptShell, CliError> {
     if let Some(system) = FOREIGN_SYSTEM {
         note(format_args!(
             "the script runs on Linux, so it gets only those variables of this {system} shell that --export names"
         ));
-        return Ok(None);
+        return Ok(ScriptShell::default());
     }
-    let variables = collect_variables(client.token());
+    let shell = ShellCreate { variables: collect_variables(client.token()) };
     if is_dry_run {
-        return Ok(Some(String::new()));
+        return Ok(ScriptShell { address: Some(String::new()), pending: None });
     }
-    let address = match client.store_shell(&ShellCreate { variables }) {
+    // Settings are cached only for a server that takes the variables with a submission.
+    if client.relies_on_cache() {
+        return Ok(ScriptShell { address: Some(String::new()), pending: Some(shell) });
+    }
+    Ok(ScriptShell { address: send(client, &shell)?, pending: None })
+}
+
+/// Stores variables that could not go along with the submission of `job` after all.
+pub(in crate::commands::submit) fn store_late(
+    client: &Client,
+    shell: &ShellCreate,
+    job: &mut CommandJob,
+) -> Result<(), CliError> {
+    if let Some(address) = send(client, shell)? {
+        job.environment_variables.insert(TIDEGATE_SHELL.to_owned(), Literal::Text(address));
+    } else {
+        job.environment_variables.shift_remove(TIDEGATE_SHELL);
+    }
+    Ok(())
+}
+
+/// Returns the address of the stored variables, or `None` if the server cannot store variables.
+fn send(client: &Client, shell: &ShellCreate) -> Result<Option<String>, CliError> {
+    let address = match client.store_shell(shell) {
         Err(ClientError::Refused(problem)) if [404, 405].contains(&problem.status) => None,
         stored => stored?.address,
     };

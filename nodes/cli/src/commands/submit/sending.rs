@@ -1,0 +1,196 @@
+//! Completes a command job with what the server knows, and submits it: in one request if possible, and otherwise in several.
+
+use super::code_upload::JobFiles;
+use super::source::JobSource;
+use super::{
+    CheckedJob, SubmitArgs, active_environment, command_warnings, dry_run, environment, outside_inputs,
+    run_warnings, sbatch, taken_name,
+};
+use crate::commands::slurm_tools::forget_cluster_defaults;
+use crate::error::CliError;
+use crate::global_options::has_run_token;
+use crate::output::{OutputFormat, begin_draft, discard_draft, note, publish_draft};
+use crate::upload::{send_files, send_missing};
+use anyhow::anyhow;
+use std::path::Path;
+use tidegate_api::{ShellCreate, SubmissionRequest, SubmitAnswer, SubmitRequest};
+use tidegate_client::{Client, ClientError};
+use tidegate_spec::CommandJob;
+
+/// The client with which `sbatch` has prepared a script.
+pub(super) struct ScriptConnection<'a> {
+    pub(super) client: &'a Client,
+    /// The variables of the script's shell, if they are not stored yet.
+    pub(super) shell: Option<&'a ShellCreate>,
+}
+
+/// A job with everything that does not depend on the server's settings.
+pub(super) struct JobDraft<'a> {
+    pub(super) checked: CheckedJob,
+    pub(super) source: Option<JobSource<'a>>,
+    pub(super) count: Option<u32>,
+    /// The variables of a batch script's shell, if they are not stored yet.
+    pub(super) shell: Option<&'a ShellCreate>,
+    /// The name of a run that gets no other. It is chosen once, so that a job which is built twice is queued once.
+    pub(super) random_name: String,
+}
+
+/// Calls `submit` with a client that takes shortcuts. If it fails with cached settings, its messages are dropped, and it is
+/// called again with those of the server.
+pub(super) fn try_with_cache(
+    client: &Client,
+    submit: &dyn Fn(&Client) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    // The server would refuse a run's token, and add that to the audit log.
+    if has_run_token(client) {
+        return submit(client);
+    }
+    let client = client.with_shortcuts();
+    begin_draft();
+    let result = submit(&client);
+    if result.as_ref().is_err_and(|error| !error.is_transient()) && client.relies_on_cache() {
+        discard_draft();
+        client.forget_cache();
+        forget_cluster_defaults();
+        return submit(&client);
+    }
+    publish_draft();
+    result
+}
+
+impl SubmitArgs {
+    pub(super) fn send_job(
+        &self,
+        client: &Client,
+        draft: &JobDraft<'_>,
+        format: OutputFormat,
+    ) -> Result<(), CliError> {
+        let source = draft.source;
+        let mut job = draft.checked.job.clone();
+        outside_inputs::check(client, &job)?;
+        let obstacle = self.fit_environment(client, &mut job, source)?;
+        let unused_environment = match source {
+            Some(JobSource::Args(_)) => active_environment::apply_default(client, &mut job, true)?,
+            Some(JobSource::File(_)) => active_environment::apply_default(client, &mut job, false)?,
+            _ => None,
+        };
+        run_warnings::warn_about_keys(client, &job, draft.checked.without_effect.clone());
+        let folder = source.map_or(Path::new("."), JobSource::folder);
+        let args = source.map_or(&[][..], JobSource::args);
+        let is_array = draft.count.is_some() || job.tidegate.array.is_some();
+        for warning in command_warnings::command_warnings(&job, folder, args, is_array) {
+            note(format_args!("warning: {warning}"));
+        }
+        // Reading the code may take long, so print what is already certain.
+        if !client.relies_on_cache() {
+            publish_draft();
+        }
+        let files = self.gather_code(client, &mut job, source, unused_environment)?;
+
+        let is_one_run = sbatch::SplitArray::find(&job, &self.counterparts)?.is_none();
+        if is_one_run
+            && !self.dry_run
+            && let Some(response) = self.send_at_once(client, draft, &job, &files)?
+        {
+            return self.finish_job(format, client, &response, &job);
+        }
+        if client.relies_on_cache() {
+            return Err(anyhow!("the server has not confirmed its cached settings").into());
+        }
+        publish_draft();
+
+        let client = &client.without_shortcuts();
+        if let Some(shell) = draft.shell {
+            sbatch::store_late(client, shell, &mut job)?;
+        }
+        send_files(&files.upload, client)?;
+        if let Some(array) = sbatch::SplitArray::find(&job, &self.counterparts)? {
+            return array.submit(self, format, client);
+        }
+        let name = self.find_name(&job).or_else(|| sbatch::job_number(client, &job));
+        let name = name.unwrap_or_else(|| draft.random_name.clone());
+        let request = self.build_request(client, &job, draft.count, Some(name))?;
+        if self.dry_run {
+            dry_run::run(format, client, &request, obstacle.as_deref())?;
+            if obstacle.is_none() {
+                run_warnings::warn(client, &job);
+            }
+            return Ok(());
+        }
+        let response =
+            send_with(client, request, files.earlier_job, &|request| self.send_once(client, request))
+                .inspect_err(|error| sbatch::advise(error, &job))?;
+        self.finish_job(format, client, &response, &job)
+    }
+
+    /// Submits `job` in one request, and in another after an upload if content is missing. Returns `None` if the server has
+    /// declined.
+    fn send_at_once(
+        &self,
+        client: &Client,
+        draft: &JobDraft<'_>,
+        job: &CommandJob,
+        files: &JobFiles,
+    ) -> Result<Option<SubmitAnswer>, CliError> {
+        let mut name = self.find_name(job);
+        let job_numbers = if name.is_none() { sbatch::count_job_numbers(job) } else { None };
+        if job_numbers.is_none() {
+            name.get_or_insert_with(|| draft.random_name.clone());
+        }
+        let request = SubmissionRequest {
+            run: self.build_request(client, job, draft.count, name)?,
+            content: Vec::new(),
+            job_numbers,
+            shell: draft.shell.cloned(),
+            settings_version: None,
+            // The warnings about an environment depend on the job's pool, and on the tools of the server's machine.
+            with_settings: !job.environment.is_host(),
+            find_tools: !job.environment.is_preinstalled(),
+            with_quotas: sbatch::may_exceed_quota(job),
+        };
+
+        let checking = SubmissionRequest { content: files.upload.list_checked(), ..request.clone() };
+        let Some(answer) = client.submit_at_once(checking)? else { return Ok(None) };
+        publish_draft();
+        if answer.run.is_some() {
+            return Ok(answer.run);
+        }
+        send_missing(&files.upload, client, &answer.missing)?;
+        Ok(client.submit_at_once(request)?.and_then(|answer| answer.run))
+    }
+
+    fn finish_job(
+        &self,
+        format: OutputFormat,
+        client: &Client,
+        response: &SubmitAnswer,
+        job: &CommandJob,
+    ) -> Result<(), CliError> {
+        for warning in &response.warnings {
+            note(format_args!("warning: {warning}"));
+        }
+        self.finish(format, client, response, job)
+    }
+}
+
+pub(super) fn send(
+    client: &Client,
+    request: SubmitRequest,
+    earlier_job: Option<CommandJob>,
+) -> Result<SubmitAnswer, CliError> {
+    send_with(client, request, earlier_job, &|request| client.submit(request))
+}
+
+fn send_with(
+    client: &Client,
+    request: SubmitRequest,
+    earlier_job: Option<CommandJob>,
+    call: &dyn Fn(&SubmitRequest) -> Result<SubmitAnswer, ClientError>,
+) -> Result<SubmitAnswer, CliError> {
+    match taken_name::send_or_compare(client, &request, earlier_job.as_ref(), call) {
+        Err(CliError::Refused(problem)) if environment::is_unknown_form(&problem) => {
+            Err(environment::older_server(problem))
+        }
+        response => response,
+    }
+}
