@@ -29,6 +29,7 @@ class Group:
 
 GROUPS = {
     "memory": Group(1, ("memory",)),
+    "submission": Group(1, ("checkout", "round_trips")),
     "hq": Group(3, ("array", "hq_one_worker", "hq_two_workers", "submit", "hq")),
     "sbatch": Group(3, ("submit_two_slots", "sbatch_two_slots")),
     "slurm": Group(3, ("sbatch", "slurm")),

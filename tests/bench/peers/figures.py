@@ -36,18 +36,22 @@ UNITS = {"array_10000": "runs/s", "array": "runs/s", "submissions": "submissions
 
 @dataclass(frozen=True)
 class Cost:
-    """A figure of Tidegate alone, which should stay below `limit`."""
+    """A figure of Tidegate alone, which should stay below `limit` if it has one."""
 
     name: str
     trial: str
     measurement: str
     unit: str
-    limit: float
+    limit: float | None = None
 
 
 COSTS = [
     Cost("cpu_beyond_command", "array", "array_10000_cpu_beyond_command", "ratio", limit=0.8),
     Cost("memory_queued_run", "memory", "memory_queued_single", "bytes/run", limit=1570),
+    Cost("checkout_to_plain", "checkout", "checkout_to_plain", "ratio", limit=1.5),
+    Cost("checkout_to_empty", "checkout", "checkout_to_empty", "ratio"),
+    Cost("submit_round_trips", "round_trips", "submit_round_trips", "round trips", limit=2),
+    Cost("sbatch_round_trips", "round_trips", "sbatch_round_trips", "round trips", limit=2),
 ]
 
 
@@ -85,7 +89,8 @@ def print_table(results: dict[str, Samples]) -> None:
     for cost in COSTS:
         if cost.trial in results:
             values = results[cost.trial][cost.measurement]
-            lines.append((cost.name, cost.unit, format_samples(values), "", "", f"below {cost.limit}"))
+            target = f"below {cost.limit}" if cost.limit else ""
+            lines.append((cost.name, cost.unit, format_samples(values), "", "", target))
     if len(lines) > 1:
         print()
         for line in lines:

@@ -12,6 +12,7 @@ from nomad import Nomad
 from ours import LocalTidegate, ReplicatedTidegate, SbatchTidegate
 from sandbox import BenchmarkError, Samples, Trial
 from slurm import Slurm
+from submissions import measure_checkout, measure_round_trips
 from workloads import Workloads
 
 # Like the benchmarks of large files, this one can be made smaller for a quick check.
@@ -41,6 +42,8 @@ def list_trials(programs: Programs) -> dict[str, Trial]:
         "submit_two_slots": lambda work: measure_array(LocalTidegate(work, tidegate, slots=2)),
         "sbatch_two_slots": lambda work: measure_array(SbatchTidegate(work, tidegate, slots=2)),
         "submit": lambda work: measure_single_jobs(LocalTidegate(work, tidegate)),
+        "checkout": lambda work: measure_checkout(LocalTidegate(work, tidegate), scale(30)),
+        "round_trips": lambda work: measure_round_trips(LocalTidegate(work, tidegate)),
         "hq": lambda work: measure_single_jobs(HyperQueue(work, programs.hq, workers=1)),
         "hq_one_worker": lambda work: measure_true_array(HyperQueue(work, programs.hq, workers=1)),
         "hq_two_workers": lambda work: measure_true_array(HyperQueue(work, programs.hq, workers=2)),

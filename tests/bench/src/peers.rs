@@ -32,7 +32,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
 
 fn parse_figure(json: &Value) -> Option<BenchFigure> {
     let name = format!("peers_{}", json["name"].as_str()?);
-    let unit = ["ratio", "bytes/run"].into_iter().find(|unit| json["unit"] == *unit)?;
+    let unit = ["ratio", "bytes/run", "round trips"].into_iter().find(|unit| json["unit"] == *unit)?;
     let mut figure = BenchFigure::new(name, json["value"].as_f64()?, unit);
     if let Some(min) = json["at_least"].as_f64() {
         figure = figure.target(FigureBound::AtLeast(min));
