@@ -16,7 +16,7 @@ use tidegate_store::LARGE_FILE_BYTES;
 use tidegate_transport::error::{RefusedServer, WebError};
 use tidegate_transport::tls::web::{HttpsConnector, LearnAuthority, WebTrust};
 use ureq::http::request::Builder;
-use ureq::http::{Response, StatusCode, header};
+use ureq::http::{Method, Response, StatusCode, header};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::Connector;
 use ureq::{Agent, AsSendBody, Body, SendBody};
@@ -24,6 +24,10 @@ use ureq::{Agent, AsSendBody, Body, SendBody};
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBLEM_MAX_BYTES: u64 = 1 << 20;
+/// The advice after a connection was closed while a change was on its way. A script that simply repeats a submission would
+/// double its run.
+const IN_DOUBT: ConnectAdvice =
+    ConnectAdvice::Custom("the server may have executed the request, so check that before you repeat it");
 /// The statuses that a reverse proxy returns while the controller behind it is down.
 const PROXY_FAILURES: [StatusCode; 3] =
     [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
@@ -124,6 +128,7 @@ impl RequestSender {
         let mut may_reconnect = !self.has_several() && !self.retry_timeout.is_zero();
         // Holds the latest error from a server that did respond, such as one in an election.
         let mut busy = None;
+        let mut is_in_doubt = false;
         loop {
             let (at, server) = self.servers.current();
             let sent_before = retry.sent_bytes;
@@ -142,6 +147,7 @@ impl RequestSender {
             may_reconnect |=
                 retry.sent_bytes >= sent_before + LARGE_FILE_BYTES && !self.retry_timeout.is_zero();
             let is_full = matches!(failure, ServerFailure::Full(_));
+            is_in_doubt |= request.method == Method::POST && matches!(failure, ServerFailure::Closed(_));
             let failure = match failure {
                 ServerFailure::Final(failure) => return Err(failure),
                 ServerFailure::Closed(_) if std::mem::take(&mut may_reconnect) => continue,
@@ -151,7 +157,7 @@ impl RequestSender {
                 | ServerFailure::Closed(failure)
                     if !self.has_several() =>
                 {
-                    return Err(failure);
+                    return Err(if is_in_doubt { failure.with_advice(IN_DOUBT) } else { failure });
                 }
                 ServerFailure::Refusing(failure) if refusals + 1 >= self.servers.all().len() => {
                     return Err(failure);
@@ -173,7 +179,7 @@ impl RequestSender {
             }
             let reason = self.explain_no_response(&retry, busy.clone(), failure);
             let RetryStep::TryNext { pause, notify } = step else {
-                let advice = if retry.all_refuse() { self.advice() } else { ConnectAdvice::None };
+                let advice = if is_in_doubt { IN_DOUBT } else { self.advise_after(&retry) };
                 return Err(ClientError::Unreachable { reason, advice });
             };
             if notify {
@@ -311,6 +317,10 @@ impl RequestSender {
             );
         }
         problem.into()
+    }
+
+    fn advise_after(&self, retry: &RetryState) -> ConnectAdvice {
+        if retry.all_refuse() { self.advice() } else { ConnectAdvice::None }
     }
 
     /// Returns the advice to give the user if no server is running.

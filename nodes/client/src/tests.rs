@@ -23,6 +23,8 @@ enum ServerBehaviour {
     /// Answers with this status and a web page.
     WebPage(&'static str),
     BreakOff,
+    /// Closes the connection without a response.
+    Close,
     Hang,
 }
 
@@ -102,7 +104,7 @@ fn serve(mut stream: &TcpStream, behaviour: ServerBehaviour) -> ReceivedRequest 
         ServerBehaviour::BreakOff => {
             "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 100\r\n\r\n{\"a\"".to_owned()
         }
-        ServerBehaviour::Hang => String::new(),
+        ServerBehaviour::Close | ServerBehaviour::Hang => String::new(),
     };
     stream.write_all(response.as_bytes()).unwrap();
     ReceivedRequest { line: lines[0].clone(), headers, body: String::from_utf8(body).unwrap() }
@@ -211,6 +213,17 @@ fn retried_upload_restarts_from_the_first_byte() {
     let open = || Ok(OpenedBody { bytes: Box::new(Cursor::new("content")), offset: None });
     client(&[&busy, &good]).put_bytes("/blobs/d", 7, open).unwrap();
     assert_eq!([at_busy, at_good].map(|at| at.recv().unwrap().body), ["content", "content"]);
+}
+
+#[test]
+fn a_change_without_a_response_may_have_been_executed() {
+    let (closing, _at_closing) = server(ServerBehaviour::Close);
+    for client in [client(&[&closing]), client(&[&closing, &nowhere()]).without_retries()] {
+        let change = client.post::<u32>("/x", &[], &1).unwrap_err().to_string();
+        assert!(change.contains("may have executed the request"), "{change}");
+        let read = client.get::<u32>("/x", &[]).unwrap_err().to_string();
+        assert!(!read.contains("may have executed"), "{read}");
+    }
 }
 
 #[test]

@@ -29,6 +29,11 @@ fn a_wait_for_several_runs_exits_with_the_worst_result() -> Result<()> {
 
     // The held run never ends, so this returns only if the second name is checked first.
     assert_contains(&sh(&cluster, "tidegate wait held missing")?.ended_with(3)?.stderr, &["missing"]);
+
+    // Without a terminal, only the form that earlier releases have takes a prefix.
+    sh(&cluster, "tidegate wait goo")?.succeeded()?;
+    sh(&cluster, "tidegate wait goo --timeout 1h")?.ended_with(3)?;
+    sh(&cluster, "tidegate wait good goo")?.ended_with(3)?;
     Ok(())
 }
 
@@ -40,7 +45,7 @@ fn a_timeout_has_its_own_exit_code_and_leaves_the_run_alone() -> Result<()> {
 
     let late = sh(&cluster, "tidegate wait held bad --timeout 1s -o json")?.ended_with(124)?;
     assert_eq!(list_states(&late.json()?), ["Queued", "Failed"]);
-    assert_contains(&late.stderr, &["run bad Failed", "held is Queued", "`tidegate wait held`"]);
+    assert_contains(&late.stderr, &["run bad Failed", "held is Queued", "`tidegate wait held --timeout 1s`"]);
     assert_eq!(cluster.state("held")?, "Queued");
     sh(&cluster, "tidegate wait bad --timeout 0")?.ended_with(1)?;
 
@@ -80,7 +85,7 @@ fn errors_are_json_on_request_and_keep_their_exit_codes() -> Result<()> {
     assert_eq!(invalid["findings"][0]["line"], 2);
     let late = fail("tidegate wait held --timeout 0", 124)?;
     assert_eq!(late["type"], "timeout");
-    assert_eq!(late["commands"][0], "tidegate wait held");
+    assert_eq!(late["commands"][0], "tidegate wait held --timeout 1s");
 
     let unknown = sh(&cluster, "TIDEGATE_ERROR_FORMAT=xml tidegate list")?.ended_with(2)?;
     assert_contains(&unknown.stderr, &["`json` or `text`"]);

@@ -10,7 +10,7 @@ use tidegate_client::{Client, ClientError, RunSelection, TrackedSelection};
 use tidegate_types::ids::DEFAULT_WORKSPACE;
 
 /// The short name of the user's newest run, unless a run has exactly this name.
-const LAST: &str = "last";
+pub(super) const LAST: &str = "last";
 const PAGE: usize = 1000;
 const MAX_NAMED: usize = 5;
 

@@ -1,12 +1,13 @@
 //! `tidegate run wait` waits for the end of runs.
 
-use super::names::{NameUse, resolve_name};
+use super::names::{LAST, NameUse, resolve_name};
 use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::follow;
 use crate::output::{OutputFormat, note};
 use anyhow::anyhow;
 use clap::Args;
+use std::io::IsTerminal;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use tidegate_api::{Page, RunStatus};
@@ -40,8 +41,11 @@ impl RunWaitArgs {
         let unanswered =
             || CliError::TimedOut("the timeout has passed, and the server has not answered".to_owned());
 
+        // A script that waits for `seed-1` must not get the result of `seed-10`. Earlier releases accept a prefix of one name.
+        let takes_prefix = std::io::stdin().is_terminal() || (self.names.len() == 1 && deadline.is_none());
         let typed = self.names.clone();
-        let names = call_until(last_moment, client, move |client| resolve_names(client, typed))?;
+        let names =
+            call_until(last_moment, client, move |client| resolve_names(client, typed, takes_prefix))?;
         let names = names.ok_or_else(unanswered)?;
 
         let mut runs = Vec::new();
@@ -64,7 +68,7 @@ impl RunWaitArgs {
                 format.print(&Page::whole(statuses), |_| String::new())?;
             }
         }
-        conclude(client, &runs)
+        conclude(client, &runs, self.timeout.unwrap_or_default())
     }
 }
 
@@ -87,9 +91,15 @@ fn call_until<T: Send + 'static>(
     }
 }
 
-fn resolve_names(client: &Client, mut names: Vec<String>) -> Result<Vec<String>, CliError> {
+fn resolve_names(
+    client: &Client,
+    mut names: Vec<String>,
+    takes_prefix: bool,
+) -> Result<Vec<String>, CliError> {
     for name in &mut names {
-        resolve_name(client, name, NameUse::Read)?;
+        if takes_prefix || name == LAST {
+            resolve_name(client, name, NameUse::Read)?;
+        }
     }
     // Report a misspelt name now, and not when the runs before it have ended.
     let quiet = client.clone().without_retries().notifying(drop);
@@ -130,7 +140,7 @@ fn fetch_states(client: &Client, names: &[String]) -> Result<Vec<AwaitedRun>, Cl
 }
 
 /// Reports how each run has ended. A timeout decides the exit code before a failure, and a failure before a cancellation.
-fn conclude(client: &Client, runs: &[AwaitedRun]) -> Result<(), CliError> {
+fn conclude(client: &Client, runs: &[AwaitedRun], timeout: Duration) -> Result<(), CliError> {
     let mut result = Ok(());
     let mut open = Vec::new();
     for AwaitedRun { status, has_printed_log } in runs {
@@ -149,9 +159,10 @@ fn conclude(client: &Client, runs: &[AwaitedRun]) -> Result<(), CliError> {
     let states: Vec<String> = open.iter().map(|run| format!("{} is {}", run.name, run.state)).collect();
     let names: Vec<&str> = open.iter().map(|run| run.name.as_str()).collect();
     Err(CliError::TimedOut(format!(
-        "the timeout has passed, and {}; to go on waiting, use `tidegate wait {}{}`",
+        "the timeout has passed, and {}; to go on waiting, use `tidegate wait {} --timeout {}s{}`",
         states.join(", "),
         names.join(" "),
+        timeout.as_secs().max(1),
         client.workspace_option()
     )))
 }
