@@ -70,10 +70,8 @@ fn by_role() -> Vec<Route> {
             status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
             blobs::get, blobs::head, nodes::show, providers::list_sizes,
         ],
-        Anywhere(Contributor) => [
-            submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put, blobs::upload, folders::upload,
-        ],
-        Anywhere(Contributor) => [runs::submission::submit_at_once],
+        Anywhere(Contributor) => [submit::submit_run, runs::submission::submit_at_once, batch::submit_batch, dry_run::dry_run],
+        Anywhere(Contributor) => [blobs::missing, blobs::put, blobs::upload, folders::upload],
         Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],
         User => [access::notifications::show, access::notifications::set, access::notifications::clear, access::notifications::send_test],
         InWorkspaces(Reader) => [access::waste::report],

@@ -459,7 +459,6 @@ impl SubmitArgs {
         job: &CommandJob,
     ) -> Result<(), CliError> {
         let name = &response.name;
-        let workspace_option = client.workspace_option();
         if response.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
@@ -478,10 +477,7 @@ impl SubmitArgs {
         let facts = client.find_submitted(name);
         // From here on, the run changes, so the answer to its submission is out of date.
         let client = &client.without_shortcuts();
-        interrupt::detach_with(format!(
-            "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \
-             `tidegate run cancel {name}{workspace_option}`"
-        ))?;
+        interrupt::detach_with(describe_detachment(client, name))?;
         exit_with_reader(RunOutputStream::Stdout);
         wait_reason::explain_wait(client, name);
         let target = LogTarget {
@@ -573,4 +569,13 @@ fn note_page(format: OutputFormat, client: &Client, name: &str, job: &CommandJob
     if format == OutputFormat::Table && job.parent_job_name.is_none() {
         note(format_args!("in the portal: {}", crate::commands::access::ui::page(client, Some(name))));
     }
+}
+
+/// Returns what Ctrl-C prints while the command follows the run `name`.
+fn describe_detachment(client: &Client, name: &str) -> String {
+    let workspace_option = client.workspace_option();
+    format!(
+        "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \
+         `tidegate run cancel {name}{workspace_option}`"
+    )
 }

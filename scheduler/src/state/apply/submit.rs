@@ -87,11 +87,7 @@ impl State {
         if let Some((run, known)) = self.runs.find(workspace, &submit.name)
             && !mutants::is(Mutant::ForgetNames)
         {
-            return if known.digest == submit.digest && known.submitted_count() == submit.count {
-                Ok(Outcome::Submitted { run, known: true })
-            } else {
-                Err(Refusal::NameConflict { name: submit.name.clone(), run })
-            };
+            return answer_repetition(run, known, submit);
         }
         check_amounts(submit)?;
         let has_pool = !settings.tree.has_steps && kind != SubmittedAs::EndedStep;
@@ -320,6 +316,15 @@ impl State {
                 capacity: pool.capacity().to_string(),
             })
         }
+    }
+}
+
+/// Answers a submission under the name of the run `known`, which is accepted only if it has the same job.
+fn answer_repetition(run: RunId, known: &Run, submit: &Submit) -> CommandReply {
+    if known.digest == submit.digest && known.submitted_count() == submit.count {
+        Ok(Outcome::Submitted { run, known: true })
+    } else {
+        Err(Refusal::NameConflict { name: submit.name.clone(), run })
     }
 }
 

@@ -9,7 +9,7 @@ use std::thread;
 use anyhow::Result;
 
 #[derive(Default)]
-pub(super) struct ProxyState {
+pub(super) struct ListingState {
     requests: Mutex<Vec<String>>,
     /// Whether the server gets submissions at a path that it does not have, and so answers like an earlier release.
     pub(super) hides_route: AtomicBool,
@@ -20,7 +20,7 @@ pub(super) struct ProxyState {
 /// The proxy runs until the test's process exits.
 pub(super) struct ListingProxy {
     pub(super) address: SocketAddr,
-    pub(super) state: Arc<ProxyState>,
+    pub(super) state: Arc<ListingState>,
 }
 
 impl ListingProxy {
@@ -44,7 +44,7 @@ impl ListingProxy {
     }
 }
 
-fn serve(client: &TcpStream, server: SocketAddr, state: &ProxyState) -> io::Result<()> {
+fn serve(client: &TcpStream, server: SocketAddr, state: &ListingState) -> io::Result<()> {
     let upstream = TcpStream::connect(server)?;
     let mut requests = BufReader::new(client);
     if state.loses_response.swap(false, Ordering::SeqCst) {
@@ -64,7 +64,7 @@ fn serve(client: &TcpStream, server: SocketAddr, state: &ProxyState) -> io::Resu
 fn forward_request(
     requests: &mut impl BufRead,
     mut upstream: &TcpStream,
-    state: &ProxyState,
+    state: &ListingState,
 ) -> io::Result<()> {
     let mut head = String::new();
     let mut length = 0;

@@ -333,12 +333,7 @@ fn pool_table(pool: &PoolView) -> String {
             rental.filter(|rental| !rental.tags.is_empty()).map(|rental| json!(rental.tags).to_string()),
         ),
         ("new image", image_failure.map(|why| format!("not used: {why}"))),
-        (
-            "price",
-            rental.map(|rental| {
-                rental.hourly_price.map_or("unknown".into(), |price| dollars(price) + " an hour a VM")
-            }),
-        ),
+        ("price", rental.map(|rental| format_vm_price(rental.hourly_price))),
         (
             "spending",
             rental
@@ -384,6 +379,10 @@ fn pool_table(pool: &PoolView) -> String {
         ("drained", pool.drained.as_ref().map(|why| describe_drain(pool, why))),
         ("deleting", pool.deleting.then(|| "yes, when its nodes are released".to_owned())),
     ])
+}
+
+fn format_vm_price(hourly: Option<f64>) -> String {
+    hourly.map_or("unknown".into(), |price| dollars(price) + " an hour a VM")
 }
 
 fn format_boot_failure(pool: &PoolView) -> Option<String> {
