@@ -99,6 +99,7 @@ fn converted_clusters_answer_as_slurm_does() -> Result<()> {
         lab.machines().get("w1")?.output("python3 /shared/tests/compare_conversion.py /usr/bin/tidegate")?;
     let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure!(output.status.success(), "{report}");
+    println!("{report}");
     lab.finish();
     Ok(())
 }

@@ -146,6 +146,14 @@ fn convert_general(site: &SiteFiles) -> Value {
         );
     }
 
+    if general.peek("selecttype").is_none() {
+        site.note(
+            Consequence::Placement,
+            "There is no SelectType, with which Slurm before 23.11 gives each job whole machines. Now jobs share a machine \
+             unless they ask for --exclusive.",
+        );
+    }
+
     let mut pool = json!({"provider": "static", "order": order, "slurm": {"defaults": 2}});
     if let Some(name) =
         general.take("clustername", |name| check_name("cluster", name).is_ok().then_some(name))
@@ -304,7 +312,7 @@ impl PartitionConversion<'_> {
             let text = if groups.iter().all(|group| self.site.groups.contains_key(group)) {
                 "`allow_users` has the listed members of today, without those for whom it is only the primary group"
             } else {
-                "the partition is closed to the members of these groups; also convert the output of `getent group`, or add them to `allow_users`"
+                "these groups are not known, so their members cannot use the partition; also convert the output of `getent group`, or add them to `allow_users`"
             };
             self.partition.remark("allowgroups", Consequence::Access, text);
         }

@@ -85,6 +85,13 @@ pub(super) fn add_priorities(
         let text = "a job that has waited for a day rises by one band of priority, and then preempts and is preempted like that band";
         site.general.remark("preempttype", Consequence::Preemption, text);
     }
+    if has_tiers {
+        site.note(
+            Consequence::Order,
+            "A job that names several partitions waits and preempts only in the first, where Slurm prefers the highest tier. \
+             Name that one first. All tasks of an array share one partition.",
+        );
+    }
 
     pool["limits"]["priority"] = json!(NORMAL);
     for ranked in &tiers {

@@ -75,6 +75,20 @@ fn split_words(line: &str, is_separator: fn(char) -> bool) -> Vec<String> {
     words
 }
 
+/// Joins the words of a setting that has spaces around its `=`.
+fn join_settings(words: Vec<String>) -> Vec<String> {
+    let mut settings: Vec<String> = Vec::new();
+    for word in words {
+        match settings.last_mut() {
+            Some(last) if word.starts_with('=') || (last.ends_with('=') && !word.contains('=')) => {
+                *last += &word
+            }
+            _ => settings.push(word),
+        }
+    }
+    settings
+}
+
 /// Adds `own` to the settings of an entry, in place of those that it had for the same keys.
 fn replace_settings(entry: &mut SiteEntry, own: BTreeMap<String, Rc<SiteSetting>>) {
     for (key, setting) in own {
@@ -162,7 +176,7 @@ impl SiteReader<'_> {
                 let members = members.split(',').filter(|name| !name.is_empty()).map(rename_user);
                 self.site.groups.entry(group.to_lowercase()).or_default().extend(members);
             } else {
-                self.add_line(file, number, &split_words(&line.replace(" = ", "="), char::is_whitespace));
+                self.add_line(file, number, &join_settings(split_words(&line, char::is_whitespace)));
             }
         }
     }

@@ -77,7 +77,7 @@ fn no_line_is_dropped_in_silence() {
 #[test]
 fn losses_are_listed_by_consequence_and_passwords_are_not() {
     let text = "AccountingStoragePass=secret Waittime=0 PriorityType=priority/basic\nPartitionName=a Default=YES \\\n MaxTime=soon # late\n\
-                Include more.conf\nJobRequeue=0\nProlog=/p\n";
+                Include more.conf\nJobRequeue=0\nProlog=/p\nSelectType=select/cons_tres\n";
     let expected = [
         "Changes of access:",
         "f:4: `Include more.conf`: whatever it defines is missing, unless you also name its files",
@@ -94,7 +94,8 @@ fn losses_are_listed_by_consequence_and_passwords_are_not() {
 
 #[test]
 fn an_included_file_and_a_repeated_qos_are_no_losses() {
-    let main = "PriorityType=priority/basic\nAccountingStorageEnforce=all\nPartitionName=DEFAULT MaxTime=60\nInclude /etc/slurm/more.conf\n";
+    let main = "SelectType=select/cons_tres\nPriorityType=priority/basic\nAccountingStorageEnforce=all\n\
+                PartitionName=DEFAULT MaxTime=60\nInclude /etc/slurm/more.conf\n";
     let dump = "QOS - 'normal':MaxWallDurationPerJob=30\nCluster - 'lab':QOS='normal'\n";
     let more = "NodeName=n1\nPartitionName=a Nodes=n1 Default=YES\n";
     let policy = convert(&[
@@ -177,4 +178,17 @@ fn extreme_values_and_too_many_qos_still_give_a_policy_that_applies() {
     let policy = convert(&[("conf", text), ("qos", &format!("Name|GrpTRES\n{qos}"))]);
     assert_eq!(policy.keys["pools"].as_object().unwrap().len(), 3);
     assert!(policy.losses.iter().any(|line| line.contains("more than 64 QOS")), "{:?}", policy.losses);
+}
+
+#[test]
+fn a_setting_can_have_spaces_around_its_equals_sign() {
+    let plain =
+        convert(&[("conf", "NodeName=a\nPartitionName=p Nodes=a MaxTime=60 AllowAccounts=bio MaxNodes=2\n")]);
+    let spaced = convert(&[(
+        "conf",
+        "NodeName=a\nPartitionName=p Nodes=a MaxTime= 60 AllowAccounts =bio MaxNodes  =  2\n",
+    )]);
+    assert_keys(&plain, &[("/pools/p/tidegate/partitions/p/allow_teams", json!(["bio"]))]);
+    assert_eq!(spaced.keys, plain.keys);
+    assert!(plain.losses.iter().any(|line| line.contains("no SelectType")), "{:?}", plain.losses);
 }
