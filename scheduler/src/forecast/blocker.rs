@@ -539,6 +539,8 @@ pub enum Blocker {
         except: Vec<String>,
         /// Whether that leaves no machine of its pool.
         leaves_none: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        partition: Option<String>,
     },
     /// The run waits for the start of other runs, or for the end of single elements.
     #[non_exhaustive]

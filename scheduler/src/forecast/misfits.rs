@@ -94,16 +94,13 @@ pub(super) fn write_outdated(f: &mut fmt::Formatter<'_>, machines: &[String], ot
 pub(super) fn describe_named_machines(state: &State, id: RunId, leaves_none: bool) -> Option<Blocker> {
     let choice = state.settings(id).map(|settings| &settings.machines).filter(|choice| choice.has_names())?;
     let (only, except) = (choice.only.iter().cloned().collect(), choice.except.iter().cloned().collect());
-    Some(Blocker::NamedMachines { only, except, leaves_none })
+    let partition = state.settings(id)?.find_partition().map(str::to_owned);
+    Some(Blocker::NamedMachines { only, except, leaves_none, partition })
 }
 
 /// Writes a [`Blocker::NamedMachines`] as a sentence.
-pub(super) fn write_named(
-    f: &mut fmt::Formatter<'_>,
-    only: &[String],
-    except: &[String],
-    leaves_none: bool,
-) -> fmt::Result {
+pub(super) fn write_named(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
+    let Blocker::NamedMachines { only, except, leaves_none, partition } = blocker else { return Ok(()) };
     let list = |names: &[String]| match names {
         [one] => format!("machine {one}"),
         [first, second, third, _, _, ..] => {
@@ -112,12 +109,15 @@ pub(super) fn write_named(
         _ => format!("machines {}", names.join(", ")),
     };
     let allowed: Vec<String> = only.iter().filter(|name| !except.contains(name)).cloned().collect();
+    if let Some(partition) = partition {
+        write!(f, "in partition {partition}, ")?;
+    }
     if allowed.is_empty() {
         write!(f, "it must not use {}", list(except))?;
     } else {
         write!(f, "it may use only {}", list(&allowed))?;
     }
-    f.write_str(if leaves_none { ", which leaves no machine of its pool" } else { "" })
+    f.write_str(if *leaves_none { ", which leaves no machine of its pool" } else { "" })
 }
 
 /// Lists the node labels that the run `id` requires, each formatted as `name: value`.

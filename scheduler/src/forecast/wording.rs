@@ -162,7 +162,7 @@ impl Blocker {
             Self::Shortage { .. } => write_shortage(f, self),
             Self::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
             Self::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
-            Self::NamedMachines { only, except, leaves_none } => write_named(f, only, except, *leaves_none),
+            Self::NamedMachines { .. } => write_named(f, self),
             Self::OutdatedAgents { machines, others } => write_outdated(f, machines, *others),
             Self::Milestones { awaited } => write!(f, "it starts once {}", format_milestones(awaited)),
             Self::ShortFirst { predicted_ms } => super::overtaking::write_short_first(f, *predicted_ms),

@@ -58,9 +58,27 @@ impl State {
             let teams = self.list_teams_of(owner, &job.submit.workspace);
             job.submit.scheduling.team = teams.first().map(|team| (*team).to_owned());
         }
-        warnings.extend(self.warn_of_size(id, &job, now));
-        warnings.extend(self.warn_of_budget(id, &job, now));
+        // What holds the run back in its first partition need not do so in the others.
+        if job.settings.partitions.as_ref().is_none_or(|choice| choice.alternatives.is_empty()) {
+            warnings.extend(self.warn_of_size(id, &job, now));
+            warnings.extend(self.warn_of_budget(id, &job, now));
+            warnings.extend(self.warn_of_empty_partition(id, &job));
+        }
         warnings
+    }
+
+    /// Returns a warning if the pool `id` has machines, but the partition of `job` has none of them.
+    fn warn_of_empty_partition(&self, id: PoolId, job: &Job) -> Option<String> {
+        let partition = job.settings.find_partition()?;
+        let names = &self.pool_options.get(&id)?.partitions.get(partition)?.machines;
+        let nodes = self.nodes().filter(|(_, node)| node.pool == id);
+        let joined = Vec::from_iter(nodes.filter_map(|(node, _)| self.find_machine_name(node)));
+        if names.is_empty() || joined.is_empty() || joined.iter().any(|name| names.contains(*name)) {
+            return None;
+        }
+        Some(format!(
+            "no machine of partition {partition} has joined, so the run waits; ask an operator to check its `machines`"
+        ))
     }
 
     /// Returns a warning if one run of `job` exceeds a limit by itself, so that waiting does not help it.

@@ -131,6 +131,8 @@ impl PoolPartition {
         let lowest = rules.limits.clamp_to(self.rules.limits).or(self.rules.limits);
         let exceptions = class.and_then(|class| self.class_limits.get(class));
         let limits = exceptions.map_or(lowest, |exceptions| exceptions.or(lowest));
+        // As in Slurm, this default also holds for an operator, whom the limit itself does not bind.
+        defaults.time = defaults.time.or(limits.time);
         RunRules { defaults: defaults.clamp_to(limits), limits }
     }
 

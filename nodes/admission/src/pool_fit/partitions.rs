@@ -23,10 +23,11 @@ fn find_owning_pool(state: &State, workspace: &str, preferred: Option<PoolId>, n
 }
 
 /// Sends a job to the first pool in which one of its partitions admits it, and leaves it the partitions of that pool. A
-/// `compute` that is no pool may name partitions too.
+/// `compute` that is no pool may name partitions instead.
 pub(crate) fn choose_partitions(state: &State, user: &str, submit: &mut Submit, settings: &mut JobSettings) {
     let workspace = submit.workspace.clone();
     if let Some(list) = submit.pool.clone()
+        && settings.list_named_partitions().is_empty()
         && target_pool(state, &workspace, Some(&list)).is_none()
         && list.split(',').all(|name| find_owning_pool(state, &workspace, None, name).is_some())
     {

@@ -331,6 +331,9 @@ impl State {
             if team.is_some() && !self.is_exempt(user, self.workspace_name(run.workspace)) {
                 self.check_changed_team(id, own, values)?;
             }
+            if values != RunValues::default() && !self.is_exempt(user, self.workspace_name(run.workspace)) {
+                self.check_partition_exists(id)?;
+            }
 
             // A guest keeps the change when it returns, and its return is never checked.
             let home = self.home_pool(id).filter(|_| self.version >= version::HELD_LIMITS);

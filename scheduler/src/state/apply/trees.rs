@@ -82,7 +82,8 @@ impl State {
         if let Some((run, _)) = self.runs.find(above.workspace, &submit.name) {
             return Err(Refusal::NameConflict { name: submit.name, run });
         }
-        if !settings.tree.has_own_priority {
+        // A partition's priority holds only there, and the child may go to another one.
+        if !settings.tree.has_own_priority && !self.has_priority_of_partition(parent) {
             submit.priority = above.priority;
         }
         let team = &mut submit.scheduling.team;

@@ -239,3 +239,24 @@ fn a_repair_changes_the_machines_and_a_retry_needs_the_partition() {
         "is not open to ann",
     );
 }
+
+#[test]
+fn a_removed_partition_does_not_free_its_runs_from_limits() {
+    let mut cluster = create_partitioned_lab(&|_| {});
+    submit(&mut cluster, build_in("week", "ann", "old"));
+    set_partitions(&mut cluster, &|options| drop(options.partitions.remove("old")));
+    let longer = RunSetting::TimeLimit(Millis::seconds(169 * 3600));
+    assert_refused(change_run(&mut cluster, "week", longer), "no longer has partition old");
+}
+
+#[test]
+fn a_child_gets_the_priority_of_its_own_partition() {
+    let mut cluster = create_partitioned_lab(&|options| options.rules.limits.priority = Some(50));
+    submit(&mut cluster, build_in("parent", "ann", "owner"));
+    for (name, partitions, priority) in [("beside", "", 75), ("elsewhere", "old", 50)] {
+        let mut child = build_in(name, "ann", partitions);
+        child.settings.tree.parent = Some("parent".into());
+        submit(&mut cluster, child);
+        assert_eq!(find_priority(&cluster, name), priority, "{name}");
+    }
+}

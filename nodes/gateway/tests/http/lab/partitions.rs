@@ -55,6 +55,9 @@ fn a_job_goes_to_the_pool_of_the_first_partition_that_admits_it() {
     assert_eq!(place("by-name", json!({"compute": "std.q"})), json!(["second", "std.q", null]));
     assert_eq!(server.get("/runs/slow/job").json()["job"]["tidegate"], json!({"partitions": ["std.q"]}));
 
+    let both = json!({"command": "true", "compute": "short", "tidegate": {"partitions": ["std.q"]}});
+    assert_eq!(submit(&server, &ann, "both", both).0 / 100, 4);
+
     let (status, text) = submit(&server, &ann, "none", json!({"command": "true"}));
     assert!(status / 100 == 4 && text.contains("no default partition; name one of short"), "{text}");
 }

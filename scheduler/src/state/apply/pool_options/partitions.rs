@@ -8,6 +8,7 @@ use crate::limits::agreed;
 use crate::machine::GPU_LABEL;
 use crate::partition::{PartitionTerms, RuleSelector};
 use crate::policy::PoolOptions;
+use crate::refusal::Refusal;
 use crate::run_rules::RunRules;
 use crate::state::State;
 use crate::state::apply::{ApplyContext, IndexUpdate};
@@ -266,6 +267,28 @@ impl State {
         let selector = RuleSelector { partition: Some(&terms.partition), ..self.select_run_rules(id) };
         let entry = QueueEntry { rules: Some((run.pool, selector)), ..self.start_entry_of(id) };
         self.has_partitions(run.pool) && self.check_queue_access(entry).is_ok()
+    }
+
+    /// Refuses a change of the run `id` if its partition has been removed, because no limit would bound that change.
+    pub(super) fn check_partition_exists(&self, id: RunId) -> Result<(), Refusal> {
+        let Some(run) = self.run(id) else { return Ok(()) };
+        let Some(name) = self.settings(id).and_then(JobSettings::find_partition) else { return Ok(()) };
+        let home = self.home_pool(id).unwrap_or(run.pool);
+        let Some(options) = self.pool_options.get(&home) else { return Ok(()) };
+        if options.partitions.is_empty() || options.partitions.contains_key(name) {
+            return Ok(());
+        }
+
+        let reason = format!(
+            "its pool no longer has partition {name}, so only an operator can change its time or priority"
+        );
+        Err(Refusal::BadRun { run: run.name.to_string(), reason })
+    }
+
+    /// Returns whether the run `id` has the priority that its partition gives to a job that states none.
+    pub(in crate::state::apply) fn has_priority_of_partition(&self, id: RunId) -> bool {
+        self.settings(id).and_then(JobSettings::find_partition).is_some()
+            && self.find_rules_of(id).defaults.priority == self.run(id).map(|run| run.priority)
     }
 
     pub(in crate::state::apply) fn switch_partition(

@@ -53,6 +53,8 @@ impl SlurmJob {
             Ok(self
                 .fetch_reasons()?
                 .iter()
+                // It is no outage that a partition has only some of the machines.
+                .filter(|one| one.details["partition"].is_null() || one.details["leaves_none"] != false)
                 .filter_map(|one| one.details["reason"].as_str())
                 .map(str::to_owned)
                 .collect())

@@ -7,6 +7,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::access::{AccessRole, SERVER_USER, principal};
 use tidegate_scheduler::command::QuotaKey;
 use tidegate_scheduler::ids::{PoolId, RunId};
+use tidegate_scheduler::partition::RuleSelector;
 use tidegate_scheduler::run_quota::{QuotaHolder, RunQuotaKey};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
@@ -65,13 +66,19 @@ fn list_missing_rights(state: &State, id: RunId, run: &Run) -> Vec<String> {
     if !team.is_empty() && state.check_team(owner, workspace, Some(team)).is_err() {
         missing.push(format!("its owner may no longer submit runs for team {team}"));
     }
-    if let Some(partition) = state.settings(id).and_then(|settings| settings.find_partition())
+    if let Some(settings) = state.settings(id)
+        && let Some(partition) = settings.find_partition()
         && state.home_pool(id).is_none()
-        && !state
-            .find_pool_options(run.pool)
-            .is_some_and(|options| options.partitions.contains_key(partition))
     {
-        missing.push(format!("its pool no longer has partition {partition}"));
+        let options = state.pool_options(run.pool);
+        let class = settings.class.as_deref();
+        let selector =
+            RuleSelector { partition: Some(partition), class, team, user: principal::user_of(owner) };
+        if !options.partitions.contains_key(partition) {
+            missing.push(format!("its pool no longer has partition {partition}"));
+        } else if role < Some(AccessRole::Operator) && options.describe_denial("", selector).is_some() {
+            missing.push(format!("partition {partition} is no longer open to it"));
+        }
     }
     let Some(class) = state.settings(id).and_then(|settings| settings.class.as_ref()) else { return missing };
     let options = state.pool_options(run.pool);
