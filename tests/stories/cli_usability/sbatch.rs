@@ -268,8 +268,19 @@ fn defaults_that_differ_from_slurm_are_reported_and_can_be_switched_to_slurms() 
 
 #[test]
 fn slurms_names_select_the_teams_classes_and_bookings_of_a_converted_policy() -> Result<()> {
+    check_slurms_names("tidegate convert $EXAMPLES/cluster/* --into ../policy", "normal")
+}
+
+#[test]
+fn a_policy_that_an_earlier_release_has_converted_keeps_its_meaning() -> Result<()> {
+    let policy = concat!(env!("CARGO_MANIFEST_DIR"), "/stories/cli_usability/earlier_policy.yml");
+    check_slurms_names(&format!("mkdir ../policy; cp {policy} ../policy"), "short")
+}
+
+/// Uses the policy that `write_policy` leaves in `../policy`, under which a job of the partition `short` has `qos`.
+fn check_slurms_names(write_policy: &str, qos: &str) -> Result<()> {
     let cluster = TestCluster::up()?;
-    let lines = r#"tidegate convert $EXAMPLES/cluster/* --into ../policy; tidegate apply ../policy >&2
+    let lines = r#"tidegate apply ../policy >&2
         tidegate booking apply --name night --pool main --whole-pool --for-users ann --at now+2h --for 1h >&2
         export TIDEGATE_TOKEN=$(tidegate user token ann)
         list() { squeue -h -j $job -o '%a %P %q %v %r'; }
@@ -280,9 +291,11 @@ fn slurms_names_select_the_teams_classes_and_bookings_of_a_converted_policy() ->
         TIDEGATE_SLURM_DEFAULTS=1 sbatch -H -p main -A seg --wrap true > ../joined 2>&1
         job=$(awk 'NR == 1 { print $4 }' ../joined); list; test $job = $(awk 'END { print $NF }' ../joined)
         sacctmgr -nP show account vision format=GrpTRES; sshare -nPU -o Account"#;
-    let expected = "vision short short (null) JobHeldUser\nnlp main debug (null) JobHeldUser\n\
-                    nlp main normal night Reservation\ncode 1\nnlp main normal (null) JobHeldUser\ngres/gpu=6\nnlp\nvision\n";
-    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{EXAMPLES}\n{lines}"))?, expected);
+    let expected = format!(
+        "vision short {qos} (null) JobHeldUser\nnlp main debug (null) JobHeldUser\n\
+         nlp main normal night Reservation\ncode 1\nnlp main normal (null) JobHeldUser\ngres/gpu=6\nnlp\nvision\n"
+    );
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{EXAMPLES}\n{write_policy}\n{lines}"))?, expected);
     Ok(())
 }
 
