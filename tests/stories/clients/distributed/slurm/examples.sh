@@ -14,6 +14,7 @@ for name in "$@"; do
   fi
   for file in $(find . -name "$name[._]*" \( -name '*.out' -o -name '*.err' \) | sort); do
     echo "-- ${file##*/}" | sed -E 's/_[0-9]+/_ID/'
-    cat "$file"
+    # Open MPI prints this warning whenever its child starts a program before the parent has run again.
+    sed '/plm:rsh: Warning: setpgid/d' "$file"
   done
 done
