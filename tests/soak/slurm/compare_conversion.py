@@ -29,6 +29,8 @@ ACCOUNTS = ["nlp", "course"]
 USERS = ["ann", "ben"]
 QOS = ["normal", "long", "short"]
 MINUTES = [30, 120, 600, 2880]
+# No limit is below this, so it shows whether a job is accepted at all.
+SHORT = "--time=10"
 NVIDIA_SMI = '#!/bin/sh\n[ "$1" != -L ] || printf "GPU %s: Tesla T4\\n" 0 1\n'
 
 Runner = Callable[[str, list[str]], subprocess.CompletedProcess[str]]
@@ -99,13 +101,23 @@ def draw_association(rng: random.Random, chance: float) -> list[str]:
 
 def change_accounts(*words: str) -> None:
     done = run(["sacctmgr", "--immediate", *words])
-    assert done.returncode == 0 or "Nothing" in done.stdout + done.stderr, f"{words}: {done.stdout}{done.stderr}"
+    is_unchanged = words[0] != "add" and "Nothing" in done.stdout + done.stderr
+    assert done.returncode == 0 or is_unchanged, f"{words}: {done.stdout}{done.stderr}"
+
+
+def stop_controller() -> None:
+    check(["pkill", "--exact", "slurmctld"])
+    wait_for("the end of slurmctld", lambda: run(["pgrep", "--exact", "--runstates", "R,S,D", "slurmctld"]).returncode != 0)
+
+
+def start_controller() -> None:
+    check(["slurmctld", "-c", "-i"])
+    wait_for("slurmctld", lambda: run(["sinfo"]).returncode == 0)
 
 
 def configure_slurm(rng: random.Random, base: list[str], folder: Path) -> None:
     """Gives Slurm a new configuration, and writes the files of the guide into `folder`."""
-    run(["scontrol", "shutdown", "slurmctld"])
-    wait_for("the end of slurmctld", lambda: run(["pidof", "slurmctld"]).returncode != 0)
+    stop_controller()
     nodes = [
         f"NodeName={name} NodeAddr=127.0.0.1 Port={17001 + at} CPUs=2 RealMemory=1000 Gres=gpu:{kind}:2 Feature={feature}"
         for at, (name, (kind, feature)) in enumerate(MACHINES.items())
@@ -131,8 +143,7 @@ def configure_slurm(rng: random.Random, base: list[str], folder: Path) -> None:
         for account in accounts:
             change_accounts("add", "user", user, f"account={account}", *draw_association(rng, 0.25))
 
-    check(["slurmctld", "-c", "-i"])
-    wait_for("slurmctld", lambda: run(["sinfo"]).returncode == 0)
+    start_controller()
     cluster = check(["sacctmgr", "-nP", "list", "cluster", "format=cluster"]).split()[0]
     (folder / "slurm.conf").write_text(CONF.read_text())
     check(["sacctmgr", "dump", cluster, f"file={folder}/accounts.cfg"])
@@ -182,7 +193,8 @@ def ask(runner: Runner, questions: list[Question]) -> dict[Question, str]:
     """Returns for each question `rejected`, or the QOS and the time limit of the job."""
     ids = {}
     for question in questions:
-        sbatch = ["sbatch", "--parsable", "--hold", "--export=NONE", "--chdir=/tmp", *question.list_options(), "--wrap=true"]
+        # No machine is up, so no job starts. Slurm would not check a held job against the machines of its partition.
+        sbatch = ["sbatch", "--parsable", "--export=NONE", "--chdir=/tmp", *question.list_options(), "--wrap=true"]
         done = runner(question.user, sbatch)
         ids[question] = done.stdout.strip() if done.returncode == 0 else None
     listed = runner(USERS[0], ["squeue", "--noheader", "--format=%i %q %l"])
@@ -193,24 +205,35 @@ def ask(runner: Runner, questions: list[Question]) -> dict[Question, str]:
 
 
 def list_further_questions(rng: random.Random, answers: dict[Question, str]) -> list[Question]:
-    """Asks about the accepted jobs: whether each may be longer or larger, and on which machines it may run."""
+    """Asks about the accepted jobs: what time each gets by default, whether it may be longer or larger, and where it may run."""
     questions = []
     for asked in [question for question, answer in answers.items() if answer != "rejected"]:
-        variants = [(rng.choice([f"--time={rng.choice(MINUTES) + rng.randint(0, 1)}", "--gres=gpu:2"]),)]
+        variants = [(), rng.choice([(f"--time={rng.choice(MINUTES) + rng.randint(0, 1)}",), (SHORT, "--gres=gpu:2")])]
         if asked.account is None and asked.partition:
             wish = rng.choice([[], ["--gres=gpu:volta:1"], ["--gres=gpu:ampere:1"], ["--constraint=gpu"]])
-            variants += [(f"--nodelist={name}", *wish) for name in MACHINES]
+            variants += [(SHORT, f"--nodelist={name}", *wish) for name in MACHINES]
         questions += [Question(asked.user, asked.account, asked.partition, asked.qos, more) for more in variants]
     return questions
 
 
-def is_listed(question: Question, folder: Path) -> bool:
-    """Returns whether the list of losses has a line on the question's partition that accounts for such an answer."""
+def lacks_gpu_type(question: Question) -> bool:
+    """Returns whether Slurm lists the question's machine without its type of GPU.
+
+    Such a job can never run, but Slurm rejects it only once the machine has reported, which these never do.
+    """
+    found = re.search(r"--nodelist=(\S+) --gres=(gpu:\w+:)1", " ".join(question.more))
+    return found is not None and found[2] not in check(["scontrol", "--oneliner", "show", "node", found[1]])
+
+
+def is_listed(question: Question, of_slurm: str, folder: Path) -> bool:
+    """Returns whether the list of losses says that such a job, which has no --time and never started in Slurm, now does."""
+    if question.more or of_slurm != "rejected":
+        return False
     lines = (folder / "slurm.conf").read_text().splitlines()
     own = next(line for line in lines if line.startswith(f"PartitionName={question.partition or PARTITIONS[0]} "))
-    has_time = any(option.startswith("--time") for option in question.more)
-    defaults = [word for word in own.split() if word.startswith("DefaultTime=") and not has_time]
-    return any(f"`{word}`" in (folder / "policy/not-converted.txt").read_text() for word in defaults)
+    times = [f"`{word}`" for word in own.split() if word.startswith(("DefaultTime=", "MaxTime="))]
+    losses = (folder / "policy/not-converted.txt").read_text().splitlines()
+    return any("a job without --time" in loss and word in loss for loss in losses for word in times)
 
 
 def compare(program: str, seed: int, base: list[str]) -> tuple[int, int, int]:
@@ -220,15 +243,17 @@ def compare(program: str, seed: int, base: list[str]) -> tuple[int, int, int]:
         folder = Path(name)
         configure_slurm(rng, base, folder)
         choices = itertools.product(USERS, [None, *ACCOUNTS], PARTITIONS, [None, *QOS])
-        questions = [Question(*choice) for choice in choices] + [Question(user, None, None, None) for user in USERS]
+        questions = [Question(*choice, (SHORT,)) for choice in choices]
+        questions += [Question(user, None, None, None, (SHORT,)) for user in USERS]
         theirs = ask(run_on_slurm, questions)
         theirs |= ask(run_on_slurm, list_further_questions(rng, theirs))
+        theirs |= {question: "rejected" for question in theirs if lacks_gpu_type(question)}
         check(["scancel", "--state=PENDING"])
         with start_tidegate(program, folder) as run_on_tidegate:
             ours = ask(run_on_tidegate, list(theirs))
 
         different = [question for question in theirs if theirs[question] != ours[question]]
-        silent = [question for question in different if not is_listed(question, folder)]
+        silent = [question for question in different if not is_listed(question, theirs[question], folder)]
         accepted = sum(answer != "rejected" for answer in theirs.values())
         print(
             f"seed {seed}: {len(theirs)} questions, {accepted} accepted, {len(different)} differ, {len(silent)} in silence",
@@ -238,7 +263,9 @@ def compare(program: str, seed: int, base: list[str]) -> tuple[int, int, int]:
             print(f"  {question.user} {shlex.join(question.list_options())}: Slurm {theirs[question]}, Tidegate {ours[question]}")
         if silent:
             for file in ["slurm.conf", "accounts.cfg", "qos.txt"]:
-                print(*(line for line in (folder / file).read_text().splitlines() if re.search(r"^Part| - '|\|", line)), sep="\n")
+                print(
+                    *(line for line in (folder / file).read_text().splitlines() if re.search(r"^Part|^\w+ - '|\|", line)), sep="\n"
+                )
         return len(theirs), len(different), len(silent)
 
 
@@ -252,9 +279,10 @@ def main(program: str, first_seed: str = "1", count: str = "10") -> None:
     base = [line for line in CONF.read_text().splitlines() if not line.startswith(replaced)]
     base.append("AccountingStorageTRES=gres/gpu")
 
-    # The accounting learns of GPUs from the controller.
+    # The accounting learns of GPUs from the controller, and only when that starts.
+    stop_controller()
     CONF.write_text(CONF.read_text() + base[-1] + "\n")
-    run(["scontrol", "reconfigure"])
+    start_controller()
     wait_for("the accounting of GPUs", lambda: "gpu" in check(["sacctmgr", "-nP", "show", "tres"]))
 
     results = [compare(program, seed, base) for seed in range(int(first_seed), int(first_seed) + int(count))]

@@ -33,6 +33,9 @@ END
 munged --force --key-file /shared/munge.key
 if [ "$(hostname)" = w1 ]; then
   mkdir /var/lib/accounting
+  # Slurm adds users with stored procedures, which need the database's own tables.
+  { printf 'CREATE DATABASE mysql;\nUSE mysql;\n'; cat /usr/share/mysql/mysql_system_tables.sql; } |
+    mariadbd --no-defaults --user=root --datadir=/var/lib/accounting --innodb-log-file-size=16M --bootstrap > /var/log/mariadbd.log 2>&1
   setsid mariadbd --no-defaults --user=root --datadir=/var/lib/accounting --socket=/run/accounting.sock --bind-address=127.0.0.1 \
     --skip-grant-tables --innodb-log-file-size=16M > /var/log/mariadbd.log 2>&1 < /dev/null &
   (umask 077; cat > /etc/slurm/slurmdbd.conf) <<END

@@ -186,15 +186,19 @@ impl PartitionConversion<'_> {
         limits.write(keys, "limits");
 
         let associations = ["cluster", "account", "user"].into_iter().flat_map(|kind| self.site.list(kind));
-        let lowest = associations.map(SiteLimits::take).fold(SiteLimits::default(), SiteLimits::restrict);
+        let associations = Vec::from_iter(associations.map(SiteLimits::take));
+        let lowest = associations.iter().copied().fold(SiteLimits::default(), SiteLimits::restrict);
+        let longest_of_association = associations.iter().filter_map(|limits| limits.minutes).max();
         let mut shortest = limits.minutes;
+        let mut has_longer_limit = false;
         for name in &self.classes.names {
             let qos = self.site.find("qos", name);
             let has_flag = |flag| qos.is_some_and(|qos| qos.has_word("flags", flag));
             let of_class = qos.map(SiteLimits::take).unwrap_or_default();
             let first = if has_flag("overpartqos") { of_class.or(of_qos) } else { of_qos.or(of_class) };
             let mut in_slurm = first.restrict(own);
-            if has_flag("partitiontimelimit") && first.minutes.is_some() {
+            let is_lifted = has_flag("partitiontimelimit") && first.minutes.is_some();
+            if is_lifted {
                 in_slurm.minutes = first.minutes;
             } else if let Some(qos) = qos
                 && has_flag("partitiontimelimit")
@@ -212,10 +216,18 @@ impl PartitionConversion<'_> {
             if exceptions != SiteLimits::default() {
                 exceptions.write(&mut keys["class_limits"], name);
             }
+            has_longer_limit |=
+                own.minutes.is_some() && !is_lifted && first.minutes.or(longest_of_association) > own.minutes;
             shortest = shortest.into_iter().chain(in_slurm.minutes).chain(first.or(lowest).minutes).min();
         }
 
-        let Some(minutes) = self.partition.take_minutes("defaulttime") else { return };
+        let Some(minutes) = self.partition.take_minutes("defaulttime") else {
+            if has_longer_limit {
+                let text = "a job without --time gets this limit, where Slurm gave it a longer MaxWall and never started it";
+                self.partition.remark("maxtime", Consequence::Limits, text);
+            }
+            return;
+        };
         keys["defaults"]["time"] = format_minutes(minutes.min(limits.minutes.unwrap_or(minutes)));
         if shortest.is_some_and(|shortest| shortest < minutes) {
             let text = "a job without --time whose limit is shorter than this gets that limit, where Slurm never started it";

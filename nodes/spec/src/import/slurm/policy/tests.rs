@@ -159,6 +159,17 @@ fn limits_keep_the_precedence_that_they_have_in_slurm() {
 }
 
 #[test]
+fn a_limit_that_kept_plain_jobs_from_starting_is_listed() {
+    let dump = "Cluster - 'lab':MaxWallDurationPerJob=1440\n";
+    for (times, is_listed) in
+        [("MaxTime=60", true), ("MaxTime=2-0", false), ("MaxTime=60 DefaultTime=20", false)]
+    {
+        let policy = convert(&[("conf", &format!("PartitionName=a Default=YES {times}\n")), ("dump", dump)]);
+        assert_eq!(policy.losses.iter().any(|line| line.contains("a longer MaxWall")), is_listed, "{times}");
+    }
+}
+
+#[test]
 fn a_machine_keeps_its_type_its_features_and_its_choice_of_gpus() {
     let text = "NodeName=n[1-2] Gres=gpu:volta:2 Feature=gpu\nPartitionName=a Nodes=ALL\n";
     let policy = convert(&[("conf", text), ("gres", "NodeName=n2 Name=gpu File=/dev/nvidia[2-3]\n")]);
