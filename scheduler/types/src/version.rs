@@ -351,6 +351,9 @@ pub const DEVICE_GUARANTEES: u32 = 7;
 /// its run time counts for the yields of its home pool.
 pub const LASTING_GUEST_RECORDS: u32 = 7;
 
+/// The first machine version in which a month keeps its spending if a clock that was set back runs into it again.
+pub const RESUMED_MONTHS: u32 = 7;
+
 /// The first machine version in which a pool has partitions and rules for teams, and a quota has exceptions.
 pub const PARTITIONS: u32 = 7;
 

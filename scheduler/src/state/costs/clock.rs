@@ -131,9 +131,24 @@ impl State {
                 self.shorten_outages(now, wall);
             }
             self.recount_meters(wall);
+        } else if self.returns_to_billed_month(wall) {
+            self.wall = wall;
+            self.bill_all();
+            self.recount_meters(wall);
         }
         self.now = self.now.max(now);
         self.wall = wall;
+    }
+
+    /// Returns whether a month begins by `wall` that has costs already, because the clock was set back out of it. The meters
+    /// would start it from zero.
+    fn returns_to_billed_month(&self, wall: WallMicros) -> bool {
+        let Some((last_day, _)) = self.rentals.ledger.days.last_key_value() else { return false };
+        if self.version < version::RESUMED_MONTHS || *last_day <= self.wall {
+            return false;
+        }
+        let (month, _) = Period::Month.around(wall);
+        self.wall < month && month <= *last_day
     }
 
     /// Bills all VMs for a period of `span` without a leader, which has just ended.

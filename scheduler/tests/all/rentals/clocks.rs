@@ -1,6 +1,7 @@
 //! What is billed when the leader's wall clock is wrong, or no controller runs.
 
 use super::*;
+use tidegate_scheduler::allowance::Period;
 
 const SECOND: u64 = 1_000_000;
 const DAY: u64 = 24 * 3600 * SECOND;
@@ -34,6 +35,21 @@ fn a_vm_is_billed_correctly_if_it_ends_while_the_clock_is_ahead() {
         cluster.step(Input::Wake);
         assert_eq!(billed(&cluster), [7, 7], "{days} days ahead");
     }
+}
+
+#[test]
+fn a_month_keeps_its_spending_if_a_clock_that_was_set_back_runs_into_it_again() {
+    let mut cluster = with_vm_of_seven_seconds();
+    let (_, next_month) = Period::Month.around(cluster.moment.wall);
+    for (wall, seconds) in [(next_month.0 + DAY, 5), (next_month.0 - SECOND, 3)] {
+        cluster.moment.wall.0 = wall;
+        cluster.step(Input::Wake);
+        cluster.moment.elapsed.0 += seconds * 1000;
+        cluster.moment.wall.0 += seconds * SECOND;
+    }
+
+    cluster.submit(run("next", 1, Need::WholeNode));
+    assert_eq!(billed(&cluster), [7 + 5 + 3, 5 + 2]);
 }
 
 #[test]
