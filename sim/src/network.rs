@@ -147,6 +147,11 @@ impl SimulatedNetwork {
         block.is_none() && !self.silenced.contains(&from) && !self.unreachable.contains(&to)
     }
 
+    /// Returns whether a fault cuts the path between two hosts in either direction. The fault does not count as effective.
+    pub fn is_cut(&self, one: SimulatedHost, other: SimulatedHost) -> bool {
+        self.blocks.stop(one, other).or(self.blocks.stop(other, one)).is_some()
+    }
+
     fn draw_arrival(&mut self, now: Micros, from: SimulatedHost, to: SimulatedHost) -> Micros {
         let Quality { delay_min, delay_mean, .. } = self.quality;
         let mut delay = delay_min.0 + self.random.exponential(delay_mean.0);

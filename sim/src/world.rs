@@ -224,7 +224,8 @@ impl SimulatedWorld {
         // A leader stays in office for a while even if a majority's disks hang, so it counts as steady only while all
         // disks can write.
         let can_write = self.healed || self.controllers.values().all(SimulatedController::can_write);
-        self.steady = leader.filter(|_| can_write).map(|(id, life)| match self.steady {
+        let leader = leader.filter(|(id, _)| can_write && self.reaches_majority(*id));
+        self.steady = leader.map(|(id, life)| match self.steady {
             Some((known, lived, since)) if (known, lived) == (id, life) => (id, life, since),
             _ => (id, life, now),
         });
@@ -235,6 +236,16 @@ impl SimulatedWorld {
         if now.since(since) > STEADY {
             self.problems.extend(missing);
         }
+    }
+
+    /// Returns whether `leader` can exchange messages with a majority of the voters. If it cannot, it commits nothing, but
+    /// delayed copies of old responses can still keep it in office.
+    fn reaches_majority(&self, leader: u64) -> bool {
+        let is_reached = |voter: &&u64| {
+            **voter == leader
+                || !self.network.is_cut(SimulatedHost::Controller(leader), SimulatedHost::Controller(**voter))
+        };
+        2 * self.members.voters.iter().filter(is_reached).count() > self.members.voters.len()
     }
 
     /// Scans for work that the leader could do. Returns a description of work that it has left undone for too long, if
