@@ -162,7 +162,7 @@ impl<'a> Challenger<'a> {
 
     /// Returns how far the challenger may take another team below its guarantee, as a last resort.
     pub(super) fn find_max_overshoot(&self) -> Overshoot {
-        if self.is_owner { Overshoot::ByOneVictim } else { Overshoot::Forbidden }
+        if self.is_owner && !self.exceeds_share() { Overshoot::ByOneVictim } else { Overshoot::Forbidden }
     }
 
     /// Returns the size of the run, in millionths of a node.

@@ -130,7 +130,7 @@ impl<'a> StopProblem<'a> {
         // An owner takes another team below its guarantee only if what that team borrows is not enough.
         let seeds = solver.list_seeds()?;
         let result = solver.search(&seeds, Overshoot::Forbidden);
-        if result.is_err() && self.challenger.is_owner {
+        if result.is_err() && self.challenger.find_max_overshoot() == Overshoot::ByOneVictim {
             return solver.search(&seeds, Overshoot::ByOneVictim);
         }
         result

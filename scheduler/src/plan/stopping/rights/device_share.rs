@@ -19,6 +19,21 @@ impl Challenger<'_> {
             && unit.list_attempts().any(|member| self.reclaims_share_beside(member))
     }
 
+    /// Returns whether the challenger needs more than the share of its GPUs on some node. Any owner could preempt it there,
+    /// so it must not leave a team below its guarantee, or the two would stop each other in turn.
+    pub(super) fn exceeds_share(&self) -> bool {
+        let PoolInPass { input, id, pool, .. } = self.view;
+        let exceeds_on = |size: &Resources| {
+            let each = self.demand.need.on(size);
+            each.gpu_milli > 0 && size.fits(&each) && !is_within_device_share(&each, size)
+        };
+        input.state.guarantees_devices(id)
+            && match &pool.sizes {
+                Some(sizes) => sizes.keys().any(exceeds_on),
+                None => exceeds_on(pool.capacity()),
+            }
+    }
+
     fn reclaims_share_beside(&self, other: &Attempt) -> bool {
         let PoolInPass { input, pool, .. } = self.view;
         let state = input.state;
