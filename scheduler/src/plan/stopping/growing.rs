@@ -18,6 +18,11 @@ impl StopStage<'_> {
     /// Restarts the elastic run for which placement has found free capacity, if there is one.
     pub(super) fn grow_into_free_capacity(&self) -> Option<Rearrangement> {
         let id = self.unplaced.growing?;
+
+        // An owner whose attempts are stopping will withhold their GPUs again, which placement does not foresee.
+        if self.quota.may_withhold() && self.to_scenario().find_stops_end().is_some() {
+            return None;
+        }
         let unit = must_exist(StopUnit::find_gang(self.view.input.state, id))?;
 
         // Where teams have guarantees, the members above the minimum may be the team's own too.

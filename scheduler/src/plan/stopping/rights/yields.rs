@@ -19,6 +19,13 @@ impl Challenger<'_> {
         let PoolInPass { input, pool, .. } = self.view;
         let quota = self.unused_quota.get_or_init(|| {
             let mut quota = input.state.copy_quota_for_plan(input.moment());
+
+            // A GPU that is out of service counts as such only once its attempt has ended.
+            if quota.may_withhold() {
+                for (_, attempt) in input.state.attempts() {
+                    input.state.refund_attempt(&mut quota, attempt, input.moment());
+                }
+            }
             quota.clear_use(input.moment());
             quota
         });
