@@ -130,7 +130,10 @@ impl<'q> PoolPlacement<'_, 'q> {
         if self.pool.settings.order == QueueOrder::Strict {
             return None;
         }
-        let first = self.timeline.reservations().iter().find(|first| first.kind == ReservationKind::Queue)?;
+
+        // A run that has quota only within its booking has no reservation in the pool's queue.
+        let find_first = |kind| self.timeline.reservations().iter().find(|first| first.kind == kind);
+        let first = find_first(ReservationKind::Queue).or_else(|| find_first(ReservationKind::Booked))?;
         if first.future_nodes > 0 && state.has_failed(self.pool) {
             return None;
         }

@@ -3,9 +3,10 @@
 use super::PoolPlacement;
 use crate::command::Place;
 use crate::command::PlanCommand;
+use crate::demand::Demand;
 use crate::ids::{Fence, NodeId, RunId, Slot};
 use crate::plan::assertions::must_exist;
-use crate::plan::pass::{Plan, ReservedNodes};
+use crate::plan::pass::{Plan, PlanInput, ReservedNodes};
 use crate::plan::placement::claims::{LiveClaim, list_claims};
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::scenario::PoolScenario;
@@ -143,6 +144,35 @@ impl PoolPlacement<'_, '_> {
         list_claims(state, self.id).iter().any(|other| {
             other.stored.is_restart && other.stored.since == own.since && other.run.startable() == 0
         })
+    }
+
+    /// Returns whether a holder's run waits for stops that are under way, because its start would make them futile.
+    ///
+    /// Having recalled booked resources, it could otherwise start outside them, be preempted there, and recall them again.
+    /// Within its booking it needs no quota, but would use up what a claim of its team waits for.
+    pub(super) fn is_holder_waiting_for_claim(&self, id: RunId, demand: &Demand) -> bool {
+        let PlanInput { state, now, wall, .. } = *self.input;
+        if !self.timeline.is_holder(state, id, now) {
+            return false;
+        }
+
+        let is_booked = |claim: &LiveClaim<'_>| {
+            let mut places = claim.stored.places.iter();
+            places.all(|place| state.is_within_booking(claim.id, place.node, place.devices, wall))
+        };
+        let is_at_limit =
+            || self.unplaced.constraints.as_ref().is_some_and(|pool| pool.count_allowed(id, demand) == 0);
+        let is_awaited = |claim: &LiveClaim<'_>| {
+            if claim.id == id {
+                self.holder_turn.is_none() && is_booked(claim) && claim.run.startable() <= demand.members
+            } else {
+                state.charged_team(claim.id) == state.charged_team(id) && !is_booked(claim) && is_at_limit()
+            }
+        };
+
+        // An attempt that outlasts its grace period may never end.
+        let is_overdue = |(_, attempt): (Fence, &Attempt)| attempt.stopping.is_some() && attempt.until < now;
+        list_claims(state, self.id).iter().any(is_awaited) && !state.attempts().any(is_overdue)
     }
 
     /// Reserves the places and the quota of a claim. Returns `None` if the attempts that are stopping free too little.

@@ -209,8 +209,10 @@ impl<'q> PoolPlacement<'_, 'q> {
         // them.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
         let is_gathering = self.is_gathering(run, plan);
-        let must_wait =
-            is_gathering || self.has_larger_claim(run, &demand) || self.is_waiting_for_restart(run);
+        let must_wait = is_gathering
+            || self.has_larger_claim(run, &demand)
+            || self.is_waiting_for_restart(run)
+            || self.is_holder_waiting_for_claim(run, &demand);
         let result =
             if must_wait { PlaceResult::Blocked(0) } else { self.place_elements(run, &mut group, max, plan) };
 
