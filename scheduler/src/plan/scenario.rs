@@ -276,7 +276,7 @@ impl<'a> PoolScenario<'a> {
             return self.timeline.find_lasting_window(view, node);
         }
 
-        let holds = self.list_holds(node, run);
+        let mut holds = self.list_holds(node, run);
         if self.is_present() && leaving.is_empty() {
             return self.timeline.find_free(view, node, &holds, time);
         }
@@ -297,6 +297,24 @@ impl<'a> PoolScenario<'a> {
                 self.timeline.find_end(attempt, now).max(self.at.after(Millis(1)))
             }
         };
+
+        // What an attempt has lent does not become free when it ends, but passes to its borrower.
+        for (fence, attempt) in view.input.state.attempts_on(node) {
+            let is_gone = |lender: &Fence| {
+                view.input.state.attempt(*lender).is_some_and(|other| find_end(*lender, other) <= now)
+            };
+            if let Some(loan) = &attempt.loan
+                && loan.waiting.iter().any(is_gone)
+            {
+                let borrowed = NodeAmount::from_placement(&loan.resources, loan.devices)
+                    .saturating_sub(&NodeAmount::from_placement(&attempt.resources, attempt.devices));
+                let to = find_end(fence, attempt);
+                if to > now {
+                    holds.push(Hold { from: now, to, amount: Some(borrowed) });
+                }
+            }
+        }
+
         let timeline = self.timeline.build_node(view, node, &find_end)?;
         Some(timeline.find_window(&holds, self.at, self.at.after(time)))
     }

@@ -84,7 +84,7 @@ impl NodeAmount {
         self
     }
 
-    fn saturating_sub(mut self, other: &NodeAmount) -> NodeAmount {
+    pub(crate) fn saturating_sub(mut self, other: &NodeAmount) -> NodeAmount {
         self.cpu = self.cpu.saturating_sub(other.cpu);
         self.memory_mib = self.memory_mib.saturating_sub(other.memory_mib);
         for (own, other) in self.gpus.iter_mut().zip(other.gpus) {
