@@ -86,7 +86,7 @@ pub(crate) fn plan_ahead(
         started: Vec::new(),
         growth: Growth::of(input),
     };
-    prepare_pass(input, index, &mut pass.plan);
+    prepare_pass(input, index, &mut pass.growth, &mut pass.plan);
 
     let arrivals = moves::fallback::list_arrivals(input, index);
     let pools = order_pools(input, dirty, &arrivals);
@@ -122,13 +122,14 @@ impl PlanningPass<'_> {
         let plan = &mut self.plan;
         let growth = &mut self.growth;
 
-        // A run that has moved is charged but holds no GPUs yet, which would hide what its team does not lend.
-        if !growth.moved.is_empty() && growth.quota.may_withhold() {
+        // A pool is also marked as changed when it is deleted.
+        let Some(pool) = input.state.pool(id) else { return };
+
+        // A run that has moved is charged but holds no GPUs yet, which would hide their model, and what its team does not lend.
+        if (!growth.moved.is_empty() && growth.quota.may_withhold()) || growth.is_model_quota_unknown(pool) {
             plan.unfinished.insert(id);
             return;
         }
-        // A pool is also marked as changed when it is deleted.
-        let Some(pool) = input.state.pool(id) else { return };
 
         // Deadlines and bookings hold even while the cluster is drained, but nothing starts then.
         stopping::drain_deadlines::vacate(input, index.pool_nodes(id), plan);
@@ -151,6 +152,7 @@ impl PlanningPass<'_> {
         // Start what fits, and move the rest to fallbacks if the pool can get no nodes for it.
         let open = growth.nodes(id, pool);
         let taken_before = self.taken.len();
+        let first_command = plan.commands.len();
         let mut unplaced = Unplaced::default();
         if let Some(queue) = queue
             && !pool.deleting
@@ -161,7 +163,8 @@ impl PlanningPass<'_> {
             let new_nodes = u32::try_from(open).unwrap_or(u32::MAX);
             let queued =
                 QueuedPool { id, pool, queue, growth: new_nodes, constraints, bookings: bookings.clone() };
-            unplaced = PoolPlacement::new(input, queued, nodes, &mut self.taken, limit).place(elastic, plan);
+            let placement = PoolPlacement::new(input, queued, nodes, &mut self.taken, limit);
+            unplaced = placement.place(elastic, &switchable, plan);
             unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(&id));
 
             unplaced.hand_over_quota(input, pool, &mut growth.quota, plan);
@@ -180,7 +183,7 @@ impl PlanningPass<'_> {
             let stage = StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota, arrivals };
             stage.decide(plan).pass_on(pool, &mut unplaced, growth);
         }
-        moves::partitions::switch_partition(view, &switchable, &unplaced, plan);
+        moves::partitions::switch_partition(view, &switchable, &unplaced, first_command, plan);
         queue::overruns::record_overrun(view, plan);
 
         let scaled = ScaledPool { id, pool, nodes, growth: open };
@@ -217,10 +220,10 @@ fn order_pools(input: &PlanInput<'_>, dirty: &BTreeSet<PoolId>, arrivals: &[RunI
 }
 
 /// Makes the decisions that do not depend on any pool's queue.
-fn prepare_pass(input: &PlanInput<'_>, index: &Index, plan: &mut Plan) {
+fn prepare_pass(input: &PlanInput<'_>, index: &Index, growth: &mut Growth<'_>, plan: &mut Plan) {
     quota::over_quota::shed(input, plan);
     quota::over_quota::enforce_caps(input, index, plan);
     quota::over_quota::shed_unpaid(input, index, plan);
     placement::claims::release_unused(input, plan);
-    queue::deferred::begin_due_runs(input, plan);
+    queue::deferred::begin_due_runs(input, growth, plan);
 }

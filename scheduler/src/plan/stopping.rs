@@ -18,6 +18,7 @@ pub(super) mod victims;
 pub(super) mod yielding;
 
 use super::moves::fallback::list_charges;
+use super::moves::partitions::is_visiting;
 use super::pass::Plan;
 use super::placement::eligibility::Eligibility;
 use super::placement::timeline::PoolInPass;
@@ -95,9 +96,15 @@ impl StopStage<'_> {
     pub(super) fn decide(&self, plan: &mut Plan) -> StopEffects {
         let mut effects = StopEffects::default();
 
-        // The rights of holders follow the stored GPUs of their bookings, and storing them causes another pass.
-        let is_assignment = |command: &PlanCommand| matches!(command, PlanCommand::AssignBooking { pool, .. } if *pool == self.view.id);
-        if plan.commands.iter().any(is_assignment) {
+        // The rights of holders follow the stored GPUs of their bookings, and a deferred run may outrank all that wait now.
+        // Either command causes another pass.
+        let is_here = |id: &RunId| self.view.input.state.run(*id).is_some_and(|run| run.pool == self.view.id);
+        let changes_rights = |command: &PlanCommand| match command {
+            PlanCommand::AssignBooking { pool, .. } => *pool == self.view.id,
+            PlanCommand::Begin { runs } => runs.iter().any(is_here),
+            _ => false,
+        };
+        if plan.commands.iter().any(changes_rights) {
             return effects;
         }
 
@@ -169,6 +176,7 @@ impl StopStage<'_> {
             let is_open = |id| {
                 !progress.served.contains(&id)
                     && (scope == ChallengeScope::OwnBookings || state.claim(id).is_none())
+                    && !is_visiting(state, id)
             };
 
             for group in supply.list_challengers(&progress.base, queue, round, &is_open, plan) {

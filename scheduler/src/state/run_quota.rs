@@ -118,6 +118,11 @@ impl RunQuotas {
         self.list_meters(pool).any(Meter::has_owners)
     }
 
+    /// Returns whether a quota counts the GPUs of one model in `pool`.
+    pub(crate) fn limits_models(&self, pool: &PoolSettings) -> bool {
+        self.list_meters(pool).any(|meter| matches!(meter.scope().unit, QuotaUnit::GpusOfModel(_)))
+    }
+
     /// Lists the meters that count runs of `pool`.
     pub(crate) fn list_meters<'a>(&'a self, pool: &'a PoolSettings) -> impl Iterator<Item = &'a Meter> {
         self.meters.iter().map(|meter| &**meter).filter(move |meter| meter.scope().covers(pool))

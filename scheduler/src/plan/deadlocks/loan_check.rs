@@ -1,7 +1,8 @@
 //! Chooses a loan under the rules of every other start.
 //!
 //! Only the lent resources go to a child ahead of the queue. What it takes from the free capacity of the node has to
-//! [fit](crate::plan::fit) beside the pool's reservations, claims and bookings, and the CPUs that are kept for GPUs.
+//! [fit](crate::plan::fit) beside the pool's reservations, claims and bookings, the quota that is kept for waiting runs, and
+//! the CPUs that are kept for GPUs.
 
 use crate::command::{ClientCommand, Command, Entry, LoanOffer, Place};
 use crate::demand::Demand;
@@ -11,6 +12,7 @@ use crate::mutants::{self, Mutant};
 use crate::plan::bookings::list_planned;
 use crate::plan::pass::{DrainMode, Plan, PlanInput};
 use crate::plan::placement::constraints::PoolConstraints;
+use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::node_timeline::NodeAmount;
 use crate::plan::placement::place::{PoolPlacement, QueuedPool};
 use crate::plan::placement::running_limit::RunningLimits;
@@ -67,21 +69,27 @@ pub(crate) fn choose_loan(
         constraints: PoolConstraints::find(input, id, &growth.quota),
         bookings: list_planned(input, id),
     };
-    let unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&[], &mut plan);
+    let placement = PoolPlacement::new(input, queued, nodes, &mut taken, limit);
+    let unplaced = placement.place(&[], &BTreeSet::from([attempt.slot.run]), &mut plan);
 
     // A pass that ends early has no reservations yet. The lender asks again within a second.
     if plan.unfinished.contains(&id) {
         return None;
     }
 
-    // The lenders lend their quota too, which `apply` checks.
     let view = PoolInPass { input, id, pool, nodes };
-    let base = PoolScenario::new(view, &unplaced.timeline, input.silent, unplaced.constraints.as_ref());
-    let base = base.ignore_quota();
-
     for offer in offers {
-        let mut scenario = base.clone();
-        scenario.overridden = list_dependent_reservations(&base, &offer);
+        // The child may take the quota of a run that waits for one of its ancestors, or whose start is unknown and might.
+        let ancestors = list_ancestors_attempts(state, offer.child);
+        let ends =
+            Vec::from_iter(ancestors.map(|(_, attempt)| unplaced.timeline.find_end(attempt, input.now)));
+        let mut constraints = unplaced.constraints.clone();
+        if let Some(constraints) = &mut constraints {
+            constraints.retain_promises(|promise| promise.from > input.now && !ends.contains(&promise.from));
+        }
+
+        let mut scenario = PoolScenario::new(view, &unplaced.timeline, input.silent, constraints.as_ref());
+        scenario.overridden = list_dependent_reservations(&scenario, &offer);
 
         let mut commands = vec![ClientCommand::Lend(Box::new(offer.clone()))];
         if state.version() >= version::SPARING_LOANS {
@@ -125,12 +133,24 @@ fn is_allowed(mut scenario: PoolScenario<'_>, command: &ClientCommand) -> bool {
 
         let demand = Demand { need: Need::Part(borrower.resources), ..run.demand() };
         let places = [Place { node: borrower.node, devices: borrower.devices }];
-        if !scenario.fits_at(borrower.slot.run, &demand, &places) {
+
+        // The lenders lend their places among the running runs, which `apply` checks.
+        let who = Eligibility::new(borrower.slot.run, &demand).for_further_members();
+        if !scenario.has_quota_at(&who, &demand, &places)
+            || !scenario.clone().ignore_quota().fits_at(borrower.slot.run, &demand, &places)
+        {
             return false;
         }
         scenario.start(borrower.slot.run, demand.need, &places);
     }
     !borrowers.is_empty()
+}
+
+fn list_ancestors_attempts(state: &State, child: RunId) -> impl Iterator<Item = (Fence, &Attempt)> {
+    let ancestors = state.trees().ancestors(child).filter_map(|id| state.run(id));
+    ancestors
+        .flat_map(|run| run.elements.placed())
+        .filter_map(|(_, fence)| Some((fence, state.attempt(fence)?)))
 }
 
 /// Lists the positions of the reservations that wait for an ancestor of the child in `offer`. The child may delay those,
@@ -140,14 +160,12 @@ fn list_dependent_reservations(scenario: &PoolScenario<'_>, offer: &LoanOffer) -
     let state = input.state;
     let timeline = scenario.timeline;
 
-    let ancestors = state.trees().ancestors(offer.child).filter_map(|id| state.run(id));
-    let mut waiting =
-        BTreeSet::from_iter(ancestors.flat_map(|run| run.elements.placed()).map(|(_, fence)| fence));
-    let of_ancestors = Vec::from_iter(waiting.iter().filter_map(|fence| state.attempt(*fence)));
+    let of_ancestors = Vec::from_iter(list_ancestors_attempts(state, offer.child));
+    let mut waiting = BTreeSet::from_iter(of_ancestors.iter().map(|(fence, _)| *fence));
     waiting.extend(&offer.waiting);
 
     let mut dependent = BTreeSet::new();
-    for attempt in of_ancestors {
+    for (_, attempt) in of_ancestors {
         // A reservation that begins when the attempt ends waits for its resources or its quota.
         let end = timeline.find_end(attempt, input.now);
         for (position, reservation) in timeline.reservations().iter().enumerate() {

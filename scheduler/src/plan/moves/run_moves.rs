@@ -142,6 +142,11 @@ pub(super) fn find_obstacle(
         return Some(MoveObstacle::Limits);
     }
 
+    // Only the next pass knows what the decisions so far leave.
+    if growth.unsettled.contains(&to) || growth.is_model_quota_unknown(pool) {
+        return Some(MoveObstacle::Full);
+    }
+
     // The run can start on idle or new nodes, or else on free capacity. The latter may be booked for it and need no quota.
     let has_quota = has_quota_in(input, (&demand, id), to, growth);
     if has_quota && has_spare_nodes(input, (&demand, id), (to, pool), pools, growth) {

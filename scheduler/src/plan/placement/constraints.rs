@@ -14,14 +14,15 @@ use crate::ids::{NodeId, PoolId, RunId};
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::PlanInput;
+use crate::plan::placement::reservation::PlannedStart;
 use crate::plan::scaling::node_count::{count_fits_on, elements_on};
+use crate::plan::scenario::{FutureScenario, PoolScenario};
 use crate::policy::Backfill;
 use crate::resources::{Need, Resources};
-use crate::run_quota::QuotaUnit;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, QuotaSubject, RunQuotas};
-use crate::state::runs::Attempt;
+use crate::state::runs::{Attempt, Run};
 use crate::time::Millis;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,6 +72,37 @@ pub(crate) struct QuotaPromise<'a> {
     pub(crate) is_first: bool,
 }
 
+impl<'a> QuotaPromise<'a> {
+    /// Returns the promise that keeps the quota for the `start` of a run against all later runs. Without a start, it keeps
+    /// the quota from now on.
+    pub(crate) fn draft(
+        state: &'a State,
+        present: PoolScenario<'_>,
+        (id, run): (RunId, &Run),
+        start: Option<&PlannedStart>,
+    ) -> QuotaPromise<'a> {
+        let PoolScenario { view, timeline, .. } = present;
+        let from = start.map_or(view.input.now, |start| start.at);
+        let places = start.map_or(&[][..], |start| &start.places);
+
+        // A start within the run's own booking needs no quota.
+        let is_own =
+            |place: &Place| place.devices.is_subset(timeline.find_own_gpus(state, place.node, id, from));
+        let holdings = if start.is_some() && timeline.is_holder(state, id, from) && places.iter().all(is_own)
+        {
+            Vec::new()
+        } else if places.is_empty() {
+            vec![state.find_holding(id, view.pool, run.need, run.demand().members, None)]
+        } else {
+            state.list_holdings_at(id, view.pool, run.need, places)
+        };
+
+        let mut future = FutureScenario::new(present);
+        future.advance_to(from);
+        QuotaPromise { run: id, holdings, from, ledger: future.scenario.quota, is_first: true }
+    }
+}
+
 impl<'a> PoolConstraints<'a> {
     /// Returns the constraints of a pool, or `None` if it has none. `quota` is the ledger of the pass.
     pub(crate) fn find(
@@ -89,9 +121,7 @@ impl<'a> PoolConstraints<'a> {
             return None;
         }
 
-        let mut units = quota.list_meters(&pool.settings).map(|meter| &meter.scope().unit);
-        let has_models =
-            state.machines().has_pool(id) && units.any(|unit| matches!(unit, QuotaUnit::GpusOfModel(_)));
+        let has_models = state.machines().has_pool(id) && quota.limits_models(&pool.settings);
         Some(PoolConstraints {
             input,
             id,
@@ -125,6 +155,11 @@ impl<'a> PoolConstraints<'a> {
 
     pub(crate) fn add_promise(&mut self, promise: QuotaPromise<'a>) {
         self.promises.push(promise);
+    }
+
+    /// Keeps only the promises that `selects` accepts.
+    pub(crate) fn retain_promises(&mut self, selects: impl Fn(&QuotaPromise<'a>) -> bool) {
+        self.promises.retain(selects);
     }
 
     /// Returns whether `run` can hold `holdings` for `time`, without taking the quota that is kept for an earlier

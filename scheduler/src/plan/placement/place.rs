@@ -230,8 +230,14 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         without
     }
 
-    /// Places what fits, and returns the rest. `elastic` has the pool's running elastic runs.
-    pub(crate) fn place(mut self, elastic: &[RunId], plan: &mut Plan) -> Unplaced<'q> {
+    /// Places what fits, and returns the rest. `elastic` has the pool's running elastic runs. `latecomers` may get what
+    /// the queue leaves over afterwards, so the quota of the runs that they could delay is kept too.
+    pub(crate) fn place(
+        mut self,
+        elastic: &[RunId],
+        latecomers: &BTreeSet<RunId>,
+        plan: &mut Plan,
+    ) -> Unplaced<'q> {
         self.unplaced.excluded.extend(&plan.over_quota);
         let state = self.input.state;
         let first_command = plan.commands.len();
@@ -258,6 +264,9 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
 
         self.pin_imminent_run(plan);
         self.plan_growth(elastic, plan);
+        for &run in latecomers {
+            self.keep_quota_ahead_of(run);
+        }
         Unplaced { timeline: self.timeline, ..self.unplaced }
     }
 

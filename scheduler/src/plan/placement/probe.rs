@@ -1,10 +1,10 @@
 //! Checks whether a waiting run would start immediately in another pool, without placing anything.
 
 use super::claims::list_claims;
-use super::constraints::PoolConstraints;
+use super::constraints::{PoolConstraints, QuotaPromise};
 use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
-use super::reservation::{ReservationRequest, StartSearch};
+use super::reservation::{PlannedStart, ReservationRequest, StartSearch};
 use super::timeline::ReservationKind;
 use super::timeline::{PoolInPass, PoolTimeline};
 use crate::demand::Demand;
@@ -19,6 +19,7 @@ use crate::plan::scaling::pool_growth::PoolsView;
 use crate::plan::scenario::PoolScenario;
 use crate::policy::{Backfill, Topology};
 use crate::state::run_quota::RunQuotas;
+use crate::time::Millis;
 use std::collections::BTreeSet;
 
 /// The maximum number of demands in a pool's own queue for which a probe tries to make reservations.
@@ -211,9 +212,24 @@ impl Probe<'_> {
                 scenario: None,
             };
             if let Some(start) = StartSearch::new(&self.timeline, view, request).find_start(is_overdue) {
+                self.keep_quota(run, &start);
                 self.timeline.reserve(view, demand, &start, ReservationKind::Queue, is_owner);
             }
         }
         Some(())
+    }
+
+    /// Keeps the quota that the run `id` needs for its reserved `start`.
+    fn keep_quota(&mut self, id: RunId, start: &PlannedStart) {
+        let state = self.view.input.state;
+        if self.constraints.is_none() || start.at == Millis::NEVER {
+            return;
+        }
+        let Some(run) = must_exist(state.run(id)) else { return };
+
+        let promise = QuotaPromise::draft(state, self.to_scenario(), (id, run), Some(start));
+        if let Some(constraints) = &mut self.constraints {
+            constraints.add_promise(promise);
+        }
     }
 }

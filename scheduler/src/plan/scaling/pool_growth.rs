@@ -13,7 +13,7 @@ use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::scenario::PoolScenario;
 use crate::state::pools::Pool;
 use crate::state::run_quota::RunQuotas;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of further nodes that each pool can get, computed lazily the first time that a pool is queried.
 pub(crate) struct Growth<'a> {
@@ -21,6 +21,9 @@ pub(crate) struct Growth<'a> {
     limits: BTreeMap<PoolId, GrowthLimit>,
     /// The moves that this pass has decided.
     pub(crate) moved: Vec<(RunId, PoolId)>,
+    /// The pools in which this pass has made claims or queued deferred runs. Only the next pass knows what those leave to runs
+    /// from other pools.
+    pub(crate) unsettled: BTreeSet<PoolId>,
     /// The ledger of run quotas, with the starts and moves that this pass has decided.
     pub(crate) quota: RunQuotas,
     /// The runs that earlier passes have just moved, and that will need their quota in their new pools.
@@ -42,6 +45,7 @@ impl<'a> Growth<'a> {
             input,
             limits: BTreeMap::new(),
             moved: Vec::new(),
+            unsettled: BTreeSet::new(),
             arrivals: Vec::new(),
             quota: input.state.copy_quota_for_plan(input.moment()),
         }
@@ -51,12 +55,20 @@ impl<'a> Growth<'a> {
     pub(crate) fn charge_claim(&mut self, id: RunId, pool: &Pool, places: &[Place]) {
         let state = self.input.state;
         if let Some(run) = state.run(id) {
+            self.unsettled.insert(run.pool);
             self.quota.charge(
                 &state.find_subject(id, pool),
                 &state.list_holdings_at(id, pool, run.need, places),
                 self.input.moment(),
             );
         }
+    }
+
+    /// Returns whether a run that this pass has moved to machines may take GPUs of a model that is limited in `pool`. Its
+    /// charge has no model until it starts.
+    pub(crate) fn is_model_quota_unknown(&self, pool: &Pool) -> bool {
+        self.moved.iter().any(|(_, to)| self.input.state.machines().has_pool(*to))
+            && self.quota.limits_models(&pool.settings)
     }
 
     /// Returns the number of further nodes that `pool` could request now.

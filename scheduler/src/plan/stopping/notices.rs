@@ -14,6 +14,7 @@ use crate::index::Queue;
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
 use crate::plan::bookings::PlannedBooking;
+use crate::plan::moves::partitions::is_visiting;
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
@@ -139,7 +140,8 @@ impl<'a> BookedWindow<'a> {
             .filter(|id| is_holder(*id) && is_ready(*id));
 
         let decided = plan.decided_runs();
-        queued.chain(deferred).filter(|id| !decided.contains(id)).take(MAX_RECALLS).collect()
+        let is_open = |id: &RunId| !decided.contains(id) && !is_visiting(input.state, *id);
+        queued.chain(deferred).filter(is_open).take(MAX_RECALLS).collect()
     }
 
     /// Returns the first attempt of each unit that has to stop so that `runs` can start when the window begins.

@@ -335,7 +335,8 @@ impl PoolPlacement<'_, '_> {
         let now = self.input.now;
         let size = run.elements.count();
         let Some(elastic) = must_exist(run.elastic()) else { return 0 };
-        self.make_promises_before_growth(id);
+        // The pass that restarts the run keeps this quota at the run's turn, and would deny it the members that it stopped for.
+        self.keep_quota_ahead_of(id);
         let Some(further) = self.find_places_after_restart(id, run) else { return 0 };
         let free = further.len() as u32;
 

@@ -8,7 +8,6 @@
 
 use super::PoolPlacement;
 use crate::access::principal;
-use crate::command::Place;
 use crate::demand::Demand;
 use crate::ids::RunId;
 use crate::index::Lane;
@@ -18,7 +17,6 @@ use crate::plan::placement::constraints::QuotaPromise;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::reservation::{PlannedStart, ReservationRequest, StartSearch};
 use crate::plan::placement::timeline::{PoolInPass, ReservationKind};
-use crate::plan::scenario::FutureScenario;
 use crate::state::run_quota::{QuotaCause, QuotaObstacle};
 
 /// The maximum number of one user's runs for which a pass tries to keep quota.
@@ -104,9 +102,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         self.keep_waiting_quota(lane.user());
     }
 
-    /// Keeps the quota of the waiting runs that the elastic run `id` could delay by growing. The pass that restarts the run
-    /// does so at the run's turn, and would deny it the members for which it was stopped.
-    pub(super) fn make_promises_before_growth(&mut self, id: RunId) {
+    /// Keeps the quota of the waiting runs that the run `id` could delay by taking resources after the walk over the queue.
+    pub(super) fn keep_quota_ahead_of(&mut self, id: RunId) {
         let state = self.input.state;
         let user = if state.tells_people_apart(self.id) { principal::user_of(state.owner(id)) } else { "" };
         self.keep_waiting_quota(user);
@@ -186,37 +183,17 @@ impl<'q> PoolPlacement<'_, 'q> {
         let has_reservation = reserved.is_some();
         let start = reserved.or_else(|| self.find_start_with_quota(id, &demand));
 
-        // Find what the run will hold, and the ledger at its start.
-        let mut holdings = match &start {
-            Some(start) if !start.places.is_empty() => {
-                state.list_holdings_at(id, self.pool, run.need, &start.places)
-            }
-            _ => vec![state.find_holding(id, self.pool, run.need, demand.members, None)],
-        };
-        let from = start.as_ref().map_or(input.now, |start| start.at);
-        let mut future = FutureScenario::new(self.to_scenario());
-        future.advance_to(from);
-        let ledger = future.scenario.quota;
+        let promise = QuotaPromise::draft(state, self.to_scenario(), (id, run), start.as_ref());
 
         // Without a start, keep quota only for a run that is overdue, and that can start once other runs have ended.
         if start.is_none() {
-            let obstacles =
-                ledger.list_obstacles(&state.find_subject(id, self.pool), &holdings, input.moment());
+            let subject = state.find_subject(id, self.pool);
+            let obstacles = promise.ledger.list_obstacles(&subject, &promise.holdings, input.moment());
             let can_pass = |obstacle: &QuotaObstacle| matches!(obstacle.cause, QuotaCause::Limit(limit) if obstacle.needed <= limit);
             let is_overdue = run.queued.after(input.limits.patience) <= input.now;
             if !is_overdue || !obstacles.iter().all(can_pass) || !self.can_ever_fit(id, &demand) {
                 return false;
             }
-        }
-
-        // A start within the run's own booking needs no quota.
-        let is_own =
-            |place: &Place| place.devices.is_subset(self.timeline.find_own_gpus(state, place.node, id, from));
-        if let Some(start) = &start
-            && self.timeline.is_holder(state, id, from)
-            && start.places.iter().all(is_own)
-        {
-            holdings.clear();
         }
 
         // The user's later runs must leave the places of the start too.
@@ -229,13 +206,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         }
 
         let Some(constraints) = must_exist(self.unplaced.constraints.as_mut()) else { return false };
-        constraints.add_promise(QuotaPromise {
-            run: id,
-            holdings,
-            from,
-            ledger,
-            is_first: scope == PromiseScope::AllRuns,
-        });
+        constraints.add_promise(QuotaPromise { is_first: scope == PromiseScope::AllRuns, ..promise });
         true
     }
 

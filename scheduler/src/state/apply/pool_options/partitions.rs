@@ -298,7 +298,6 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
         let run = self.run(id).filter(|run| self.can_switch_partition(id, run))?;
-        let pool = run.pool;
         let before = run.demand();
         let alternatives = &self.settings(id)?.partitions.as_ref()?.alternatives;
         let position = alternatives.iter().position(|terms| terms.partition == partition)?;
@@ -313,7 +312,6 @@ impl State {
         self.adopt_partition(id, &terms);
         let stays_until = if position == 0 { Millis(0) } else { self.now.after(STAY_TIME) };
         self.settings.change(id, |own| own.partitions.get_or_insert_default().stays_until = stays_until);
-        self.unpin_run(pool, id);
         self.update_backfill_time(id, context);
         Some(())
     }
