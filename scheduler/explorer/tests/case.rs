@@ -6,17 +6,21 @@ mod words;
 use crate::spec::Seconds;
 use crate::spec::cluster::{PoolAccess, TinyBackfill, TinyCluster, TinyJob, TinyNode, TinyOrder, TinyPool};
 use crate::spec::gpu_set::{GPUS_PER_NODE, GpuSet, MAX_NODES};
+use crate::spec::partitions::PARTITIONS;
 use submission::UnevenWords;
 use words::LineWords;
 pub(crate) use words::MalformedCase;
 
 pub(crate) const TEAM_NAMES: [&str; 3] = ["a", "b", "c"];
+pub(crate) const PARTITION_NAMES: [&str; PARTITIONS] = ["p", "q", "r"];
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExploredCase {
     /// The pools and nodes, before any event.
     pub(crate) cluster: TinyCluster,
     pub(crate) supplies: Vec<CaseSupply>,
+    /// The GPUs and hosts in each partition of the first pool. A partition without any has the whole pool.
+    pub(crate) partitions: [GpuSet; PARTITIONS],
     pub(crate) events: Vec<CaseEvent>,
     pub(crate) report_order: ReportOrder,
     /// A rule with which the case is played again, and which must change nothing.
@@ -131,6 +135,8 @@ pub(crate) struct CaseSubmission {
     pub(crate) job: TinyJob,
     pub(crate) model: Option<&'static str>,
     pub(crate) machine: Option<usize>,
+    /// The partitions that the job names, in order of preference.
+    pub(crate) partitions: [Option<usize>; PARTITIONS],
     pub(crate) begin_after: Seconds,
     uneven: UnevenWords,
     /// Whether the program uses its whole grace period.
@@ -158,6 +164,10 @@ impl ExploredCase {
             CaseAction::Submit(submission) => Some(submission),
             _ => None,
         })
+    }
+
+    pub(crate) fn has_partitions(&self) -> bool {
+        self.list_submissions().any(|submission| submission.partitions[0].is_some())
     }
 
     fn parse_line(&mut self, mut words: LineWords<'_>) -> Option<()> {
@@ -218,7 +228,11 @@ impl ExploredCase {
             count = first.map_or(count, |first| first.gpus.count());
         }
         let v100s = words.take_number("v100s").filter(|_| !self.cluster.pools[pool].is_rented).unwrap_or(0);
+        let is_member = [words.take_flag(PARTITION_NAMES[0]), words.take_flag(PARTITION_NAMES[1])];
         (node < MAX_NODES && self.events.is_empty()).then(|| {
+            for partition in (0..is_member.len()).filter(|partition| is_member[*partition] && pool == 0) {
+                self.partitions[partition] = self.partitions[partition] | GpuSet::all_of(node);
+            }
             self.cluster.v100s =
                 self.cluster.v100s | GpuSet::on_node(node, count.saturating_sub(v100s)..count);
             self.cluster.nodes.push(TinyNode { pool, gpus: GpuSet::on_node(node, 0..count) });

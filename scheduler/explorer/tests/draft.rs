@@ -154,6 +154,15 @@ impl<'a> CaseDraft<'a> {
         self.nodes[node - 1].2 += &format!(" {words}");
     }
 
+    /// Gives the two nodes the words of `pattern`, or gives each node of a sample one of `sampled`.
+    pub(crate) fn mark_each_node(&mut self, pattern: [&str; 2], sampled: &[&str]) {
+        for node in 0..self.nodes.len() {
+            let words =
+                if self.is_sampled() { self.pick(&[], sampled) } else { pattern.get(node).unwrap_or(&"") };
+            self.nodes[node].2 += &format!(" {words}");
+        }
+    }
+
     /// Adds words to one run, and in a sample also to a quarter of the others.
     pub(crate) fn mark_run(&mut self, enumerated: &[&str], sampled: &[&str]) {
         let chosen = self.choose(self.runs.len());

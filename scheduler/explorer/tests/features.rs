@@ -8,7 +8,7 @@ use crate::draft::CaseDraft;
 pub(crate) type DraftFeature = fn(&mut CaseDraft<'_>);
 
 /// Each feature has a name, and the percentage of samples that have it on average. Those that lead to stops are frequent.
-pub(crate) const FEATURES: [(&str, u64, DraftFeature); 43] = [
+pub(crate) const FEATURES: [(&str, u64, DraftFeature); 44] = [
     ("gang", 30, |draft| draft.mark_run(&["nodes=2"], &["nodes=3", "nodes=2 distinct", "nodes=2 fragile"])),
     ("array", 15, |draft| draft.mark_run(&["count=3"], &["count=2", "count=5 time=600"])),
     ("elastic", 45, |draft| {
@@ -149,6 +149,7 @@ pub(crate) const FEATURES: [(&str, u64, DraftFeature); 43] = [
         draft.add_pool(pool, gpus);
     }),
     ("deployment", 10, |draft| draft.mark_run(&["service"], &[])),
+    ("partitions", 15, add_partitions),
 ];
 
 fn add_times(draft: &mut CaseDraft<'_>) {
@@ -159,6 +160,14 @@ fn add_times(draft: &mut CaseDraft<'_>) {
 fn add_priorities(draft: &mut CaseDraft<'_>) {
     let patterns = [["priority=low", "priority=low", "priority=high"], ["priority=low", "priority=high", ""]];
     draft.mark_each_run(&patterns, &["priority=low", "", "priority=high"]);
+}
+
+fn add_partitions(draft: &mut CaseDraft<'_>) {
+    draft.mark_each_node(["p q", "q"], &["p", "p", "q", "q", "p q", ""]);
+    let patterns =
+        [["partitions=p", "partitions=pq", "partitions=p"], ["partitions=pq", "", "partitions=pq"]];
+    let sampled = ["", "partitions=p", "partitions=q", "partitions=pq", "partitions=qp", "partitions=pqr"];
+    draft.mark_each_run(&patterns, &sampled);
 }
 
 fn add_fallback(draft: &mut CaseDraft<'_>) {

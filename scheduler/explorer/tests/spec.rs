@@ -2,7 +2,7 @@
 //!
 //! Nothing below this module uses the scheduler. The rules come from the manual, and they accept every outcome that it
 //! allows, so they never choose a placement or walk a queue. Read the modules in the order `cluster`, `amounts`, `fit`, `order`,
-//! `rights`, and then the properties in `starts`, `stops` and `rest`.
+//! `rights`, and then the properties in `starts`, `stops`, `rest` and `partitions`.
 
 pub(crate) mod amounts;
 pub(crate) mod cluster;
@@ -10,6 +10,7 @@ pub(crate) mod finding;
 mod fit;
 pub(crate) mod gpu_set;
 mod order;
+pub(crate) mod partitions;
 pub(crate) mod rest;
 mod rights;
 pub(crate) mod starts;
@@ -50,7 +51,7 @@ const RESERVATION_WAIT: Seconds = HOUR;
 const IMMINENT: Seconds = 60;
 /// A reservation may keep its run first within its band from this long before it begins.
 const PINNING_TIME: Seconds = 900;
-/// A run that has moved to another pool may stay there for this long.
+/// A run that has moved to another pool or partition may stay there for this long.
 const SETTLING_TIME: Seconds = 30;
 /// An elastic run is resized "just after a checkpoint" within this time of one.
 const FRESH_FOR_RESIZE: Seconds = 120;

@@ -1,10 +1,11 @@
 //! Reads the submissions of a case, and drops the words that do not apply to the finished case.
 
 use super::words::LineWords;
-use super::{CaseAction, CaseSubmission, ExploredCase, InertRule};
+use super::{CaseAction, CaseSubmission, ExploredCase, InertRule, PARTITION_NAMES};
 use crate::spec::amounts::{SHARE_OF_GPU, WHOLE};
 use crate::spec::cluster::TinyJob;
 use crate::spec::gpu_set::GpuSet;
+use crate::spec::partitions::PARTITIONS;
 
 /// The words of a submission that ask for something else than whole GPUs with their share of the node.
 #[derive(Clone, Copy, Debug)]
@@ -13,6 +14,16 @@ pub(crate) struct UnevenWords {
     amounts: [Option<u32>; 2],
     /// The name of the parent.
     parent: Option<char>,
+}
+
+/// Reads a word such as `partitions=qp`, in which each letter is the name of a partition.
+fn take_partitions(words: &mut LineWords<'_>) -> Option<[Option<usize>; PARTITIONS]> {
+    let letters: String = words.take_number("partitions").unwrap_or_default();
+    let mut named = [None; PARTITIONS];
+    for (rank, letter) in letters.chars().enumerate() {
+        *named.get_mut(rank)? = Some(PARTITION_NAMES.iter().position(|name| name.starts_with(letter))?);
+    }
+    Some(named)
 }
 
 impl ExploredCase {
@@ -60,6 +71,7 @@ impl ExploredCase {
             is_protected: words.take_flag("protected"),
             crosses_bookings: words.take_choice("crosses", &[("yes", true), ("no", false)]),
             suitable: of_model & machine.map_or(GpuSet::ALL, GpuSet::all_of),
+            partitions: [None; PARTITIONS],
             names_model: model.is_some(),
             needs_one_model: words.take_flag("one-model"),
             needs_distinct_nodes: words.take_flag("distinct"),
@@ -67,12 +79,12 @@ impl ExploredCase {
             parent: None,
             deadline: words.take_number("deadline"),
         };
-        let begin_after = words.take_number("begin").unwrap_or(0);
         Some(CaseSubmission {
             job,
             model,
             machine,
-            begin_after,
+            partitions: take_partitions(words)?,
+            begin_after: words.take_number("begin").unwrap_or(0),
             uneven: UnevenWords {
                 gpu_milli: words.take_number("milli").filter(|milli| *milli < WHOLE),
                 amounts: [words.take_number("cpus"), words.take_number("memory")],
@@ -93,13 +105,23 @@ impl ExploredCase {
         let has_lending_limit =
             has_action(|action| matches!(action, CaseAction::TeamQuota { lends: Some(_), .. }));
 
-        let mut earlier: Vec<TinyJob> = Vec::new();
+        let mut earlier: Vec<CaseSubmission> = Vec::new();
         for event in &mut self.events {
             let CaseAction::Submit(submission) = &mut event.action else { continue };
             if !has_bookings {
                 submission.apply_amounts(!has_lending_limit);
             }
             submission.adopt_parent(&earlier);
+
+            // Only machines have the names by which a partition chooses them.
+            if submission.job.home != 0 || self.cluster.pools[0].is_rented {
+                submission.partitions = [None; PARTITIONS];
+            }
+            for partition in submission.partitions.into_iter().flatten() {
+                let machines = Some(self.partitions[partition]).filter(|machines| !machines.is_empty());
+                submission.job.partitions[partition] =
+                    Some(submission.job.suitable & machines.unwrap_or(GpuSet::ALL));
+            }
 
             let job = &mut submission.job;
             if job.is_service {
@@ -109,7 +131,7 @@ impl ExploredCase {
                 .deadline
                 .filter(|deadline| job.elements == 1 && job.time.is_some_and(|time| time <= *deadline));
             self.cluster.has_uneven_jobs |= !job.is_plain();
-            earlier.push(*job);
+            earlier.push(*submission);
         }
     }
 }
@@ -136,12 +158,15 @@ impl CaseSubmission {
     }
 
     /// Makes the job a child of the run that it names, if that is a single run without GPUs among the `earlier` ones.
-    fn adopt_parent(&mut self, earlier: &[TinyJob]) {
-        let is_parent =
-            |job: &TinyJob| Some(job.name) == self.uneven.parent && job.gpu_milli == 0 && job.elements == 1;
-        if let Some(parent) = earlier.iter().position(is_parent) {
-            (self.job.parent, self.job.team, self.job.user) =
-                (Some(parent), earlier[parent].team, earlier[parent].user);
+    fn adopt_parent(&mut self, earlier: &[CaseSubmission]) {
+        let is_parent = |CaseSubmission { job, .. }: &CaseSubmission| {
+            Some(job.name) == self.uneven.parent && job.gpu_milli == 0 && job.elements == 1
+        };
+        let Some(index) = earlier.iter().position(is_parent) else { return };
+        let parent = &earlier[index];
+        (self.job.parent, self.job.team, self.job.user) = (Some(index), parent.job.team, parent.job.user);
+        if self.partitions[0].is_none() {
+            self.partitions = parent.partitions;
         }
     }
 }

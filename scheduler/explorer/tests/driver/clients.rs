@@ -2,7 +2,7 @@
 
 use super::provider::{VM_SIZE, name_machine, name_pool};
 use super::{CaseDriver, to_wall};
-use crate::case::{BookedTarget, CaseAction, CaseSubmission, TEAM_NAMES};
+use crate::case::{BookedTarget, CaseAction, CaseSubmission, PARTITION_NAMES, TEAM_NAMES};
 use crate::spec::cluster::{PoolAccess, TinyBooking, TinyRun};
 use crate::spec::finding::BreachKind;
 use crate::spec::gpu_set::GpuSet;
@@ -17,6 +17,7 @@ use tidegate_scheduler::command::{ClientCommand, RunSelector, Submit};
 use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE};
 use tidegate_scheduler::job::{Elasticity, Job};
 use tidegate_scheduler::machine::GPU_LABEL;
+use tidegate_scheduler::partition::PartitionChoice;
 use tidegate_scheduler::policy::Gang;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey, TeamChange};
@@ -115,6 +116,9 @@ impl<'a> CaseDriver<'a> {
         self.cluster.runs.push(TinyRun {
             job,
             pool: job.home,
+            partition: None,
+            first_partition: None,
+            switched: 0,
             pending,
             queued,
             waits_since: queued,
@@ -125,6 +129,7 @@ impl<'a> CaseDriver<'a> {
             reserved_since: None,
             reserved_start: None,
         });
+        self.observe_partition(run);
         self.cluster.release_promises_for(run);
         if id.is_some() {
             self.check_entry(run, "submission");
@@ -158,6 +163,8 @@ impl<'a> CaseDriver<'a> {
         settings.gpus.is_uniform = tiny.needs_one_model;
         settings.machines.is_distinct = tiny.needs_distinct_nodes;
         settings.machines.only.extend(submission.machine.map(name_machine));
+        let partitions = submission.partitions.iter().flatten().map(|at| PARTITION_NAMES[*at].to_owned());
+        settings.partitions = PartitionChoice::from_names(&Vec::from_iter(partitions));
         settings.require.extend(submission.model.map(|model| (GPU_LABEL.to_owned(), model.to_owned())));
         // Admission names the pools whose VM size has the required GPUs. All VMs have A100s.
         if submission.model == Some("A100") || (submission.model.is_none() && tiny.needs_one_model) {

@@ -1,9 +1,10 @@
 //! Reads what the scheduler has decided from its state, and passes that to the specification.
 //!
-//! Only decisions are read: attempts, notices and whom they serve, the pools of runs, and the GPUs chosen for bookings. Everything that a
-//! rule depends on comes from the case.
+//! Only decisions are read: attempts, notices and whom they serve, the pools and partitions of runs, and the GPUs
+//! chosen for bookings. Everything that a rule depends on comes from the case.
 
 use super::CaseDriver;
+use crate::case::PARTITION_NAMES;
 use crate::spec::cluster::{NoticeKind, RunningUnit, TinyCluster, UnitNotice};
 use crate::spec::finding::{BreachKind, PropertyBreach};
 use crate::spec::gpu_set::GpuSet;
@@ -180,6 +181,7 @@ impl CaseDriver<'_> {
             }
         }
         for index in 0..self.runs.len() {
+            self.observe_partition(index);
             let Some(stored) = self.runs[index].0.and_then(|id| self.state.run(id)) else { continue };
             let (counts, run) = (stored.elements.counts(), &mut self.cluster.runs[index]);
             let pending = if run.job.max_size > 1 {
@@ -202,6 +204,17 @@ impl CaseDriver<'_> {
                 let has_missed_notice = self.result.breaches.iter().any(is_cause);
                 self.record(breach.with_if(has_missed_notice, "partial-notice"));
             }
+        }
+    }
+
+    pub(super) fn observe_partition(&mut self, run: usize) {
+        let (id, submission) = self.runs[run];
+        let name = id.and_then(|id| self.state.settings(id)?.find_partition());
+        if submission.partitions[0].is_some()
+            && let Some(partition) = PARTITION_NAMES.iter().position(|known| Some(*known) == name)
+            && self.cluster.runs[run].partition != Some(partition)
+        {
+            self.cluster.enter_partition(run, partition);
         }
     }
 

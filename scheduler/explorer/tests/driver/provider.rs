@@ -1,7 +1,7 @@
 //! Creates a case's pools and machines, and plays the provider of its VMs, which boot and vanish at once.
 
 use super::CaseDriver;
-use crate::case::{CaseSupply, TEAM_NAMES};
+use crate::case::{CaseSupply, PARTITION_NAMES, TEAM_NAMES};
 use crate::spec::amounts::{SHARE_OF_GPU, WHOLE};
 use crate::spec::cluster::{PoolAccess, TinyBackfill, TinyOrder};
 use crate::spec::gpu_set::GpuSet;
@@ -53,6 +53,9 @@ impl CaseDriver<'_> {
             }
             options.short_first = rules.short_first;
             options.fallback_after = Millis::seconds(rules.fallback_after);
+            if pool == 0 && self.case.has_partitions() {
+                self.add_partitions(&mut options);
+            }
             if !options.is_empty() {
                 let command = ClientCommand::SetPoolOptions {
                     workspace: DEFAULT_WORKSPACE.into(),
@@ -71,6 +74,15 @@ impl CaseDriver<'_> {
         if self.case.supplies.contains(&CaseSupply::FixedVms) {
             self.plan_until_quiet();
         }
+    }
+
+    fn add_partitions(&self, options: &mut PoolOptions) {
+        for (name, members) in PARTITION_NAMES.into_iter().zip(self.case.partitions) {
+            let nodes = (0..self.cluster.nodes.len()).filter(|node| members.contains(GpuSet::host_of(*node)));
+            options.partitions.entry(name.to_owned()).or_default().machines =
+                nodes.map(name_machine).collect();
+        }
+        options.default_partition = PARTITION_NAMES.last().map(|name| (*name).to_owned());
     }
 
     /// Closes the team of the foreign pools. Only declared teams can be named then, so it also declares the others.

@@ -3,6 +3,7 @@
 use super::Seconds;
 use super::amounts::HostAmounts;
 use super::gpu_set::GpuSet;
+use super::partitions::PARTITIONS;
 
 pub(crate) const TEAMS: usize = 3;
 
@@ -152,8 +153,10 @@ pub(crate) struct TinyJob {
     pub(crate) grace: Seconds,
     pub(crate) is_protected: bool,
     pub(crate) crosses_bookings: Option<bool>,
-    /// The GPUs that have the required model and are on an allowed machine.
+    /// The GPUs that have the required model and are on an allowed machine, in the run's present partition.
     pub(crate) suitable: GpuSet,
+    /// Those GPUs in each partition that the job names.
+    pub(crate) partitions: [Option<GpuSet>; PARTITIONS],
     pub(crate) names_model: bool,
     pub(crate) needs_one_model: bool,
     pub(crate) needs_distinct_nodes: bool,
@@ -168,6 +171,11 @@ pub(crate) struct TinyJob {
 pub(crate) struct TinyRun {
     pub(crate) job: TinyJob,
     pub(crate) pool: usize,
+    /// If the job names partitions, the one that the run is in, and the first that has admitted it.
+    pub(crate) partition: Option<usize>,
+    pub(crate) first_partition: Option<usize>,
+    /// The time at which the run has entered its present partition.
+    pub(crate) switched: Seconds,
     /// The number of units that are not on nodes and have not ended.
     pub(crate) pending: u32,
     /// The time of the submission, or the earliest start if that is later.
@@ -200,6 +208,7 @@ pub(crate) struct StartPromise {
 pub(crate) enum PromiseReason {
     OthersStopped,
     Restart,
+    /// The run has moved to another pool, or to another partition.
     ChangedPool,
 }
 

@@ -58,7 +58,7 @@ impl BreachKind {
             BreachKind::BookingMisshapen => (6, "gives a booking fewer or more scattered GPUs than it could"),
             BreachKind::FirstRunDelayed => (7, "is first in the queue, and is delayed by a later run"),
             BreachKind::ForbiddenMove => (8, "moves to another pool too early, or without need"),
-            BreachKind::NoStartAfterMove => (8, "moves to a pool in which it does not start"),
+            BreachKind::NoStartAfterMove => (8, "moves to a pool or a partition in which it does not start"),
             BreachKind::Restless => (8, "never comes to rest"),
             BreachKind::InertRuleMatters => (9, "is treated differently under a rule that cannot bind"),
             BreachKind::WrongNever => (10, "is told that it can never start, although it can"),
@@ -142,6 +142,7 @@ impl TinyCluster {
             .with_if(self.runs.iter().any(|run| run.job.is_service), "service")
             .with_if(self.runs.iter().any(|run| run.is_retried), "retry")
             .with_if(self.pool_of(run).guarantees_devices, "devices")
+            .with_if(self.runs.iter().any(|run| run.partition.is_some()), "partitions")
             .with_if(job.needs_one_model, "one-model")
             .with_if(self.is_holder(run), "holder")
             .with_if(self.is_guaranteed(run, self.count_needed(run)), "owner")

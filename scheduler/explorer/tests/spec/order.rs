@@ -103,9 +103,20 @@ impl TinyCluster {
 
     /// Rates a start of `run` on `gpus`, which leads to the cluster `after`.
     pub(super) fn rate_start(&self, run: usize, gpus: GpuSet, after: &TinyCluster) -> StartEffect {
+        self.rate_start_behind(run, gpus, after, &|rival| !self.is_surely_ahead(run, rival))
+    }
+
+    /// Rates a start like [`TinyCluster::rate_start`], behind the waiting runs that `goes_first` selects.
+    pub(super) fn rate_start_behind(
+        &self,
+        run: usize,
+        gpus: GpuSet,
+        after: &TinyCluster,
+        goes_first: &dyn Fn(usize) -> bool,
+    ) -> StartEffect {
         let is_ahead = |rival: usize| {
             let is_waiting = self.list_waiting().any(|waiting| waiting == rival);
-            self.runs[rival].promise.is_some() || (is_waiting && !self.is_surely_ahead(run, rival))
+            self.runs[rival].promise.is_some() || (is_waiting && goes_first(rival))
         };
         let rivals = (0..self.runs.len())
             .filter(|rival| *rival != run && self.runs[*rival].pool == self.runs[run].pool);

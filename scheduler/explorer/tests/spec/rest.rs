@@ -106,6 +106,7 @@ impl TinyCluster {
         }
         self.list_other_pools(run)
             .find_map(|pool| self.check_fallback(run, pool))
+            .or_else(|| self.check_partitions(run))
             .map_or(chance, StartChance::Certain)
     }
 

@@ -37,6 +37,9 @@ impl TinyCluster {
         if unit.notice.is_some() || unit.run == run || self.runs[unit.run].pool != self.runs[run].pool {
             return ways;
         }
+        if self.is_visiting(run) && reading == RuleReading::Must {
+            return ways;
+        }
         let is_recalled = unit.gpus().overlaps(self.find_shelter(run, size) - self.booked_for(unit.run));
         if is_recalled {
             ways.push(way(NoticeKind::Booking, 0));

@@ -1,4 +1,4 @@
-//! The properties of starts and of moves between pools: 1, 7, and parts of 4 and 8.
+//! The properties of starts and of moves between pools and partitions: 1, 7, and parts of 4 and 8.
 
 use super::cluster::{
     PoolAccess, PromiseReason, RunningUnit, StartPromise, TinyBackfill, TinyCluster, TinyRun,
@@ -45,6 +45,9 @@ pub(crate) fn check_starts(
             // A run that is ahead of its deadline goes back to wait for low-priority VMs.
             let is_postponed = before.units.iter().any(|unit| unit.run == run);
             after.promise(run, PromiseReason::ChangedPool, after.job(run).min_size, !is_postponed);
+        }
+        if before.runs[run].partition != after.runs[run].partition {
+            breaches.extend(after.note_switch(run, before));
         }
     }
 }

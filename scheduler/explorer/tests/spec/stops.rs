@@ -197,6 +197,9 @@ impl TinyCluster {
         victims: &[(u64, NoticeKind)],
     ) -> Result<OwedRestarts, PropertyBreach> {
         let job = self.job(run);
+        if self.is_visiting(run) {
+            return Err(self.report(BreachKind::ForbiddenStop, run).with(["for-other-partition"]));
+        }
         let mut verdict = self.check_decision_at(run, job.min_size, victims);
         // An elastic run may also reclaim the further members that its team's guarantee covers.
         let restarting = self.without(|unit| unit.run == run);
