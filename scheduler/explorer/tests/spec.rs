@@ -53,6 +53,8 @@ const IMMINENT: Seconds = 60;
 const PINNING_TIME: Seconds = 900;
 /// A run that has moved to another pool or partition may stay there for this long.
 const SETTLING_TIME: Seconds = 30;
+/// The scheduler expects a new VM after this time, although those of the cases boot at once.
+const EXPECTED_BOOT_TIME: Seconds = 60;
 /// An elastic run is resized "just after a checkpoint" within this time of one.
 const FRESH_FOR_RESIZE: Seconds = 120;
 /// An elastic run on VMs may grow without a checkpoint for this long after its start, while further VMs arrive.

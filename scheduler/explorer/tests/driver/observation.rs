@@ -191,7 +191,7 @@ impl CaseDriver<'_> {
             };
             let pool = self.pool_ids.iter().position(|id| *id == stored.pool).unwrap_or(run.pool);
             if (pending, pool) != (run.pending, run.pool) {
-                (run.pending, run.pool, run.waits_since) = (pending, pool, now);
+                (run.pending, run.pool, run.waits_since) = (pending, pool, now.max(run.queued));
             }
             // A gang that has not got all its VMs pauses before it asks again, and the cluster is not at rest until then.
             self.cooldown_ends = self.cooldown_ends.max(stored.gang_at().0.div_ceil(1000));

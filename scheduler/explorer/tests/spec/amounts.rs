@@ -71,6 +71,23 @@ impl TinyCluster {
         free
     }
 
+    /// Returns the cluster once the selected units have stopped. A borrower keeps what its parent has lent it.
+    pub(super) fn after_stops(&self, selects: impl Fn(&RunningUnit) -> bool) -> TinyCluster {
+        let mut cluster = self.without(&selects);
+        for at in 0..cluster.units.len() {
+            let RunningUnit { run, taken: Some(taken), .. } = cluster.units[at] else { continue };
+            let job = self.job(run);
+            if self.units.iter().any(|unit| job.parent == Some(unit.run) && selects(unit)) {
+                let gpus = cluster.units[at].gpus();
+                let node = (0..self.nodes.len()).position(|node| gpus.overlaps(GpuSet::all_of(node)));
+                let free = node.map_or([0; 2], |node| cluster.find_free_amounts(node));
+                cluster.units[at].taken =
+                    Some([0, 1].map(|kind| job.amounts[kind].min(taken[kind] + free[kind])));
+            }
+        }
+        cluster
+    }
+
     /// Returns whether the nodes of `gpus` have the CPUs and memory for the members of `run` there.
     pub(super) fn has_amounts_for(&self, run: usize, gpus: GpuSet) -> bool {
         let job = self.job(run);

@@ -40,7 +40,11 @@ impl TinyCluster {
         if self.is_visiting(run) && reading == RuleReading::Must {
             return ways;
         }
-        let is_recalled = unit.gpus().overlaps(self.find_shelter(run, size) - self.booked_for(unit.run));
+        let mut wanted = self.find_shelter(run, size) - self.booked_for(unit.run);
+        if reading == RuleReading::Must {
+            wanted = wanted & self.job(run).suitable;
+        }
+        let is_recalled = unit.gpus().overlaps(wanted);
         if is_recalled {
             ways.push(way(NoticeKind::Booking, 0));
         }
@@ -244,7 +248,9 @@ impl TinyCluster {
         size: u32,
         reading: RuleReading,
     ) -> bool {
-        let is_owner = self.is_guaranteed(run, size * self.job(run).gpus_per_member);
+        // A guarantee of devices does not cover a run that exceeds their share of the node.
+        let exceeds_share = self.pool_of(run).guarantees_devices && !self.job(run).is_within_share();
+        let is_owner = self.is_guaranteed(run, size * self.job(run).gpus_per_member) && !exceeds_share;
         (0..TEAMS).filter(|team| *team != self.job(run).team).all(|team| {
             let (mut lost, mut largest, mut recalled) = (0, 0, 0);
             for way in ways.iter().filter(|way| self.job(way.unit.run).team == team) {
@@ -294,7 +300,8 @@ impl TinyCluster {
             }
             placements.into_iter()
         };
-        let mut restarted = vec![(self.without(|unit| ways.iter().any(|way| way.unit.id == unit.id)), true)];
+        let mut restarted =
+            vec![(self.after_stops(|unit| ways.iter().any(|way| way.unit.id == unit.id)), true)];
         for &GivingWay { unit, restart_size, .. } in ways.iter().filter(|way| way.restart_size > 0) {
             let place: GpuSet = unit.members.iter().copied().take(restart_size as usize).collect();
             let restart = |(cluster, is_in_place): &(TinyCluster, bool)| -> Vec<_> {

@@ -6,7 +6,7 @@ use super::cluster::{
 use super::finding::{BreachKind, PropertyBreach};
 use super::gpu_set::GpuSet;
 use super::order::StartEffect;
-use super::{IMMINENT, RuleReading};
+use super::{EXPECTED_BOOT_TIME, IMMINENT, RuleReading};
 
 /// Checks the starts and moves that lead from `before` to `after`, and updates the promises in `after`.
 pub(crate) fn check_starts(
@@ -182,7 +182,7 @@ impl TinyCluster {
                 || (!unit.gpus().overlaps(wanted) && self.pool_of(first).backfill != TinyBackfill::None))
                 && self.booked_for(unit.run).contains(unit.gpus())
         };
-        let may_pass = |unit: &RunningUnit| is_exempt(unit) || before.waits_for_lender(first, unit);
+        let may_pass = |unit: &RunningUnit| is_exempt(unit) || before.may_go_ahead_of(first, unit);
         let undisturbed = self.undo_starts(&is_new, &|unit| must_wait(unit.run) && !may_pass(unit));
         let (reserved, _) = undisturbed.forecast(first, RuleReading::Must)?;
         let is_delayed = self.forecast(first, RuleReading::May).is_none_or(|(start, _)| start > reserved);
@@ -190,8 +190,12 @@ impl TinyCluster {
         // Outside its bookings, a holder at its limit holds up only its own user's runs.
         let may_be_passed = later().all(|run| self.job(run).user != self.job(first).user)
             && TinyCluster { bookings: Vec::new(), ..before.clone() }.is_at_limit(first, RuleReading::Must);
+        // A child on a loan starts ahead of the queue, as long as it delays no run.
+        let is_out_of_turn = |unit: &RunningUnit| {
+            unit.taken.is_none() && undisturbed.units.iter().all(|other| other.id != unit.id)
+        };
         let is_passed = self.pool_of(first).backfill == TinyBackfill::None
-            && undisturbed.units.len() < self.units.len()
+            && self.units.iter().any(is_out_of_turn)
             && !may_be_passed;
         (is_delayed || is_passed).then(|| {
             self.report(BreachKind::FirstRunDelayed, first)
@@ -203,6 +207,15 @@ impl TinyCluster {
                 )
                 .with_if(self.advance_to(reserved).is_holder(first), "in-booking")
         })
+    }
+
+    /// Returns whether `unit` may delay `first`, because it takes only what is lent, or should end before a new VM is ready.
+    fn may_go_ahead_of(&self, first: usize, unit: &RunningUnit) -> bool {
+        let job = self.job(unit.run);
+        let borrows_slot =
+            unit.taken.is_some() && self.user_quota.runs.is_some() && job.user == self.job(first).user;
+        let is_brief = job.time.is_some_and(|time| time <= EXPECTED_BOOT_TIME);
+        borrows_slot || (is_brief && self.pool_of(first).is_rented) || self.waits_for_lender(first, unit)
     }
 
     /// Returns whether `unit` runs on a loan, and `first` cannot start before the lender ends, which waits for `unit`.

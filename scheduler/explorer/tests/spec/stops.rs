@@ -71,13 +71,21 @@ fn check_stops_for(
     let is_victim = |unit: &&mut RunningUnit| victims.iter().any(|(id, _)| *id == unit.id);
     undecided.units.iter_mut().filter(is_victim).for_each(|unit| unit.notice = None);
     let verdict = undecided.check_decision(run, victims).or_else(|breach| {
-        // The entry may have decided the stops before its starts, which change who is within a guarantee.
+        // The entry may have decided the stops before its starts and its other notices, which change who is within a
+        // guarantee. Rights are also judged before the recalls that belong to the same decision.
         let is_about_rights = matches!(
             breach.kind,
             BreachKind::ForbiddenStop | BreachKind::GuaranteeTaken | BreachKind::CostlierVictim
         );
+        if !is_about_rights {
+            return Err(breach);
+        }
         let earlier = undecided.without(|unit| before.units.iter().all(|old| old.id != unit.id));
-        earlier.check_decision(run, victims).ok().filter(|_| is_about_rights).ok_or(breach)
+        let (unnoticed, with_recalls) = undecided.undo_notices(before, run, victims);
+        earlier
+            .check_decision(run, victims)
+            .or_else(|_| unnoticed.check_decision(run, &with_recalls))
+            .or(Err(breach))
     });
     // The scheduler keeps GPUs for the runs even after a wrong decision, which must not count as a second breach.
     after.promise(run, PromiseReason::OthersStopped, after.job(run).min_size, verdict.is_ok());
@@ -102,6 +110,27 @@ type OwedRestarts = Vec<(u64, u32)>;
 impl TinyCluster {
     pub(super) fn promise(&mut self, run: usize, reason: PromiseReason, size: u32, is_binding: bool) {
         self.runs[run].promise = Some(StartPromise { reason, since: self.now, size, is_binding });
+    }
+
+    /// Returns the cluster without the notices that were given since `before`, and the `victims` of `run` together with the
+    /// units that were recalled for it.
+    fn undo_notices(
+        &self,
+        before: &TinyCluster,
+        run: usize,
+        victims: &[(u64, NoticeKind)],
+    ) -> (TinyCluster, Vec<(u64, NoticeKind)>) {
+        let mut cluster = self.clone();
+        let mut victims = victims.to_vec();
+        for unit in &mut cluster.units {
+            let is_new = before.units.iter().all(|old| old.id != unit.id || old.notice.is_none());
+            if let Some(notice) = unit.notice.take_if(|_| is_new)
+                && notice.beneficiary == Some(run)
+            {
+                victims.push((unit.id, notice.kind));
+            }
+        }
+        (cluster, victims)
     }
 
     /// A unit that is resized or moved restarts, unless another run that waits, or is on its way back to the queue, could
@@ -220,7 +249,7 @@ impl TinyCluster {
     ) -> Result<OwedRestarts, PropertyBreach> {
         let report = |kind| self.report(kind, run).with(victims.iter().map(|(_, kind)| kind.name()));
         // What is stopping already counts as gone, so that decisions need not wait for each other.
-        let stopped = self.without(|unit| unit.notice.is_some());
+        let stopped = self.after_stops(|unit| unit.notice.is_some());
         let mut options = Vec::new();
         for unit in &self.units {
             let Some((_, kind)) = victims.iter().find(|(id, _)| *id == unit.id) else { continue };
@@ -268,6 +297,7 @@ impl TinyCluster {
     pub(super) fn surely_suffices(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
         let finish_stops = |cluster: &TinyCluster| cluster.without(|unit| unit.notice.is_some());
         self.respects_guarantees(ways, run, size, RuleReading::Must)
+            && !finish_stops(self).list_outcomes(ways, run, size, RuleReading::Must).is_empty()
             && self.list_outcomes(ways, run, size, RuleReading::Must).iter().any(|outcome| {
                 outcome.is_in_place
                     && self.rate_start(run, outcome.gpus, &outcome.cluster) == StartEffect::Harmless
