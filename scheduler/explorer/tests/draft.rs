@@ -106,7 +106,7 @@ impl<'a> CaseDraft<'a> {
     }
 
     /// Returns `true` in one of `odds` draws of a sample, and never in the enumerated scope.
-    fn is_drawn(&mut self, odds: usize) -> bool {
+    pub(crate) fn is_drawn(&mut self, odds: usize) -> bool {
         self.is_sampled() && self.choose(odds) == 0
     }
 

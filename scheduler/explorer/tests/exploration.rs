@@ -13,10 +13,12 @@ use std::time::Instant;
 const MAX_GREEDY_MISSES: u64 = 25;
 /// Shrinking a case takes up to a few hundred plays, and one fault can fail thousands of cases.
 const MAX_REPORTS_PER_KIND: usize = 12;
+/// A case that never comes to rest has hundreds of decisions.
+const MAX_SHOWN_DECISIONS: usize = 60;
 
 #[derive(Default)]
-pub(crate) struct ExplorationTally {
-    pub(crate) cases: u64,
+struct ExplorationTally {
+    cases: u64,
     cases_with_waits: u64,
     cases_with_greedy_misses: u64,
     /// The number of breaches that each known failure covers.
@@ -34,7 +36,8 @@ pub(crate) fn play_text(text: &str) -> CaseResult {
 pub(crate) fn describe(text: &str) -> String {
     let result = play_text(text);
     let breaches = result.breaches.iter().map(|breach| format!("// {breach}\n"));
-    let decisions = result.decisions.iter().map(|decision| format!("//   {decision}\n"));
+    let decisions =
+        result.decisions.iter().take(MAX_SHOWN_DECISIONS).map(|decision| format!("//   {decision}\n"));
     let lines: String = text.lines().map(|line| format!("    {}\n", line.trim())).collect();
     format!("{}assert_properties_hold(\"\n{lines}\");\n", breaches.chain(decisions).collect::<String>())
 }
@@ -53,7 +56,7 @@ pub(crate) fn assert_no_new_failure(cases: impl Iterator<Item = String>) {
 }
 
 impl ExplorationTally {
-    pub(crate) fn explore(&mut self, text: String) {
+    fn explore(&mut self, text: String) {
         let result = play_text(&text);
         self.cases += 1;
         self.cases_with_waits += u64::from(result.has_wait);
@@ -73,7 +76,7 @@ impl ExplorationTally {
     }
 
     /// Lists the kinds of breach that no known failure covers.
-    pub(crate) fn list_new_kinds(&self) -> BTreeSet<BreachKind> {
+    fn list_new_kinds(&self) -> BTreeSet<BreachKind> {
         self.unknown.keys().map(|(kind, _)| *kind).collect()
     }
 

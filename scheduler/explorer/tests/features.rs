@@ -132,7 +132,7 @@ pub(crate) const FEATURES: [(&str, u64, DraftFeature); 44] = [
         );
         draft.add_early_event(lines.to_owned());
     }),
-    ("children", 15, |draft| draft.add_children()),
+    ("children", 15, add_children),
     ("budget", 5, |draft| {
         let line = draft.pick(&["budget hours=1"], &["budget team=b hours=1", "budget hours=4"]);
         draft.add_early_event(line.to_owned());
@@ -160,6 +160,17 @@ fn add_times(draft: &mut CaseDraft<'_>) {
 fn add_priorities(draft: &mut CaseDraft<'_>) {
     let patterns = [["priority=low", "priority=low", "priority=high"], ["priority=low", "priority=high", ""]];
     draft.mark_each_run(&patterns, &["priority=low", "", "priority=high"]);
+}
+
+fn add_children(draft: &mut CaseDraft<'_>) {
+    // A loan can be seen to delay a run only if that run is surely ahead, and its start is known. It must also
+    // fit beside the parent's CPUs, or it would wait for the parent.
+    if draft.is_drawn(3) {
+        draft.mark_all_runs(&["cpus=1 memory=1"], &[]);
+        draft.mark_pool(&["order=strict"], &[]);
+        add_times(draft);
+    }
+    draft.add_children();
 }
 
 fn add_partitions(draft: &mut CaseDraft<'_>) {

@@ -1,7 +1,9 @@
 //! Switches on the core's known bugs one at a time. The explorer must find each, in spite of its known failures.
 
 use crate::draft::sample;
-use crate::exploration::ExplorationTally;
+use crate::exploration::play_text;
+use crate::known_failures::find_entry;
+use crate::spec::finding::BreachKind;
 use tidegate_scheduler::mutants::{self, Mutant};
 
 /// The mutants of placement, quota, bookings and stopping that break a rule of the specification.
@@ -49,18 +51,22 @@ const VISIBLE: &[Mutant] = &[
 
 const MAX_CASES: u64 = 30_000;
 
+/// Returns the kind of a breach that `mutant` causes in a case which has none without it.
+fn find_breach(mutant: Mutant, text: &str) -> Option<BreachKind> {
+    let breaches = mutants::with(Some(mutant), || play_text(text).breaches);
+    let breach = breaches.iter().find(|breach| find_entry(breach).is_none())?;
+    play_text(text).breaches.is_empty().then_some(breach.kind)
+}
+
 #[test]
 fn every_mutant_within_the_scope_is_found() {
     let mut missed = Vec::new();
     for &mutant in VISIBLE {
-        let mut tally = ExplorationTally::default();
-        mutants::with(Some(mutant), || {
-            while tally.cases < MAX_CASES && tally.list_new_kinds().is_empty() {
-                tally.explore(sample(tally.cases));
-            }
-        });
-        println!("{mutant}: {:?} after {} cases", tally.list_new_kinds(), tally.cases);
-        missed.extend(tally.list_new_kinds().is_empty().then_some(mutant));
+        let found = (0..MAX_CASES).find_map(|seed| Some((seed, find_breach(mutant, &sample(seed))?)));
+        match found {
+            Some((seed, kind)) => println!("{mutant}: {kind:?} after {} cases", seed + 1),
+            None => missed.push(mutant),
+        }
     }
     assert!(missed.is_empty(), "the explorer does not find {missed:?}");
 }
