@@ -190,13 +190,15 @@ def start_tidegate(program: str, folder: Path) -> Iterator[Runner]:
 
 
 def ask(runner: Runner, questions: list[Question]) -> dict[Question, str]:
-    """Returns for each question `rejected`, or the QOS and the time limit of the job."""
+    """Returns for each question `rejected` if the job cannot run, or else its QOS and its time limit."""
     ids = {}
     for question in questions:
         # No machine is up, so no job starts. Slurm would not check a held job against the machines of its partition.
         sbatch = ["sbatch", "--parsable", "--export=NONE", "--chdir=/tmp", *question.list_options(), "--wrap=true"]
         done = runner(question.user, sbatch)
-        ids[question] = done.stdout.strip() if done.returncode == 0 else None
+        # Tidegate accepts a job for a type of GPU that its pool lacks, and says that it cannot run yet.
+        can_run = done.returncode == 0 and "waits until such a machine joins" not in done.stderr
+        ids[question] = done.stdout.strip() if can_run else None
     listed = runner(USERS[0], ["squeue", "--noheader", "--format=%i %q %l"])
     assert listed.returncode == 0, listed.stderr
     # Slurm turns no limit into a year once a QOS has been consulted.
