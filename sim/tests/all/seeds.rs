@@ -51,6 +51,16 @@ fn a_pool_is_planned_again_when_its_gang_loses_quota_to_another_pool() {
 }
 
 #[test]
+fn a_leader_that_hears_only_old_messages_need_not_work() {
+    assert_promises_kept(144_000_235);
+}
+
+#[test]
+fn a_late_run_need_not_move_to_the_pool_of_another_team() {
+    assert_promises_kept(144_200_140);
+}
+
+#[test]
 fn no_sync_fails_after_the_faults_have_ended() {
     assert_promises_kept(20_267_001_871);
 }

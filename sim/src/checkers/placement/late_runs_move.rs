@@ -49,7 +49,9 @@ fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
     };
     let late = state.runs().iter().filter(|(_, run)| is_late(run, now) && is_cheap(run));
     let admits = |run: RunId, id: PoolId, pool: &Pool| {
+        let may_use = |team| state.check_team(state.owner(run), &pool.settings.workspace, Some(team)).is_ok();
         state.pool_options(id).rules.is_empty()
+            && pool.settings.team.as_deref().is_none_or(may_use)
             && !NaiveRunQuota::for_pass(state, state.moment()).forbids(state, run, pool)
     };
     let place = |late: RunId, run: &Run| {
