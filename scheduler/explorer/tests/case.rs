@@ -65,6 +65,7 @@ pub(crate) struct CaseEvent {
 }
 
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::large_enum_variant, reason = "most events are submissions")]
 pub(crate) enum CaseAction {
     Submit(CaseSubmission),
     Save {
