@@ -12,18 +12,25 @@ use crate::{
 };
 
 /// Keys under `tidegate` that agents must know, each with a value. Keys that the release has are skipped.
-const EXAMPLES: [(&str, &str); 2] = [("keep_saves", "3"), ("signal_main_first", "true")];
+const EXAMPLES: [(&str, &str); 3] =
+    [("keep_saves", "3"), ("checkpoint_dir", "saved"), ("signal_main_first", "true")];
 
-/// Returns an option of `submit` that the agents of the release would refuse, or `None` if this build has no such key.
+/// Returns options of `submit` that the agents of the release would refuse, or `None` if this build has no such key.
 pub(crate) fn choose_new_option(released_api: &Value) -> Result<Option<String>> {
     let released = &released_api["components"]["schemas"]["JobSettings"]["properties"];
     ensure!(released.is_object(), "the release's OpenAPI document has no JobSettings");
     let keys = JOB_KEYS.below("tidegate").context("jobs have no `tidegate`")?.keys();
     let new = keys.filter(|key| key.protocol == PROTOCOL && key.is_listed && released[key.name].is_null());
     let new: Vec<&str> = new.map(|key| key.name).collect();
-    let example = EXAMPLES.iter().find(|(name, _)| new.contains(name));
-    ensure!(example.is_some() || new.is_empty(), "add one of {new:?} to EXAMPLES");
-    Ok(example.map(|(name, value)| format!("--set tidegate.{name}={value}")))
+    if new.is_empty() {
+        return Ok(None);
+    }
+
+    let examples = EXAMPLES.iter().filter(|(name, _)| new.contains(name));
+    let options: Vec<String> =
+        examples.map(|(name, value)| format!("--set tidegate.{name}={value}")).collect();
+    ensure!(!options.is_empty(), "add one of {new:?} to EXAMPLES");
+    Ok(Some(options.join(" ")))
 }
 
 /// Checks that what this build's client submits by default runs on the release's agents.

@@ -25,7 +25,7 @@ const fn needs(version: &'static str, line: &'static str, run: Option<&'static s
     VersionedCommand { version, line, run }
 }
 
-const EXAMPLES: [VersionedCommand; 8] = [
+const EXAMPLES: [VersionedCommand; 9] = [
     needs("HELD_LIMITS", "quota set memory 1000 --for-each-user", None),
     needs(
         "PERSONAL_BOOKINGS",
@@ -36,6 +36,7 @@ const EXAMPLES: [VersionedCommand; 8] = [
     needs("SLURM_LABS", "pool apply --name spare --set tidegate.slurm.cluster_name=lab", None),
     needs("SHORT_FIRST", "pool apply --name spare --set tidegate.short_first=true", None),
     needs("DEVICE_GUARANTEES", "pool apply --name spare --set tidegate.guarantees=devices", None),
+    needs("PARTITIONS", "pool apply --name spare --set tidegate.partitions.long.priority=high", None),
     needs("SAVES", "run retry rewound --save 1", Some("rewound")),
     needs("NOTIFICATIONS", "notify set --events failed", None),
     needs(
@@ -44,6 +45,10 @@ const EXAMPLES: [VersionedCommand; 8] = [
         Some("kept"),
     ),
 ];
+
+/// The features that have no example. Controllers send the commands of the first two themselves, the portal sends those
+/// of the third, and the last needs `apply --prune`, which would delete the test's lab.
+const WITHOUT_EXAMPLE: [&str; 4] = ["SORTED_REFUSALS", "SPARING_LOANS", "SIGN_OUTS", "REVERSIBLE_POLICIES"];
 
 /// The files that decide which machine version a client's command needs.
 const DECIDING_FILES: [&str; 2] = ["src/command/machine_version.rs", "src/command/webhook.rs"];
@@ -65,7 +70,7 @@ pub(crate) fn list_new_commands(released: u64) -> Result<Vec<VersionedCommand>> 
         let constant = line.strip_prefix("pub const ").and_then(|rest| rest.split_once(": u32 = "));
         let Some((name, value)) = constant.filter(|(name, _)| needed.contains(name)) else { continue };
         found += 1;
-        if value.trim_end_matches(';').parse::<u64>()? > released {
+        if value.trim_end_matches(';').parse::<u64>()? > released && !WITHOUT_EXAMPLE.contains(&name) {
             let example = EXAMPLES.iter().find(|example| example.version == name);
             commands.push(*example.with_context(|| format!("add a command that needs {name} to EXAMPLES"))?);
         }
