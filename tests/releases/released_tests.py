@@ -15,7 +15,16 @@ from records import REPOSITORY, list_records
 
 PARTS = ("stories", "clients", "python", "old-client", "old-server")
 #: The modules of the release's stories in which a user's commands dominate. A release that renames one must do so here.
-CLIENT_MODULES = ("basics", "comparing", "everyday", "first_minutes", "into", "models", "schedules", "typed_sweeps")
+CLIENT_MODULES = (
+    "cli_usability",
+    "interactive_access",
+    "management_commands",
+    "models",
+    "run_comparison",
+    "runs",
+    "schedules",
+    "sweep_command",
+)
 #: The stories know only one program. Slurm's commands are links to it, so it must keep the name that it was called by.
 DISPATCHER = """#!/bin/bash
 case "${{0##*/}} $1 $2" in
