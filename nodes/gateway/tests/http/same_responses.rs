@@ -7,8 +7,18 @@ use serde_json::{Value, json};
 use std::sync::mpsc;
 
 /// Routes about the controller that answers, or that answer with a stream.
-const OWN: [&str; 9] =
-    ["/vitals", "/metrics", "/healthz", "/readyz", "/openapi.json", "/program", "/logs", "/exec", "/series"];
+const OWN: [&str; 10] = [
+    "/vitals",
+    "/metrics",
+    "/healthz",
+    "/readyz",
+    "/openapi.json",
+    "/program",
+    "/logs",
+    "/exec",
+    "/series",
+    "/portal/certificate",
+];
 /// Keys whose values change from one moment to the next. The leader surveys `missing` files in the background.
 const MOMENTARY: [&str; 8] =
     ["uptime_seconds", "applied", "matched", "lag", "heard", "ends_in_s", "since", "missing"];
