@@ -87,7 +87,7 @@ enum SlurmError {
 /// to the run's log. The caller must exit as the result says.
 pub fn run_slurm_part(part: &str, args: &[String]) -> RankEnd {
     let run = || -> Result<RankEnd, SlurmError> {
-        let job = SlurmAllocation::read()?;
+        let job = if part == "attach" { session::wait_for_allocation()? } else { SlurmAllocation::read()? };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let ended = match (part, args) {
             ("task", [srun, rank]) => runtime.block_on(task::run(&job, srun, rank)),

@@ -10,7 +10,8 @@ use std::{
     io::{self, IsTerminal},
     os::fd::AsRawFd,
     path::PathBuf,
-    time::Duration,
+    thread,
+    time::{Duration, Instant},
 };
 
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,19 @@ use crate::ranks::{RankEnd, own_variables};
 /// How long the script and the caller wait for each other.
 const MEETING_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Reads the allocation once the launcher has written it. A job counts as running before that, so on a busy node the
+/// caller can enter it first.
+pub(super) fn wait_for_allocation() -> io::Result<SlurmAllocation> {
+    let deadline = Instant::now() + MEETING_TIMEOUT;
+    loop {
+        let result = SlurmAllocation::read();
+        if result.is_ok() || Instant::now() >= deadline {
+            return result;
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+}
 
 /// What a command of the script would start with.
 #[derive(Serialize, Deserialize)]
