@@ -130,7 +130,9 @@ pub(crate) fn send_and_count(upload: &Upload, client: &Client) -> Result<u64, Cl
         }
         report(event, &bar);
     });
-    bar.get().into_iter().for_each(ProgressBar::finish_and_clear);
+    if let Some(bar) = bar.get() {
+        bar.finish_and_clear();
+    }
     sent?;
     Ok(missing.get())
 }
@@ -139,7 +141,9 @@ pub(crate) fn send_and_count(upload: &Upload, client: &Client) -> Result<u64, Cl
 pub(crate) fn send_missing(upload: &Upload, client: &Client, missing: &[String]) -> Result<(), CliError> {
     let bar = OnceCell::new();
     let sent = upload.send_missing(client, missing, &|event| report(event, &bar));
-    bar.get().into_iter().for_each(ProgressBar::finish_and_clear);
+    if let Some(bar) = bar.get() {
+        bar.finish_and_clear();
+    }
     Ok(sent?)
 }
 

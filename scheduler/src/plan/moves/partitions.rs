@@ -81,7 +81,10 @@ fn choose_partition(
     // A run that waits although its partition has room waits for its turn, and would do so in any other partition.
     let waits_for_turn = || open.iter().copied().filter(is_present).any(|terms| has_room(&terms));
     let with_room = open.iter().copied().filter(|terms| !is_present(terms)).find(has_room);
-    let best = with_room.filter(|_| !waits_for_turn()).or(open.first().copied())?;
+    let best = match with_room {
+        Some(terms) if !waits_for_turn() => terms,
+        _ => *open.first()?,
+    };
     (!is_present(&best)).then(|| best.partition.clone())
 }
 
